@@ -314,13 +314,23 @@ pub(crate) struct Reader<'a> {
 impl Reader<'_> {
     /// The put named `at`.
     pub(crate) fn row(&mut self, at: RevKey) -> Result<Option<Bytes>, bolt::Error> {
+        self.change(at, false)
+    }
+
+    /// The put or the delete named `at`.
+    #[inline]
+    pub(crate) fn change(
+        &mut self,
+        at: RevKey,
+        tombstone: bool,
+    ) -> Result<Option<Bytes>, bolt::Error> {
         let tables = [Some(&self.tables.active), self.tables.frozen.as_ref()];
         for table in tables.into_iter().flatten() {
             if let Some(row) = table.row(at) {
                 return Ok(Some(row));
             }
         }
-        self.database.get(at.encode(false).as_ref())
+        self.database.get(at.encode(tombstone).as_ref())
     }
 }
 

@@ -64,7 +64,7 @@ impl History {
         let compacted = scheduled.unwrap_or(Revision::NEVER).max(swept);
         let Restored { mut index, last, leased } = restore(&tables.database, join)?;
         let revision = last.max(compacted);
-        index.set_compacted(compacted);
+        index.finish_restore(compacted, join);
         let core = Arc::new(Core { index: RwLock::new(index), ..Core::default() });
         Ok(Self { core, leased, revision, compacted, swept })
     }

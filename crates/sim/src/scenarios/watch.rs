@@ -237,9 +237,11 @@ fn far_behind(seed: u64) -> Report {
         let create =
             WatchCreateRequest { key: "rare".into(), range_end: "".into(), ..watch_all(rare) };
         let mut watching = world.watch(one, create)?;
+        ensure(!world.look(&mut watching)?, || "the history of one key is scanned for".into())?;
+        let mut of_all = world.watch(one, watch_all(rare))?;
         let (mut slices, mut more) = (0, true);
         while more {
-            more = world.look(&mut watching)?;
+            more = world.look(&mut of_all)?;
             slices += 1;
             let begun = world.now();
             let outcome = world.ask(one, put("others", "write"))?;

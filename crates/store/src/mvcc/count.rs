@@ -7,10 +7,10 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. Of a chunk or a group, the total is the answer if no key was created or deleted after the
-//!    revision. Others are looked into: a group chunk by chunk, a chunk key by key.
-//! 2. The lock is held for [`VISIT_MAX`] steps: groups, chunks or keys. That is some microseconds,
-//!    and enough for ten million keys when few were created or deleted since.
+//! 1. A group knows its count at every revision (`timeline`); only the two at the ends are looked
+//!    into. Of their chunks, the total is the answer if no key was created or deleted after the
+//!    revision; others are counted key by key.
+//! 2. The lock is held for [`VISIT_MAX`] steps: groups, chunks or keys. That is some microseconds.
 
 use base::Revision;
 
@@ -82,7 +82,7 @@ impl Index {
             if left == 0 {
                 return (count, Some(lower.into()));
             }
-            let live = group.totals.live_at(at).filter(|live| passes(count, live));
+            let live = group.live_at(at).filter(|live| passes(count, live));
             if is_inside && let Some(live) = live {
                 (count, left) = (count + live, left - 1);
                 continue;
@@ -213,7 +213,7 @@ mod tests {
                 run.sort();
                 index.merge(&run, &mut |_, _| {});
             }
-            index.set_compacted(Revision(self.compacted as i64));
+            index.finish_restore(Revision(self.compacted as i64), crate::restore::in_turn);
             (self.index, self.sweep) = (RwLock::new(index), None);
         }
 
@@ -291,6 +291,11 @@ mod tests {
             }
             for at in history.compacted..=history.newest() {
                 history.check(b"\0", b"\0", at);
+                let index = history.index.read();
+                let groups =
+                    index.groups.0.values().map(|group| group.live_at(Revision(at as i64)));
+                let without_a_look_at_keys: Option<usize> = groups.sum();
+                assert_eq!(without_a_look_at_keys, Some(history.states[at].len()));
             }
             Ok(())
         })
@@ -328,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_looks_only_where_keys_came_or_went() {
+    fn a_count_looks_only_into_the_groups_at_its_ends() {
         let mut history = History::new();
         history.change(&[], &(0..KEYS).collect::<Vec<_>>());
         let count = |history: &History, at, max| {
@@ -346,6 +351,8 @@ mod tests {
         history.change(&[], &all);
         assert_eq!(count(&history, 2, 400), (1999, true), "all but one were there");
         history.change(&all, &all);
-        assert!(!count(&history, 2, 1990).1);
+        assert_eq!(count(&history, 2, 500), (1999, true), "a group has 512 keys");
+        history.restart();
+        assert_eq!(count(&history, 2, 1030), (1999, true));
     }
 }

@@ -9,16 +9,20 @@
 //! 1. The lower bound of a chunk, and of a group, bounds its keys from below, the next one's from
 //!    above. That of the first is empty; a group has that of its first chunk.
 //! 2. No group is empty, and none has more than [`GROUP_MAX`] chunks.
-//! 3. The totals of a group are those of its chunks.
+//! 3. The totals of a group are those of its chunks, and its timeline is that of their keys.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+
+use base::Revision;
 
 use super::chunk::{Chunk, Totals};
 use super::index::End;
 use super::key_index::KeyIndex;
 use super::merge::{self, Merger};
 use super::run::Sorted;
+use super::timeline::Timeline;
+use crate::restore::Join;
 
 /// Chunks of a group before it is split. Few in tests, so that they see many groups.
 const GROUP_MAX: usize = if cfg!(test) { 4 } else { 256 };
@@ -32,6 +36,7 @@ type Parts<T> = BTreeMap<Box<[u8]>, T>;
 pub(super) struct Group {
     pub(super) chunks: Parts<Chunk>,
     pub(super) totals: Totals,
+    timeline: Timeline,
 }
 
 #[derive(Debug)]
@@ -84,20 +89,31 @@ pub(super) fn overlapping<'a, T>(
 }
 
 impl Group {
+    /// A group whose timeline begins now.
     fn new(chunks: Parts<Chunk>) -> Self {
         let totals = Totals::sum(chunks.values().map(Chunk::totals));
-        Self { chunks, totals }
+        let timeline = Timeline::of(std::iter::empty(), totals.newest());
+        Self { chunks, totals, timeline }
+    }
+
+    /// How many of its keys exist at `at`, if that is known without a look at them.
+    pub(super) fn live_at(&self, at: Revision) -> Option<usize> {
+        self.totals.live_at(at).or_else(|| self.timeline.live_at(at, self.totals.live))
+    }
+
+    /// Takes out the chunks from `cut` on.
+    fn split(&mut self, cut: &[u8]) -> Self {
+        let mut right = Self::new(self.chunks.split_off(cut));
+        right.timeline = Timeline::of(right.chunks.values(), self.timeline.since());
+        self.timeline.subtract(&right.timeline);
+        self.totals = Totals::sum(self.chunks.values().map(Chunk::totals));
+        right
     }
 
     /// In debug builds: what was added up change by change is what the chunks hold.
     fn check(&self) {
         let sum = || Totals::sum(self.chunks.values().map(Chunk::totals));
         debug_assert_eq!(self.totals, sum(), "the totals of a group are those of its chunks");
-    }
-
-    fn insert(&mut self, lower: Box<[u8]>, chunk: Chunk) {
-        self.totals.replace(Totals::NONE, chunk.totals());
-        self.chunks.insert(lower, chunk);
     }
 
     /// Joins the chunk at `lower` to the one before it when both are nearly empty.
@@ -149,14 +165,39 @@ impl Groups {
         Totals::sum(self.0.values().map(|group| group.totals)).live
     }
 
-    /// Changes keys of the chunk whose bounds `key` is in. It may be split: then `edit` returns the
+    /// Creations and deletions in all timelines.
+    pub(super) fn turnover(&self) -> usize {
+        self.0.values().map(|group| group.timeline.len()).sum()
+    }
+
+    /// Lets all timelines begin at `since`.
+    pub(super) fn build_timelines(&mut self, since: Revision, join: Join) {
+        let build = |groups: &mut [&mut Group]| {
+            for group in groups {
+                group.timeline = Timeline::of(group.chunks.values(), since);
+            }
+        };
+        let middle = self.0.len() / 2;
+        let mut groups: Vec<_> = self.0.values_mut().collect();
+        let (left, right) = groups.split_at_mut(middle);
+        join(&mut || build(left), &mut || build(right));
+    }
+
+    /// Changes `key` in the chunk whose bounds it is in. That may be split: then `edit` returns the
     /// keys of the right half.
     pub(super) fn edit(&mut self, key: &[u8], edit: impl FnOnce(&mut Chunk) -> Option<Chunk>) {
         let group = find_mut(&mut self.0, key);
         let chunk = find_mut(&mut group.chunks, key);
         let before = chunk.totals();
         let right = edit(chunk);
-        group.totals.replace(before, chunk.totals());
+        let mut after = chunk.totals();
+        if let Some(right) = &right {
+            after.replace(Totals::NONE, right.totals());
+        }
+        group.totals.replace(before, after);
+        if after.live != before.live {
+            group.timeline.push(after.newest(), after.live > before.live);
+        }
         if let Some(right) = right {
             self.insert(right);
         }
@@ -183,25 +224,19 @@ impl Groups {
         self.0 = groups.into_iter().collect();
     }
 
-    /// Adds a chunk that was split off.
+    /// Adds a chunk that was split off, whose keys its group has counted already.
     fn insert(&mut self, chunk: Chunk) {
         let lower: Box<[u8]> = chunk.lowest().into();
         let group = find_mut(&mut self.0, &lower);
-        if group.chunks.len() < GROUP_MAX {
-            group.insert(lower, chunk);
+        let is_last = group.chunks.last_key_value().is_some_and(|(last, _)| *last < lower);
+        group.chunks.insert(lower, chunk);
+        if group.chunks.len() <= GROUP_MAX {
             return;
         }
         // As for chunks: keys that arrive in order leave full groups behind, others leave halves.
-        let is_last = group.chunks.last_key_value().is_some_and(|(last, _)| *last < lower);
-        let middle = group.chunks.keys().nth(GROUP_MAX / 2).filter(|_| !is_last);
-        let cut = middle.unwrap_or(&lower).clone();
-        let mut right = Group::new(group.chunks.split_off(&cut));
-        *group = Group::new(std::mem::take(&mut group.chunks));
-        if lower < cut {
-            group.insert(lower, chunk)
-        } else {
-            right.insert(lower, chunk)
-        }
+        let retained = if is_last { GROUP_MAX } else { GROUP_MAX / 2 };
+        let cut = group.chunks.keys().nth(retained).expect("the group is too large").clone();
+        let right = group.split(&cut);
         self.0.insert(cut, right);
     }
 
@@ -211,6 +246,7 @@ impl Groups {
     pub(super) fn compact(
         &mut self,
         key: &[u8],
+        at: Revision,
         compact: impl FnMut(&mut KeyIndex, usize) -> bool,
     ) -> Option<Box<[u8]>> {
         let (first, group) = find(&self.0, key)?;
@@ -218,6 +254,7 @@ impl Groups {
         let (first, lower): (Box<[u8]>, Box<[u8]>) = (first.into(), lower.into());
         let group = find_mut(&mut self.0, key);
         group.check();
+        group.timeline.compact(at);
         if find_mut(&mut group.chunks, key).compact(compact) {
             group.totals = Totals::sum(group.chunks.values().map(Chunk::totals));
         }
@@ -238,6 +275,7 @@ impl Groups {
         };
         if left.chunks.len() + group.chunks.len() <= GROUP_MERGE {
             left.totals.replace(Totals::NONE, group.totals);
+            left.timeline.append(&mut group.timeline);
             left.chunks.append(&mut group.chunks);
             left.merge_back(lower);
             self.0.remove(lower);
@@ -251,6 +289,8 @@ impl Groups {
             let own = |lower: &[u8]| lower.len() + size_of::<(Box<[u8]>, T)>();
             parts.iter().map(|(lower, part)| own(lower) + of(part)).sum()
         }
-        bytes(&self.0, |group| bytes(&group.chunks, Chunk::heap_bytes))
+        bytes(&self.0, |group| {
+            bytes(&group.chunks, Chunk::heap_bytes) + group.timeline.heap_bytes()
+        })
     }
 }

@@ -27,6 +27,7 @@ use super::key_index::{Found, KeyIndex, Payload, Retained};
 use super::merge::Merger;
 use super::revision::RevKey;
 use super::run::Run;
+use crate::restore::Join;
 use crate::sync::RwLock;
 
 /// Keys that are visited under one hold of the lock.
@@ -75,7 +76,7 @@ pub(crate) enum Progress {
 #[derive(Debug)]
 pub(crate) struct Index {
     pub(super) groups: Groups,
-    /// Without `live`, which the groups know.
+    /// Without `live` and `turnover`, which the groups know.
     size: IndexSize,
     compacted: Revision,
 }
@@ -91,6 +92,8 @@ pub struct IndexSize {
     pub key_bytes: usize,
     /// Revisions retained.
     pub revisions: usize,
+    /// Creations and deletions of keys since the last compaction.
+    pub turnover: usize,
 }
 
 impl IndexSize {
@@ -98,7 +101,8 @@ impl IndexSize {
     pub fn bytes(&self) -> usize {
         // A slot, and its share of what is not filled.
         const SLOT: usize = SLOT_BYTES + 8;
-        self.keys * SLOT + self.key_bytes + (self.revisions - self.keys) * size_of::<RevKey>()
+        let history = (self.revisions - self.keys) * size_of::<RevKey>();
+        self.keys * SLOT + self.key_bytes + history + self.turnover * size_of::<Revision>()
     }
 }
 
@@ -122,7 +126,7 @@ impl Index {
 
     /// How much the index holds.
     pub(crate) fn size(&self) -> IndexSize {
-        IndexSize { live: self.groups.live(), ..self.size }
+        IndexSize { live: self.groups.live(), turnover: self.groups.turnover(), ..self.size }
     }
 
     /// The revisions of `key`.
@@ -179,6 +183,12 @@ impl Index {
         self.groups.merge(run.sorted(), &mut Merger::new(&mut self.size, leases));
     }
 
+    /// After the last rows were merged, of a database that is compacted at `compacted`.
+    pub(crate) fn finish_restore(&mut self, compacted: Revision, join: Join) {
+        self.compacted = compacted;
+        self.groups.build_timelines(compacted, join);
+    }
+
     /// Changes the slot of `key`, or adds the one that `change` returns when there is none.
     fn update(
         &mut self,
@@ -208,7 +218,7 @@ impl Index {
     /// Shows slots from `from` on, in key order, without most of those that have not changed since
     /// `since`, in up to `max` steps: groups and chunks that are passed over, and slots. The key to
     /// go on with, when the interval is not exhausted.
-    fn slots(
+    pub(super) fn slots(
         &self,
         from: &[u8],
         end: End<'_>,
@@ -260,7 +270,7 @@ impl Index {
         mut keep: impl FnMut(Retained),
     ) -> Progress {
         let size = &mut self.size;
-        let next = self.groups.compact(from, |index, key_bytes| {
+        let next = self.groups.compact(from, at, |index, key_bytes| {
             if let Some(retained) = index.retained(at) {
                 keep(retained);
             }
@@ -379,218 +389,4 @@ pub(crate) fn visit_retained(
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use arbtest::arbitrary::{Result, Unstructured};
-    use arbtest::arbtest;
-
-    use super::super::run::{Change, Row};
-    use super::*;
-
-    fn all(index: &RwLock<Index>, at: i64) -> Vec<(Vec<u8>, i64)> {
-        let mut seen = Vec::new();
-        visit(index, b"", End::Unbounded, Revision(at), |key, found| {
-            seen.push((key.to_vec(), found.modified.main.0));
-            true
-        })
-        .expect("not compacted");
-        seen
-    }
-
-    #[test]
-    fn chunks_split_and_merge_without_losing_order() {
-        arbtest(|u| {
-            let index = RwLock::new(Index::default());
-            let mut model = BTreeMap::new();
-            let mut main = 1;
-            for _ in 0..u.int_in_range(0..=1500)? {
-                main += 1;
-                let key = match u.int_in_range(0..=20)? {
-                    0 => vec![b'x'; 100_000 + u.int_in_range(0..=9)?],
-                    1..=7 => format!("{:05}", main).into_bytes(),
-                    8..=15 => format!("{:03}", u.int_in_range(0..=999)?).into_bytes(),
-                    _ => u.arbitrary::<[u8; 2]>()?.to_vec(),
-                };
-                index.write().put(&key, RevKey::first_of(Revision(main)), Payload::default());
-                model.insert(key, main);
-            }
-            assert_eq!(all(&index, main), model.clone().into_iter().collect::<Vec<_>>());
-            // Delete most, compact, and look again.
-            let doomed: Vec<_> =
-                model.keys().filter(|key| key.last() != Some(&b'7')).cloned().collect();
-            for key in doomed {
-                main += 1;
-                assert!(index.write().delete(&key, RevKey::first_of(Revision(main))).is_some());
-                model.remove(&key);
-            }
-            main += 1;
-            let (mut from, mut retained) = (Box::default(), 0);
-            index.write().set_compacted(Revision(main));
-            while let Progress::More(next) =
-                index.write().compact_chunk(&from, Revision(main), |_| retained += 1)
-            {
-                from = next;
-            }
-            assert_eq!(retained, model.len());
-            assert_eq!(index.read().size().keys, model.len());
-            assert_eq!(all(&index, main), model.into_iter().collect::<Vec<_>>());
-            Ok(())
-        })
-        .budget_ms(500);
-    }
-
-    /// What rows make when they are taken in one by one.
-    #[derive(Default)]
-    struct OneByOne {
-        keys: BTreeMap<Vec<u8>, KeyIndex>,
-        leased: BTreeMap<Vec<u8>, LeaseId>,
-    }
-
-    impl OneByOne {
-        fn take_in(&mut self, key: &[u8], row: Row) {
-            match self.keys.get_mut(key) {
-                Some(index) => row.add_to(key, index),
-                None => _ = self.keys.insert(key.into(), row.first_of(key)),
-            }
-            match row.change {
-                Change::Put { lease, .. } if lease != LeaseId(0) => {
-                    self.leased.insert(key.into(), lease);
-                }
-                _ => _ = self.leased.remove(key),
-            }
-        }
-
-        fn size(&self) -> IndexSize {
-            IndexSize {
-                keys: self.keys.len(),
-                live: self.keys.values().filter(|index| index.is_alive()).count(),
-                key_bytes: self.keys.keys().map(Vec::len).sum(),
-                revisions: self.keys.values().map(KeyIndex::revisions).sum(),
-            }
-        }
-    }
-
-    fn row(u: &mut Unstructured<'_>, main: i64) -> Result<(Vec<u8>, Row)> {
-        let number = u.int_in_range(0..=1999)?;
-        let key = match u.int_in_range(0..=40)? {
-            0 => Vec::new(),
-            1 => vec![0; number % 20],
-            2 => vec![b'x'; 200_000 + number % 10],
-            3..=9 => format!("{main:07}").into_bytes(),
-            10..=20 => format!("/registry/pods/{:04}", number / 10).into_bytes(),
-            21..=30 => format!("/registry/{}/name/of/it", number % 7).into_bytes(),
-            _ => format!("{number:04}").into_bytes(),
-        };
-        let change = match u.int_in_range(0..=3)? {
-            0 => Change::Delete,
-            _ => Change::Put {
-                create: Revision(u.int_in_range(1..=main)?),
-                version: *u.choose(&[1, 2, 300, 1 << 40])?,
-                row_bytes: u.int_in_range(0..=100)?,
-                lease: LeaseId(*u.choose(&[0, 0, 0, 7, i64::MIN])?),
-            },
-        };
-        let sub = *u.choose(&[0, 1, i64::MAX / 2])?;
-        Ok((key, Row { at: RevKey::new(Revision(main), sub), change }))
-    }
-
-    #[test]
-    fn runs_make_the_index_that_their_rows_make_one_by_one() {
-        arbtest(|u| {
-            let (mut index, mut leased) = (Index::default(), BTreeMap::new());
-            let (mut expected, mut main) = (OneByOne::default(), 0);
-            for _ in 0..u.int_in_range(1..=6)? {
-                let mut run = Run::default();
-                for _ in 0..*u.choose(&[1, 40, 400, 1000])? {
-                    main += 1;
-                    let (key, row) = row(u, main)?;
-                    run.push(&key, row);
-                    expected.take_in(&key, row);
-                }
-                run.sort();
-                index.merge(&run, &mut |key, lease| {
-                    match lease {
-                        LeaseId(0) => leased.remove(key),
-                        lease => leased.insert(key.to_vec(), lease),
-                    };
-                });
-                assert_eq!(index.size(), expected.size());
-            }
-            let mut keys = Vec::new();
-            index.slots(b"", End::Unbounded, Revision::NEVER, usize::MAX, |key, slot| {
-                keys.push((key.to_vec(), slot.clone()));
-                true
-            });
-            assert!(keys.into_iter().eq(expected.keys));
-            assert_eq!(leased, expected.leased);
-            // Where no compaction drops anything it still checks all totals.
-            let mut from = Box::default();
-            while let Progress::More(next) = index.compact_chunk(&from, Revision(0), |_| {}) {
-                from = next;
-            }
-            Ok(())
-        })
-        .budget_ms(1000);
-    }
-
-    #[test]
-    fn intervals_follow_range_end() {
-        let index = RwLock::new(Index::default());
-        for (at, key) in [&b"a"[..], b"b", b"b\0", b"c"].into_iter().enumerate() {
-            index.write().put(key, RevKey::first_of(Revision(at as i64 + 2)), Payload::default());
-        }
-        let keys = |from: &[u8], end: &[u8]| {
-            let mut keys = Vec::new();
-            visit(&index, from, End::of(end), Revision(9), |key, _| {
-                keys.push(String::from_utf8_lossy(key).into_owned());
-                true
-            })
-            .expect("not compacted");
-            keys
-        };
-        assert_eq!(keys(b"b", b""), ["b"]);
-        assert_eq!(keys(b"b", b"c"), ["b", "b\0"]);
-        assert_eq!(keys(b"b", b"\0"), ["b", "b\0", "c"]);
-        assert_eq!(keys(b"\0", b"\0"), ["a", "b", "b\0", "c"]);
-        assert_eq!(keys(b"c", b"a"), [""; 0]);
-        assert_eq!(keys(b"x", b""), [""; 0]);
-    }
-
-    #[test]
-    fn a_key_that_comes_and_goes_costs_as_much_each_time() {
-        // It takes minutes if it does not.
-        const CYCLES: i64 = 200_000;
-        let mut index = Index::default();
-        for cycle in 1..=CYCLES {
-            index.put(b"k", RevKey::new(Revision(2 * cycle), 0), Payload::default());
-            assert!(index.delete(b"k", RevKey::new(Revision(2 * cycle + 1), 0)).is_some());
-        }
-        assert_eq!((index.size().revisions, index.size().live), (2 * CYCLES as usize, 0));
-    }
-
-    #[test]
-    fn a_key_with_one_revision_is_cheap() {
-        let (mut written, mut read) = (Index::default(), Index::default());
-        let (mut rng, mut run) = (base::Rng::new(1), Run::default());
-        for main in 2..100_002 {
-            let key = format!("/registry/pods/{:016x}", rng.next_u64());
-            let (at, create) = (RevKey::first_of(Revision(main)), Revision(main));
-            written.put(key.as_bytes(), at, Payload::default());
-            let (version, lease) = (1, LeaseId(0));
-            let change = Change::Put { create, version, row_bytes: 99, lease };
-            run.push(key.as_bytes(), Row { at, change });
-            if main % 10_000 == 1 {
-                run.sort();
-                read.merge(&std::mem::take(&mut run), &mut |_, _| {});
-            }
-        }
-        for index in [written, read] {
-            let size = index.size();
-            let per_key = (index.heap_bytes() - size.key_bytes) / size.keys;
-            assert!(per_key <= 56, "{per_key} bytes a key");
-            let estimate = size.bytes() * 100 / index.heap_bytes();
-            assert!((90..=110).contains(&estimate), "the estimate is {estimate} % of what is used");
-        }
-    }
-}
+mod tests;

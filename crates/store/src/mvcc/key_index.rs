@@ -228,6 +228,20 @@ impl KeyIndex {
         }
     }
 
+    /// Shows the first retained revision of each generation, and that of its delete.
+    pub(crate) fn generations(&self, mut show: impl FnMut(Revision, Option<Revision>)) {
+        let many = match self {
+            Self::One { main, .. } => return show(Revision(*main), None),
+            Self::Many(many) => many,
+        };
+        let closed = many.closed.iter().map(|closed| (closed.first(), closed.last()));
+        for (first, delete) in closed.chain([(many.open.first(), None)]) {
+            if let Some(first) = first {
+                show(Revision(first), delete.map(|delete| delete.main));
+            }
+        }
+    }
+
     #[cfg(test)]
     /// Heap memory beside the slot in the index.
     pub(crate) fn heap_bytes(&self) -> usize {
@@ -327,15 +341,26 @@ impl KeyIndex {
                     }
                     return Some(found);
                 }
-                for closed in many.closed.iter().rev() {
-                    if closed.last().is_some_and(|last| last.main <= at) {
-                        return None;
-                    }
-                    if closed.first().is_some_and(|first| first <= at.0) {
-                        return closed.found(at);
-                    }
-                }
-                None
+                let is_over = |closed: &Generation| closed.last().is_some_and(|end| end.main <= at);
+                many.closed.get(many.closed.partition_point(is_over))?.found(at)
+            }
+        }
+    }
+
+    /// Shows the changes from revision `from` on, and whether each is a delete, until `show`
+    /// returns false.
+    pub(crate) fn changes_from(&self, from: Revision, mut show: impl FnMut(RevKey, bool) -> bool) {
+        let Self::Many(many) = self else {
+            if let Some(at) = self.newest().filter(|at| at.main >= from) {
+                show(at, false);
+            }
+            return;
+        };
+        let closed = many.closed[many.ending(from)..].iter().map(|closed| (closed, closed.last()));
+        for (Generation { revs, .. }, delete) in closed.chain([(&many.open, None)]) {
+            let first = revs.partition_point(|at| at.main < from);
+            if !revs[first..].iter().all(|at| show(*at, Some(*at) == delete)) {
+                return;
             }
         }
     }
@@ -344,11 +369,10 @@ impl KeyIndex {
     pub(crate) fn retains(&self, at: RevKey) -> bool {
         match self {
             Self::One { .. } => self.newest() == Some(at),
-            Self::Many(many) => many
-                .closed
-                .iter()
-                .chain([&many.open])
-                .any(|generation| generation.revs.binary_search(&at).is_ok()),
+            Self::Many(many) => {
+                let position = many.closed.partition_point(|closed| closed.last() < Some(at));
+                many.closed.get(position).unwrap_or(&many.open).revs.binary_search(&at).is_ok()
+            }
         }
     }
 

@@ -31,6 +31,8 @@ mod range;
 mod recent;
 pub(crate) mod row;
 pub(crate) mod run;
+mod sparse;
+mod timeline;
 pub(crate) mod txn;
 mod view;
 pub(crate) mod write;

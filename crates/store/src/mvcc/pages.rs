@@ -1,5 +1,5 @@
 //! How many keys follow the pages that were read last. Whoever reads a list page by page names the
-//! revision of the first one, and the keys that have changed since would be counted again for each.
+//! revision of the first one, and the keys at both ends would be counted again for each.
 //!
 //! *Invariants.* A count at a revision that is complete never changes. What is remembered takes
 //! `PAGES_MAX * KEYS_BYTES_MAX` at most.

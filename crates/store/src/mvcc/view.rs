@@ -15,7 +15,7 @@ use super::index::Index;
 use super::pages::Pages;
 use super::revision::RevKey;
 use super::row::{self, Parts};
-use crate::backend::Tables;
+use crate::backend::{Row, Tables};
 use crate::error::{Damage, ReadError};
 use crate::sync::RwLock;
 
@@ -55,6 +55,15 @@ pub struct Change {
 }
 
 impl Change {
+    /// The change that a row is. The marker that a restore with a bumped revision leaves is none.
+    pub(super) fn of(Row { at, tombstone, bytes }: Row) -> Result<Option<Self>, Damage> {
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        let key = row::key_of(&bytes).ok_or(Damage::RowMalformed(at))?;
+        Ok(Some(Self { at, tombstone, key, row: bytes, previous: None }))
+    }
+
     /// It is the put that its key began with; what was there before is no longer the same key.
     pub fn creates(&self) -> bool {
         let parts = if self.tombstone { None } else { Parts::read(&self.row) };
@@ -174,13 +183,9 @@ impl View {
                 revisions += 1;
             }
             bytes += row.bytes.len();
-            if row.bytes.is_empty() {
-                // The marker that a restore with a bumped revision leaves is no change.
-                continue;
+            if let Some(change) = Change::of(row)? {
+                show(&change);
             }
-            let key = row::key_of(&row.bytes).ok_or(Damage::RowMalformed(row.at))?;
-            let (at, tombstone) = (row.at, row.tombstone);
-            show(&Change { at, tombstone, key, row: row.bytes, previous: None });
         }
         // A compaction that began meanwhile may have taken rows out from under an older start.
         if from < self.core.index.read().compacted() {

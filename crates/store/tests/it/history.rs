@@ -297,6 +297,25 @@ fn check_changes(view: &View, model: &Model) {
     let rows = model.rows.range((from.0, 0)..);
     let rows: Vec<_> = rows.map(|(name, row)| (*name, row.tombstone, row.kv.clone())).collect();
     assert_eq!(seen, rows);
+    for (key, other) in KEYS.iter().zip(KEYS.iter().rev()) {
+        check_changes_of(view, from, key.as_bytes(), other.as_bytes());
+    }
+}
+
+/// The index finds of one key, and of all from another on, what a scan does.
+fn check_changes_of(view: &View, mut from: Revision, key: &[u8], other: &[u8]) {
+    while from <= view.revision() {
+        let (mut found, mut scanned) = (Vec::new(), Vec::new());
+        let mut intervals = [(key, &b""[..]), (other, b"\0")].into_iter();
+        let next = view.changes_of(&mut intervals, from, 5, 50, &mut |one| found.push(one.clone()));
+        let end = next.expect("readable").unwrap_or(from);
+        let revisions = (end.0 - from.0) as usize;
+        view.changes(from, revisions, usize::MAX, &mut |one| scanned.push(one.clone()))
+            .expect("readable");
+        scanned.retain(|one| one.at.main < end && (one.key == key || one.key >= other));
+        assert_eq!(found, scanned);
+        from = end.max(from.next());
+    }
 }
 
 #[test]
