@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use proto::etcdserverpb::range_request::SortOrder;
-use proto::etcdserverpb::{PutRequest, RangeRequest};
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::response_op::Response;
+use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use rpc::Client;
-use rpc::kv::{PUT, RANGE};
+use rpc::kv::{PUT, RANGE, TXN};
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -93,4 +95,38 @@ async fn what_never_fits_is_refused_with_the_limit() {
     // In the order of keys a response is read while it is sent.
     let response = client.unary(&RANGE, &all(SortOrder::None)).await.unwrap();
     assert_eq!(response.kvs.len(), VALUES);
+}
+
+#[tokio::test]
+async fn transactions_and_sorts_draw_on_the_same_budget() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &["--memory-limit=96000000"]);
+    let client = filled(&server).await;
+    let txn = |range: RangeRequest, times: usize| {
+        let op = RequestOp { request: Some(Request::RequestRange(range)) };
+        TxnRequest { success: vec![op; times], ..TxnRequest::default() }
+    };
+    let one = RangeRequest { key: b"k1".to_vec().into(), ..RangeRequest::default() };
+    // Its response is short, but it holds all values.
+    let sort_target = SortTarget::Value as i32;
+    let by_value = RangeRequest { sort_target, keys_only: true, ..all(SortOrder::Ascend) };
+    for request in [txn(all(SortOrder::None), 20), txn(one.clone(), 100), txn(by_value.clone(), 1)]
+    {
+        let refused = client.unary(&TXN, &request).await.map(drop).unwrap_err();
+        assert_eq!(refused.code(), Code::ResourceExhausted);
+    }
+    assert_eq!(client.unary(&RANGE, &by_value).await.unwrap_err().code(), Code::ResourceExhausted);
+    assert!(server.peak_memory() < LIMIT_BYTES, "the first of them has 600 MB");
+
+    let first = client.unary(&RANGE, &RangeRequest { limit: 2, ..by_value }).await.unwrap();
+    assert_eq!((first.kvs.len(), first.count), (2, VALUES as i64));
+    // More than the budget in all: each gives back what it had.
+    for _ in 0..8 {
+        let responses = client.unary(&TXN, &txn(one.clone(), 10)).await.unwrap().responses;
+        let lengths = responses.into_iter().map(|op| match op.response {
+            Some(Response::ResponseRange(range)) => range.kvs[0].value.len(),
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(lengths.collect::<Vec<_>>(), [500_000; 10]);
+    }
 }

@@ -27,6 +27,7 @@ use proto::etcdserverpb::RangeRequest;
 use store::{RangeChunk, RangeSummary, ReadError, Resume, View};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
+use super::buffered::Bounded;
 use super::range::{in_key_order, with_newest_view};
 use crate::api::Api;
 use crate::damage::ReadFailure;
@@ -119,16 +120,13 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// The bytes of all rows.
-    pub(super) fn bytes(&self) -> usize {
-        self.held.bytes() + self.rest
-    }
-
     /// The response, if it holds all rows.
-    pub(super) fn into_short(self, api: &Api) -> Option<EncodedResponse> {
+    pub(super) fn into_response(self, api: &Api) -> Bounded<EncodedResponse> {
+        if self.rest > 0 {
+            return Bounded::TooLong(self.held.bytes() + self.rest);
+        }
         let RangeSummary { count, more } = self.summary;
-        let header = api.member.header(self.revision);
-        (self.rest == 0).then(|| self.held.finish(Some(&header), more, count))
+        Bounded::Complete(self.held.finish(Some(&api.member.header(self.revision)), more, count))
     }
 }
 

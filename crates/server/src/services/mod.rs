@@ -12,6 +12,7 @@
 //! *Contract.* `server/etcdserver/api/v3rpc` of etcd v3.7.
 
 mod auth;
+mod buffered;
 mod call;
 mod cluster;
 pub(crate) mod concurrency;
@@ -152,7 +153,7 @@ async fn dispatch(
         Method::Txn => {
             wire::check_depth(&message)?;
             let request = call.open(message).await?;
-            txn::txn(&call.api, &call.caller, request).await
+            txn::txn(&call.api, &call.caller, request, encoding == Encoding::Identity).await
         }
         // A future is as large as its largest branch: that of the frequent calls stays small.
         _ => {

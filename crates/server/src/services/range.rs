@@ -23,20 +23,20 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use store::{RangeSummary, ReadError, View};
 use telemetry::trace::slow;
 
-use super::long_range;
 use super::stats::ResponseCounts;
 use super::stream::Stream;
+use super::{buffered, long_range};
 use crate::api::Api;
 use crate::auth::Caller;
 use crate::damage::ReadFailure;
-use crate::turns::{self, Turn};
+use crate::turns;
 
 /// What an executor reads for one request before the pool takes over.
 const SLICE_ROWS: usize = 128;
 const SLICE_BYTES: usize = 32 * 1024;
 
 /// Rows up to this size need no share of the memory limit.
-const SHORT_BYTES: usize = 256 * 1024;
+pub(super) const SHORT_BYTES: usize = 256 * 1024;
 
 /// How often a read of the newest revision is tried again when a compaction overtakes its view.
 pub(super) const NEWER_VIEWS_MAX: usize = 8;
@@ -121,7 +121,7 @@ async fn read(
     is_plain: bool,
 ) -> Result<EncodedResponse, Status> {
     if request.range_end.is_empty() {
-        return with_newest_view(api, |view| read_all(api, view, request, |_| {}));
+        return with_newest_view(api, |view| read_all(api, view, request));
     }
     if in_key_order(request) {
         let slice = with_newest_view(api, |view| first_slice(api, view, request))?;
@@ -135,63 +135,40 @@ async fn read(
     Box::pin(read_complete(api, request, is_plain)).await
 }
 
-/// Reads a response that is complete in memory before it is sent. Under a memory limit it is
-/// measured first, unless it is short.
+/// Reads a response that is complete in memory before it is sent.
 async fn read_complete(
     api: &Arc<Api>,
     request: &RangeRequest,
     is_plain: bool,
 ) -> Result<EncodedResponse, Status> {
-    let mut reserved = None;
-    if let Some(memory) = &api.memory {
-        let found = long_range::find_newest(api, request, SHORT_BYTES).await?;
-        let bytes = found.bytes();
-        match found.into_short(api) {
-            Some(response) => return Ok(response),
-            // A compressed response is made of the complete one.
-            None if is_plain => reserved = Some(memory.reserve(bytes).await?),
-            None => reserved = Some(memory.reserve(2 * bytes).await?),
-        }
-    }
-    let (reading, asked) = (Arc::clone(api), request.clone());
-    let read = move |turn: &mut Turn| {
-        with_newest_view(&reading, |view| {
-            read_all(&reading, view, &asked, |bytes| turn.read(bytes))
-        })
+    let sort_bytes = buffered::sort_bytes(api, &mut std::iter::once(request)).await?;
+    let read = |bytes_max| async move {
+        Ok(long_range::find_newest(api, request, bytes_max).await?.into_response(api))
     };
-    let response = if in_key_order(request) {
-        turns::work(read).await??
-    } else {
-        turns::work_at_once(read).await??
-    };
+    let (response, reserved) = buffered::read(api, sort_bytes, is_plain, read).await?;
     Ok(long_range::hold(response, reserved))
 }
 
-/// The complete response. `note` gets the bytes of each row.
-fn read_all(
-    api: &Api,
-    view: &View,
-    request: &RangeRequest,
-    mut note: impl FnMut(usize),
-) -> Result<EncodedResponse, ReadError> {
+/// The complete response.
+fn read_all(api: &Api, view: &View, request: &RangeRequest) -> Result<EncodedResponse, ReadError> {
     let mut rows = Rows::new();
-    let RangeSummary { count, more } = view.range(request, &mut |row| {
-        rows.push(row);
-        note(row.len());
-    })?;
+    let RangeSummary { count, more } = view.range(request, &mut |row| rows.push(row))?;
     let header = api.member.header(view.revision());
     Ok(rows.finish(Some(&header), more, count))
 }
 
+/// Whether the response has another order than the index.
+pub(super) fn is_sorted(request: &RangeRequest) -> bool {
+    request.sort_target != SortTarget::Key as i32 || request.sort_order == SortOrder::Descend as i32
+}
+
 /// Whether the rows can be read in the order of the response.
 pub(super) fn in_key_order(request: &RangeRequest) -> bool {
-    let by_key = request.sort_target == SortTarget::Key as i32
-        && request.sort_order != SortOrder::Descend as i32;
     let is_filtered = request.min_mod_revision != 0
         || request.max_mod_revision != 0
         || request.min_create_revision != 0
         || request.max_create_revision != 0;
-    by_key && !is_filtered && !request.count_only
+    !is_sorted(request) && !is_filtered && !request.count_only
 }
 
 /// The response to a read in key order, if it is short.
@@ -203,7 +180,7 @@ fn first_slice(
     let mut rows = Rows::new();
     let chunk =
         view.range_chunk(request, None, SLICE_ROWS, SLICE_BYTES, &mut |row| rows.push(row))?;
-    // At an old revision the keys that have changed since are counted one by one.
+    // At an old revision thousands of keys may have to be counted one by one.
     if chunk.resume.is_some() || (chunk.more && request.revision > 0) {
         return Ok(None);
     }

@@ -1,29 +1,34 @@
 //! Transactions.
 //!
 //! *Invariants.* An executor's thread reads single keys alone. Intervals are read, and their
-//! responses encoded, on the pool: writes of the same executor do not wait for that.
+//! responses encoded, on the pool: writes of the same executor do not wait for that. A long
+//! response of one that only reads is within the memory limit (`buffered`).
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use grpc::encoded::TxnRows;
+use grpc::encoded::{TxnRows, framed_len};
 use grpc::{EncodedResponse, Status};
 use node::requests::plan::Way;
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{ResponseHeader, TxnRequest};
+use proto::etcdserverpb::{RangeRequest, ResponseHeader, TxnRequest};
 use store::{Counts, TxnError, TxnPart, read_txn};
 use telemetry::trace::slow;
 
+use super::buffered::{self, Bounded};
+use super::long_range;
+use super::range::{SHORT_BYTES, with_newest_view};
 use super::stats::ResponseCounts;
 use crate::api::Api;
 use crate::auth::Caller;
 use crate::turns::{self, Turn};
 
-/// Runs a transaction.
+/// Runs a transaction. `is_plain`: the response is not compressed.
 pub(super) async fn txn(
     api: &Arc<Api>,
     caller: &Caller,
     request: TxnRequest,
+    is_plain: bool,
 ) -> Result<EncodedResponse, Status> {
     let way = api.plan(&request).await?;
     if way == Way::Propose {
@@ -31,7 +36,7 @@ pub(super) async fn txn(
         return api.answer::<TxnRequest>(response).map(|response| EncodedResponse::of(&response));
     }
     let asked = Instant::now();
-    let result = read_planned(api, caller, &request, way).await;
+    let result = read_planned(api, caller, &request, way, is_plain).await;
     let took = asked.elapsed();
     if took > api.options.live.thresholds.apply() {
         let result = result.as_ref().map_err(|status| &*status.message);
@@ -56,55 +61,87 @@ async fn read_planned(
     caller: &Caller,
     request: &TxnRequest,
     way: Way,
+    is_plain: bool,
 ) -> Result<Found, Status> {
     if way == Way::ConfirmedView {
         api.read_index().await?;
     }
     let began = Instant::now();
     let reader = api.admit_reader(caller, request).await?;
-    let (result, counts) = if reads_one_by_one(request) {
-        read_newest(api, request, &mut |_| {})
-    } else {
-        let (api, request) = (Arc::clone(api), request.clone());
-        let read =
-            move |turn: &mut Turn| read_newest(&api, &request, &mut |bytes| turn.read(bytes));
-        Box::pin(turns::work(read)).await?
-    };
+    let result = read(api, request, is_plain).await;
     reader.check(api, caller, request).await?;
-    api.metrics.count(counts);
     api.metrics.read_txn_seconds.observe(result.is_ok(), began.elapsed());
     result
 }
 
-/// Reads from the newest view. `note` gets the bytes of each row.
+async fn read(api: &Arc<Api>, request: &TxnRequest, is_plain: bool) -> Result<Found, Status> {
+    // Intervals may take long, and an executor's thread has other requests.
+    if ranges(request).all(|range| range.range_end.is_empty())
+        && let Bounded::Complete(found) = read_newest(api, request, SHORT_BYTES, &mut |_| {})?
+    {
+        return Ok(found);
+    }
+    Box::pin(read_on_pool(api, request, is_plain)).await
+}
+
+async fn read_on_pool(
+    api: &Arc<Api>,
+    request: &TxnRequest,
+    is_plain: bool,
+) -> Result<Found, Status> {
+    let sort_bytes = buffered::sort_bytes(api, &mut ranges(request)).await?;
+    let read = |bytes_max| {
+        let (api, request) = (Arc::clone(api), request.clone());
+        let read = move |turn: &mut Turn| {
+            read_newest(&api, &request, bytes_max, &mut |bytes| turn.read(bytes))
+        };
+        async { turns::work(read).await? }
+    };
+    let (found, reserved) = buffered::read(api, sort_bytes, is_plain, read).await?;
+    Ok(Found { response: long_range::hold(found.response, reserved), ..found })
+}
+
+/// Reads from the newest view, and holds no row begun after `bytes_max`. `note` gets the bytes of
+/// each.
 fn read_newest(
     api: &Api,
     request: &TxnRequest,
+    bytes_max: usize,
     note: &mut dyn FnMut(usize),
-) -> (Result<Found, Status>, Counts) {
+) -> Result<Bounded<Found>, Status> {
     let mut counts = Counts::default();
-    let found = super::range::with_newest_view(api, |view| {
+    let found = with_newest_view(api, |view| {
         counts = Counts::default();
-        let mut rows = TxnRows::default();
+        let (mut rows, mut bytes, mut is_complete) = (TxnRows::default(), 0, true);
         let header = ResponseHeader { revision: view.revision().get(), ..Default::default() };
         let succeeded = read_txn(view, request, &mut counts, &mut |part| match part {
             TxnPart::Row(row) => {
-                rows.push(row);
+                is_complete = bytes < bytes_max;
+                if is_complete {
+                    rows.push(row);
+                }
+                bytes += framed_len(row.len());
                 note(row.len());
             }
             TxnPart::End(summary) => rows.end_range(&header, summary.more, summary.count),
         })?;
+        if !is_complete {
+            return Ok(Bounded::TooLong(bytes));
+        }
         let (response, rows) = rows.finish(&api.member.header(view.revision()), succeeded);
-        Ok::<_, TxnError>(Found { response, rows })
+        Ok::<_, TxnError>(Bounded::Complete(Found { response, rows }))
     });
-    (found, counts)
+    // What is read again counts then.
+    if !matches!(found, Ok(Bounded::TooLong(_))) {
+        api.metrics.count(counts);
+    }
+    found
 }
 
-/// Whether a transaction reads single keys alone. Others may take long, and an executor's thread
-/// has other requests.
-fn reads_one_by_one(request: &TxnRequest) -> bool {
-    request.success.iter().chain(&request.failure).all(|op| match &op.request {
-        Some(Request::RequestRange(range)) => range.range_end.is_empty(),
-        _ => true,
+/// The ranges of both branches.
+fn ranges(request: &TxnRequest) -> impl Iterator<Item = &RangeRequest> + Send {
+    request.success.iter().chain(&request.failure).filter_map(|op| match &op.request {
+        Some(Request::RequestRange(range)) => Some(range),
+        _ => None,
     })
 }

@@ -31,6 +31,7 @@ mod range;
 mod recent;
 pub(crate) mod row;
 pub(crate) mod run;
+mod sort;
 mod sparse;
 mod timeline;
 pub(crate) mod txn;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  index ──(revisions of one hold of the lock)──► rows ──► sink         key order: streamed
-//!  index ──(revisions, the best so far)──► sort, cut ──► rows ──► sink  any other order
+//!  index ──(revisions, the best so far)──► sort, cut ──► rows ──► sink  any other order: `sort`
 //!  index ──(lengths of rows)──► what is left of a long answer           `chunk`
 //! ```
 //!
@@ -10,10 +10,8 @@
 //! 1. A stored row reaches the sink as the bytes it is stored as: it is copied by the sink, once.
 //! 2. What a request filters and sorts by, save values, is in the index; rows that are not
 //!    answered are not read.
-//! 3. With a limit, a sort holds few more keys than are answered; the last keys are found by the
-//!    totals of the index (`count`), those that changed last by its newest changes (`recent`).
-//! 4. On an error, what the sink was given is void.
-//! 5. A read of keys alone leaves out the values and nothing else. Only of keys that have, or had,
+//! 3. On an error, what the sink was given is void.
+//! 4. A read of keys alone leaves out the values and nothing else. Only of keys that have, or had,
 //!    a lease is the row read for it.
 //!
 //! *Contract.* `server/etcdserver/txn/range.go` and `rangeKeys` of
@@ -26,10 +24,9 @@ use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
-use super::count::{self, Skipped};
+use super::count;
 use super::index::{self, End};
 use super::key_index::Found;
-use super::recent;
 use super::revision::RevKey;
 use super::row::Parts;
 use super::view::View;
@@ -60,33 +57,12 @@ impl AsRef<[u8]> for Answer<'_> {
     }
 }
 
-type Sink<'a> = dyn FnMut(Answer<'_>) -> Result<(), ReadError> + 'a;
-
-/// Candidates, beside twice the limit, that are held before the worst are dropped.
-const CANDIDATES_MIN: usize = 1024;
-
-/// A row that waits for the sort.
-struct Candidate {
-    found: Found,
-    /// Only when the row will be made from the index.
-    key: Box<[u8]>,
-    /// Only when the sort is by value.
-    row: Bytes,
-}
-
-/// What a sort begins with.
-struct Gathered {
-    candidates: Vec<Candidate>,
-    /// How many keys the interval holds.
-    count: i64,
-    /// The limit cuts candidates off.
-    more: bool,
-}
+pub(super) type Sink<'a> = dyn FnMut(Answer<'_>) -> Result<(), ReadError> + 'a;
 
 /// A request, understood.
 #[derive(Clone, Copy)]
 pub(super) struct Plan<'a> {
-    request: &'a RangeRequest,
+    pub(super) request: &'a RangeRequest,
     pub(super) end: End<'a>,
     pub(super) at: Revision,
     /// Rows are made from the index, as far as it knows what is in them.
@@ -94,12 +70,12 @@ pub(super) struct Plan<'a> {
     /// The limit, when there is one.
     pub(super) limit: Option<usize>,
     /// Keys that have not changed since are filtered out.
-    since: Revision,
-    order: Order,
+    pub(super) since: Revision,
+    pub(super) order: Order,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Order {
+pub(super) enum Order {
     /// As the index has them.
     ByKey,
     Sorted {
@@ -137,7 +113,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn passes(&self, found: &Found) -> bool {
+    pub(super) fn passes(&self, found: &Found) -> bool {
         let (request, modified, create) = (self.request, found.modified.main.0, found.create.0);
         let within = |min: i64, max: i64, revision: i64| {
             (min == 0 || revision >= min) && (max == 0 || revision <= max)
@@ -147,7 +123,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-fn has_filters(request: &RangeRequest) -> bool {
+pub(super) fn has_filters(request: &RangeRequest) -> bool {
     request.min_mod_revision != 0
         || request.max_mod_revision != 0
         || request.min_create_revision != 0
@@ -372,202 +348,4 @@ impl View {
         }
         Ok(index::visit_once(&self.core.index, from, plan.end, plan.at, plan.since, show)?)
     }
-
-    /// How many keys a sort need not look at, and where it begins.
-    fn start_of_sort(
-        &self,
-        plan: &Plan<'_>,
-        target: i32,
-        descend: bool,
-    ) -> Result<Skipped, ReadError> {
-        let (start, index) = (&plan.request.key, &self.core.index);
-        if let Some(limit) = plan.limit
-            && is_by_key(target)
-            && descend
-            && !has_filters(plan.request)
-        {
-            let surplus = count::count(index, start, plan.end, plan.at)?.saturating_sub(limit);
-            if surplus > 0 {
-                return Ok(count::skip(index, start, plan.end, plan.at, surplus)?);
-            }
-        }
-        Ok(Skipped { keys: 0, next: Some(start[..].into()) })
-    }
-
-    /// The keys that a sort by revisions would put first, found by the newest changes in the index.
-    fn latest(&self, plan: &Plan<'_>, target: i32) -> Result<Option<Gathered>, ReadError> {
-        let by_creation = target == SortTarget::Create as i32;
-        let (Some(limit), true) = (plan.limit, by_creation || target == SortTarget::Mod as i32)
-        else {
-            return Ok(None);
-        };
-        let rank = |found: &Found| {
-            let revision = if by_creation { found.create } else { found.modified.main };
-            plan.passes(found).then_some(revision)
-        };
-        let (index, start) = (&self.core.index, &plan.request.key);
-        // One more tells whether there are more.
-        let max = limit.saturating_add(1);
-        let Some(latest) = recent::latest(index, start, plan.end, plan.at, max, rank)? else {
-            return Ok(None);
-        };
-        let candidate = |(key, found)| Candidate { found, key, row: Bytes::new() };
-        let candidates: Vec<_> = latest.into_iter().map(candidate).collect();
-        let count = self.count_from(start, plan.end, plan.at)?;
-        Ok(Some(Gathered { more: candidates.len() > limit, candidates, count }))
-    }
-
-    /// Looks at every key that a sort has to.
-    fn gather(
-        &self,
-        plan: &Plan<'_>,
-        target: i32,
-        descend: bool,
-        limit_first: bool,
-    ) -> Result<Gathered, ReadError> {
-        let by_value = target == SortTarget::Value as i32;
-        let first = plan.limit.filter(|_| limit_first).map(|limit| limit.saturating_add(1));
-        // Values are not known yet: all candidates are held.
-        let best = plan.limit.filter(|_| !limit_first && !by_value);
-        let mut candidates = Vec::new();
-        let (mut rest, mut passed) = (None::<Box<[u8]>>, 0);
-        let Skipped { keys: skipped, next: mut from } =
-            self.start_of_sort(plan, target, descend)?;
-        let mut count = skipped as i64;
-        while let Some(start) = from {
-            from = self.visit_piece(plan, &start, |key, found| {
-                if first.is_some_and(|first| candidates.len() >= first) {
-                    rest = Some(key.into());
-                    return false;
-                }
-                count += 1;
-                if plan.passes(&found) {
-                    let key = if plan.from_index { key.into() } else { Box::default() };
-                    candidates.push(Candidate { found, key, row: Bytes::new() });
-                    passed += 1;
-                }
-                true
-            })?;
-            if let Some(best) = best
-                && candidates.len() > best.saturating_mul(2).saturating_add(CANDIDATES_MIN)
-            {
-                keep_best(&mut candidates, best, target, descend)?;
-            }
-        }
-        if let Some(rest) = rest {
-            count += self.count_from(&rest, plan.end, plan.at)?;
-        } else if plan.since > Revision(0) {
-            // Not all keys were seen.
-            count = self.count_from(&plan.request.key, plan.end, plan.at)?;
-        }
-        let more = skipped > 0 || plan.limit.is_some_and(|limit| passed > limit);
-        Ok(Gathered { candidates, count, more })
-    }
-
-    fn sorted(
-        &self,
-        plan: &Plan<'_>,
-        target: i32,
-        descend: bool,
-        limit_first: bool,
-        sink: &mut Sink<'_>,
-    ) -> Result<RangeSummary, ReadError> {
-        let by_value = target == SortTarget::Value as i32;
-        let latest =
-            if descend && plan.end != End::Single { self.latest(plan, target)? } else { None };
-        let Gathered { mut candidates, count, more } = match latest {
-            Some(latest) => latest,
-            None => self.gather(plan, target, descend, limit_first)?,
-        };
-        let mut reader = self.tables.reader();
-        if by_value {
-            for candidate in &mut candidates {
-                candidate.row = stored(&mut reader, candidate.found.modified)?;
-            }
-        }
-        sort(&mut candidates, target, descend)?;
-        let cut = plan.limit.unwrap_or(usize::MAX);
-        let mut made = Vec::new();
-        for candidate in candidates.into_iter().take(cut) {
-            made.clear();
-            if plan.from_index {
-                make_or_strip(&mut reader, &candidate.key, &candidate.found, &mut made)?;
-                sink(Answer::Made(&made))?;
-            } else if by_value && plan.request.keys_only {
-                let parts = value_of(&candidate)?;
-                Parts { value: &[], ..parts }.write(&mut made);
-                sink(Answer::Made(&made))?;
-            } else if by_value {
-                sink(Answer::Stored(candidate.row))?;
-            } else {
-                sink(Answer::Stored(stored(&mut reader, candidate.found.modified)?))?;
-            }
-        }
-        Ok(RangeSummary { count, more })
-    }
-}
-
-fn value_of(candidate: &Candidate) -> Result<Parts<'_>, ReadError> {
-    let damage = Damage::RowMalformed(candidate.found.modified);
-    Parts::read(&candidate.row).ok_or_else(|| damage.into())
-}
-
-/// Whether a sort leaves the order of keys, or turns it round.
-fn is_by_key(target: i32) -> bool {
-    use SortTarget::{Create, Mod, Value, Version};
-    // Targets that etcd does not know are refused before they are proposed.
-    !matches!(SortTarget::try_from(target), Ok(Version | Create | Mod | Value))
-}
-
-/// Drops candidates that a limit would cut off.
-fn keep_best(
-    candidates: &mut Vec<Candidate>,
-    best: usize,
-    target: i32,
-    descend: bool,
-) -> Result<(), ReadError> {
-    if is_by_key(target) && descend {
-        candidates.drain(..candidates.len() - best);
-        return Ok(());
-    }
-    sort(candidates, target, descend)?;
-    candidates.truncate(best);
-    Ok(())
-}
-
-/// Sorts by the target; equal ones stay in key order, also when descending.
-fn sort(candidates: &mut [Candidate], target: i32, descend: bool) -> Result<(), ReadError> {
-    let by = |candidates: &mut [Candidate], number: fn(&Candidate) -> i64| {
-        if descend {
-            candidates.sort_by_key(|candidate| std::cmp::Reverse(number(candidate)));
-        } else {
-            candidates.sort_by_key(number);
-        }
-    };
-    match SortTarget::try_from(target) {
-        Ok(SortTarget::Version) => by(candidates, |candidate| candidate.found.version),
-        Ok(SortTarget::Create) => by(candidates, |candidate| candidate.found.create.0),
-        Ok(SortTarget::Mod) => by(candidates, |candidate| candidate.found.modified.main.0),
-        Ok(SortTarget::Value) => {
-            for candidate in &*candidates {
-                value_of(candidate)?;
-            }
-            let value = |candidate: &Candidate| {
-                let parts = Parts::read(&candidate.row).unwrap_or_default();
-                candidate.row.slice_ref(parts.value)
-            };
-            if descend {
-                candidates.sort_by_cached_key(|candidate| std::cmp::Reverse(value(candidate)));
-            } else {
-                candidates.sort_by_cached_key(value);
-            }
-        }
-        // They came in key order; no two are equal.
-        Ok(SortTarget::Key) | Err(_) => {
-            if descend {
-                candidates.reverse();
-            }
-        }
-    }
-    Ok(())
 }
