@@ -2,7 +2,8 @@
 //!
 //! A commit costs two syncs. The first makes the new pages durable, the second the meta page that
 //! names them. One sync would not do: the disk may reorder what lies between two syncs, so the
-//! meta page could become durable before a page it names.
+//! meta page could become durable before a page it names. A large commit syncs between its pages,
+//! too, for the sake of the log.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -34,7 +35,12 @@ const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
 /// A bucket that takes no more than this part of a page is stored inline in its value.
 const INLINE_PART: usize = 4;
 /// Neighbouring pages are written by one call up to this size.
-const WRITE_BYTES_MAX: usize = 1 << 20;
+const WRITE_BYTES_MAX: usize = 128 << 10;
+/// A commit syncs each time it has written this much: a sync of the log on the same disk waits for
+/// all that the disk was given before it.
+const SYNC_BYTES: usize = 512 << 10;
+/// But no more often than this, so that a disk whose syncs are slow keeps up.
+const SYNCS_MAX: usize = 16;
 /// The file grows by an eighth, but by no less and no more than this at a time.
 const GROW_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=16 << 20;
 /// It is shrunk by itself when so much more of it is free at the end.
@@ -359,7 +365,9 @@ impl Database {
     /// Writes pages in the order of the file, neighbours together, and makes them durable.
     fn write_pages(&self, pages: &BTreeMap<u64, Page>) -> Result<(), Error> {
         let mut buffer: Vec<u8> = Vec::new();
-        let mut start = 0;
+        let all: usize = pages.values().map(|page| page.bytes().len()).sum();
+        let unsynced_max = SYNC_BYTES.max(all.div_ceil(SYNCS_MAX));
+        let (mut start, mut unsynced) = (0, 0);
         for (id, page) in pages {
             let offset = PageId(*id).offset(self.pager.page_size);
             let bytes = page.bytes();
@@ -368,7 +376,12 @@ impl Database {
                 self.write_at(&buffer, start)?;
                 buffer.clear();
                 start = offset;
+                if unsynced >= unsynced_max {
+                    self.sync(PageId(*id))?;
+                    unsynced = 0;
+                }
             }
+            unsynced += bytes.len();
             if bytes.len() >= WRITE_BYTES_MAX {
                 self.write_at(bytes, offset)?;
                 start = offset + bytes.len() as u64;
