@@ -192,9 +192,10 @@ impl Rows {
         *self = Self::new();
     }
 
-    /// Rows that continue a response whose head was sent already.
-    pub fn continued() -> Self {
-        Self { full: VecDeque::new(), piece: BytesMut::new(), bytes: 0, rows: 0 }
+    /// Rows that continue a response whose head was sent already, with room for `bytes` in one
+    /// piece: one that grows is copied.
+    pub fn continued(bytes: usize) -> Self {
+        Self { full: VecDeque::new(), piece: BytesMut::with_capacity(bytes), bytes: 0, rows: 0 }
     }
 
     /// The pieces of such a continuation.
@@ -371,7 +372,7 @@ mod tests {
         let header = ResponseHeader { member_id: 9, revision: 3, ..Default::default() };
         let kvs: Vec<_> = (0..8).map(|number| kv(50_000 * number)).collect();
         let (held, left) = kvs.split_at(5);
-        let (mut rows, mut others, mut rest) = (Rows::new(), Rows::continued(), 0);
+        let (mut rows, mut others, mut rest) = (Rows::new(), Rows::continued(300_000), 0);
         for kv in held {
             rows.push(&kv.encode_to_vec());
         }

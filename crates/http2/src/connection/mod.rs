@@ -35,7 +35,7 @@ use crate::stream::Stream;
 pub(crate) const OUTPUT_BYTES_MAX: usize = 256 * 1_024;
 
 /// The same for long data: a short response that comes next leaves before the rest of it.
-pub(crate) const LONG_OUTPUT_BYTES_MAX: usize = 64 * 1_024;
+pub(crate) const LONG_OUTPUT_BYTES_MAX: usize = 192 * 1_024;
 
 /// Data beyond this is long.
 pub const SHORT_BYTES_MAX: usize = 16 * 1_024;

@@ -45,8 +45,11 @@ static HOLDERS: Semaphore = Semaphore::const_new(HOLDERS_MAX);
 /// Rows of one piece in bytes; a longer row makes it longer.
 const PIECE_BYTES: usize = 256 * 1024;
 
+/// The same of a response that holds many rows: each piece wakes two threads.
+const HOLDER_PIECE_BYTES: usize = 2 * PIECE_BYTES;
+
 /// Pieces that wait for the connection.
-const PIECES_AHEAD: usize = 4;
+const PIECES_AHEAD: usize = 1;
 
 /// The memory of a response that holds many rows, with what of them is being converted and sent.
 const HOLDER_BYTES: usize = 2 * HELD_BYTES_MAX;
@@ -136,8 +139,11 @@ pub(super) async fn range(
     request: RangeRequest,
 ) -> Result<EncodedResponse, Status> {
     let (holder, memory) = admit(api).await?;
-    let (held_bytes_max, pieces_ahead) =
-        if holder.is_some() { (HELD_BYTES_MAX, PIECES_AHEAD) } else { (PIECE_BYTES, 1) };
+    let (held_bytes_max, piece_bytes) = if holder.is_some() {
+        (HELD_BYTES_MAX, HOLDER_PIECE_BYTES)
+    } else {
+        (PIECE_BYTES, PIECE_BYTES)
+    };
     let permit = Arc::new(Permit { _holder: holder, _memory: memory.clone() });
     let found = find_newest(api, &request, held_bytes_max).await?;
     let Found { held, rest, resume, summary, revision } = found;
@@ -152,8 +158,9 @@ pub(super) async fn range(
     }
     let (first, tail, bytes) = held.begin(&header, rest, more, count);
     let first = first.into_iter().map(|rows| hold_rows(rows, &permit)).collect();
-    let (items, others) = mpsc::channel(pieces_ahead);
-    let rows = Rest { api: Arc::clone(api), request, resume, left: rest, _memory: memory };
+    let (items, others) = mpsc::channel(PIECES_AHEAD);
+    let rows =
+        Rest { api: Arc::clone(api), request, resume, left: rest, piece_bytes, _memory: memory };
     tokio::spawn(rows.send(tail, items));
     Ok(EncodedResponse::Long { first, rest: others, bytes })
 }
@@ -221,6 +228,7 @@ struct Rest {
     resume: Option<Resume>,
     /// Bytes that are announced and not sent yet.
     left: usize,
+    piece_bytes: usize,
     _memory: Option<Reserved>,
 }
 
@@ -234,7 +242,8 @@ impl Rest {
     async fn send_rows(&mut self, tail: Bytes, items: &mpsc::Sender<Item>) -> Result<(), Status> {
         while let Some(resume) = self.resume.take() {
             let (api, request) = (Arc::clone(&self.api), self.request.clone());
-            let read = turns::work(move |_| read_piece(&api, &request, &resume));
+            let bytes = self.piece_bytes.min(self.left);
+            let read = turns::work(move |_| read_piece(&api, &request, &resume, bytes));
             let piece = read.await?.map_err(ReadFailure::refuse)?;
             self.left = self.left.checked_sub(piece.bytes).ok_or_else(changed)?;
             for rows in piece.rows.into_iter().filter(|rows| !rows.is_empty()) {
@@ -266,10 +275,16 @@ struct Piece {
 }
 
 /// Reads the next piece.
-fn read_piece(api: &Api, request: &RangeRequest, resume: &Resume) -> Result<Piece, ReadError> {
-    let mut rows = Rows::continued();
+fn read_piece(
+    api: &Api,
+    request: &RangeRequest,
+    resume: &Resume,
+    bytes: usize,
+) -> Result<Piece, ReadError> {
+    // With room for the frames of rows, and for the last one.
+    let mut rows = Rows::continued(bytes + bytes / 4);
     let mut push = |row: &[u8]| rows.push(row);
     let chunk =
-        api.store.view().range_chunk(request, Some(resume), usize::MAX, PIECE_BYTES, &mut push)?;
+        api.store.view().range_chunk(request, Some(resume), usize::MAX, bytes, &mut push)?;
     Ok(Piece { bytes: rows.bytes(), rows: rows.into_pieces(), resume: chunk.resume })
 }

@@ -100,13 +100,18 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(number)
 }
 
-/// The order of keys. Most, revisions above all, differ in the first eight bytes: no call then.
+/// The order of keys. Most differ in the first eight bytes, and the changes of a transaction in the
+/// nine after them: no call then.
 #[inline]
-fn compare(one: &[u8], other: &[u8]) -> Ordering {
+pub(super) fn compare(one: &[u8], other: &[u8]) -> Ordering {
     match (one.first_chunk(), other.first_chunk()) {
         (Some(first), Some(second)) if first != second => {
             u64::from_be_bytes(*first).cmp(&u64::from_be_bytes(*second))
         }
+        (Some(_), Some(_)) => match (one[1..].try_into(), other[1..].try_into()) {
+            (Ok(first), Ok(second)) => u128::from_be_bytes(first).cmp(&u128::from_be_bytes(second)),
+            _ => one.cmp(other),
+        },
         _ => one.cmp(other),
     }
 }
@@ -570,5 +575,15 @@ mod tests {
         assert_eq!(parse_freelist(&bytes).unwrap(), expected);
         bytes[HEADER + 7] = 0xff;
         assert!(parse_freelist(&bytes).is_err());
+    }
+
+    #[test]
+    fn keys_are_in_the_order_of_their_bytes() {
+        let key = |len, odd| (0..len).map(|at| if at == odd { 200 } else { 7 }).collect();
+        let keys: Vec<Vec<u8>> =
+            (0..20).flat_map(|len| (0..=len).map(move |odd| key(len, odd))).collect();
+        for one in &keys {
+            assert!(keys.iter().all(|other| compare(one, other) == one.cmp(other)), "{one:?}");
+        }
     }
 }

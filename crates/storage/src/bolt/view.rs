@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::error::Error;
 use super::image::Image;
 use super::meta::Meta;
-use super::page::{BUCKET, DEPTH_MAX, Fault, Page, PageId};
+use super::page::{BUCKET, DEPTH_MAX, Fault, Page, PageId, compare};
 use super::pager::Pager;
 use super::reach::Root;
 use super::scan::Scan;
@@ -275,22 +275,38 @@ impl Lookup {
                 return Ok(found);
             }
             let elements = page.elements();
+            let next = *last + 1;
             *last = elements.child_near(*last, key);
+            let is_sequential = *last == next;
             let child = elements.child(*last);
             if self.path.get(depth + 1).is_none_or(|(below, _)| below.id() != child) {
                 self.path.truncate(depth + 1);
-                self.path.push((self.view.page(child)?, 0));
+                let page = self.view.page(child)?;
+                if is_sequential {
+                    prefetch(&page);
+                }
+                self.path.push((page, 0));
             }
         }
         Err(self.view.pager().misshapen(self.path[0].0.id()))
     }
 }
 
+/// Brings the first 4 KiB of a page into the processor's cache. These loads do not depend on each
+/// other, and wait for the memory together; those of a search wait one after the other.
+fn prefetch(page: &Page) {
+    const LINE_BYTES: usize = 64;
+    let lines = page.bytes().chunks_exact(LINE_BYTES).take(4096 / LINE_BYTES);
+    std::hint::black_box(lines.fold(0, |all, line| all ^ line[0]));
+}
+
 /// Whether `key`, if it exists, is on this leaf.
 #[inline]
 fn covers(leaf: &Page, key: &[u8]) -> bool {
     let elements = leaf.elements();
-    leaf.len() > 0 && elements.key(0) <= key && key <= elements.key(leaf.len() - 1)
+    leaf.len() > 0
+        && compare(key, elements.key(leaf.len() - 1)).is_le()
+        && compare(elements.key(0), key).is_le()
 }
 
 #[inline]

@@ -97,7 +97,7 @@ impl Index {
                     (count, left) = (count + live, left - 1);
                     continue;
                 }
-                let slots = chunk.within(from, end);
+                let slots = if is_inside { chunk.slots() } else { chunk.within(from, end) };
                 for slot in slots {
                     if left == 0 || count == keys {
                         return (count, Some(chunk.key(slot).into()));

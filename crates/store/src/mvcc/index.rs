@@ -238,11 +238,11 @@ impl Index {
                 left -= 1;
                 continue;
             }
-            for (lower, chunk, _) in overlapping(&group.chunks, from, end) {
+            for (lower, chunk, is_inside) in overlapping(&group.chunks, from, end) {
                 if left == 0 {
                     return Some(lower.into());
                 }
-                let slots = chunk.within(from, end);
+                let slots = if is_inside { chunk.slots() } else { chunk.within(from, end) };
                 if chunk.totals().newest() < since || slots.is_empty() {
                     left -= 1;
                     continue;
