@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"quorate/compat/harness"
 )
@@ -28,6 +30,8 @@ const (
 	crowdRounds = 5
 	// What watchers that do not read may take of a member's memory (full size only).
 	crowdGrowthMax = 1024 // MiB
+	// The number of WatchResponse.events.
+	eventsField = 11
 )
 
 // TestWatchCrowd measures what somebody who writes notices of a watcher that is far behind, and of many that do
@@ -53,7 +57,7 @@ func TestWatchCrowd(t *testing.T) {
 func watchCrowd(t *testing.T, kind harness.Kind, behind, stuck int) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
 	defer cancel()
-	m, neighbour := withHistory(ctx, t, kind, behind), withHistory(ctx, t, kind, behind)
+	m := withHistory(ctx, t, kind, behind)
 	c := caller(t, m)
 	c.Ctx = ctx
 	report := func(what string, took []time.Duration) {
@@ -68,16 +72,21 @@ func watchCrowd(t *testing.T, kind harness.Kind, behind, stuck int) {
 	client := m.Client()
 	defer client.Close()
 
-	var quiet, beside, during []time.Duration
+	var quiet, during []time.Duration
+	var ratios []float64
 	for range rounds {
-		quiet = append(quiet, writes(t, client, time.After(phase))...)
-		beside = append(beside, writes(t, client, readElsewhere(ctx, t, neighbour, behind))...)
-		during = append(during, writes(t, client, readElsewhere(ctx, t, m, behind))...)
+		// Quiet on both sides: the speed of a shared disk drifts.
+		around := writes(t, client, time.After(phase))
+		beside := writes(t, client, readElsewhere(ctx, t, m, behind))
+		around = append(around, writes(t, client, time.After(phase))...)
+		slices.Sort(around)
+		ratios = append(ratios, float64(p99(beside))/float64(p99(around)))
+		quiet, during = append(quiet, around...), append(during, beside...)
 	}
 	report("in quiet", quiet)
-	report(fmt.Sprintf("while a watcher of another member catches up on %d revisions", behind), beside)
 	report(fmt.Sprintf("while a watcher catches up on %d revisions", behind), during)
-	neighbour.Kill()
+	slices.Sort(ratios)
+	t.Logf("evidence: %s: p99 of puts beside that watcher, to that in quiet, by rounds: %.2f", kind, ratios)
 
 	if err := m.ForgetPeak(); err != nil {
 		t.Fatal(err)
@@ -144,7 +153,8 @@ func readElsewhere(ctx context.Context, t *testing.T, m *harness.Member, events 
 	return caughtUp
 }
 
-// readHistory watches everything from the first revision on until it has had so many events.
+// readHistory watches everything from the first revision on until it has had so many events. It only counts
+// them: to decode them takes more of the machine than to send them.
 func readHistory(ctx context.Context, endpoint string, events int) error {
 	conn, err := grpc.NewClient(endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -156,11 +166,16 @@ func readHistory(ctx context.Context, endpoint string, events int) error {
 		return err
 	}
 	for events > 0 {
-		p, err := stream.Recv()
-		if err != nil {
+		var p emptypb.Empty
+		if err := stream.RecvMsg(&p); err != nil {
 			return err
 		}
-		events -= len(p.Events)
+		for fields := p.ProtoReflect().GetUnknown(); len(fields) > 0; {
+			number, _, length := protowire.ConsumeField(fields)
+			if fields = fields[length:]; number == eventsField {
+				events--
+			}
+		}
 	}
 	return nil
 }

@@ -40,6 +40,14 @@ const BUILD: Line = line(".", &[], &["cargo", "build", "--release"]);
 /// Figures are those of what is published.
 const DIST: Line = line(".", &[], &["cargo", "xtask", "dist"]);
 
+/// The settings of `TestWatchCrowd`; without the first one its directories are on the disk.
+const CROWD: &[(&str, &str)] = &[
+    ("TMPDIR", "/dev/shm"),
+    ("QUORATE_BIN", "../target/dist/quorate"),
+    ("COMPAT_BEHIND", "500000/5000"),
+    ("COMPAT_STUCK", "1000/50"),
+];
+
 /// A complete member on the simulated disk, without other processes.
 const CRASH_TESTS: &[&str] =
     &["cargo", "test", "--release", "-p", "worker", "--test", "it", "--", "--nocapture", "crash::"];
@@ -166,20 +174,28 @@ pub(super) const PROOFS: &[Proof] = &[
     Proof {
         name: "scale",
         claim: "What each kind of request costs as the store grows, beside real etcd; how long a \
-                hundred thousand leases take that end in one second; what others notice of a \
-                watcher that is far behind, and of many that do not read.",
+                hundred thousand leases take that end in one second.",
         commands: &[
             DIST,
             compat!(
-                "^(TestGrowth|TestLeaseStorm|TestWatchCrowd)$",
+                "^(TestGrowth|TestLeaseStorm)$",
                 &[
                     ("QUORATE_BIN", "../target/dist/quorate"),
                     ("COMPAT_GROWTH", "10000,100000,1000000,10000000/1000,3000"),
                     ("COMPAT_LEASES", "1000000/2000"),
-                    ("COMPAT_BEHIND", "500000/5000"),
-                    ("COMPAT_STUCK", "1000/50"),
                 ]
             ),
+        ],
+    },
+    Proof {
+        name: "watchers",
+        claim: "What a writer notices of a watcher that is far behind, and of many that do not \
+                read: beside real etcd, then once more with the data directory in memory, where the \
+                disk's own pauses are not among the slowest writes.",
+        commands: &[
+            DIST,
+            compat!("^TestWatchCrowd$", CROWD.split_at(1).1),
+            compat!("^TestWatchCrowd$/quorate", CROWD),
         ],
     },
     Proof {

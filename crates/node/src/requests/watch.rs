@@ -97,6 +97,8 @@ pub struct WatchStream {
     is_far_behind: bool,
     /// Slices that are scanned before the index is searched again.
     scans_left: u32,
+    /// Revisions of history that the last slice has covered.
+    covered: u64,
     /// What events of history take that wait to be sent; those that watchers share count once.
     held_bytes: Arc<AtomicUsize>,
     next_id: i64,
@@ -119,6 +121,7 @@ impl WatchStream {
             catching_up: BTreeSet::new(),
             is_far_behind: false,
             scans_left: 0,
+            covered: 0,
             held_bytes: Arc::default(),
             next_id: 0,
             limits,
@@ -312,11 +315,15 @@ impl WatchStream {
     /// Takes what the hub has queued, and reads one slice of history for the watchers that lagged
     /// before. True when there is more to read at once; otherwise `waker` is called when there is.
     pub fn poll(&mut self, waker: &Waker) -> Result<bool, ReadError> {
+        self.poll_with(waker, usize::MAX)
+    }
+
+    fn poll_with(&mut self, waker: &Waker, revisions_max: usize) -> Result<bool, ReadError> {
         let is_behind = self.is_behind();
         let drained = self.queue.drain(waker);
         self.deliver_all(drained);
         if is_behind {
-            self.catch_up()?;
+            self.catch_up(revisions_max)?;
         }
         self.is_far_behind = is_behind && self.is_behind();
         Ok(self.is_behind())
@@ -331,6 +338,18 @@ impl WatchStream {
     /// Whether watchers still lag after the last poll: the next ones are work for a while.
     pub fn is_far_behind(&self) -> bool {
         self.is_far_behind
+    }
+
+    /// Polls once, with a slice of no more than `revisions_max`, and takes the responses. No waker
+    /// is left: the next poll takes what has come meanwhile.
+    pub fn read_history(&mut self, revisions_max: usize) -> Result<Vec<Response>, ReadError> {
+        self.poll_with(Waker::noop(), revisions_max)?;
+        Ok(self.take_responses())
+    }
+
+    /// How many revisions the last slice of history has covered.
+    pub fn covered(&self) -> u64 {
+        self.covered
     }
 
     /// Polls as [`WatchStream::poll`] does until there are responses, or more to read at once, and

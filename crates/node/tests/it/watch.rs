@@ -424,3 +424,34 @@ fn progress_is_reported_only_when_it_is_true() {
         "one begins in the future"
     );
 }
+
+#[test]
+fn the_history_of_few_keys_is_found_without_a_scan() {
+    let mut member = Member::new();
+    for number in 0..3000 {
+        let key = if number % 1000 == 500 { format!("rare/{number}") } else { format!("{number}") };
+        member.txn(vec![put(&key, "v")]);
+    }
+    member.txn(vec![delete("rare/500", "")]);
+    let read = |key: &'static str, range_end: &'static str| {
+        let mut session = session(&member.shared());
+        let (key, range_end) = (key.into(), range_end.into());
+        session.handle(create(WatchCreateRequest {
+            key,
+            range_end,
+            start_revision: 1,
+            ..<_>::default()
+        }));
+        let (mut slices, mut responses) = (0, Vec::new());
+        while session.is_behind() {
+            slices += 1;
+            responses.extend(session.read_history(100).unwrap());
+        }
+        let revisions = |response| events(response).iter().map(revision).collect::<Vec<_>>();
+        (slices, responses[1..].iter().map(revisions).collect::<Vec<_>>())
+    };
+    assert_eq!(read("rare/500", ""), (1, vec![vec![502, 3002]]));
+    assert_eq!(read("rare/", "rare0"), (1, vec![vec![502, 1502, 2502, 3002]]));
+    let all: Vec<_> = (2..=3002).collect();
+    assert_eq!(read("\0", "\0"), (31, all.chunks(1000).map(Vec::from).collect()));
+}

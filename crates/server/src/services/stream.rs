@@ -1,6 +1,7 @@
 //! The sending side of a streaming call.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use base::MemberId;
 use bytes::{Bytes, BytesMut};
@@ -10,6 +11,7 @@ use grpc::{Item, Status};
 use node::requests::{Code, Rejected};
 use prost::Message;
 use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
 
 use super::call::Call;
 use crate::core::Phase;
@@ -70,11 +72,13 @@ impl Stream {
         self.gathered.extend_from_slice(bytes);
     }
 
-    /// Sends one message of `length` bytes whose parts are encoded while it is sent.
+    /// Sends one message of `length` bytes whose parts are encoded while it is sent, evenly over
+    /// the time of `spread`.
     pub(super) async fn push_parts(
         &mut self,
         length: usize,
         parts: impl Iterator<Item = Result<Bytes, Status>>,
+        spread: Duration,
     ) -> Result<(), Status> {
         self.call.sent(length);
         self.flush().await?;
@@ -87,8 +91,14 @@ impl Stream {
             let framed = encoded::compress(pieces).await?;
             return self.send(Item::Message(framed)).await;
         }
+        let (begun, mut sent) = (Instant::now(), 0);
         for part in parts {
             let part = part?;
+            let due = begun + spread.mul_f64(sent as f64 / length as f64);
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
+            sent += part.len();
             if part.len() < ITEM_BYTES / 2 {
                 self.gather(&part);
                 if self.gathered.len() < ITEM_BYTES {

@@ -5,7 +5,7 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use base::Revision;
@@ -152,20 +152,9 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
             () = pace.wait(sender.drained()), if is_behind => Next::Slice,
         };
         if let Next::Slice = next {
-            pace.begin(Instant::now().into(), api.store.view().revision());
-            // Nobody waits for the waker: the next poll takes what has come meanwhile.
             let responses;
-            if session.is_far_behind() {
-                let read = turns::work(move |_| {
-                    let responses = session.poll_responses(Waker::noop());
-                    (session, responses)
-                });
-                (session, responses) = read.await?;
-            } else {
-                responses = session.poll_responses(Waker::noop());
-            }
-            let Poll::Ready(responses) = responses else { continue };
-            next = Next::Responses(responses.map_err(ReadError::refuse)?);
+            (session, responses) = read_slice(&api, session, &mut pace).await?;
+            next = Next::Responses(responses);
         }
         match next {
             Next::Slice => {}
@@ -206,19 +195,45 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
                 }
                 let begun = Instant::now();
                 for response in &responses {
-                    send(stream, response).await.map_err(canceled)?;
+                    send(stream, response, &mut pace).await.map_err(canceled)?;
                 }
                 stream.flush().await.map_err(canceled)?;
-                if session.is_far_behind() {
-                    pace.end(Instant::now().into());
-                }
                 measure(&api.metrics.watch_loop, &responses, begun.elapsed());
+                if session.is_far_behind() {
+                    free(responses).await?;
+                }
                 gauge.set(session.watchers());
                 // A watcher that catches up must not block the executor.
                 tokio::task::yield_now().await;
             }
         }
     }
+}
+
+/// Reads the next slice of history: the first one here, further ones beside requests.
+async fn read_slice(
+    api: &Api,
+    mut session: WatchStream,
+    pace: &mut Pace,
+) -> Result<(WatchStream, Vec<Response>), Status> {
+    let (begun, is_far_behind) = (Instant::now(), session.is_far_behind());
+    let revisions_max = pace.begin(begun.into(), api.store.revision());
+    let read = move || (session.read_history(revisions_max), session);
+    let (responses, session) = if is_far_behind { turns::work(|_| read()).await? } else { read() };
+    if session.is_far_behind() {
+        pace.end(begun.into(), begun.elapsed(), session.covered());
+    } else {
+        *pace = Pace::default();
+    }
+    Ok((session, responses.map_err(ReadError::refuse)?))
+}
+
+/// Frees the events of a slice of history where no request waits: it takes as long as to send them.
+async fn free(responses: Vec<Response>) -> Result<(), Status> {
+    if responses.is_empty() {
+        return Ok(());
+    }
+    turns::work(move |_| drop(responses)).await
 }
 
 /// Measures how long responses took that were sent together.
@@ -238,16 +253,16 @@ fn measure(to: &WatchLoop, responses: &[Response], took: Duration) {
     }
 }
 
-async fn send(stream: &mut Stream, response: &Response) -> Result<(), Status> {
+async fn send(stream: &mut Stream, response: &Response, pace: &mut Pace) -> Result<(), Status> {
     let api = &stream.call.api;
     let header = (api.member.cluster_id(), stream.member(), api.member.status().term);
     let length = response.encoded_len(header);
     // A longer one is encoded while it is sent: a thousand revisions may take a gigabyte, and what
     // is not copied is shared by all watchers.
     if length > ITEM_BYTES {
-        let parts = response.parts(header).map(|part| part.map_err(ReadError::refuse));
+        let parts = response.parts(header, ITEM_BYTES).map(|part| part.map_err(ReadError::refuse));
         // Boxed: this future is part of that of other calls.
-        return Box::pin(stream.push_parts(length, parts)).await;
+        return Box::pin(stream.push_parts(length, parts, pace.take_saved())).await;
     }
     let mut bytes = BytesMut::with_capacity(PREFIX + length);
     wire::put_prefix(&mut bytes, 0, length);

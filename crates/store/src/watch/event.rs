@@ -35,8 +35,10 @@ impl Filter {
 /// The `mvccpb.Event` of a change, with the row before it when that is asked for and known. A
 /// delete has key and revision only.
 pub fn encode_event(change: &Change, previous: Option<&Bytes>) -> Bytes {
-    let previous_len = previous.map_or(0, Bytes::len);
-    let mut event = Vec::with_capacity(change.row.len() + previous_len + FRAMING_BYTES);
+    // To the byte for a put: with room to spare, `Bytes` needs a second allocation.
+    let framed = |row: &Bytes| prost::encoding::bytes::encoded_len(EVENT_KV, row);
+    let more = previous.map_or(0, framed) + if change.tombstone { FRAMING_BYTES } else { 0 };
+    let mut event = Vec::with_capacity(framed(&change.row) + more);
     if change.tombstone {
         encode_key(EVENT_TYPE, WireType::Varint, &mut event);
         encode_varint(DELETE, &mut event);

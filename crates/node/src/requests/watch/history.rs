@@ -49,7 +49,7 @@ impl WatchStream {
     }
 
     /// Reads one slice of history for all watchers that lag behind its end.
-    pub(super) fn catch_up(&mut self) -> Result<(), ReadError> {
+    pub(super) fn catch_up(&mut self, revisions_max: usize) -> Result<(), ReadError> {
         let view = self.shared.view();
         let (current, compacted) = (view.revision(), view.compact_revision());
         if is_on(Mutant::WatchSkipsCompacted) {
@@ -72,12 +72,13 @@ impl WatchStream {
         }
         let mut next = first;
         if first <= current {
-            let (found, end) = self.read_slice(&view, first)?;
+            let (found, end) = self.read_slice(&view, first, revisions_max)?;
             next = end;
             for found in found {
                 self.hold(found, current);
             }
         }
+        self.covered = next.0.abs_diff(first.0);
         for id in self.catching_up.iter().copied().collect::<Vec<_>>() {
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };
             let State::CatchingUp(from) = watcher.state else { continue };
@@ -97,6 +98,7 @@ impl WatchStream {
         &mut self,
         view: &Arc<View>,
         first: Revision,
+        revisions_max: usize,
     ) -> Result<(Vec<Found>, Revision), ReadError> {
         let (mut found, mut failure) = (Vec::new(), None);
         let counted = Arc::new(Counted::new(&self.held_bytes));
@@ -120,7 +122,7 @@ impl WatchStream {
                 found.push((*id, change.at.main, event));
             }
         };
-        let (revisions, bytes) = (SLICE_REVISIONS_MAX, SLICE_BYTES_MAX);
+        let (revisions, bytes) = (revisions_max.min(SLICE_REVISIONS_MAX), SLICE_BYTES_MAX);
         let mut end = None;
         if self.is_far_behind && self.scans_left > 0 {
             self.scans_left -= 1;

@@ -140,10 +140,27 @@ impl Event {
         }
     }
 
+    /// Writes what stands in front of it in the encoded response.
+    fn put_frame(&self, buffer: &mut impl BufMut) {
+        encode_key(EVENTS, WireType::LengthDelimited, buffer);
+        encode_varint(self.len() as u64, buffer);
+    }
+
     /// The bytes that it takes in the encoded response.
     pub(super) fn encoded_len(&self) -> usize {
         key_len(EVENTS) + encoded_len_varint(self.len() as u64) + self.len()
     }
+}
+
+fn put_events(events: &[Event], buffer: &mut impl BufMut) -> Result<(), ReadError> {
+    for event in events {
+        event.put_frame(buffer);
+        match event {
+            Event::Here(bytes, _) => buffer.put_slice(bytes),
+            Event::Stored(stored) => buffer.put_slice(&stored.load()?),
+        }
+    }
+    Ok(())
 }
 
 impl Response {
@@ -175,19 +192,33 @@ impl Response {
         self.events.iter().map(Event::encoded_len).sum()
     }
 
-    /// The encoded `WatchResponse` in parts, each made when it is asked for.
+    /// The encoded `WatchResponse` in parts, each made when it is asked for. Short events are put
+    /// together up to `part_bytes`; a long one is a part, and is not copied.
     pub fn parts(
         &self,
         header: (ClusterId, MemberId, Term),
+        part_bytes: usize,
     ) -> impl Iterator<Item = Result<Bytes, ReadError>> + '_ {
         let head = Bytes::from(self.without_events(header).encode_to_vec());
-        let event = |event: &Event| {
-            let mut frame = Vec::with_capacity(FRAME_BYTES);
-            encode_key(EVENTS, WireType::LengthDelimited, &mut frame);
-            encode_varint(event.len() as u64, &mut frame);
-            [Ok(Bytes::from(frame)), event.load()]
-        };
-        iter::once(Ok(head)).chain(self.events.iter().flat_map(event))
+        let (mut rest, mut long) = (&self.events[..], None::<&Event>);
+        iter::once(Ok(head)).chain(iter::from_fn(move || {
+            if let Some(long) = long.take() {
+                return Some(long.load());
+            }
+            let (mut count, mut bytes) = (0, 0);
+            for len in rest.iter().map(Event::encoded_len) {
+                if len >= part_bytes / 2 || bytes + len > part_bytes {
+                    break;
+                }
+                (count, bytes) = (count + 1, bytes + len);
+            }
+            let mut part = Vec::with_capacity(bytes.max(FRAME_BYTES));
+            let short = rest.split_off(..count)?;
+            if short.is_empty() {
+                long.insert(rest.split_off_first()?).put_frame(&mut part);
+            }
+            Some(put_events(short, &mut part).map(|()| part.into()))
+        }))
     }
 
     /// Writes the encoded `WatchResponse`.
@@ -196,10 +227,8 @@ impl Response {
         header: (ClusterId, MemberId, Term),
         buffer: &mut impl BufMut,
     ) -> Result<(), ReadError> {
-        self.parts(header).try_for_each(|part| {
-            buffer.put_slice(&part?);
-            Ok(())
-        })
+        self.without_events(header).encode_raw(buffer);
+        put_events(&self.events, buffer)
     }
 
     /// The bytes that [`Response::encode`] writes.
@@ -233,5 +262,20 @@ mod tests {
             WatchResponse { events: vec![event.clone(), event], ..response.without_events(header) };
         assert_eq!(decoded, expected);
         assert_eq!(decoded.encode_to_vec(), bytes);
+    }
+
+    #[test]
+    fn the_parts_are_the_encoding_whatever_their_size() {
+        let header = (ClusterId(1), MemberId(2), Term(3));
+        let event = |len: usize| Event::Here(vec![len as u8; len].into(), None);
+        let events = [200, 1, 30, 30, 30, 0, 90, 90, 7].map(event).into();
+        let response = Response { events, ..Response::new(WatchId(1), Revision(4)) };
+        let mut bytes = Vec::new();
+        response.encode(header, &mut bytes).unwrap();
+        for part_bytes in 0..600 {
+            let parts: Vec<_> = response.parts(header, part_bytes).map(Result::unwrap).collect();
+            assert_eq!(parts.concat(), bytes);
+            assert!(parts.iter().all(|part| part.len() <= part_bytes.max(200)));
+        }
     }
 }
