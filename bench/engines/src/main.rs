@@ -164,7 +164,7 @@ fn main() -> Result<(), Failure> {
     let scratch = tempfile::tempdir()?;
 
     let file = scratch.path().join("db");
-    let options = Options { page_size: 4096, cache_bytes: 256 << 20, sync: true };
+    let options = Options { cache_bytes: 256 << 20, ..Options::default() };
     let database = Database::open(&Real, &file, options)?;
     let view = database.view();
     load("quorate storage/bolt", rows, &file, &mut Bolt { database, view });

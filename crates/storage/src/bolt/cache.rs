@@ -1,7 +1,9 @@
 //! Pages cached in memory, bounded by bytes.
 //!
 //! Sharded by page number; each shard evicts by second chance. Only complete, checked pages that
-//! some view can reach are held.
+//! some view can reach are held. A leaf that was read evicts another page only when it is read a
+//! second time soon: one long list does not empty the cache, and an eviction costs as much as the
+//! read of a page that the kernel has.
 //!
 //! *Invariant.* A page is dropped from the cache when its number becomes free for reuse
 //! (`freelist::Reclaim`), so a number never returns an earlier page. Readers insert a page while
@@ -17,6 +19,11 @@ use super::page::{Page, PageId};
 const SHARDS: usize = 16;
 /// The memory of an entry beside its page: map, ring and the allocator.
 const OVERHEAD_BYTES: usize = 160;
+
+/// The usual size of a page, by which a doorkeeper notes as many as its shard has room for.
+const PAGE_BYTES: usize = 4096;
+/// Bits of a doorkeeper for each page that it notes: one leaf in 32 passes at its first read.
+const DOORKEEPER_BITS: usize = 16;
 
 /// Spreads page numbers; the same in every process.
 #[derive(Default)]
@@ -51,8 +58,39 @@ struct Entry {
     used: bool,
 }
 
+fn hash(id: PageId) -> u64 {
+    let mut hasher = IdHasher::default();
+    hasher.write_u64(id.0);
+    hasher.finish()
+}
+
+/// The pages that were turned away lately, a bit for each hash.
+#[derive(Default)]
+struct Doorkeeper {
+    bits: Vec<u64>,
+    /// How many more it notes before it forgets all.
+    room: usize,
+}
+
+impl Doorkeeper {
+    /// Whether a page was here before, among the last `window` at most. Notes it if not.
+    fn admits(&mut self, id: PageId, window: usize) -> bool {
+        if self.room == 0 {
+            self.room = window + 1;
+            self.bits = vec![0; (self.room * DOORKEEPER_BITS).div_ceil(64)];
+        }
+        let at = hash(id) as usize % (self.bits.len() * 64);
+        let (word, bit) = (&mut self.bits[at / 64], 1 << (at % 64));
+        let is_known = *word & bit != 0;
+        *word |= bit;
+        self.room -= usize::from(!is_known);
+        is_known
+    }
+}
+
 #[derive(Default)]
 struct Shard {
+    doorkeeper: Doorkeeper,
     entries: IdMap<Entry>,
     /// The pages of `entries` in the order in which the hand meets them.
     ring: Vec<PageId>,
@@ -79,11 +117,12 @@ impl Shard {
                 self.hand = 0;
             }
             let id = self.ring[self.hand];
+            // Also past an evicted one: the newest page takes its place, and gets a full turn.
+            self.hand += 1;
             match self.entries.get_mut(&id.0) {
                 Some(entry) if entry.used => entry.used = false,
                 _ => return self.remove(id),
             }
-            self.hand += 1;
         }
     }
 }
@@ -106,10 +145,8 @@ impl Cache {
     }
 
     fn shard(&self, id: PageId) -> &Mutex<Shard> {
-        let mut hasher = IdHasher::default();
-        hasher.write_u64(id.0);
         // The low bits choose the bucket inside the shard's map.
-        &self.shards[(hasher.finish() >> 56) as usize % SHARDS]
+        &self.shards[(hash(id) >> 56) as usize % SHARDS]
     }
 
     /// The page, if it is here.
@@ -118,6 +155,18 @@ impl Cache {
         let entry = shard.entries.get_mut(&id.0)?;
         entry.used = true;
         Some(entry.page.clone())
+    }
+
+    /// Adds a page that was read, if there is room or it is likely to be read again.
+    pub(super) fn offer(&self, id: PageId, page: &Page) {
+        if page.is_leaf() {
+            let mut shard = self.shard(id).lock();
+            let is_full = shard.bytes + cost(page) > self.shard_bytes_max;
+            if is_full && !shard.doorkeeper.admits(id, self.shard_bytes_max / PAGE_BYTES) {
+                return;
+            }
+        }
+        self.insert(id, page.clone());
     }
 
     /// Adds a page. One that would evict most of a shard is not cached.
@@ -168,5 +217,23 @@ mod tests {
         assert!(cache.get(PageId(4999)).is_none());
         cache.insert(PageId(9), Builder::new(PageId(9), Kind::Leaf, 0, 100, 4096).finish());
         assert!(cache.get(PageId(9)).is_none(), "too large to keep");
+    }
+
+    /// Reads leaves through the cache; returns how many it did not have.
+    fn misses(cache: &Cache, ids: std::ops::Range<u64>) -> usize {
+        let page = |id| Builder::new(id, Kind::Leaf, 0, 1, 4096).finish();
+        let missing = ids.map(PageId).filter(|id| cache.get(*id).is_none());
+        missing.inspect(|id| cache.offer(*id, &page(*id))).count()
+    }
+
+    #[test]
+    fn one_long_read_leaves_the_cache_and_what_is_read_again_gets_in() {
+        let cache = Cache::new(1600 * (4096 + OVERHEAD_BYTES));
+        assert_eq!(misses(&cache, 0..1400), 1400);
+        assert_eq!(misses(&cache, 0..1400), 0, "there was room");
+        misses(&cache, 10_000..15_000);
+        assert!(misses(&cache, 0..1400) < 140);
+        let rounds = [(); 5].map(|()| misses(&cache, 20_000..21_000));
+        assert!(rounds[1] > 900 && rounds[4] < 50, "{rounds:?}");
     }
 }

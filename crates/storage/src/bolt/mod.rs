@@ -33,6 +33,7 @@ mod error;
 mod freelist;
 mod image;
 mod journal;
+mod lookup;
 mod meta;
 mod open;
 mod page;
@@ -51,8 +52,9 @@ pub use batch::Batch;
 pub use db::{Database, Options, STEP};
 pub use error::Error;
 pub use image::Image;
+pub use lookup::Lookup;
 pub use scan::{LentRow, Scan};
-pub use view::{Lookup, View};
+pub use view::View;
 
 #[cfg(test)]
 mod tests;

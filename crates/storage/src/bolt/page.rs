@@ -320,7 +320,33 @@ impl<'a> Elements<'a> {
     /// Where `key` is, or the first element after it.
     #[inline]
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.count);
+        self.search_between(0, self.count, key)
+    }
+
+    /// The same, with a look at one element and at its neighbour first. A guess that is wrong costs
+    /// these two comparisons at most.
+    #[inline]
+    pub(super) fn search_near(&self, guess: usize, key: &[u8]) -> Result<usize, usize> {
+        let order = |at: usize| compare(self.key(at), key);
+        if guess >= self.count {
+            return self.search(key);
+        }
+        let (low, high) = match order(guess) {
+            Ordering::Equal => return Ok(guess),
+            Ordering::Less if guess + 1 == self.count => return Err(self.count),
+            Ordering::Less => match order(guess + 1) {
+                Ordering::Less => (guess + 2, self.count),
+                Ordering::Equal => return Ok(guess + 1),
+                Ordering::Greater => return Err(guess + 1),
+            },
+            Ordering::Greater if guess > 0 && order(guess - 1).is_le() => (guess - 1, guess),
+            Ordering::Greater => (0, guess.saturating_sub(1)),
+        };
+        self.search_between(low, high, key)
+    }
+
+    #[inline]
+    fn search_between(&self, mut low: usize, mut high: usize, key: &[u8]) -> Result<usize, usize> {
         while low < high {
             let middle = usize::midpoint(low, high);
             match compare(self.key(middle), key) {
@@ -335,24 +361,7 @@ impl<'a> Elements<'a> {
     /// The element of a branch below which `key` would be.
     #[inline]
     pub(super) fn child_for(&self, key: &[u8]) -> usize {
-        match self.search(key) {
-            Ok(index) => index,
-            Err(index) => index.saturating_sub(1),
-        }
-    }
-
-    /// The same as [`Self::child_for`], and quicker where that is element `last` or the next, as it
-    /// is for keys that are asked for in their order.
-    pub(super) fn child_near(&self, last: usize, key: &[u8]) -> usize {
-        let is_before = |index: usize| index < self.count && compare(self.key(index), key).is_le();
-        if !is_before(last) {
-            return self.child_for(key);
-        }
-        match (is_before(last + 1), is_before(last + 2)) {
-            (false, _) => last,
-            (true, false) => last + 1,
-            (true, true) => self.child_for(key),
-        }
+        self.search(key).unwrap_or_else(|after| after.saturating_sub(1))
     }
 }
 
@@ -362,6 +371,12 @@ pub(super) struct Page {
     bytes: Bytes,
     kind: Kind,
     count: usize,
+}
+
+impl fmt::Debug for Page {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "page {}", self.id())
+    }
 }
 
 impl Page {
@@ -552,38 +567,4 @@ pub(super) fn parse_freelist(bytes: &[u8]) -> Result<Vec<PageId>, Fault> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn both_forms_of_the_freelist_are_read() {
-        let mut bytes = vec![0; 4096];
-        let ids = [3u64, 4, 9];
-        Header { id: 2, flags: FLAG_FREELIST, count: 3, overflow: 0 }.write(&mut bytes);
-        for (at, id) in ids.iter().enumerate() {
-            bytes[HEADER + 8 * at..][..8].copy_from_slice(&id.to_le_bytes());
-        }
-        let expected = ids.map(PageId);
-        assert_eq!(parse_freelist(&bytes).unwrap(), expected);
-
-        // More than 65534: the first word counts.
-        Header { id: 2, flags: FLAG_FREELIST, count: u16::MAX, overflow: 0 }.write(&mut bytes);
-        bytes[HEADER..][..8].copy_from_slice(&3u64.to_le_bytes());
-        for (at, id) in ids.iter().enumerate() {
-            bytes[HEADER + 8 + 8 * at..][..8].copy_from_slice(&id.to_le_bytes());
-        }
-        assert_eq!(parse_freelist(&bytes).unwrap(), expected);
-        bytes[HEADER + 7] = 0xff;
-        assert!(parse_freelist(&bytes).is_err());
-    }
-
-    #[test]
-    fn keys_are_in_the_order_of_their_bytes() {
-        let key = |len, odd| (0..len).map(|at| if at == odd { 200 } else { 7 }).collect();
-        let keys: Vec<Vec<u8>> =
-            (0..20).flat_map(|len| (0..=len).map(move |odd| key(len, odd))).collect();
-        for one in &keys {
-            assert!(keys.iter().all(|other| compare(one, other) == one.cmp(other)), "{one:?}");
-        }
-    }
-}
+mod tests;

@@ -83,7 +83,7 @@ impl Pager {
             return Ok(page);
         }
         let page = self.read_page(id, high_water)?;
-        self.cache.insert(id, page.clone());
+        self.cache.offer(id, &page);
         Ok(page)
     }
 

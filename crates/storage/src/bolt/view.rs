@@ -7,8 +7,9 @@ use bytes::Bytes;
 
 use super::error::Error;
 use super::image::Image;
+use super::lookup::Lookup;
 use super::meta::Meta;
-use super::page::{BUCKET, DEPTH_MAX, Fault, Page, PageId, compare};
+use super::page::{BUCKET, DEPTH_MAX, Fault, Page, PageId};
 use super::pager::Pager;
 use super::reach::Root;
 use super::scan::Scan;
@@ -48,17 +49,7 @@ impl View {
 
     /// The value of a row. A missing bucket is an empty one.
     pub fn get(&self, bucket: &[u8], key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let Some(mut page) = self.bucket_page(bucket)? else { return Ok(None) };
-        for _ in 0..DEPTH_MAX {
-            let elements = page.elements();
-            if page.is_leaf() {
-                let found = elements.search(key).ok().filter(|at| !elements.is_bucket(*at));
-                return Ok(found.map(|at| page.value(at)));
-            }
-            let child = elements.child(elements.child_for(key));
-            page = self.page(child)?;
-        }
-        Err(self.0.pager.misshapen(page.id()))
+        self.lookup(bucket).get(key)
     }
 
     /// Damage in a row, with its offset in the file; nothing when there is no such row.
@@ -97,7 +88,7 @@ impl View {
 
     /// Gets of one bucket that share the work of finding their leaf.
     pub fn lookup(&self, bucket: &[u8]) -> Lookup {
-        Lookup { view: self.clone(), bucket: Bytes::copy_from_slice(bucket), path: Vec::new() }
+        Lookup::new(self.clone(), bucket)
     }
 
     /// The names of the buckets, ascending.
@@ -183,7 +174,7 @@ impl View {
     }
 
     /// The first page of a bucket.
-    fn bucket_page(&self, name: &[u8]) -> Result<Option<Page>, Error> {
+    pub(super) fn bucket_page(&self, name: &[u8]) -> Result<Option<Page>, Error> {
         match self.bucket_in(self.0.root.clone(), name)? {
             Some((root, _)) => self.root_page(root).map(Some),
             None => Ok(None),
@@ -233,85 +224,4 @@ impl View {
     pub(super) fn live_pages(&self) -> u64 {
         self.0.live_pages
     }
-}
-
-/// Finds rows of one bucket, and starts each search where the last one ended: nearly free while
-/// keys stay on a leaf, and cheap while they stay near it.
-#[derive(Debug)]
-pub struct Lookup {
-    view: View,
-    bucket: Bytes,
-    /// From the first page of the bucket to the leaf that was looked at last, each with the element
-    /// of the next; empty before.
-    path: Vec<(Page, usize)>,
-}
-
-impl std::fmt::Debug for Page {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "page {}", self.id())
-    }
-}
-
-impl Lookup {
-    /// The value of a row.
-    pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        if let Some((leaf, _)) = self.path.last()
-            && leaf.is_leaf()
-            && covers(leaf, key)
-        {
-            return Ok(value(leaf, key));
-        }
-        if self.path.is_empty() {
-            match self.view.bucket_page(&self.bucket)? {
-                Some(page) => self.path.push((page, 0)),
-                None => return Ok(None),
-            }
-        }
-        for depth in 0..DEPTH_MAX {
-            let (page, last) = &mut self.path[depth];
-            if page.is_leaf() {
-                let found = value(page, key);
-                self.path.truncate(depth + 1);
-                return Ok(found);
-            }
-            let elements = page.elements();
-            let next = *last + 1;
-            *last = elements.child_near(*last, key);
-            let is_sequential = *last == next;
-            let child = elements.child(*last);
-            if self.path.get(depth + 1).is_none_or(|(below, _)| below.id() != child) {
-                self.path.truncate(depth + 1);
-                let page = self.view.page(child)?;
-                if is_sequential {
-                    prefetch(&page);
-                }
-                self.path.push((page, 0));
-            }
-        }
-        Err(self.view.pager().misshapen(self.path[0].0.id()))
-    }
-}
-
-/// Brings the first 4 KiB of a page into the processor's cache. These loads do not depend on each
-/// other, and wait for the memory together; those of a search wait one after the other.
-fn prefetch(page: &Page) {
-    const LINE_BYTES: usize = 64;
-    let lines = page.bytes().chunks_exact(LINE_BYTES).take(4096 / LINE_BYTES);
-    std::hint::black_box(lines.fold(0, |all, line| all ^ line[0]));
-}
-
-/// Whether `key`, if it exists, is on this leaf.
-#[inline]
-fn covers(leaf: &Page, key: &[u8]) -> bool {
-    let elements = leaf.elements();
-    leaf.len() > 0
-        && compare(key, elements.key(leaf.len() - 1)).is_le()
-        && compare(elements.key(0), key).is_le()
-}
-
-#[inline]
-fn value(leaf: &Page, key: &[u8]) -> Option<Bytes> {
-    let elements = leaf.elements();
-    let found = elements.search(key).ok().filter(|at| !elements.is_bucket(*at));
-    found.map(|at| leaf.value(at))
 }
