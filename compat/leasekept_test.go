@@ -16,8 +16,8 @@ import (
 
 const (
 	keptTTL = 60 // seconds
-	// What a new leader may add to a lease: the election timeout, half a second for slow answers, and the
-	// second that a time to live is rounded by.
+	// What a new leader may add to a lease: half a second for slow answers, and the election timeout if it
+	// restarts it; and the second that a time to live is rounded by.
 	keptExtra = 3 * time.Second
 )
 

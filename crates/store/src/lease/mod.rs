@@ -332,7 +332,7 @@ impl Lessor {
     }
 
     /// The member leads now: every lease goes on with what is left of it as far as the log tells,
-    /// or restarts, with `extend` added for what clients may have missed.
+    /// and with `extend` at least; or it restarts, with `extend` added.
     pub fn promote(&self, now: Moment, extend: Duration) {
         self.state.lock().promote(now, extend);
     }

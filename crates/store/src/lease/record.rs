@@ -100,7 +100,7 @@ impl State {
     /// Counts the time of leases as if they were renewed now.
     fn count_anew(&mut self, now: Moment, which: impl Fn(Option<Moment>) -> bool) {
         for lease in self.leases.values_mut().filter(|lease| which(lease.ends)) {
-            lease.ends = Some(now + lease.lifetime());
+            (lease.ends, lease.is_restarted) = (Some(now + lease.lifetime()), true);
         }
     }
 }
@@ -190,6 +190,7 @@ impl Lessor {
             let lease = state.leases.get_mut(&id)?;
             if time < 0 {
                 lease.ends = Some(now + Duration::from_millis(time.unsigned_abs()));
+                lease.is_restarted = false;
                 if state.records.get(&id) == Some(&Record::Left) {
                     state.records.remove(&id);
                 }

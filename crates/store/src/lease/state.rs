@@ -34,6 +34,9 @@ pub(super) struct Lease {
     /// When it ends by what the log tells. `None`: it was renewed in this term, or this member has
     /// not read enough of the log to know.
     pub(super) ends: Option<Moment>,
+    /// `ends` was counted anew, without knowing the last renewal: a leader that was replaced may
+    /// answer one until it notices that.
+    pub(super) is_restarted: bool,
     /// On a primary: no member counts its time, so that a renewal needs no record.
     pub(super) is_free: bool,
     /// When its remaining time is to be checkpointed for members of etcd.
@@ -50,6 +53,7 @@ impl Lease {
             due: None,
             is_expired: false,
             ends: None,
+            is_restarted: false,
             is_free: false,
             checkpoint: None,
             keys: BTreeSet::new(),
@@ -71,7 +75,12 @@ impl Lease {
             return now;
         }
         let anew = now + self.lifetime();
-        self.ends.map_or(anew, |ends| (ends + ANSWER_TIME).clamp(now, anew)) + extend
+        match self.ends.map(|ends| ends + ANSWER_TIME) {
+            None => anew + extend,
+            Some(ends) if self.is_restarted => ends.clamp(now, anew) + extend,
+            // Its client needs time to find this leader, not more time than it had.
+            Some(ends) => ends.clamp(now + extend, anew + extend),
+        }
     }
 
     /// How much of its time is left when its client is late: clients renew after a third of it.
