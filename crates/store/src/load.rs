@@ -64,7 +64,7 @@ impl History {
         let compacted = scheduled.unwrap_or(Revision::NEVER).max(swept);
         let Restored { mut index, last, leased } = restore(&tables.database, join)?;
         let revision = last.max(compacted);
-        index.finish_restore(compacted, join);
+        index.set_compacted(compacted);
         let core = Arc::new(Core { index: RwLock::new(index), ..Core::default() });
         Ok(Self { core, leased, revision, compacted, swept })
     }
@@ -99,6 +99,7 @@ impl Loaded {
         let (membership, storage_version) = read_versions(&tables, server_version)?;
         let applied = read_applied(&tables)?;
         let History { core, leased, revision, compacted, swept } = History::read(&tables, join)?;
+        core.index.write().build_timelines(join);
         let there = tables.database.buckets()?;
         let is_missing = |bucket: &&[u8]| !there.iter().any(|there| there == bucket);
         if tables.plain(schema::AUTH, schema::AUTH_REVISION)?.is_none() {

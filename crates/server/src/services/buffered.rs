@@ -13,8 +13,9 @@ use std::sync::Arc;
 
 use grpc::Status;
 use proto::etcdserverpb::RangeRequest;
+use store::View;
 
-use super::range::{SHORT_BYTES, is_sorted};
+use super::range::SHORT_BYTES;
 use crate::api::Api;
 use crate::memory::Reserved;
 use crate::turns;
@@ -27,22 +28,27 @@ pub(super) enum Bounded<T> {
 }
 
 /// Calls `read` with the bytes of rows that it may hold, until it is complete. Returns the memory
-/// that is reserved for the response, too. `is_plain`: that is not compressed.
+/// that is reserved for the response, too. `measured`: the bytes of its rows, if they are known.
+/// `is_plain`: it is not compressed.
 pub(super) async fn read<T, F: Future<Output = Result<Bounded<T>, Status>>>(
     api: &Api,
+    measured: Option<usize>,
     sort_bytes: usize,
     is_plain: bool,
     read: impl Fn(usize) -> F,
 ) -> Result<(T, Option<Reserved>), Status> {
     let mut reserved = None;
     if let Some(memory) = &api.memory {
-        let is_large = sort_bytes > SHORT_BYTES;
-        let sorting = if is_large { Some(memory.reserve(sort_bytes).await?) } else { None };
-        let bytes = match read(SHORT_BYTES).await? {
-            Bounded::Complete(response) => return Ok((response, None)),
-            Bounded::TooLong(bytes) => bytes,
+        let bytes = if let Some(bytes) = measured {
+            bytes
+        } else {
+            let is_large = sort_bytes > SHORT_BYTES;
+            let _sorting = if is_large { Some(memory.reserve(sort_bytes).await?) } else { None };
+            match read(SHORT_BYTES).await? {
+                Bounded::Complete(response) => return Ok((response, None)),
+                Bounded::TooLong(bytes) => bytes,
+            }
         };
-        drop(sorting);
         // The response is made while the sort is held, and a compressed one of the complete one.
         let beside = if is_plain { sort_bytes } else { sort_bytes.max(bytes) };
         reserved = Some(memory.reserve(bytes + beside).await?);
@@ -61,7 +67,7 @@ pub(super) async fn sort_bytes(
     if api.memory.is_none() {
         return Ok(0);
     }
-    let sorted: Vec<_> = ranges.filter(|range| is_sorted(range)).cloned().collect();
+    let sorted: Vec<_> = ranges.filter(|range| View::may_sort_much(range)).cloned().collect();
     if sorted.is_empty() {
         return Ok(0);
     }

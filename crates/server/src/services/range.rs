@@ -145,7 +145,7 @@ async fn read_complete(
     let read = |bytes_max| async move {
         Ok(long_range::find_newest(api, request, bytes_max).await?.into_response(api))
     };
-    let (response, reserved) = buffered::read(api, sort_bytes, is_plain, read).await?;
+    let (response, reserved) = buffered::read(api, None, sort_bytes, is_plain, read).await?;
     Ok(long_range::hold(response, reserved))
 }
 
@@ -158,7 +158,7 @@ fn read_all(api: &Api, view: &View, request: &RangeRequest) -> Result<EncodedRes
 }
 
 /// Whether the response has another order than the index.
-pub(super) fn is_sorted(request: &RangeRequest) -> bool {
+fn is_sorted(request: &RangeRequest) -> bool {
     request.sort_target != SortTarget::Key as i32 || request.sort_order == SortOrder::Descend as i32
 }
 
@@ -177,6 +177,9 @@ fn first_slice(
     view: &View,
     request: &RangeRequest,
 ) -> Result<Option<EncodedResponse>, ReadError> {
+    if view.has_more_rows(request, SLICE_ROWS)? {
+        return Ok(None);
+    }
     let mut rows = Rows::new();
     let chunk =
         view.range_chunk(request, None, SLICE_ROWS, SLICE_BYTES, &mut |row| rows.push(row))?;

@@ -75,18 +75,22 @@ async fn read_planned(
 }
 
 async fn read(api: &Arc<Api>, request: &TxnRequest, is_plain: bool) -> Result<Found, Status> {
+    let mut measured = None;
     // Intervals may take long, and an executor's thread has other requests.
-    if ranges(request).all(|range| range.range_end.is_empty())
-        && let Bounded::Complete(found) = read_newest(api, request, SHORT_BYTES, &mut |_| {})?
-    {
-        return Ok(found);
+    if ranges(request).all(|range| range.range_end.is_empty()) {
+        let bytes_max = if api.memory.is_some() { SHORT_BYTES } else { usize::MAX };
+        match read_newest(api, request, bytes_max, &mut |_| {})? {
+            Bounded::Complete(found) => return Ok(found),
+            Bounded::TooLong(bytes) => measured = Some(bytes),
+        }
     }
-    Box::pin(read_on_pool(api, request, is_plain)).await
+    Box::pin(read_on_pool(api, request, measured, is_plain)).await
 }
 
 async fn read_on_pool(
     api: &Arc<Api>,
     request: &TxnRequest,
+    measured: Option<usize>,
     is_plain: bool,
 ) -> Result<Found, Status> {
     let sort_bytes = buffered::sort_bytes(api, &mut ranges(request)).await?;
@@ -97,7 +101,7 @@ async fn read_on_pool(
         };
         async { turns::work(read).await? }
     };
-    let (found, reserved) = buffered::read(api, sort_bytes, is_plain, read).await?;
+    let (found, reserved) = buffered::read(api, measured, sort_bytes, is_plain, read).await?;
     Ok(Found { response: long_range::hold(found.response, reserved), ..found })
 }
 

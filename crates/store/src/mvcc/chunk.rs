@@ -141,8 +141,11 @@ impl Chunk {
         self.find(key).unwrap_or_else(|position| position)
     }
 
-    /// The slots of `[from, end)`.
-    pub(super) fn within(&self, from: &[u8], end: End<'_>) -> &[Slot] {
+    /// The slots of `[from, end)`. `is_inside`: all are known to be.
+    pub(super) fn within(&self, from: &[u8], end: End<'_>, is_inside: bool) -> &[Slot] {
+        if is_inside {
+            return &self.slots;
+        }
         let stop = match end {
             End::Before(end) => self.position(end),
             End::Single | End::Unbounded => self.slots.len(),

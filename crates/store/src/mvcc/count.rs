@@ -97,7 +97,7 @@ impl Index {
                     (count, left) = (count + live, left - 1);
                     continue;
                 }
-                let slots = if is_inside { chunk.slots() } else { chunk.within(from, end) };
+                let slots = chunk.within(from, end, is_inside);
                 for slot in slots {
                     if left == 0 || count == keys {
                         return (count, Some(chunk.key(slot).into()));
@@ -213,7 +213,8 @@ mod tests {
                 run.sort();
                 index.merge(&run, &mut |_, _| {});
             }
-            index.finish_restore(Revision(self.compacted as i64), crate::restore::in_turn);
+            index.set_compacted(Revision(self.compacted as i64));
+            index.build_timelines(crate::restore::in_turn);
             (self.index, self.sweep) = (RwLock::new(index), None);
         }
 
@@ -293,7 +294,7 @@ mod tests {
                 history.check(b"\0", b"\0", at);
                 let index = history.index.read();
                 let groups =
-                    index.groups.0.values().map(|group| group.live_at(Revision(at as i64)));
+                    index.groups.0.iter().map(|(_, group)| group.live_at(Revision(at as i64)));
                 let without_a_look_at_keys: Option<usize> = groups.sum();
                 assert_eq!(without_a_look_at_keys, Some(history.states[at].len()));
             }

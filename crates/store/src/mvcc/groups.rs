@@ -11,9 +11,6 @@
 //! 2. No group is empty, and none has more than [`GROUP_MAX`] chunks.
 //! 3. The totals of a group are those of its chunks, and its timeline is that of their keys.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
 use base::Revision;
 
 use super::chunk::{Chunk, Totals};
@@ -29,8 +26,9 @@ const GROUP_MAX: usize = if cfg!(test) { 4 } else { 256 };
 /// Two neighbours that have no more chunks than this together are merged by a compaction.
 const GROUP_MERGE: usize = GROUP_MAX / 2;
 
-/// By their lower bounds.
-type Parts<T> = BTreeMap<Box<[u8]>, T>;
+/// With their lower bounds, ascending. Not a tree: they are few and seldom added, and a count adds
+/// up hundreds of neighbours, which are not in the processor's cache.
+type Parts<T> = Vec<(Box<[u8]>, T)>;
 
 #[derive(Debug)]
 pub(super) struct Group {
@@ -44,26 +42,22 @@ pub(super) struct Groups(pub(super) Parts<Group>);
 
 impl Default for Groups {
     fn default() -> Self {
-        let group = Group::new(BTreeMap::from([(Box::default(), Chunk::default())]));
-        Self(BTreeMap::from([(Box::default(), group)]))
+        let group = Group::new(vec![(Box::default(), Chunk::default())]);
+        Self(vec![(Box::default(), group)])
     }
 }
 
-/// The part whose bounds `key` is in, unless it is below all of them.
-fn find<'a, T>(parts: &'a Parts<T>, key: &[u8]) -> Option<(&'a [u8], &'a T)> {
-    let mut before = parts.range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
-    before.next_back().map(|(lower, part)| (&**lower, part))
+/// Which part has `key` in its bounds; the first if it is below all of them.
+fn position<T>(parts: &Parts<T>, key: &[u8]) -> usize {
+    parts[1..].partition_point(|(lower, _)| **lower <= *key)
 }
 
-fn find_mut<'a, T>(parts: &'a mut Parts<T>, key: &[u8]) -> &'a mut T {
-    let mut before = parts.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
-    before.next_back().expect("a key is looked for behind the first lower bound").1
+fn values<T>(parts: &Parts<T>) -> impl Iterator<Item = &T> {
+    parts.iter().map(|(_, part)| part)
 }
 
-/// The lower bound after `lower`.
-fn after<'a, T>(parts: &'a Parts<T>, lower: &[u8]) -> Option<&'a [u8]> {
-    let mut after = parts.range::<[u8], _>((Bound::Excluded(lower), Bound::Unbounded));
-    after.next().map(|(lower, _)| &**lower)
+fn totals(chunks: &Parts<Chunk>) -> Totals {
+    Totals::sum(values(chunks).map(Chunk::totals))
 }
 
 /// The parts that may hold keys of `[from, end)`, which is not empty: their lower bounds, and
@@ -73,25 +67,22 @@ pub(super) fn overlapping<'a, T>(
     from: &'a [u8],
     end: End<'a>,
 ) -> impl Iterator<Item = (&'a [u8], &'a T, bool)> {
-    let first = find(parts, from).map_or(Bound::Unbounded, |(lower, _)| Bound::Included(lower));
-    let last = match end {
-        End::Before(end) => Bound::Excluded(end),
-        End::Single | End::Unbounded => Bound::Unbounded,
+    let parts = &parts[position(parts, from)..];
+    let (count, is_bounded) = match end {
+        End::Before(end) => (parts.partition_point(|(lower, _)| **lower < *end), true),
+        End::Single | End::Unbounded => (parts.len(), false),
     };
-    let mut parts = parts.range::<[u8], _>((first, last)).peekable();
-    let mut is_first = true;
-    std::iter::from_fn(move || {
-        let (lower, part) = parts.next()?;
-        let begins_inside = !std::mem::take(&mut is_first) || **lower >= *from;
-        let ends_inside = last == Bound::Unbounded || parts.peek().is_some();
-        Some((&**lower, part, begins_inside && ends_inside))
+    parts[..count].iter().enumerate().map(move |(at, (lower, part))| {
+        let begins_inside = at > 0 || **lower >= *from;
+        let ends_inside = !is_bounded || at + 1 < count;
+        (&**lower, part, begins_inside && ends_inside)
     })
 }
 
 impl Group {
     /// A group whose timeline begins now.
     fn new(chunks: Parts<Chunk>) -> Self {
-        let totals = Totals::sum(chunks.values().map(Chunk::totals));
+        let totals = totals(&chunks);
         let timeline = Timeline::of(std::iter::empty(), totals.newest());
         Self { chunks, totals, timeline }
     }
@@ -102,30 +93,25 @@ impl Group {
     }
 
     /// Takes out the chunks from `cut` on.
-    fn split(&mut self, cut: &[u8]) -> Self {
+    fn split(&mut self, cut: usize) -> Self {
         let mut right = Self::new(self.chunks.split_off(cut));
-        right.timeline = Timeline::of(right.chunks.values(), self.timeline.since());
+        right.timeline = Timeline::of(values(&right.chunks), self.timeline.since());
         self.timeline.subtract(&right.timeline);
-        self.totals = Totals::sum(self.chunks.values().map(Chunk::totals));
+        self.totals = totals(&self.chunks);
+        self.chunks.shrink_to_fit();
         right
     }
 
     /// In debug builds: what was added up change by change is what the chunks hold.
     fn check(&self) {
-        let sum = || Totals::sum(self.chunks.values().map(Chunk::totals));
-        debug_assert_eq!(self.totals, sum(), "the totals of a group are those of its chunks");
+        debug_assert_eq!(self.totals, totals(&self.chunks), "a group has the totals of its chunks");
     }
 
-    /// Joins the chunk at `lower` to the one before it when both are nearly empty.
-    fn merge_back(&mut self, lower: &[u8]) {
-        let mut before =
-            self.chunks.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(lower)));
-        let (Some((_, chunk)), Some((_, left))) = (before.next_back(), before.next_back()) else {
-            return;
-        };
-        if left.fits_with(chunk) {
-            left.append(std::mem::take(chunk));
-            self.chunks.remove(lower);
+    /// Joins the chunk at `at` to the one before it when both are nearly empty.
+    fn merge_back(&mut self, at: usize) {
+        if at > 0 && self.chunks[at - 1].1.fits_with(&self.chunks[at].1) {
+            let (_, chunk) = self.chunks.remove(at);
+            self.chunks[at - 1].1.append(chunk);
         }
     }
 }
@@ -135,7 +121,7 @@ fn merge_chunks<'run>(
     chunks: Parts<Chunk>,
     mut rows: Sorted<'run>,
     merger: &mut Merger<'run, '_>,
-) -> Vec<(Box<[u8]>, Chunk)> {
+) -> Parts<Chunk> {
     let mut merged = Vec::with_capacity(chunks.len());
     let mut left: Vec<_> = chunks.into_iter().rev().collect();
     while let Some((lower, mut chunk)) = left.pop() {
@@ -156,38 +142,39 @@ fn merge_chunks<'run>(
 impl Groups {
     /// The chunk whose bounds `key` is in.
     pub(super) fn chunk(&self, key: &[u8]) -> &Chunk {
-        let chunk = find(&self.0, key).and_then(|(_, group)| find(&group.chunks, key));
-        chunk.expect("the first lower bound is empty").1
+        let chunks = &self.0[position(&self.0, key)].1.chunks;
+        &chunks[position(chunks, key)].1
     }
 
     /// How many keys exist.
     pub(super) fn live(&self) -> usize {
-        Totals::sum(self.0.values().map(|group| group.totals)).live
+        Totals::sum(values(&self.0).map(|group| group.totals)).live
     }
 
     /// Creations and deletions in all timelines.
     pub(super) fn turnover(&self) -> usize {
-        self.0.values().map(|group| group.timeline.len()).sum()
+        values(&self.0).map(|group| group.timeline.len()).sum()
     }
 
     /// Lets all timelines begin at `since`.
     pub(super) fn build_timelines(&mut self, since: Revision, join: Join) {
-        let build = |groups: &mut [&mut Group]| {
-            for group in groups {
-                group.timeline = Timeline::of(group.chunks.values(), since);
+        let build = |groups: &mut [(_, Group)]| {
+            for (_, group) in groups {
+                group.timeline = Timeline::of(values(&group.chunks), since);
             }
         };
         let middle = self.0.len() / 2;
-        let mut groups: Vec<_> = self.0.values_mut().collect();
-        let (left, right) = groups.split_at_mut(middle);
+        let (left, right) = self.0.split_at_mut(middle);
         join(&mut || build(left), &mut || build(right));
     }
 
     /// Changes `key` in the chunk whose bounds it is in. That may be split: then `edit` returns the
     /// keys of the right half.
     pub(super) fn edit(&mut self, key: &[u8], edit: impl FnOnce(&mut Chunk) -> Option<Chunk>) {
-        let group = find_mut(&mut self.0, key);
-        let chunk = find_mut(&mut group.chunks, key);
+        let group_at = position(&self.0, key);
+        let group = &mut self.0[group_at].1;
+        let chunk_at = position(&group.chunks, key);
+        let chunk = &mut group.chunks[chunk_at].1;
         let before = chunk.totals();
         let right = edit(chunk);
         let mut after = chunk.totals();
@@ -199,7 +186,7 @@ impl Groups {
             group.timeline.push(after.newest(), after.live > before.live);
         }
         if let Some(right) = right {
-            self.insert(right);
+            self.insert(group_at, chunk_at + 1, right);
         }
     }
 
@@ -221,23 +208,19 @@ impl Groups {
                 groups.push((lower, Group::new(chunks.by_ref().take(share).collect())));
             }
         }
-        self.0 = groups.into_iter().collect();
+        self.0 = groups;
     }
 
     /// Adds a chunk that was split off, whose keys its group has counted already.
-    fn insert(&mut self, chunk: Chunk) {
-        let lower: Box<[u8]> = chunk.lowest().into();
-        let group = find_mut(&mut self.0, &lower);
-        let is_last = group.chunks.last_key_value().is_some_and(|(last, _)| *last < lower);
-        group.chunks.insert(lower, chunk);
+    fn insert(&mut self, group_at: usize, chunk_at: usize, chunk: Chunk) {
+        let group = &mut self.0[group_at].1;
+        group.chunks.insert(chunk_at, (chunk.lowest().into(), chunk));
         if group.chunks.len() <= GROUP_MAX {
             return;
         }
         // As for chunks: keys that arrive in order leave full groups behind, others leave halves.
-        let retained = if is_last { GROUP_MAX } else { GROUP_MAX / 2 };
-        let cut = group.chunks.keys().nth(retained).expect("the group is too large").clone();
-        let right = group.split(&cut);
-        self.0.insert(cut, right);
+        let right = group.split(if chunk_at == GROUP_MAX { GROUP_MAX } else { GROUP_MAX / 2 });
+        self.0.insert(group_at + 1, (right.chunks[0].0.clone(), right));
     }
 
     /// Compacts the chunk whose bounds `key` is in, as [`Chunk::compact`] does. When it and the one
@@ -249,36 +232,33 @@ impl Groups {
         at: Revision,
         compact: impl FnMut(&mut KeyIndex, usize) -> bool,
     ) -> Option<Box<[u8]>> {
-        let (first, group) = find(&self.0, key)?;
-        let (lower, _) = find(&group.chunks, key)?;
-        let (first, lower): (Box<[u8]>, Box<[u8]>) = (first.into(), lower.into());
-        let group = find_mut(&mut self.0, key);
+        let group_at = position(&self.0, key);
+        let group = &mut self.0[group_at].1;
+        let chunk_at = position(&group.chunks, key);
         group.check();
         group.timeline.compact(at);
-        if find_mut(&mut group.chunks, key).compact(compact) {
-            group.totals = Totals::sum(group.chunks.values().map(Chunk::totals));
+        if group.chunks[chunk_at].1.compact(compact) {
+            group.totals = totals(&group.chunks);
         }
-        let next = after(&group.chunks, &lower).map(Box::from);
-        group.merge_back(&lower);
+        let next = group.chunks.get(chunk_at + 1).map(|(lower, _)| lower.clone());
+        group.merge_back(chunk_at);
         next.or_else(|| {
-            let next = after(&self.0, &first).map(Box::from);
-            self.merge_back(&first);
+            let next = self.0.get(group_at + 1).map(|(lower, _)| lower.clone());
+            self.merge_back(group_at);
             next
         })
     }
 
-    /// Joins the group at `lower` to the one before it when both are nearly empty.
-    fn merge_back(&mut self, lower: &[u8]) {
-        let mut before = self.0.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(lower)));
-        let (Some((_, group)), Some((_, left))) = (before.next_back(), before.next_back()) else {
-            return;
-        };
-        if left.chunks.len() + group.chunks.len() <= GROUP_MERGE {
+    /// Joins the group at `at` to the one before it when both are nearly empty.
+    fn merge_back(&mut self, at: usize) {
+        let [.., (_, left), (_, group)] = &mut self.0[..=at] else { return };
+        let seam = left.chunks.len();
+        if seam + group.chunks.len() <= GROUP_MERGE {
             left.totals.replace(Totals::NONE, group.totals);
             left.timeline.append(&mut group.timeline);
             left.chunks.append(&mut group.chunks);
-            left.merge_back(lower);
-            self.0.remove(lower);
+            left.merge_back(seam);
+            self.0.remove(at);
         }
     }
 

@@ -183,10 +183,9 @@ impl Index {
         self.groups.merge(run.sorted(), &mut Merger::new(&mut self.size, leases));
     }
 
-    /// After the last rows were merged, of a database that is compacted at `compacted`.
-    pub(crate) fn finish_restore(&mut self, compacted: Revision, join: Join) {
-        self.compacted = compacted;
-        self.groups.build_timelines(compacted, join);
+    /// After the last rows were merged. Without it counts of old revisions look at each key.
+    pub(crate) fn build_timelines(&mut self, join: Join) {
+        self.groups.build_timelines(self.compacted, join);
     }
 
     /// Changes the slot of `key`, or adds the one that `change` returns when there is none.
@@ -242,7 +241,7 @@ impl Index {
                 if left == 0 {
                     return Some(lower.into());
                 }
-                let slots = if is_inside { chunk.slots() } else { chunk.within(from, end) };
+                let slots = chunk.within(from, end, is_inside);
                 if chunk.totals().newest() < since || slots.is_empty() {
                     left -= 1;
                     continue;

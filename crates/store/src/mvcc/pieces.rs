@@ -11,6 +11,7 @@
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 
+use super::count;
 use super::index::{self, VISIT_MAX};
 use super::key_index::Found;
 use super::range::{Plan, RangeSummary, make_or_strip, stored};
@@ -121,6 +122,15 @@ impl Rows<'_> {
 impl View {
     fn rows(&self, plan: &Plan<'_>) -> Rows<'_> {
         Rows { reader: self.tables.reader(), from_index: plan.from_index, made: Vec::new() }
+    }
+
+    /// Whether a read has more than so many rows; none of them is read.
+    pub fn has_more_rows(&self, request: &RangeRequest, rows: usize) -> Result<bool, ReadError> {
+        let plan = Plan::new(request, self.read_at(request.revision)?);
+        if plan.limit.is_some_and(|limit| limit <= rows) {
+            return Ok(false);
+        }
+        Ok(count::skip(&self.core.index, &request.key, plan.end, plan.at, rows + 1)?.keys > rows)
     }
 
     /// Answers the next piece of a read: at most `max_rows` rows, and none begun after `max_bytes`.

@@ -53,7 +53,8 @@ pub(super) fn latest(
 /// What is looked into next if it has the newest change.
 enum Part<'a> {
     Group(&'a Group),
-    Chunk(&'a Chunk),
+    /// With whether all its keys are in the interval.
+    Chunk(&'a Chunk, bool),
 }
 
 impl Index {
@@ -85,13 +86,13 @@ impl Index {
             match parts[part] {
                 Part::Group(group) => {
                     left = left.checked_sub(group.chunks.len())?;
-                    for (_, chunk, _) in overlapping(&group.chunks, from, end) {
+                    for (_, chunk, is_inside) in overlapping(&group.chunks, from, end) {
                         next.push((chunk.totals().newest(), parts.len()));
-                        parts.push(Part::Chunk(chunk));
+                        parts.push(Part::Chunk(chunk, is_inside));
                     }
                 }
-                Part::Chunk(chunk) => {
-                    let slots = chunk.within(from, end);
+                Part::Chunk(chunk, is_inside) => {
+                    let slots = chunk.within(from, end, is_inside);
                     left = left.checked_sub(slots.len())?;
                     for slot in slots {
                         let Some(found) = slot.index.get(at) else { continue };

@@ -51,28 +51,39 @@ fn candidates_max(limit: Option<usize>, by_value: bool) -> usize {
 }
 
 impl View {
+    /// Whether a read has a sort that may take much memory.
+    pub fn may_sort_much(request: &RangeRequest) -> bool {
+        let plan = Plan::new(request, Revision::NEVER);
+        let by_value = request.sort_target == SortTarget::Value as i32;
+        let are_few = plan.limit.is_some_and(|limit| limit <= CANDIDATES_MIN);
+        plan.order != Order::ByKey && !request.count_only && (by_value || !are_few)
+    }
+
     /// About how much memory a read takes for its sort, beside its response; 0 if that is little.
     pub fn sort_bytes(&self, request: &RangeRequest) -> Result<usize, ReadError> {
-        let plan = Plan::new(request, self.read_at(request.revision)?);
-        let Order::Sorted { target, .. } = plan.order else { return Ok(0) };
-        let by_value = target == SortTarget::Value as i32;
-        let are_few = plan.limit.is_some_and(|limit| limit <= CANDIDATES_MIN);
-        if request.count_only || (are_few && !by_value) {
+        if !Self::may_sort_much(request) {
             return Ok(0);
         }
+        let plan = Plan::new(request, self.read_at(request.revision)?);
+        let by_value = request.sort_target == SortTarget::Value as i32;
         let held = candidates_max(plan.limit, by_value);
+        let keys_max = match (plan.order, plan.limit) {
+            (Order::Sorted { limit_first: true, .. }, Some(limit)) => limit.saturating_add(1),
+            // Keys are much alike in size; the largest values may come last.
+            _ if by_value => usize::MAX,
+            _ => held,
+        };
         let (mut keys, mut all, mut largest) = (0, 0, 0);
         let mut reader = self.tables.reader();
         let mut from = Some(Box::from(&request.key[..]));
-        // Keys are much alike in size; the largest values may come last.
-        while let Some(start) = from.filter(|_| by_value || keys < held) {
+        while let Some(start) = from {
             let mut piece = Vec::new();
             from = self.visit_piece(&plan, &start, |key, found| {
                 if plan.passes(&found) {
                     let bytes = if by_value { found.row_bytes(key) } else { Some(key.len()) };
                     piece.push((bytes, found.modified));
                 }
-                true
+                keys + piece.len() < keys_max
             })?;
             for (bytes, at) in piece {
                 let bytes =

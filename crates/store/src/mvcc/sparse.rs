@@ -111,10 +111,15 @@ impl View {
             if end == End::Single {
                 index.key(&key).into_iter().for_each(|found| search.add(found));
             } else {
+                let before = search.steps;
                 next = index.slots(&key, end, search.from, VISIT_MAX, |_, found| {
                     search.add(found);
                     search.pays()
                 });
+                if next.is_some() {
+                    // Also what was passed over.
+                    search.steps = search.steps.max(before + VISIT_MAX);
+                }
             }
             if !search.pays() {
                 return false;

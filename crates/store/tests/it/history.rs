@@ -388,6 +388,8 @@ fn chunks_of_a_read_put_together_are_the_read() {
         };
         let (max_rows, max_bytes) = (u.int_in_range(1..=4)?, u.int_in_range(0..=60)?);
         let complete = ask(&view, &request).expect("readable");
+        let has_more = view.has_more_rows(&request, max_rows).expect("readable");
+        assert_eq!(has_more, complete.kvs.len() > max_rows);
         let (mut kvs, mut resume) = (vec![], None);
         let more = loop {
             let chunk = view

@@ -4,6 +4,7 @@
 use arbtest::arbitrary::Unstructured;
 use arbtest::arbtest;
 use prost::Message;
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response as Answer;
 use proto::etcdserverpb::{
@@ -61,6 +62,26 @@ fn a_sorted_page_begins_as_the_complete_answer() {
         Ok(())
     })
     .budget_ms(1_000);
+}
+
+#[test]
+fn a_sort_needs_memory_for_the_keys_that_take_part() {
+    let mut member = Member::new(StoreOptions::default());
+    put(&mut member, 0..KEYS);
+    let view = member.view();
+    let bytes = |target: SortTarget, order: SortOrder, limit| {
+        let (key, range_end) = (vec![0].into(), vec![0].into());
+        let (sort_target, sort_order) = (target as i32, order as i32);
+        let request =
+            RangeRequest { key, range_end, sort_target, sort_order, limit, ..<_>::default() };
+        view.sort_bytes(&request).expect("readable")
+    };
+    assert_eq!(bytes(SortTarget::Create, SortOrder::Descend, 1), 0, "as a lock asks");
+    let all = bytes(SortTarget::Value, SortOrder::Ascend, 0);
+    let best = bytes(SortTarget::Value, SortOrder::Ascend, 100);
+    // Without an order only the first keys take part.
+    let first = bytes(SortTarget::Value, SortOrder::None, 100);
+    assert!(0 < first && first < best * 2 / 3 && best < all / 10, "{first} {best} {all}");
 }
 
 #[test]
