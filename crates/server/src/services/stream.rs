@@ -50,15 +50,20 @@ impl Stream {
             Encoding::Identity => framed,
             Encoding::Gzip => encoded::compress([framed].into()).await?,
         };
-        if framed.len() < ITEM_BYTES / 2 {
-            self.gather(&framed);
+        self.push_bytes(framed).await
+    }
+
+    /// Adds few bytes to the next item; many are an item, and are not copied.
+    async fn push_bytes(&mut self, bytes: Bytes) -> Result<(), Status> {
+        if bytes.len() < ITEM_BYTES / 2 {
+            self.gather(&bytes);
             if self.gathered.len() < ITEM_BYTES {
                 return Ok(());
             }
             return self.flush().await;
         }
         self.flush().await?;
-        self.send(Item::Message(framed)).await
+        self.send(Item::Message(bytes)).await
     }
 
     /// Adds bytes to the next item. Its buffer is as long as one message, or as an item may be.
@@ -73,13 +78,13 @@ impl Stream {
     }
 
     /// Sends one message of `length` bytes whose parts are encoded while it is sent, evenly over
-    /// the time of `spread`.
+    /// the time of `spread`. Returns how long it has rested for that.
     pub(super) async fn push_parts(
         &mut self,
         length: usize,
         parts: impl Iterator<Item = Result<Bytes, Status>>,
         spread: Duration,
-    ) -> Result<(), Status> {
+    ) -> Result<Duration, Status> {
         self.call.sent(length);
         self.flush().await?;
         wire::put_prefix(&mut self.gathered, 0, length);
@@ -89,28 +94,21 @@ impl Stream {
                 pieces.push_back(part?);
             }
             let framed = encoded::compress(pieces).await?;
-            return self.send(Item::Message(framed)).await;
+            return self.send(Item::Message(framed)).await.map(|()| Duration::ZERO);
         }
-        let (begun, mut sent) = (Instant::now(), 0);
+        let (begun, mut sent, mut rested) = (Instant::now(), 0, Duration::ZERO);
         for part in parts {
             let part = part?;
             let due = begun + spread.mul_f64(sent as f64 / length as f64);
-            if due > Instant::now() {
+            let now = Instant::now();
+            if due > now {
                 sleep_until(due).await;
+                rested += now.elapsed();
             }
             sent += part.len();
-            if part.len() < ITEM_BYTES / 2 {
-                self.gather(&part);
-                if self.gathered.len() < ITEM_BYTES {
-                    continue;
-                }
-                self.flush().await?;
-            } else {
-                self.flush().await?;
-                self.send(Item::Message(part)).await?;
-            }
+            self.push_bytes(part).await?;
         }
-        self.flush().await
+        self.flush().await.map(|()| rested)
     }
 
     /// Sends what was added.

@@ -193,9 +193,9 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
                         .await;
                     checked_at = changes;
                 }
-                let begun = Instant::now();
+                let mut begun = Instant::now();
                 for response in &responses {
-                    send(stream, response, &mut pace).await.map_err(canceled)?;
+                    begun += send(stream, response, &mut pace).await.map_err(canceled)?;
                 }
                 stream.flush().await.map_err(canceled)?;
                 measure(&api.metrics.watch_loop, &responses, begun.elapsed());
@@ -253,7 +253,12 @@ fn measure(to: &WatchLoop, responses: &[Response], took: Duration) {
     }
 }
 
-async fn send(stream: &mut Stream, response: &Response, pace: &mut Pace) -> Result<(), Status> {
+/// Returns how long it has rested, which is no time that sending took.
+async fn send(
+    stream: &mut Stream,
+    response: &Response,
+    pace: &mut Pace,
+) -> Result<Duration, Status> {
     let api = &stream.call.api;
     let header = (api.member.cluster_id(), stream.member(), api.member.status().term);
     let length = response.encoded_len(header);
@@ -267,7 +272,7 @@ async fn send(stream: &mut Stream, response: &Response, pace: &mut Pace) -> Resu
     let mut bytes = BytesMut::with_capacity(PREFIX + length);
     wire::put_prefix(&mut bytes, 0, length);
     response.encode(header, &mut bytes).map_err(ReadError::refuse)?;
-    stream.push(bytes.freeze()).await
+    stream.push(bytes.freeze()).await.map(|()| Duration::ZERO)
 }
 
 /// Counts a broken stream; a disconnect is none.
