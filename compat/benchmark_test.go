@@ -165,3 +165,28 @@ func TestBenchmark(t *testing.T) {
 		}
 	}
 }
+
+// TestBenchmarkMembers: with --auto-sync-interval one endpoint is enough for a load on all members.
+func TestBenchmarkMembers(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, false, mix("QQQ").kinds())
+	served := func(flags ...string) (members int) {
+		const ranges = "etcd_mvcc_range_total"
+		var before []float64
+		for _, m := range c.Members {
+			before = append(before, scrape(m)[ranges])
+		}
+		args := []string{"bench", "range", "a", "--total=300", "--clients=3", "--rate=1000", "--endpoints=" + c.Members[0].Endpoint()}
+		benchmarkRun(t, ownTools(t).Ours, append(args, flags...)...)
+		for i, m := range c.Members {
+			if scrape(m)[ranges] > before[i] {
+				members++
+			}
+		}
+		return members
+	}
+	c.WaitLeader()
+	if given, all := served(), served("--auto-sync-interval=1m"); given != 1 || all != 3 {
+		t.Errorf("%d members have served without the flag, %d with it", given, all)
+	}
+}

@@ -28,7 +28,7 @@ pub(crate) static FLAGS: [Flag; 16] = [
         "auto-sync-interval",
         Kind::Duration,
         "0",
-        "accepted for etcd's sake: the endpoints stay those that were given",
+        "unless 0, the load goes to all members that the first endpoint knows when it begins",
     ),
     Flag::text("cacert", "", "verify certificates of HTTPS-enabled servers using this CA bundle"),
     Flag::text("cert", "", "identify HTTPS client using this SSL certificate file"),
@@ -101,6 +101,14 @@ impl Settings {
             return Err(refused("no endpoint is given"));
         }
         settings.log_in(values.text("user")).await?;
+        if !values.duration("auto-sync-interval").is_zero() {
+            let user = settings.endpoints[0].user().cloned();
+            let member = |url| match &user {
+                Some(user) => endpoint(url).with_user(user.clone()),
+                None => endpoint(url),
+            };
+            settings.endpoints = settings.client_urls().await?.iter().map(member).collect();
+        }
         if values.bool("target-leader") {
             settings.endpoints = vec![settings.leader().await?];
         }
@@ -128,6 +136,19 @@ impl Settings {
             *endpoint = endpoint.with_user(user.clone());
         }
         Ok(())
+    }
+
+    /// Where the members serve clients that have started and are no learners; one at least.
+    async fn client_urls(&self) -> Outcome<Vec<String>> {
+        let client = self.endpoints[0].client().map_err(fail)?;
+        let request = pb::MemberListRequest { linearizable: true };
+        let response = client.unary(&rpc::cluster::MEMBER_LIST, &request).await.map_err(fail)?;
+        let voters = response.members.into_iter().filter(|member| !member.is_learner);
+        let urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
+        if urls.is_empty() {
+            return Err(refused("no member advertises a client URL"));
+        }
+        Ok(urls)
     }
 
     /// The endpoint whose member leads.
