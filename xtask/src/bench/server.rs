@@ -4,17 +4,21 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 /// How long a server may take to become healthy.
 const READY_MAX: Duration = Duration::from_secs(30);
 /// How long a server may take to stop.
 const STOP_MAX: Duration = Duration::from_secs(10);
+/// Below the ports that the kernel gives to connections, one of which could take the port of a
+/// member that does not listen yet; and below those of `compat/`.
+const PORTS: Range<u16> = 10_000..12_000;
 /// Clock ticks a second in `/proc/PID/stat`; fixed at 100 on Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 /// The unit of a disk's counters, whatever its own sectors are.
@@ -42,10 +46,8 @@ impl Server {
         directory: tempfile::TempDir,
         flags: &[&str],
     ) -> Result<Self> {
-        let mut ports = Vec::new();
-        for _ in 0..members {
-            ports.push((free_port()?, free_port()?));
-        }
+        let ports = free_ports(2 * members)?;
+        let ports: Vec<_> = ports.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let initial: Vec<_> = ports
             .iter()
@@ -79,17 +81,31 @@ impl Server {
             server.members.push(child);
             server.commands.push(command);
         }
-        let started = Instant::now();
-        for endpoint in endpoints {
-            while !healthy(&endpoint) {
-                if started.elapsed() > READY_MAX {
-                    server.stop()?;
-                    bail!("{} is not healthy", binary.display());
-                }
-                std::thread::sleep(Duration::from_millis(50));
-            }
+        if let Err(error) = server.wait_until_healthy() {
+            (0..members).try_for_each(|member| server.kill(member))?;
+            return Err(error.context(format!("starting {}", binary.display())));
         }
         Ok(server)
+    }
+
+    fn wait_until_healthy(&mut self) -> Result<()> {
+        let started = Instant::now();
+        for (waited_for, endpoint) in self.endpoint.split(',').enumerate() {
+            while !healthy(endpoint) {
+                let has_ended = |member: &mut Child| matches!(member.try_wait(), Ok(Some(_)));
+                let (at, what) = match self.members.iter_mut().position(has_ended) {
+                    Some(at) => (at, "has ended"),
+                    None if started.elapsed() > READY_MAX => (waited_for, "is not healthy"),
+                    None => {
+                        std::thread::sleep(Duration::from_millis(50));
+                        continue;
+                    }
+                };
+                let log = std::fs::read_to_string(self.directory.path().join(format!("log{at}")))?;
+                bail!("m{at} {what}: {}", log.lines().last().unwrap_or("its log is empty"));
+            }
+        }
+        Ok(())
     }
 
     /// Kills a member as a lost machine does.
@@ -193,6 +209,23 @@ pub(super) fn fetch(endpoint: &str, path: &str) -> std::io::Result<String> {
     Ok(response)
 }
 
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+/// So many different ports on which nobody listens.
+fn free_ports(count: usize) -> Result<Vec<u16>> {
+    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    let ports: Vec<_> = PORTS.filter(is_free).take(count).collect();
+    ensure!(ports.len() == count, "fewer than {count} of the ports {PORTS:?} are free");
+    Ok(ports)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_ends_is_reported_with_its_last_line() {
+        // It knows none of the flags.
+        let error = Server::start(&std::env::current_exe().unwrap(), 1).err().unwrap();
+        let cause = error.root_cause().to_string();
+        assert!(cause.starts_with("m0 has ended: ") && cause.contains("name"), "{cause}");
+    }
 }
