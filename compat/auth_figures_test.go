@@ -14,25 +14,23 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sys/unix"
 
 	"quorate/compat/harness"
 )
 
-// processor is the time that a member has had of all processors, in ticks of 10 ms.
-func processor(t *testing.T, m *harness.Member) int { return processorOf(t, m.Pid()) }
+// processor is the time that a member has had of all processors.
+func processor(t *testing.T, m *harness.Member) time.Duration { return processorOf(t, m.Pid()) }
 
-// processorOf is that of any process.
-func processorOf(t *testing.T, pid int) int {
+// processorOf is that of any process, by its clock: /proc counts in steps of 10 ms.
+func processorOf(t *testing.T, pid int) time.Duration {
 	t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
+	var used unix.Timespec
+	// What clock_getcpuclockid(3) returns on Linux.
+	if err := unix.ClockGettime(int32(^pid<<3|2), &used); err != nil {
 		t.Fatal(err)
 	}
-	// Behind the name, which may hold anything.
-	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
-	user, _ := strconv.Atoi(fields[11])
-	system, _ := strconv.Atoi(fields[12])
-	return user + system
+	return time.Duration(used.Nano())
 }
 
 // together makes so many calls, by workers that each wait for their answer, and says how long it took.
@@ -62,7 +60,7 @@ type rated struct {
 	m     *harness.Member
 	c     *C
 	ctx   context.Context
-	ticks map[string]int
+	cpu   map[string]time.Duration
 	took  map[string]time.Duration
 }
 
@@ -79,7 +77,7 @@ func TestAuthFigures(t *testing.T) {
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 		for _, users := range []string{"without users", "with users", "with 10,000 ranges"} {
 			m := harness.LaunchMeasured(t, kind, cheap...)
-			r := &rated{name: fmt.Sprintf("%s, %s", kind, users), m: m, c: caller(t, m), ticks: map[string]int{}, took: map[string]time.Duration{}}
+			r := &rated{name: fmt.Sprintf("%s, %s", kind, users), m: m, c: caller(t, m), cpu: map[string]time.Duration{}, took: map[string]time.Duration{}}
 			r.ctx, r.calls = context.Background(), calls
 			if kind == harness.Real && users == "with 10,000 ranges" {
 				r.calls = max(calls/25, 10) // about a hundred writes a second
@@ -132,12 +130,12 @@ func TestAuthFigures(t *testing.T) {
 			} {
 				before := processor(t, r.m)
 				r.took[work] += together(t, 64, r.calls, call)
-				r.ticks[work] += processor(t, r.m) - before
+				r.cpu[work] += processor(t, r.m) - before
 			}
 		}
 	}
 	for _, work := range []string{"put", "get"} {
-		cost := func(r *rated) float64 { return float64(r.ticks[work]) * 10_000 / float64(turns*r.calls) }
+		cost := func(r *rated) float64 { return float64(r.cpu[work].Microseconds()) / float64(turns*r.calls) }
 		for i, r := range servers {
 			t.Logf("evidence: %s, %s: %.0f a second, %.1f us of the processor each, x%.2f of that without users",
 				r.name, work, float64(turns*r.calls)/r.took[work].Seconds(), cost(r), cost(r)/max(cost(servers[i/3*3]), 1))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -19,8 +20,9 @@ import (
 const (
 	growthBatch = 100 // puts in a transaction that fills the store
 	growthPage  = 500
-	// A kind of request is measured until it has taken so many ticks of the processor, of 10 ms each.
-	growthTicks = 25
+	// In a round a kind of request is made until it has taken so much of the processor.
+	growthRound  = 200 * time.Millisecond
+	growthRounds = 5
 	// etcd is left out of stores beyond this: it takes minutes for them.
 	growthRealMax = 1_000_000
 )
@@ -90,6 +92,14 @@ func (g *growth) followed(q *pb.WatchCreateRequest) error {
 }
 
 var costlies = []costly{
+	{"get", 20000, func(g *growth, i int) error { return g.read(&pb.RangeRequest{Key: g.any(0)}) }},
+	{"get of an old revision", 20000, func(g *growth, i int) error {
+		return g.read(&pb.RangeRequest{Key: g.any(0), Revision: g.revision})
+	}},
+	{"page", 2000, func(g *growth, i int) error {
+		return g.read(&pb.RangeRequest{Key: g.any(growthPage), RangeEnd: zero, Limit: growthPage})
+	}},
+	// From here on the stores differ in more than their size: these writes scatter more of the rows of a small one.
 	{"put", 20000, func(g *growth, i int) error {
 		_, err := g.KV.Put(g.Ctx, &pb.PutRequest{Key: g.any(0), Value: b("new")})
 		return err
@@ -107,13 +117,6 @@ var costlies = []costly{
 		_, err := g.client.Txn(g.Ctx).If(clientv3.Compare(clientv3.ModRevision(string(key)), ">", 0)).
 			Then(clientv3.OpPut(string(key), "new"), clientv3.OpGet(string(key))).Commit()
 		return err
-	}},
-	{"get", 20000, func(g *growth, i int) error { return g.read(&pb.RangeRequest{Key: g.any(0)}) }},
-	{"get of an old revision", 20000, func(g *growth, i int) error {
-		return g.read(&pb.RangeRequest{Key: g.any(0), Revision: g.revision})
-	}},
-	{"page", 2000, func(g *growth, i int) error {
-		return g.read(&pb.RangeRequest{Key: g.any(growthPage), RangeEnd: zero, Limit: growthPage})
 	}},
 	{"page of an old revision", 2000, func(g *growth, i int) error {
 		return g.read(&pb.RangeRequest{Key: g.any(growthPage), RangeEnd: zero, Limit: growthPage, Revision: g.revision})
@@ -175,12 +178,13 @@ var costlies = []costly{
 }
 
 // TestGrowth measures what a request of each kind costs the processor as the store grows. COMPAT_GROWTH has the
-// sizes; by default they are so small that only that everything succeeds counts.
+// sizes; by default they are so small that only that everything succeeds counts. COMPAT_GROWTH_MEMORY is a
+// directory in memory for one more run.
 func TestGrowth(t *testing.T) {
 	harness.BesideOthers(t)
-	sizes, most := []int{1000, 3000}, 10
+	sizes, rounds, most := []int{1000, 3000}, 1, 10
 	if text := os.Getenv("COMPAT_GROWTH"); text != "" {
-		sizes, most = nil, 1<<30
+		sizes, rounds, most = nil, growthRounds, 1<<30
 		for _, size := range strings.Split(text, ",") {
 			n, err := strconv.Atoi(size)
 			if err != nil {
@@ -189,46 +193,84 @@ func TestGrowth(t *testing.T) {
 			sizes = append(sizes, n)
 		}
 	}
-	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
-		costs, head, line := map[string][]string{}, "", "---|"
-		for _, size := range sizes {
-			if kind == harness.Real && size > growthRealMax {
-				continue
+	measure := func(name string, kind harness.Kind, directory string) {
+		t.Run(name, func(t *testing.T) {
+			var stores []*growth
+			for _, size := range sizes {
+				if kind == harness.Ours || size <= growthRealMax {
+					stores = append(stores, grown(t, kind, size, directory))
+				}
 			}
-			head, line = fmt.Sprintf("%s %d keys |", head, size), line+"---|"
-			m := harness.LaunchMeasured(t, kind, "--quota-backend-bytes=16000000000", "--log-level=error")
-			g := &growth{C: caller(t, m), keys: size, client: m.Client()}
-			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
-			g.Ctx = ctx
-			g.fill(t)
-			for _, kind := range costlies {
-				costs[kind.name] = append(costs[kind.name], fmt.Sprintf("%.0f", kind.cost(t, g, most)))
+			compareGrowth(t, name, stores, rounds, most)
+			for _, g := range stores {
+				harness.MustStop(t, g.M)
 			}
-			now, peak, err := m.Memory()
-			if err != nil {
-				t.Error(err)
-			}
-			costs["resident memory, MiB"] = append(costs["resident memory, MiB"], fmt.Sprintf("%d (%d)", now, peak))
-			cancel()
-			harness.MustStop(t, m)
-		}
-		t.Logf("evidence: | %s, CPU us a request |%s", kind, head)
-		t.Logf("evidence: |%s", line)
-		for _, kind := range costlies {
-			t.Logf("evidence: | %s | %s |", kind.name, strings.Join(costs[kind.name], " | "))
-		}
-		t.Logf("evidence: | resident memory, MiB (peak) | %s |", strings.Join(costs["resident memory, MiB"], " | "))
-		t.Log("evidence: ")
+		})
+	}
+	measure("etcd", harness.Real, t.TempDir())
+	measure("quorate", harness.Ours, t.TempDir())
+	// Some machines drop a file from the kernel's cache within seconds, however much memory is free.
+	if memory := os.Getenv("COMPAT_GROWTH_MEMORY"); memory != "" {
+		measure("quorate in memory", harness.Ours, memory)
 	}
 }
 
-// cost is what a request takes of the processor, in microseconds.
-func (r costly) cost(t *testing.T, g *growth, most int) float64 {
+// grown starts a member whose data is below a directory, and fills it.
+func grown(t *testing.T, kind harness.Kind, keys int, directory string) *growth {
+	data, err := os.MkdirTemp(directory, "growth")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(data) })
+	m := harness.LaunchMeasured(t, kind, "--quota-backend-bytes=16000000000", "--log-level=error", "--data-dir="+data)
+	g := &growth{C: caller(t, m), keys: keys, client: m.Client()}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	t.Cleanup(cancel)
+	g.Ctx = ctx
+	g.fill(t)
+	return g
+}
+
+// compareGrowth logs the medians of each kind of request. The stores take turns in each round: the speed of a
+// machine changes more within minutes than most costs do with the size.
+func compareGrowth(t *testing.T, server string, stores []*growth, rounds, most int) {
+	row := func(name string, cell func(g *growth) string) {
+		for _, g := range stores {
+			name += " | " + cell(g)
+		}
+		t.Logf("evidence: | %s |", name)
+	}
+	row(server+", CPU us a request", func(g *growth) string { return fmt.Sprint(g.keys, " keys") })
+	row("---", func(*growth) string { return "---" })
+	for _, request := range costlies {
+		costs := map[*growth][]time.Duration{}
+		for range rounds {
+			for _, g := range stores {
+				costs[g] = append(costs[g], request.cost(t, g, most))
+			}
+		}
+		row(request.name, func(g *growth) string {
+			all := slices.Sorted(slices.Values(costs[g]))
+			return fmt.Sprintf("%d (%d to %d)", median(all).Microseconds(), all[0].Microseconds(), all[rounds-1].Microseconds())
+		})
+	}
+	row("resident memory, MiB (peak)", func(g *growth) string {
+		now, peak, err := g.M.Memory()
+		if err != nil {
+			t.Error(err)
+		}
+		return fmt.Sprintf("%d (%d)", now, peak)
+	})
+	t.Log("evidence: ")
+}
+
+// cost is what a request takes of the processor.
+func (r costly) cost(t *testing.T, g *growth, most int) time.Duration {
 	t.Helper()
 	most = min(most, r.most)
 	before, calls := processor(t, g.M), 0
 	// Few at first: one request may take a second.
-	for turn := 1; calls < most && processor(t, g.M)-before < growthTicks; turn *= 2 {
+	for turn := 1; calls < most && processor(t, g.M)-before < growthRound; turn *= 2 {
 		turn = min(turn, most-calls)
 		together(t, min(8, turn), turn, func(i int) error { return r.call(g, i) })
 		calls += turn
@@ -236,5 +278,5 @@ func (r costly) cost(t *testing.T, g *growth, most int) float64 {
 			t.Fatalf("%s failed", r.name)
 		}
 	}
-	return float64(processor(t, g.M)-before) * 10_000 / float64(calls)
+	return (processor(t, g.M) - before) / time.Duration(calls)
 }

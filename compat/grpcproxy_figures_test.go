@@ -52,18 +52,18 @@ func TestGrpcProxyFigures(t *testing.T) {
 	}
 	const turns = 5
 	for _, w := range work {
-		var ticks [2]int
+		var cpu [2]time.Duration
 		var took [2]time.Duration
 		for range turns {
 			for i, p := range proxies {
 				before := processorOf(t, p.cmd.Process.Pid)
 				took[i] += together(t, 64, calls, func(at int) error { return w.call(clients[i], at) })
-				ticks[i] += processorOf(t, p.cmd.Process.Pid) - before
+				cpu[i] += processorOf(t, p.cmd.Process.Pid) - before
 			}
 		}
 		for i, name := range names {
 			t.Logf("evidence: %s: %s: %.1f us of the processor a call, x%.2f; %.0f calls a second", w.name, name,
-				float64(ticks[i])*10_000/float64(turns*calls), float64(ticks[i])/float64(max(ticks[0], 1)),
+				float64(cpu[i].Microseconds())/float64(turns*calls), float64(cpu[i])/float64(cpu[0]),
 				float64(turns*calls)/took[i].Seconds())
 		}
 	}

@@ -182,6 +182,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 &[
                     ("QUORATE_BIN", "../target/dist/quorate"),
                     ("COMPAT_GROWTH", "10000,100000,1000000,10000000/1000,3000"),
+                    ("COMPAT_GROWTH_MEMORY", "/dev/shm"),
                     ("COMPAT_LEASES", "1000000/2000"),
                 ]
             ),
