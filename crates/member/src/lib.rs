@@ -55,6 +55,7 @@ pub use config::{Beginning, MemberConfig, Observer};
 use inbox::Inbox;
 pub use network::Network;
 use network::{Mailbox, PeerSender, Received};
+pub use threads::pause::pause;
 use timeline::Timeline;
 pub use timeline::{Spent, Steps};
 use waiters::{Gone, Waiters};

@@ -112,7 +112,7 @@ fn files(config: &Config) -> FileOptions {
             page_size: PAGE_SIZE,
             cache_bytes: memory::page_cache_bytes(memory::limit(config)),
             sync,
-            pause: std::thread::yield_now,
+            pause: member::pause,
         },
     }
 }

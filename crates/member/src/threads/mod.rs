@@ -14,6 +14,7 @@
 mod apply;
 mod commit;
 mod log;
+pub(super) mod pause;
 mod ports;
 pub(super) mod restore;
 
