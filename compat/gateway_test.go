@@ -180,7 +180,8 @@ func TestGateway(t *testing.T) {
 	t.Parallel()
 	routes := gatewayRoutes(t)
 	logs := both(func(kind harness.Kind) []string {
-		g := newGateway(harness.Launch(t, kind).ClientURL())
+		// A password is hashed within the timeouts of the corpus, also on a busy machine.
+		g := newGateway(harness.Launch(t, kind, cheap...).ClientURL())
 		for _, q := range gatewayCorpus(routes) {
 			g.ask(q)
 		}
