@@ -222,7 +222,13 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "Half an hour of writes and deletes on a member that is compacted all the time: its \
                 file stays below twice what is in use; how long writes take beside those of one that \
                 is not compacted.",
-        commands: &[BUILD, compat!("^TestChurn$", &[("COMPAT_CHURN", "1800/4")])],
+        commands: &[
+            DIST,
+            compat!(
+                "^TestChurn$",
+                &[("QUORATE_BIN", "../target/dist/quorate"), ("COMPAT_CHURN", "1800/4")]
+            ),
+        ],
     },
     Proof {
         name: "performance-snapshot",
