@@ -138,7 +138,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Where the members serve clients that have started and are no learners; one at least.
+    /// The client URLs of the members that vote; one at least.
     async fn client_urls(&self) -> Outcome<Vec<String>> {
         let client = self.endpoints[0].client().map_err(fail)?;
         let request = pb::MemberListRequest { linearizable: true };
