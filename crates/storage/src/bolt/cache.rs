@@ -99,6 +99,22 @@ struct Shard {
 }
 
 impl Shard {
+    /// Adds a page, unless it would evict most of the others.
+    fn insert(&mut self, id: PageId, page: Page, bytes_max: usize) {
+        let bytes = cost(&page);
+        if bytes > bytes_max / 2 {
+            return;
+        }
+        self.remove(id);
+        while self.bytes + bytes > bytes_max {
+            self.evict();
+        }
+        let position = self.ring.len();
+        self.bytes += bytes;
+        self.ring.push(id);
+        self.entries.insert(id.0, Entry { page, position, used: false });
+    }
+
     fn remove(&mut self, id: PageId) {
         let Some(entry) = self.entries.remove(&id.0) else { return };
         self.bytes -= cost(&entry.page);
@@ -159,31 +175,17 @@ impl Cache {
 
     /// Adds a page that was read, if there is room or it is likely to be read again.
     pub(super) fn offer(&self, id: PageId, page: &Page) {
-        if page.is_leaf() {
-            let mut shard = self.shard(id).lock();
-            let is_full = shard.bytes + cost(page) > self.shard_bytes_max;
-            if is_full && !shard.doorkeeper.admits(id, self.shard_bytes_max / PAGE_BYTES) {
-                return;
-            }
+        let mut shard = self.shard(id).lock();
+        let has_room = shard.bytes + cost(page) <= self.shard_bytes_max;
+        let window = self.shard_bytes_max / PAGE_BYTES;
+        if has_room || !page.is_leaf() || shard.doorkeeper.admits(id, window) {
+            shard.insert(id, page.clone(), self.shard_bytes_max);
         }
-        self.insert(id, page.clone());
     }
 
-    /// Adds a page. One that would evict most of a shard is not cached.
+    /// Adds a page.
     pub(super) fn insert(&self, id: PageId, page: Page) {
-        let bytes = cost(&page);
-        if bytes > self.shard_bytes_max / 2 {
-            return;
-        }
-        let mut shard = self.shard(id).lock();
-        shard.remove(id);
-        while shard.bytes + bytes > self.shard_bytes_max {
-            shard.evict();
-        }
-        let position = shard.ring.len();
-        shard.bytes += bytes;
-        shard.ring.push(id);
-        shard.entries.insert(id.0, Entry { page, position, used: false });
+        self.shard(id).lock().insert(id, page, self.shard_bytes_max);
     }
 
     /// Removes a page.

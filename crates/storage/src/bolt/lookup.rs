@@ -11,7 +11,7 @@
 use bytes::Bytes;
 
 use super::error::Error;
-use super::page::{DEPTH_MAX, Elements, Page, compare};
+use super::page::{DEPTH_MAX, Elements, Page, child_at, compare};
 use super::view::View;
 
 /// Leaves that a lookup returns to without a search of the tree.
@@ -111,7 +111,7 @@ impl Lookup {
         }
         for depth in 0..DEPTH_MAX {
             let branch = &mut self.path[depth];
-            let at = branch.search(key).unwrap_or_else(|after| after.saturating_sub(1));
+            let at = child_at(branch.search(key));
             let is_sequential = depth < known && branch.next.map(|last| last + 1) == Some(at);
             branch.next = Some(at);
             let child = branch.page.child(at);

@@ -339,8 +339,12 @@ impl<'a> Elements<'a> {
                 Ordering::Equal => return Ok(guess + 1),
                 Ordering::Greater => return Err(guess + 1),
             },
-            Ordering::Greater if guess > 0 && order(guess - 1).is_le() => (guess - 1, guess),
-            Ordering::Greater => (0, guess.saturating_sub(1)),
+            Ordering::Greater if guess == 0 => return Err(0),
+            Ordering::Greater => match order(guess - 1) {
+                Ordering::Less => return Err(guess),
+                Ordering::Equal => return Ok(guess - 1),
+                Ordering::Greater => (0, guess - 1),
+            },
         };
         self.search_between(low, high, key)
     }
@@ -361,8 +365,14 @@ impl<'a> Elements<'a> {
     /// The element of a branch below which `key` would be.
     #[inline]
     pub(super) fn child_for(&self, key: &[u8]) -> usize {
-        self.search(key).unwrap_or_else(|after| after.saturating_sub(1))
+        child_at(self.search(key))
     }
+}
+
+/// The element of a branch below which a key would be, by the result of its search there.
+#[inline]
+pub(super) fn child_at(searched: Result<usize, usize>) -> usize {
+    searched.unwrap_or_else(|after| after.saturating_sub(1))
 }
 
 /// A checked page of a tree. Clones share the bytes.
