@@ -45,7 +45,7 @@ func TestChurn(t *testing.T) {
 	all := []*churned{
 		{name: "etcd, compacted", m: harness.LaunchMeasured(t, harness.Real), compacted: true},
 		{name: "quorate, compacted", m: harness.LaunchMeasured(t, harness.Ours), compacted: true},
-		// Half an hour of history is about the default quota.
+		// It keeps all its history, however fast the machine writes.
 		{name: "quorate, not compacted", m: harness.LaunchMeasured(t, harness.Ours, "--quota-backend-bytes=8000000000")},
 	}
 	var wg sync.WaitGroup

@@ -100,14 +100,14 @@ impl Settings {
         if settings.endpoints.is_empty() {
             return Err(refused("no endpoint is given"));
         }
-        settings.log_in(values.text("user")).await?;
+        let user = settings.log_in(values.text("user")).await?;
+        let logged_in = |url: &String| match &user {
+            Some(user) => endpoint(url).with_user(user.clone()),
+            None => endpoint(url),
+        };
+        settings.endpoints = endpoints.iter().map(logged_in).collect();
         if !values.duration("auto-sync-interval").is_zero() {
-            let user = settings.endpoints[0].user().cloned();
-            let member = |url| match &user {
-                Some(user) => endpoint(url).with_user(user.clone()),
-                None => endpoint(url),
-            };
-            settings.endpoints = settings.client_urls().await?.iter().map(member).collect();
+            settings.endpoints = settings.client_urls().await?.iter().map(logged_in).collect();
         }
         if values.bool("target-leader") {
             settings.endpoints = vec![settings.leader().await?];
@@ -116,9 +116,9 @@ impl Settings {
     }
 
     /// Gets the token that all requests carry, if there is a user.
-    async fn log_in(&mut self, user: &str) -> Outcome {
+    async fn log_in(&self, user: &str) -> Outcome<Option<User>> {
         if user.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let (name, password) = match user.split_once(':') {
             Some((name, password)) => (name.to_owned(), password.to_owned()),
@@ -128,14 +128,10 @@ impl Settings {
         let request = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
         let token = match client.unary(&rpc::auth::AUTHENTICATE, &request).await {
             Ok(response) => response.token,
-            Err(status) if status.message() == AUTH_NOT_ENABLED => return Ok(()),
+            Err(status) if status.message() == AUTH_NOT_ENABLED => return Ok(None),
             Err(status) => return Err(fail(status)),
         };
-        let user = User { name, password, token };
-        for endpoint in &mut self.endpoints {
-            *endpoint = endpoint.with_user(user.clone());
-        }
-        Ok(())
+        Ok(Some(User { name, password, token }))
     }
 
     /// The client URLs of the members that vote; one at least.

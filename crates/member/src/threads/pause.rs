@@ -1,7 +1,7 @@
 //! How the commit thread lets others run between its steps.
 //!
 //! Requests give the processor back within microseconds. A process that computes keeps it for a
-//! time slice, many milliseconds: a commit that yielded for each of its pages took minutes.
+//! time slice, many milliseconds: a commit that always yielded would wait so long for each page.
 //!
 //! *Invariant.* Yields take at most [`WAITS_MAX`] times as long as the time between them.
 
