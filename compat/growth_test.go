@@ -3,8 +3,10 @@ package compat
 import (
 	"context"
 	"fmt"
+	"io"
 	"math/rand"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,6 +43,7 @@ type growth struct {
 	keys     int
 	revision int64 // before that
 	client   *clientv3.Client
+	database string
 }
 
 func growthKey(n int) []byte { return fmt.Appendf(nil, "k%09d", n) }
@@ -91,14 +94,33 @@ func (g *growth) followed(q *pb.WatchCreateRequest) error {
 	}
 }
 
+// cache reads the database, so that the kernel has it. Some machines drop a file from their cache within seconds,
+// however much memory is free.
+func (g *growth) cache(t *testing.T) {
+	file, err := os.Open(g.database)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	if _, err := io.Copy(io.Discard, file); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (g *growth) page(int) error {
+	return g.read(&pb.RangeRequest{Key: g.any(growthPage), RangeEnd: zero, Limit: growthPage})
+}
+
+// cachedPage is the request that has a target. It gets more rounds, each after growth.cache.
+const cachedPage = "page, the file in the kernel's cache"
+
 var costlies = []costly{
 	{"get", 20000, func(g *growth, i int) error { return g.read(&pb.RangeRequest{Key: g.any(0)}) }},
 	{"get of an old revision", 20000, func(g *growth, i int) error {
 		return g.read(&pb.RangeRequest{Key: g.any(0), Revision: g.revision})
 	}},
-	{"page", 2000, func(g *growth, i int) error {
-		return g.read(&pb.RangeRequest{Key: g.any(growthPage), RangeEnd: zero, Limit: growthPage})
-	}},
+	{"page", 2000, (*growth).page},
+	{cachedPage, 2000, (*growth).page},
 	// From here on the stores differ in more than their size: these writes scatter more of the rows of a small one.
 	{"put", 20000, func(g *growth, i int) error {
 		_, err := g.KV.Put(g.Ctx, &pb.PutRequest{Key: g.any(0), Value: b("new")})
@@ -209,7 +231,6 @@ func TestGrowth(t *testing.T) {
 	}
 	measure("etcd", harness.Real, t.TempDir())
 	measure("quorate", harness.Ours, t.TempDir())
-	// Some machines drop a file from the kernel's cache within seconds, however much memory is free.
 	if memory := os.Getenv("COMPAT_GROWTH_MEMORY"); memory != "" {
 		measure("quorate in memory", harness.Ours, memory)
 	}
@@ -223,7 +244,7 @@ func grown(t *testing.T, kind harness.Kind, keys int, directory string) *growth 
 	}
 	t.Cleanup(func() { os.RemoveAll(data) })
 	m := harness.LaunchMeasured(t, kind, "--quota-backend-bytes=16000000000", "--log-level=error", "--data-dir="+data)
-	g := &growth{C: caller(t, m), keys: keys, client: m.Client()}
+	g := &growth{C: caller(t, m), keys: keys, client: m.Client(), database: filepath.Join(data, "member/snap/db")}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	t.Cleanup(cancel)
 	g.Ctx = ctx
@@ -244,8 +265,15 @@ func compareGrowth(t *testing.T, server string, stores []*growth, rounds, most i
 	row("---", func(*growth) string { return "---" })
 	for _, request := range costlies {
 		costs := map[*growth][]time.Duration{}
+		rounds := rounds
+		if request.name == cachedPage {
+			rounds *= 5
+		}
 		for range rounds {
 			for _, g := range stores {
+				if request.name == cachedPage {
+					g.cache(t)
+				}
 				costs[g] = append(costs[g], request.cost(t, g, most))
 			}
 		}

@@ -18,18 +18,19 @@ const (
 	// With more etcd takes minutes, or answers that requests have timed out.
 	stormRealMax = 200_000
 	// How often they end (full size only).
-	stormRounds = 3
+	stormRounds = 7
 	// How long it may take to grant one of those that are to end, and to give it a key.
 	stormGrant = 150 * time.Microsecond
+	// How long writes are measured before they end, and after they are gone.
+	stormQuiet = 4 * time.Second
 	// How often somebody looks whether leases are left: seldom enough not to delay writes.
 	stormLook = 100 * time.Millisecond
 	// Nobody may wait longer for leases that have ended.
 	stormGoneMax = 60 * time.Second
 )
 
-// TestLeaseStorm has a tenth of all leases end in the same second, each with a key, while somebody writes, first to
-// another member and then to that one: what is noticed at both is the machine's doing. And it has as many renewed by
-// clients whose leader is killed. COMPAT_LEASES is how many there are.
+// TestLeaseStorm has a tenth of all leases end in the same second, each with a key, while somebody writes. And it
+// has as many renewed by clients whose leader is killed. COMPAT_LEASES is how many there are.
 func TestLeaseStorm(t *testing.T) {
 	harness.BesideOthers(t)
 	leases := harness.EnvInt(t, "COMPAT_LEASES", 2000)
@@ -47,24 +48,34 @@ func TestLeaseStorm(t *testing.T) {
 func leaseStorm(t *testing.T, kind harness.Kind, leases int) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
 	defer cancel()
-	m, neighbour := withLeases(ctx, t, kind, leases), withLeases(ctx, t, kind, leases)
-	rounds := 1
-	if leases > stormRealMax {
-		rounds = stormRounds
+	m := withLeases(ctx, t, kind, leases)
+	rounds, phase := stormRounds, stormQuiet
+	if leases <= stormRealMax {
+		rounds = 1
+	}
+	if leases < stormRealMax {
+		phase /= 10
 	}
 	client := m.Client()
 	defer client.Close()
-	var quiet, beside, during []time.Duration
+	var quiet, during []time.Duration
+	var ratios []float64
 	for range rounds {
-		quiet = append(quiet, writes(t, client, time.After(3*time.Second))...)
-		beside = append(beside, writes(t, client, manyEnd(ctx, t, neighbour, leases/stormShare))...)
-		during = append(during, writes(t, client, manyEnd(ctx, t, m, leases/stormShare))...)
+		end := grantMany(ctx, t, m, leases/stormShare, phase)
+		// Quiet on both sides: the speed of a shared disk drifts.
+		time.Sleep(time.Until(end) - phase)
+		around := writes(t, client, time.After(time.Until(end)))
+		beside := writes(t, client, allGone(ctx, t, m, leases/stormShare, end))
+		around = append(around, writes(t, client, time.After(phase))...)
+		slices.Sort(around)
+		ratios = append(ratios, float64(p99(beside))/float64(p99(around)))
+		quiet, during = append(quiet, around...), append(during, beside...)
 	}
-	for _, all := range [][]time.Duration{quiet, beside, during} {
-		slices.Sort(all)
-	}
-	t.Logf("evidence: %s: p99 of puts %v in quiet, %v while %d leases with a key end on another member, %v while they end on this one (%d, %d, %d puts)",
-		kind, p99(quiet), p99(beside), leases/stormShare, p99(during), len(quiet), len(beside), len(during))
+	slices.Sort(quiet)
+	slices.Sort(during)
+	slices.Sort(ratios)
+	t.Logf("evidence: %s: p99 of puts %v in quiet, %v while %d leases with a key end (%d and %d puts); by rounds: %.2f",
+		kind, p99(quiet), p99(during), leases/stormShare, len(quiet), len(during), ratios)
 }
 
 // withLeases starts a member that has so many leases but for those that are to end.
@@ -83,12 +94,12 @@ func withLeases(ctx context.Context, t *testing.T, kind harness.Kind, leases int
 	return m
 }
 
-// manyEnd has so many leases end at the same time, but for the part of a second that a lease has no name for. It
-// returns just before, and says when none of them is left.
-func manyEnd(ctx context.Context, t *testing.T, m *harness.Member, leases int) <-chan time.Time {
+// grantMany grants so many leases, each with a key, that end at the same time, but for the part of a second that a
+// lease has no name for. It returns that time, which is a phase away or more.
+func grantMany(ctx context.Context, t *testing.T, m *harness.Member, leases int, phase time.Duration) time.Time {
 	t.Helper()
 	c := caller(t, m)
-	end := time.Now().Add(5*time.Second + time.Duration(leases)*stormGrant)
+	end := time.Now().Add(phase + 5*time.Second + time.Duration(leases)*stormGrant)
 	together(t, 256, leases, func(i int) error {
 		p, err := c.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(time.Until(end).Seconds()) + 1})
 		if err != nil {
@@ -97,24 +108,30 @@ func manyEnd(ctx context.Context, t *testing.T, m *harness.Member, leases int) <
 		_, err = c.KV.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "leased%d", i), Lease: p.ID})
 		return err
 	})
-	left := func() int64 {
-		p, err := c.KV.Range(ctx, &pb.RangeRequest{Key: b("leased"), RangeEnd: b("leasee"), CountOnly: true})
-		if err != nil {
-			t.Error(err) // also beside the writes
-		}
-		return p.GetCount()
-	}
-	if n := left(); n != int64(leases) {
+	if n := leasedKeys(ctx, t, c); n != int64(leases) {
 		t.Fatalf("%d of them are left %v before they end", n, time.Until(end))
 	}
-	time.Sleep(time.Until(end) - time.Second/10)
-	gone := make(chan time.Time)
+	return end
+}
+
+// leasedKeys counts the keys of these leases.
+func leasedKeys(ctx context.Context, t *testing.T, c *C) int64 {
+	p, err := c.KV.Range(ctx, &pb.RangeRequest{Key: b("leased"), RangeEnd: b("leasee"), CountOnly: true})
+	if err != nil {
+		t.Error(err) // also beside the writes
+	}
+	return p.GetCount()
+}
+
+// allGone says when none of the leases is left that have ended at that time.
+func allGone(ctx context.Context, t *testing.T, m *harness.Member, leases int, end time.Time) <-chan time.Time {
+	c, gone := caller(t, m), make(chan time.Time)
 	go func() {
 		defer close(gone)
-		for time.Since(end) < stormGoneMax && left() > 0 {
+		for time.Since(end) < stormGoneMax && leasedKeys(ctx, t, c) > 0 {
 			time.Sleep(stormLook)
 		}
-		if n := left(); n > 0 && m.Kind == harness.Ours { // etcd revokes a thousand a second
+		if n := leasedKeys(ctx, t, c); n > 0 && m.Kind == harness.Ours { // etcd revokes a thousand a second
 			t.Errorf("%d leases have not ended", n)
 		}
 		t.Logf("evidence: %s: %d leases with a key were gone %.1f s after they ended", m.Kind, leases, time.Since(end).Seconds())
