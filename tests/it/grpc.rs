@@ -63,8 +63,14 @@ async fn a_long_range_is_complete_plain_and_compressed() {
     let client = fixture.client.clone().with_response_bytes_max(usize::MAX);
     // More than is held in memory at once, in rows of uneven sizes.
     let sizes: Vec<usize> = (0..40).map(|number| (number * 37_123) % 400_000 + number).collect();
+    let mut rng = base::Rng::new(1);
     for (number, size) in sizes.iter().enumerate() {
-        let put = put(format!("k{number:03}"), vec![b'x'; *size]);
+        // Some are noise, so that the compressed response has several pieces, too.
+        let mut value = vec![b'x'; *size];
+        if number % 7 == 1 {
+            value.fill_with(|| rng.next_u64() as u8);
+        }
+        let put = put(format!("k{number:03}"), value);
         client.unary(&PUT, &put).await.unwrap();
     }
     let mut zipped = Grpc::new(fixture.channel.clone())

@@ -1,5 +1,6 @@
 //! Names and bounds everything: newtypes for ids and counts, the clock, seeded randomness, the
-//! limits of every queue and loop, addresses, gRPC's status codes, and texts in Go's formats.
+//! limits of every queue and loop, memory that is given back, addresses, gRPC's status codes, and
+//! texts in Go's formats.
 //!
 //! *Absent.* Anything that touches a file, a socket, a thread or the wall clock: time comes in
 //! through [`Clock`], randomness through [`Rng`].
@@ -13,6 +14,7 @@ pub mod grpc;
 mod id;
 pub mod key;
 pub mod limits;
+pub mod mapped;
 pub mod mutant;
 mod request_id;
 mod rng;

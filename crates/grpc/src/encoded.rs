@@ -4,6 +4,7 @@ mod txn;
 
 use std::collections::VecDeque;
 
+use base::mapped::{self, HEAP_BYTES_MAX};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
@@ -86,7 +87,7 @@ impl EncodedResponse {
             (Self::Single(bytes), Encoding::Identity) => Body::Message(bytes),
             (Self::Pieces(pieces), Encoding::Identity) => Body::Chunks(pieces),
             (Self::Single(bytes), Encoding::Gzip) if bytes.len() <= PIECE_BYTES => {
-                Body::Message(wire::compress([bytes].iter()))
+                Self::from_pieces(wire::compress([bytes].iter())).into_body(Encoding::Identity)
             }
             (Self::Single(bytes), Encoding::Gzip) => compressed_beside([bytes].into()),
             (Self::Pieces(pieces), Encoding::Gzip) => compressed_beside(pieces),
@@ -100,20 +101,23 @@ impl EncodedResponse {
 fn compressed_beside(pieces: VecDeque<Bytes>) -> Body {
     let (items, body) = mpsc::channel(1);
     tokio::spawn(async move {
+        // Sending fails when the client is gone.
         let ended = match compress(pieces).await {
-            Ok(bytes) => items.send(Item::Message(bytes)).await.map(|()| Ok(())),
-            Err(status) => Ok(Err(status)),
+            Ok(pieces) => {
+                for piece in pieces {
+                    items.send(Item::Message(piece)).await.ok()?;
+                }
+                Ok(())
+            }
+            Err(status) => Err(status),
         };
-        // Fails when the client is gone.
-        if let Ok(ended) = ended {
-            drop(items.send(Item::End(ended)).await);
-        }
+        items.send(Item::End(ended)).await.ok()
     });
     Body::Stream(body)
 }
 
 /// Compresses a framed message; one that is longer than a piece where no connection waits.
-pub async fn compress(pieces: VecDeque<Bytes>) -> Result<Bytes, Status> {
+pub async fn compress(pieces: VecDeque<Bytes>) -> Result<VecDeque<Bytes>, Status> {
     if pieces.iter().map(Bytes::len).sum::<usize>() <= PIECE_BYTES {
         return Ok(wire::compress(pieces.iter()));
     }
@@ -135,6 +139,8 @@ pub struct Rows {
     piece: BytesMut,
     bytes: usize,
     rows: usize,
+    /// Pieces that end behind so many bytes of rows are [`mapped`].
+    heap_bytes_max: usize,
 }
 
 impl Default for Rows {
@@ -148,7 +154,16 @@ impl Rows {
     pub fn new() -> Self {
         let mut piece = BytesMut::with_capacity(FIRST_PIECE_BYTES);
         piece.put_bytes(0, HEAD_BYTES);
-        Self { full: VecDeque::new(), piece, bytes: 0, rows: 0 }
+        Self::in_piece(piece)
+    }
+
+    /// No rows yet, of a response that is complete before it is sent, however long it gets.
+    pub fn unbounded() -> Self {
+        Self { heap_bytes_max: HEAP_BYTES_MAX, ..Self::new() }
+    }
+
+    fn in_piece(piece: BytesMut) -> Self {
+        Self { full: VecDeque::new(), piece, bytes: 0, rows: 0, heap_bytes_max: usize::MAX }
     }
 
     /// Adds an encoded `mvccpb.KeyValue`.
@@ -173,8 +188,14 @@ impl Rows {
             self.piece.reserve(wanted - self.piece.len());
             return;
         }
-        let next = BytesMut::with_capacity(PIECE_BYTES.max(needed));
-        self.full.push_back(std::mem::replace(&mut self.piece, next).freeze());
+        self.end_piece();
+        self.piece = BytesMut::with_capacity(PIECE_BYTES.max(needed));
+    }
+
+    fn end_piece(&mut self) {
+        let piece = std::mem::take(&mut self.piece);
+        let is_mapped = self.bytes > self.heap_bytes_max;
+        self.full.push_back(if is_mapped { mapped::copy(&piece) } else { piece.freeze() });
     }
 
     /// Bytes of rows so far.
@@ -187,20 +208,15 @@ impl Rows {
         self.rows
     }
 
-    /// Starts over.
-    pub fn clear(&mut self) {
-        *self = Self::new();
-    }
-
     /// Rows that continue a response whose head was sent already, with room for `bytes` in one
     /// piece: one that grows is copied.
     pub fn continued(bytes: usize) -> Self {
-        Self { full: VecDeque::new(), piece: BytesMut::with_capacity(bytes), bytes: 0, rows: 0 }
+        Self::in_piece(BytesMut::with_capacity(bytes))
     }
 
     /// The pieces of such a continuation.
     pub fn into_pieces(mut self) -> VecDeque<Bytes> {
-        self.full.push_back(self.piece.freeze());
+        self.end_piece();
         self.full
     }
 
@@ -283,7 +299,7 @@ impl Rows {
 
     /// Ends the pieces, and puts `head` in front of them.
     fn put_head(&mut self, head: &[u8]) {
-        self.full.push_back(std::mem::take(&mut self.piece).freeze());
+        self.end_piece();
         let first = self.full.pop_front().unwrap_or_default();
         let (first, rows) = prepend(first, head);
         if let Some(rows) = rows {
@@ -325,6 +341,7 @@ fn prepend(first: Bytes, head: &[u8]) -> (Bytes, Option<Bytes>) {
 
 #[cfg(test)]
 mod tests {
+    use base::Rng;
     use node::requests::Code;
     use proto::etcdserverpb::{RangeResponse, RangeStreamResponse};
     use proto::mvccpb::KeyValue;
@@ -349,9 +366,9 @@ mod tests {
     #[test]
     fn the_pieces_are_the_message_whatever_their_sizes() {
         let header = ResponseHeader { cluster_id: u64::MAX, revision: 3, ..Default::default() };
-        for sizes in [vec![], vec![3], vec![100; 20], vec![70_000; 9], vec![400_000, 1, 300_000]] {
+        for sizes in [vec![], vec![3], vec![100; 20], vec![70_000; 29], vec![400_000, 1, 900_000]] {
             let kvs: Vec<_> = sizes.iter().map(|size| kv(*size)).collect();
-            let mut rows = Rows::new();
+            let mut rows = Rows::unbounded();
             for kv in &kvs {
                 rows.push(&kv.encode_to_vec());
             }
@@ -403,13 +420,17 @@ mod tests {
 
     #[tokio::test(flavor = "current_thread")]
     async fn long_responses_are_compressed_as_short_ones_are() {
-        for size in [1, 2 * PIECE_BYTES] {
-            let message = kv(size);
-            let framed = wire::frame(&message);
-            let pieces = [framed.slice(..7), framed.slice(7..)].into();
-            let compressed = compress(pieces).await.expect("compressed");
-            let plain = wire::decompress(&compressed[PREFIX..], 4 * PIECE_BYTES).expect("valid");
-            assert_eq!(plain, framed[PREFIX..]);
+        let mut rng = Rng::new(1);
+        for size in [1, 2 * PIECE_BYTES, 2 * HEAP_BYTES_MAX] {
+            // Noise stays as long as it is.
+            let value = (0..size).map(|_| rng.next_u64() as u8).collect();
+            let framed = wire::frame(&KeyValue { value, ..KeyValue::default() });
+            let pieces = [&framed[..3]].into_iter().chain(framed[3..].chunks(PIECE_BYTES));
+            let compressed = compress(pieces.map(Bytes::copy_from_slice).collect()).await;
+            let compressed = joined(EncodedResponse::from_pieces(compressed.expect("compressed")));
+            let (prefix, message) = compressed.split_at(PREFIX);
+            assert_eq!(prefix, [&[1][..], &(message.len() as u32).to_be_bytes()].concat());
+            assert!(wire::decompress(message, framed.len()).expect("valid") == framed[PREFIX..]);
         }
     }
 

@@ -96,7 +96,8 @@ fn samples() -> Vec<Vec<u8>> {
 
 fn check_gzip(u: &mut Unstructured<'_>, message: &[u8]) -> Result<Verdict> {
     let framed = Bytes::from([&[0; wire::PREFIX][..], message].concat());
-    let mut compressed = wire::compress([framed].iter())[wire::PREFIX..].to_vec();
+    let mut compressed =
+        wire::compress([framed].iter()).make_contiguous().concat().split_off(wire::PREFIX);
     assert_eq!(wire::decompress(&compressed, BYTES_MAX).ok().as_deref(), Some(message));
     mutate(u, &mut compressed)?;
     let max = u.int_in_range(0..=BYTES_MAX)?;

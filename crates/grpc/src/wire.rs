@@ -9,9 +9,11 @@
 //!
 //! *Contract.* `rpc_util.go` of grpc-go v1.82: codes and texts.
 
+use std::collections::VecDeque;
 use std::io::{Read, Write};
 
 use base::limits::TXN_DEPTH_MAX;
+use base::mapped;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::Compression;
 use flate2::read::GzDecoder;
@@ -266,19 +268,32 @@ pub fn put_prefix(buffer: &mut impl BufMut, flag: u8, length: usize) {
 }
 
 /// A framed message, compressed: `pieces` begin with the prefix.
-pub fn compress<'a>(pieces: impl Iterator<Item = &'a Bytes>) -> Bytes {
+pub fn compress<'a>(pieces: impl Iterator<Item = &'a Bytes>) -> VecDeque<Bytes> {
     let mut encoder = GzEncoder::new(vec![0; PREFIX], Compression::fast());
-    let mut skip = PREFIX;
+    let (mut skip, mut compressed) = (PREFIX, VecDeque::new());
     for piece in pieces {
         let skipped = skip.min(piece.len());
         skip -= skipped;
         // Writing to memory cannot fail.
         drop(encoder.write_all(&piece[skipped..]));
+        let written = encoder.get_mut();
+        if written.len() > mapped::HEAP_BYTES_MAX / 2 {
+            compressed.push_back(mapped::copy(written));
+            written.clear();
+        }
     }
-    let mut bytes = encoder.finish().unwrap_or_default();
-    let length = bytes.len() - PREFIX;
-    put_prefix(&mut &mut bytes[..PREFIX], 1, length);
-    bytes.into()
+    let mut last = encoder.finish().unwrap_or_default();
+    let length = compressed.iter().map(Bytes::len).sum::<usize>() + last.len() - PREFIX;
+    if let Some(first) = compressed.front_mut() {
+        first.advance(PREFIX);
+        let mut prefix = BytesMut::with_capacity(PREFIX);
+        put_prefix(&mut prefix, 1, length);
+        compressed.push_front(prefix.freeze());
+    } else {
+        put_prefix(&mut &mut last[..PREFIX], 1, length);
+    }
+    compressed.push_back(last.into());
+    compressed
 }
 
 /// Transactions inside each other from which on Go's decoder gives up: it takes 10,000 levels of
@@ -313,7 +328,7 @@ mod tests {
         let put = PutRequest { value: vec![7; 10_000].into(), ..PutRequest::default() };
         let framed = frame(&put);
         let (head, tail) = (framed.slice(..3), framed.slice(3..));
-        let compressed = compress([head, tail].iter());
+        let compressed = compress([head, tail].iter()).make_contiguous().concat();
         assert_eq!(compressed[0], 1);
         let plain = decompress(&compressed[PREFIX..], 20_000).expect("valid");
         assert_eq!(plain, framed[PREFIX..]);

@@ -10,8 +10,11 @@
 //! one that is stopped while it holds a lock (of the index, of the allocator) goes on as soon as a
 //! request waits for that lock: with more threads it would first wait for all the others.
 //!
-//! *Absent.* Work that is rare, as hashes and files, and what takes long before its first row, as
-//! sorting: that would hold up the turns of all others, and goes to the pool directly.
+//! What may take long before its first row, as sorting, would hold up the turns of all others. It
+//! has a queue of its own, for [`SORTS_PER_CORE`] threads a core: each takes a megabyte or two that
+//! no budget counts.
+//!
+//! *Absent.* Work that is rare, as hashes and files: that goes to the pool directly.
 
 use std::sync::LazyLock;
 
@@ -24,7 +27,12 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 /// What is read in one turn.
 const PIECE_BYTES: usize = 256 * 1024;
 
+/// More than one, so that a short sort seldom waits for the end of long ones.
+const SORTS_PER_CORE: usize = 4;
+
 static TURNS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores()));
+
+static SORTS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(SORTS_PER_CORE * cores()));
 
 /// The turn of work under way.
 pub(crate) struct Turn {
@@ -56,7 +64,20 @@ pub(crate) async fn work<T: Send + 'static>(
     grpc::blocking(move || work(&mut turn)).await
 }
 
-/// The same for work that may take long before it reads anything: it needs no turn.
+/// The same for work that may take long before it reads anything.
+pub(crate) async fn sort<T: Send + 'static>(
+    work: impl FnOnce(&mut Turn) -> T + Send + 'static,
+) -> Result<T, Status> {
+    let permit = SORTS.acquire().await.map_err(|_| Rejected::Stopped)?;
+    // It is the thread's: that goes on when the client is gone.
+    work_at_once(move |turn| {
+        let _permit = permit;
+        work(turn)
+    })
+    .await
+}
+
+/// The same without any queue, for work that holds next to nothing.
 pub(crate) async fn work_at_once<T: Send + 'static>(
     work: impl FnOnce(&mut Turn) -> T + Send + 'static,
 ) -> Result<T, Status> {

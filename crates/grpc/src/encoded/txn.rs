@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::etcdserverpb::ResponseHeader;
 
-use super::{EncodedResponse, HEADER, PREFIX, Rows, wire};
+use super::{EncodedResponse, HEADER, HEAP_BYTES_MAX, PREFIX, Rows, wire};
 
 /// Field numbers of `TxnResponse`.
 const SUCCEEDED: u32 = 2;
@@ -33,7 +33,8 @@ pub struct TxnRows {
 impl TxnRows {
     /// Adds an encoded `mvccpb.KeyValue` to the current range.
     pub fn push(&mut self, row: &[u8]) {
-        self.current.get_or_insert_default().push(row);
+        let heap_bytes_max = HEAP_BYTES_MAX.saturating_sub(self.bytes);
+        self.current.get_or_insert_with(|| Rows { heap_bytes_max, ..Rows::new() }).push(row);
     }
 
     /// Ends the current range.
@@ -89,6 +90,7 @@ mod tests {
             (vec![vec![]], false),
             (vec![vec![3], vec![], vec![1, 2]], true),
             (vec![vec![5_000; 100], vec![7], vec![300_000]], false),
+            (vec![vec![5_000; 400], vec![7], vec![100_000], vec![300_000; 2]], true),
         ] {
             let mut rows = TxnRows::default();
             let mut responses = Vec::new();

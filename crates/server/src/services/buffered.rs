@@ -28,27 +28,22 @@ pub(super) enum Bounded<T> {
 }
 
 /// Calls `read` with the bytes of rows that it may hold, until it is complete. Returns the memory
-/// that is reserved for the response, too. `measured`: the bytes of its rows, if they are known.
-/// `is_plain`: it is not compressed.
+/// that is reserved for the response, too. `is_plain`: that is not compressed.
 pub(super) async fn read<T, F: Future<Output = Result<Bounded<T>, Status>>>(
     api: &Api,
-    measured: Option<usize>,
     sort_bytes: usize,
     is_plain: bool,
     read: impl Fn(usize) -> F,
 ) -> Result<(T, Option<Reserved>), Status> {
     let mut reserved = None;
     if let Some(memory) = &api.memory {
-        let bytes = if let Some(bytes) = measured {
-            bytes
-        } else {
-            let is_large = sort_bytes > SHORT_BYTES;
-            let _sorting = if is_large { Some(memory.reserve(sort_bytes).await?) } else { None };
-            match read(SHORT_BYTES).await? {
-                Bounded::Complete(response) => return Ok((response, None)),
-                Bounded::TooLong(bytes) => bytes,
-            }
+        let is_large = sort_bytes > SHORT_BYTES;
+        let sorting = if is_large { Some(memory.reserve(sort_bytes).await?) } else { None };
+        let bytes = match read(SHORT_BYTES).await? {
+            Bounded::Complete(response) => return Ok((response, None)),
+            Bounded::TooLong(bytes) => bytes,
         };
+        drop(sorting);
         // The response is made while the sort is held, and a compressed one of the complete one.
         let beside = if is_plain { sort_bytes } else { sort_bytes.max(bytes) };
         reserved = Some(memory.reserve(bytes + beside).await?);
@@ -74,5 +69,5 @@ pub(super) async fn sort_bytes(
     let view = api.store.view();
     // What cannot be read is reported by the read itself, if that comes to it.
     let bytes = move |range| view.sort_bytes(&range).unwrap_or(0);
-    turns::work_at_once(move |_| sorted.into_iter().map(bytes).max().unwrap_or(0)).await
+    turns::sort(move |_| sorted.into_iter().map(bytes).max().unwrap_or(0)).await
 }

@@ -175,7 +175,14 @@ pub(super) async fn find_newest(
     let find = move |turn: &mut Turn| {
         with_newest_view(&reading, |view| find(view, &asked, held_bytes_max, turn))
     };
-    if in_key_order(request) { turns::work(find).await? } else { turns::work_at_once(find).await? }
+    if in_key_order(request) {
+        turns::work(find).await?
+    } else if request.count_only || request.limit == 1 {
+        // Locks and elections ask for the first or the last key.
+        turns::work_at_once(find).await?
+    } else {
+        turns::sort(find).await?
+    }
 }
 
 fn find(
@@ -184,7 +191,8 @@ fn find(
     held_bytes_max: usize,
     turn: &mut Turn,
 ) -> Result<Found, ReadError> {
-    let (mut held, mut rest, revision) = (Rows::new(), 0, view.revision());
+    let mut held = if held_bytes_max == usize::MAX { Rows::unbounded() } else { Rows::new() };
+    let (mut rest, revision) = (0, view.revision());
     if !in_key_order(request) {
         let summary = view.range(request, &mut |row| {
             if rest == 0 && held.bytes() < held_bytes_max {

@@ -145,7 +145,7 @@ async fn read_complete(
     let read = |bytes_max| async move {
         Ok(long_range::find_newest(api, request, bytes_max).await?.into_response(api))
     };
-    let (response, reserved) = buffered::read(api, None, sort_bytes, is_plain, read).await?;
+    let (response, reserved) = buffered::read(api, sort_bytes, is_plain, read).await?;
     Ok(long_range::hold(response, reserved))
 }
 
@@ -273,7 +273,7 @@ fn chunk(
     let mut last = Bytes::new();
     let began = Instant::now();
     let read = with_newest_view(api, |view| {
-        rows.clear();
+        rows = Rows::unbounded();
         let mut last_row = Vec::new();
         let summary = view.range(&request, &mut |row| {
             rows.push(row);

@@ -46,11 +46,18 @@ impl Stream {
     /// Adds a message that is framed already; it is sent by the next [`Stream::flush`].
     pub(super) async fn push(&mut self, framed: Bytes) -> Result<(), Status> {
         self.call.sent(framed.len() - wire::PREFIX);
-        let framed = match self.encoding {
-            Encoding::Identity => framed,
-            Encoding::Gzip => encoded::compress([framed].into()).await?,
-        };
-        self.push_bytes(framed).await
+        match self.encoding {
+            Encoding::Identity => self.push_bytes(framed).await,
+            Encoding::Gzip => self.push_compressed([framed].into()).await,
+        }
+    }
+
+    /// Adds a framed message that is in pieces.
+    async fn push_compressed(&mut self, pieces: VecDeque<Bytes>) -> Result<(), Status> {
+        for piece in encoded::compress(pieces).await? {
+            self.push_bytes(piece).await?;
+        }
+        Ok(())
     }
 
     /// Adds few bytes to the next item; many are an item, and are not copied.
@@ -93,8 +100,8 @@ impl Stream {
             for part in parts {
                 pieces.push_back(part?);
             }
-            let framed = encoded::compress(pieces).await?;
-            return self.send(Item::Message(framed)).await.map(|()| Duration::ZERO);
+            self.push_compressed(pieces).await?;
+            return self.flush().await.map(|()| Duration::ZERO);
         }
         let (begun, mut sent, mut rested) = (Instant::now(), 0, Duration::ZERO);
         for part in parts {
@@ -135,8 +142,8 @@ impl Stream {
             }
             EncodedResponse::Pieces(pieces) if self.encoding == Encoding::Gzip => {
                 self.call.sent(pieces.iter().map(Bytes::len).sum::<usize>() - wire::PREFIX);
-                let framed = encoded::compress(pieces).await?;
-                self.send(Item::Message(framed)).await
+                self.push_compressed(pieces).await?;
+                self.flush().await
             }
             EncodedResponse::Pieces(pieces) => {
                 self.call.sent(pieces.iter().map(Bytes::len).sum::<usize>() - wire::PREFIX);

@@ -1,8 +1,8 @@
 //! Transactions.
 //!
-//! *Invariants.* An executor's thread reads single keys alone. Intervals are read, and their
-//! responses encoded, on the pool: writes of the same executor do not wait for that. A long
-//! response of one that only reads is within the memory limit (`buffered`).
+//! *Invariants.* An executor's thread reads single keys alone, and `SHORT_BYTES` of them at most.
+//! Anything else is read, and its response encoded, on the pool: writes of the same executor do not
+//! wait for that. A long response of one that only reads is within the memory limit (`buffered`).
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,7 +12,7 @@ use grpc::{EncodedResponse, Status};
 use node::requests::plan::Way;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, ResponseHeader, TxnRequest};
-use store::{Counts, TxnError, TxnPart, read_txn};
+use store::{Counts, TxnError, TxnPart, View, read_txn};
 use telemetry::trace::slow;
 
 use super::buffered::{self, Bounded};
@@ -75,22 +75,23 @@ async fn read_planned(
 }
 
 async fn read(api: &Arc<Api>, request: &TxnRequest, is_plain: bool) -> Result<Found, Status> {
-    let mut measured = None;
-    // Intervals may take long, and an executor's thread has other requests.
-    if ranges(request).all(|range| range.range_end.is_empty()) {
-        let bytes_max = if api.memory.is_some() { SHORT_BYTES } else { usize::MAX };
-        match read_newest(api, request, bytes_max, &mut |_| {})? {
-            Bounded::Complete(found) => return Ok(found),
-            Bounded::TooLong(bytes) => measured = Some(bytes),
-        }
+    if is_short(&api.store.view(), request)
+        && let Bounded::Complete(found) = read_newest(api, request, SHORT_BYTES, &mut |_| {})?
+    {
+        return Ok(found);
     }
-    Box::pin(read_on_pool(api, request, measured, is_plain)).await
+    Box::pin(read_on_pool(api, request, is_plain)).await
+}
+
+/// Whether all its ranges are single keys whose rows are known to be few bytes together.
+fn is_short(view: &View, request: &TxnRequest) -> bool {
+    let bytes: Option<usize> = ranges(request).map(|range| view.single_row_bytes(range)).sum();
+    bytes.is_some_and(|bytes| bytes <= SHORT_BYTES)
 }
 
 async fn read_on_pool(
     api: &Arc<Api>,
     request: &TxnRequest,
-    measured: Option<usize>,
     is_plain: bool,
 ) -> Result<Found, Status> {
     let sort_bytes = buffered::sort_bytes(api, &mut ranges(request)).await?;
@@ -101,7 +102,7 @@ async fn read_on_pool(
         };
         async { turns::work(read).await? }
     };
-    let (found, reserved) = buffered::read(api, measured, sort_bytes, is_plain, read).await?;
+    let (found, reserved) = buffered::read(api, sort_bytes, is_plain, read).await?;
     Ok(Found { response: long_range::hold(found.response, reserved), ..found })
 }
 

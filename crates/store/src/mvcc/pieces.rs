@@ -133,6 +133,20 @@ impl View {
         Ok(count::skip(&self.core.index, &request.key, plan.end, plan.at, rows + 1)?.keys > rows)
     }
 
+    /// The bytes of the row that a read of a single key has, if the index knows them.
+    pub fn single_row_bytes(&self, request: &RangeRequest) -> Option<usize> {
+        if !request.range_end.is_empty() {
+            return None;
+        }
+        let plan = Plan::new(request, self.read_at(request.revision).ok()?);
+        let mut bytes = Some(0);
+        let visited = self.visit_piece(&plan, &request.key, |key, found| {
+            bytes = found.row_bytes(key);
+            true
+        });
+        visited.ok().and(bytes)
+    }
+
     /// Answers the next piece of a read: at most `max_rows` rows, and none begun after `max_bytes`.
     pub fn range_chunk(
         &self,

@@ -7,7 +7,9 @@
 //!
 //! *Contract.* That of `range`.
 
-use base::Revision;
+use std::ops::Range;
+
+use base::{Revision, mapped};
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::SortTarget;
@@ -42,6 +44,35 @@ struct Gathered {
     count: i64,
     /// The limit cuts candidates off.
     more: bool,
+}
+
+/// Moves the rows of candidates into [`mapped`] blocks, as soon as they are many bytes.
+#[derive(Default)]
+struct Packer {
+    /// The candidates whose rows are in no block yet, as far as it has seen them.
+    loose: Range<usize>,
+    /// The bytes of these rows.
+    bytes: usize,
+}
+
+impl Packer {
+    /// Takes in the candidates that were added since the last call.
+    fn pack(&mut self, candidates: &mut [Candidate]) {
+        while self.loose.end < candidates.len() {
+            self.bytes += candidates[self.loose.end].row.len();
+            self.loose.end += 1;
+            if self.bytes < mapped::HEAP_BYTES_MAX {
+                continue;
+            }
+            let loose = &mut candidates[self.loose.clone()];
+            let rows: Vec<&[u8]> = loose.iter().map(|candidate| &candidate.row[..]).collect();
+            let mut block = mapped::concat(&rows);
+            for candidate in loose {
+                candidate.row = block.split_to(candidate.row.len());
+            }
+            (self.loose.start, self.bytes) = (self.loose.end, 0);
+        }
+    }
 }
 
 /// How many candidates a sort holds before it drops those that its limit cuts off.
@@ -93,7 +124,9 @@ impl View {
                 (keys, all, largest) = (keys + 1, all + bytes, bytes.max(largest));
             }
         }
-        Ok(all.min(held.saturating_mul(largest)))
+        let bytes = all.min(held.saturating_mul(largest));
+        // When it drops candidates, the better half is packed again beside all.
+        Ok(if by_value && keys >= held { bytes + bytes / 2 } else { bytes })
     }
 
     /// How many keys a sort need not look at, and where it begins.
@@ -156,7 +189,7 @@ impl View {
         let (mut rest, mut passed) = (None::<Box<[u8]>>, 0);
         let Skipped { keys: skipped, next: mut from } =
             self.start_of_sort(plan, target, descend)?;
-        let mut count = skipped as i64;
+        let (mut count, mut packer) = (skipped as i64, Packer::default());
         while let Some(start) = from {
             from = self.visit_piece(plan, &start, |key, found| {
                 if first.is_some_and(|first| passed >= first) {
@@ -180,6 +213,11 @@ impl View {
                 candidates.push(candidate);
                 if let Some(best) = plan.limit.filter(|_| candidates.len() >= held) {
                     keep_best(&mut candidates, best, target, descend)?;
+                    // Or the few that are left of each block would hold all blocks.
+                    packer = Packer::default();
+                }
+                if by_value {
+                    packer.pack(&mut candidates);
                 }
             }
         }

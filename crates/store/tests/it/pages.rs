@@ -84,6 +84,42 @@ fn a_sort_needs_memory_for_the_keys_that_take_part() {
     assert!(0 < first && first < best * 2 / 3 && best < all / 10, "{first} {best} {all}");
 }
 
+/// Puts values of so many bytes, in another order than that of their keys.
+fn put_long(member: &mut Member, keys: u8, bytes: usize) {
+    for key in 0..keys {
+        let value = vec![key.wrapping_mul(101); bytes].into();
+        let put = Some(PutRequest { key: vec![key].into(), value, ..PutRequest::default() });
+        assert!(member.apply(InternalRaftRequest { put, ..<_>::default() }).result.is_ok());
+    }
+}
+
+#[test]
+fn a_sort_of_megabytes_keeps_each_value_with_its_key() {
+    let mut member = Member::new(StoreOptions::default());
+    put_long(&mut member, 100, 50_000);
+    let all = RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..<_>::default() };
+    let mut sorted = ask(&member.view(), &all).expect("readable").kvs;
+    sorted.sort_by(|one, other| one.value.cmp(&other.value));
+    for (limit, rows) in [(0, 100), (1, 1), (15, 15), (30, 30)] {
+        let (sort_target, sort_order) = (SortTarget::Value as i32, SortOrder::Ascend as i32);
+        let request = RangeRequest { sort_target, sort_order, limit, ..all.clone() };
+        assert!(ask(&member.view(), &request).expect("readable").kvs == sorted[..rows], "{limit}");
+    }
+}
+
+#[test]
+fn the_length_of_a_single_row_is_known_without_it() {
+    let mut member = Member::new(StoreOptions::default());
+    put_long(&mut member, 2, 1_000);
+    let view = member.view();
+    let of = |key: u8| RangeRequest { key: vec![key].into(), ..RangeRequest::default() };
+    let row = ask(&view, &of(1)).expect("readable").kvs[0].encoded_len();
+    assert_eq!(view.single_row_bytes(&of(1)), Some(row));
+    assert_eq!(view.single_row_bytes(&of(2)), Some(0), "no such key");
+    assert_eq!(view.single_row_bytes(&RangeRequest { range_end: vec![9].into(), ..of(1) }), None);
+    assert_eq!(view.single_row_bytes(&RangeRequest { revision: 99, ..of(1) }), None);
+}
+
 #[test]
 fn each_page_of_a_list_counts_what_was_left_at_its_revision() {
     arbtest(|u| {
