@@ -148,8 +148,8 @@ async fn records_that_come_late_are_waited_for_and_not_for_ever() {
         0 => Vec::new(),
         // One's own is not there yet.
         1 => vec![("_etcd-server", "127.0.0.1", 1)],
-        // The other's address is not there yet.
-        2 => vec![("_etcd-server", "127.0.0.2", 1), ("_etcd-server", "0.0.0.0.0", 1)],
+        // The other's address is not there yet. The system's resolver asks nobody for such a name.
+        2 => vec![("_etcd-server", "127.0.0.2", 1), ("_etcd-server", "-no-host", 1)],
         _ => vec![("_etcd-server", "127.0.0.2", 1), ("_etcd-server", "127.0.0.1", 1)],
     };
     let config = config("m", "http://127.0.0.2:1", "");
