@@ -19,6 +19,9 @@ use super::view::View;
 use crate::backend::Reader;
 use crate::error::ReadError;
 
+/// About the length of a key of Kubernetes.
+const KEY_BYTES_USUAL: usize = 64;
+
 /// Where a chunked read goes on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resume {
@@ -63,6 +66,11 @@ struct Visited {
 }
 
 impl Visited {
+    /// With room for so many keys of a usual length.
+    fn with_capacity(keys: usize) -> Self {
+        Self { keys: Vec::with_capacity(keys * KEY_BYTES_USUAL), found: Vec::with_capacity(keys) }
+    }
+
     fn push(&mut self, key: &[u8], found: Found) {
         self.keys.extend_from_slice(key);
         self.found.push((self.keys.len(), found));
@@ -168,7 +176,8 @@ impl View {
             let start = from.as_deref().unwrap_or(&request.key);
             // One key more than is wanted tells whether there are more.
             let room = wanted.saturating_sub(chunk.rows).saturating_add(1).min(VISIT_MAX);
-            let (mut visited, mut bytes, mut next) = (Visited::default(), chunk.bytes, None);
+            let mut visited = Visited::with_capacity(room);
+            let (mut bytes, mut next) = (chunk.bytes, None);
             index::visit(&self.core.index, start, plan.end, plan.at, |key, found| {
                 if visited.found.len() == room || (bytes >= max_bytes && bytes > chunk.bytes) {
                     next = Some(Box::from(key));
