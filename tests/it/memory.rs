@@ -8,6 +8,7 @@ use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest};
 use rpc::Client;
 use rpc::kv::{PUT, RANGE, TXN};
+use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -96,6 +97,27 @@ async fn full_ranges_stay_within_the_limit_and_small_reads_go_on() {
     for reader in readers {
         reader.await.unwrap();
     }
+    let peak = server.peak_memory();
+    assert!(peak < LIMIT_BYTES, "{peak} bytes");
+}
+
+/// The read goes on for a while, and takes its memory.
+#[tokio::test]
+async fn the_limit_holds_beside_clients_that_give_up() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &["--memory-limit=256mib"]);
+    let client = filled(&server).await;
+    let mut readers = JoinSet::new();
+    for _ in 0..READERS {
+        let client = client.clone();
+        readers.spawn(async move {
+            for patience in (1..=10).map(|step| Duration::from_millis(20 * step)) {
+                drop(tokio::time::timeout(patience, read_all(&client, 0)).await);
+            }
+        });
+    }
+    readers.join_all().await;
+    assert_eq!(read_all(&client, 0).await.unwrap(), VALUES, "all memory was given back");
     let peak = server.peak_memory();
     assert!(peak < LIMIT_BYTES, "{peak} bytes");
 }

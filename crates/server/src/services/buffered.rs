@@ -27,28 +27,35 @@ pub(super) enum Bounded<T> {
     TooLong(usize),
 }
 
-/// Calls `read` with the bytes of rows that it may hold, until it is complete. Returns the memory
-/// that is reserved for the response, too. `is_plain`: that is not compressed.
+/// What a read may hold.
+pub(super) struct Allowance {
+    /// Of rows.
+    pub(super) bytes_max: usize,
+    /// The thread that reads keeps it: that goes on when the client is gone.
+    pub(super) memory: Option<Reserved>,
+}
+
+/// Calls `read` with what it may hold, until it is complete. Returns the memory that is reserved
+/// for the response, too. `is_plain`: that is not compressed.
 pub(super) async fn read<T, F: Future<Output = Result<Bounded<T>, Status>>>(
     api: &Api,
     sort_bytes: usize,
     is_plain: bool,
-    read: impl Fn(usize) -> F,
+    read: impl Fn(Allowance) -> F,
 ) -> Result<(T, Option<Reserved>), Status> {
     let mut reserved = None;
     if let Some(memory) = &api.memory {
         let is_large = sort_bytes > SHORT_BYTES;
         let sorting = if is_large { Some(memory.reserve(sort_bytes).await?) } else { None };
-        let bytes = match read(SHORT_BYTES).await? {
+        let bytes = match read(Allowance { bytes_max: SHORT_BYTES, memory: sorting }).await? {
             Bounded::Complete(response) => return Ok((response, None)),
             Bounded::TooLong(bytes) => bytes,
         };
-        drop(sorting);
         // The response is made while the sort is held, and a compressed one of the complete one.
         let beside = if is_plain { sort_bytes } else { sort_bytes.max(bytes) };
         reserved = Some(memory.reserve(bytes + beside).await?);
     }
-    match read(usize::MAX).await? {
+    match read(Allowance { bytes_max: usize::MAX, memory: reserved.clone() }).await? {
         Bounded::Complete(response) => Ok((response, reserved)),
         Bounded::TooLong(_) => unreachable!("no response is longer than all memory"),
     }

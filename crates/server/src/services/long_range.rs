@@ -27,7 +27,7 @@ use proto::etcdserverpb::RangeRequest;
 use store::{RangeChunk, RangeSummary, ReadError, Resume, View};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
-use super::buffered::Bounded;
+use super::buffered::{Allowance, Bounded};
 use super::range::{in_key_order, with_newest_view};
 use crate::api::Api;
 use crate::damage::ReadFailure;
@@ -145,7 +145,8 @@ pub(super) async fn range(
         (PIECE_BYTES, PIECE_BYTES)
     };
     let permit = Arc::new(Permit { _holder: holder, _memory: memory.clone() });
-    let found = find_newest(api, &request, held_bytes_max).await?;
+    let allowance = Allowance { bytes_max: held_bytes_max, memory: memory.clone() };
+    let found = find_newest(api, &request, allowance).await?;
     let Found { held, rest, resume, summary, revision } = found;
     let RangeSummary { count, more } = summary;
     let header = api.member.header(revision);
@@ -165,15 +166,16 @@ pub(super) async fn range(
     Ok(EncodedResponse::Long { first, rest: others, bytes })
 }
 
-/// Reads all rows of the newest view, and holds the first ones up to so many bytes.
+/// Reads all rows of the newest view, and holds as many of the first ones as it may.
 pub(super) async fn find_newest(
     api: &Arc<Api>,
     request: &RangeRequest,
-    held_bytes_max: usize,
+    allowance: Allowance,
 ) -> Result<Found, Status> {
     let (reading, asked) = (Arc::clone(api), request.clone());
     let find = move |turn: &mut Turn| {
-        with_newest_view(&reading, |view| find(view, &asked, held_bytes_max, turn))
+        let Allowance { bytes_max, memory: _memory } = allowance;
+        with_newest_view(&reading, |view| find(view, &asked, bytes_max, turn))
     };
     if in_key_order(request) {
         turns::work(find).await?

@@ -142,8 +142,8 @@ async fn read_complete(
     is_plain: bool,
 ) -> Result<EncodedResponse, Status> {
     let sort_bytes = buffered::sort_bytes(api, &mut std::iter::once(request)).await?;
-    let read = |bytes_max| async move {
-        Ok(long_range::find_newest(api, request, bytes_max).await?.into_response(api))
+    let read = |allowance| async move {
+        Ok(long_range::find_newest(api, request, allowance).await?.into_response(api))
     };
     let (response, reserved) = buffered::read(api, sort_bytes, is_plain, read).await?;
     Ok(long_range::hold(response, reserved))

@@ -15,7 +15,7 @@ use proto::etcdserverpb::{RangeRequest, ResponseHeader, TxnRequest};
 use store::{Counts, TxnError, TxnPart, View, read_txn};
 use telemetry::trace::slow;
 
-use super::buffered::{self, Bounded};
+use super::buffered::{self, Allowance, Bounded};
 use super::long_range;
 use super::range::{SHORT_BYTES, with_newest_view};
 use super::stats::ResponseCounts;
@@ -95,9 +95,10 @@ async fn read_on_pool(
     is_plain: bool,
 ) -> Result<Found, Status> {
     let sort_bytes = buffered::sort_bytes(api, &mut ranges(request)).await?;
-    let read = |bytes_max| {
+    let read = |allowance| {
         let (api, request) = (Arc::clone(api), request.clone());
         let read = move |turn: &mut Turn| {
+            let Allowance { bytes_max, memory: _memory } = allowance;
             read_newest(&api, &request, bytes_max, &mut |bytes| turn.read(bytes))
         };
         async { turns::work(read).await? }
