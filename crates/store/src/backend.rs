@@ -285,7 +285,7 @@ impl Tables {
 
     /// Single rows of bucket `key`.
     pub(crate) fn reader(&self) -> Reader<'_> {
-        Reader { tables: self, database: self.database.lookup(schema::KEY) }
+        Reader { tables: self, database: self.database.lookup(schema::KEY), coming: Vec::new() }
     }
 
     /// All rows of bucket `key` from `from` up to the revision `upto`, ascending.
@@ -309,9 +309,17 @@ fn removed_of(table: &Memtable) -> Vec<RevKey> {
 pub(crate) struct Reader<'a> {
     tables: &'a Tables,
     database: bolt::Lookup,
+    /// The puts that it will be asked for, the next one last.
+    coming: Vec<RevKey>,
 }
 
 impl Reader<'_> {
+    /// Says which puts are read next: those that lie together in the file take one read.
+    pub(crate) fn expect(&mut self, puts: impl DoubleEndedIterator<Item = RevKey>) {
+        self.coming.clear();
+        self.coming.extend(puts.rev());
+    }
+
     /// The put named `at`.
     pub(crate) fn row(&mut self, at: RevKey) -> Result<Option<Bytes>, bolt::Error> {
         self.change(at, false)
@@ -324,13 +332,15 @@ impl Reader<'_> {
         at: RevKey,
         tombstone: bool,
     ) -> Result<Option<Bytes>, bolt::Error> {
+        self.coming.pop_if(|next| *next == at);
         let tables = [Some(&self.tables.active), self.tables.frozen.as_ref()];
         for table in tables.into_iter().flatten() {
             if let Some(row) = table.row(at) {
                 return Ok(Some(row));
             }
         }
-        self.database.get(at.encode(tombstone).as_ref())
+        let coming = self.coming.iter().rev().map(|put| put.encode(false));
+        self.database.get_before(at.encode(tombstone).as_ref(), coming)
     }
 }
 

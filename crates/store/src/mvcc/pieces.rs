@@ -187,6 +187,9 @@ impl View {
                 visited.push(key, found);
                 true
             })?;
+            if !plan.from_index {
+                rows.reader.expect(visited.found.iter().map(|(_, found)| found.modified));
+            }
             for (key, found) in visited.iter() {
                 if plan.limit.is_some() && answered == 0 && chunk.rows == 0 {
                     first = key.into();

@@ -192,6 +192,12 @@ impl Piece {
     /// Hands the rows over and starts anew.
     fn flush(&mut self, reader: &mut Reader<'_>, sink: &mut Sink<'_>) -> Result<(), ReadError> {
         let (mut start, mut stripped) = (0, Vec::new());
+        if self.rows.len() > 1 {
+            reader.expect(self.rows.iter().filter_map(|row| match row {
+                Row::Stored(at) | Row::Stripped(at) => Some(*at),
+                Row::Made(_) => None,
+            }));
+        }
         for row in self.rows.drain(..) {
             match row {
                 Row::Stored(at) => sink(Answer::Stored(stored(reader, at)?))?,

@@ -65,6 +65,11 @@ impl History {
                     rows.range(key..).take(20).map(|(key, _)| key.clone()).collect();
                 assert_eq!(found, expected);
             }
+            let run = rows.iter().filter(|_| !rng.one_in(8)).take(300).collect::<Vec<_>>();
+            for (at, (key, value)) in run.iter().enumerate() {
+                let coming = run[at + 1..].iter().map(|(key, _)| key);
+                assert_eq!(lookup.get_before(key, coming).unwrap().as_deref(), Some(&value[..]));
+            }
         }
     }
 
@@ -270,6 +275,25 @@ fn one_view_pins_no_more_than_its_own_pages() {
 }
 
 #[test]
+fn the_leaves_of_keys_to_come_are_read_at_once_and_no_others() {
+    for is_announced in [true, false] {
+        let disk = SimDisk::new(1);
+        let options = Options { cache_bytes: 0, ..options(4096) };
+        let mut database = Database::open(&disk, DB.as_ref(), options).unwrap();
+        let mut batch = Batch::default();
+        batch.create_bucket(b"key");
+        (0..1000).for_each(|row| batch.put(b"key", revision(row).into(), vec![7; 100].into()));
+        let mut lookup = database.commit(batch).unwrap().lookup(b"key");
+        let coming = (101..300).filter(|_| is_announced).map(revision);
+        assert!(lookup.get_before(&revision(100), coming).unwrap().is_some());
+        disk.stop_now();
+        let mut is_there = |row| lookup.get(&revision(row)).is_ok_and(|value| value.is_some());
+        assert_eq!((101..300).all(&mut is_there), is_announced);
+        assert!(!is_there(340));
+    }
+}
+
+#[test]
 fn readers_beside_the_writer_see_one_state_each() {
     const ROWS: u64 = 200;
     const COMMITS: u64 = 150;
@@ -298,7 +322,8 @@ fn readers_beside_the_writer_see_one_state_each() {
             assert!(rows.all(|row| row == first));
             let mut lookup = view.lookup(b"key");
             for row in 0..ROWS {
-                assert_eq!(lookup.get(&revision(row)).unwrap().unwrap()[..8], first);
+                let found = lookup.get_before(&revision(row), (row + 1..ROWS).map(revision));
+                assert_eq!(found.unwrap().unwrap()[..8], first);
             }
             let mut number = [0; 8];
             number.copy_from_slice(&first);
