@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 use super::error::Error;
 use super::page::{DEPTH_MAX, Elements, Page, PageId, child_at, compare};
-use super::pager::{Pager, room};
+use super::pager::Pager;
 use super::view::View;
 
 /// Leaves that a lookup returns to without a search of the tree.
@@ -55,14 +55,13 @@ impl Ahead {
     fn read(&mut self, pager: &Pager, ids: &[PageId]) -> Result<(), Error> {
         let [first, .., last] = ids[..pager.stretch(ids)] else { return Ok(()) };
         self.ids = 0..0;
-        let bytes = (last.0 + 1 - first.0) as usize * pager.page_size;
-        pager.read(room(&mut self.buffer, bytes), first.offset(pager.page_size))?;
+        pager.read_span(first, last, &mut self.buffer)?;
         self.ids = first.0..last.0 + 1;
         Ok(())
     }
 
     /// The bytes from a page on; none of a page that is not here.
-    fn from(&self, id: PageId, page_size: usize) -> &[u8] {
+    fn bytes(&self, id: PageId, page_size: usize) -> &[u8] {
         if !self.ids.contains(&id.0) {
             return &[];
         }
@@ -228,7 +227,7 @@ impl Lookup {
             }
         }
         let high_water = self.view.meta().high_water;
-        let page = match pager.cut_page(id, self.ahead.from(id, pager.page_size), high_water)? {
+        let page = match pager.cut_page(id, self.ahead.bytes(id, pager.page_size), high_water)? {
             Some(page) => page,
             None => pager.read_page(id, high_water)?,
         };

@@ -219,8 +219,7 @@ impl Pager {
             let count = self.stretch(rest);
             let (group, next) = rest.split_at(count);
             let last = group.last().copied().unwrap_or(first);
-            let buffer = room(&mut space, (last.0 - first.0 + 1) as usize * self.page_size);
-            self.read(buffer, first.offset(self.page_size))?;
+            let buffer = self.read_span(first, last, &mut space)?;
             for &id in group {
                 let start = (id.0 - first.0) as usize * self.page_size;
                 let offset = id.offset(self.page_size);
@@ -242,6 +241,18 @@ impl Pager {
             rest = next;
         }
         Ok(())
+    }
+
+    /// The bytes of the pages from `first` to `last`, by one read into `space`. None is checked.
+    pub(super) fn read_span<'a>(
+        &self,
+        first: PageId,
+        last: PageId,
+        space: &'a mut Vec<u8>,
+    ) -> Result<&'a [u8], Error> {
+        let buffer = room(space, (last.0 - first.0 + 1) as usize * self.page_size);
+        self.read(buffer, first.offset(self.page_size))?;
+        Ok(buffer)
     }
 
     /// How many of these pages are worth one read: ascending, close together, not too many.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::error::Error;
 use super::page::{DEPTH_MAX, Page, PageId};
-use super::pager::{READ_BYTES_MAX, room};
+use super::pager::READ_BYTES_MAX;
 use super::view::View;
 
 /// Reads that go through the cache one by one before reading ahead begins, and the cache is
@@ -201,8 +201,7 @@ fn read_ahead(view: &View, ids: &[PageId], space: &mut Vec<u8>) -> Result<VecDeq
     let ids = &ids[..pager.stretch(ids)];
     let mut pages = VecDeque::with_capacity(ids.len());
     let (Some(first), Some(last)) = (ids.first(), ids.last()) else { return Ok(pages) };
-    let buffer = room(space, (last.0 - first.0 + 1) as usize * pager.page_size);
-    pager.read(buffer, first.offset(pager.page_size))?;
+    let buffer = pager.read_span(*first, *last, space)?;
     for id in ids {
         let at = (id.0 - first.0) as usize * pager.page_size;
         match pager.cut_page(*id, &buffer[at..], high_water) {
