@@ -100,3 +100,24 @@ loop:
 	slices.Sort(all)
 	return all
 }
+
+// noticed is what writes notice of something, over some rounds. All three are sorted.
+type noticed struct {
+	quiet, during []time.Duration
+	// Of the two p99 in each round.
+	ratios []float64
+}
+
+// round measures writes for a phase, then until what `begin` has begun is over, then for a phase again. Quiet on both
+// sides: the speed of a shared disk drifts.
+func (n *noticed) round(t *testing.T, client *clientv3.Client, phase time.Duration, begin func() <-chan time.Time) {
+	around := writes(t, client, time.After(phase))
+	beside := writes(t, client, begin())
+	around = append(around, writes(t, client, time.After(phase))...)
+	slices.Sort(around)
+	n.ratios = append(n.ratios, float64(p99(beside))/float64(p99(around)))
+	n.quiet, n.during = append(n.quiet, around...), append(n.during, beside...)
+	slices.Sort(n.quiet)
+	slices.Sort(n.during)
+	slices.Sort(n.ratios)
+}

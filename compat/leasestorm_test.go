@@ -3,7 +3,6 @@ package compat
 import (
 	"context"
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -58,24 +57,16 @@ func leaseStorm(t *testing.T, kind harness.Kind, leases int) {
 	}
 	client := m.Client()
 	defer client.Close()
-	var quiet, during []time.Duration
-	var ratios []float64
+	var n noticed
 	for range rounds {
 		end := grantMany(ctx, t, m, leases/stormShare, phase)
-		// Quiet on both sides: the speed of a shared disk drifts.
 		time.Sleep(time.Until(end) - phase)
-		around := writes(t, client, time.After(time.Until(end)))
-		beside := writes(t, client, allGone(ctx, t, m, leases/stormShare, end))
-		around = append(around, writes(t, client, time.After(phase))...)
-		slices.Sort(around)
-		ratios = append(ratios, float64(p99(beside))/float64(p99(around)))
-		quiet, during = append(quiet, around...), append(during, beside...)
+		n.round(t, client, min(phase, time.Until(end)), func() <-chan time.Time {
+			return allGone(ctx, t, m, leases/stormShare, end)
+		})
 	}
-	slices.Sort(quiet)
-	slices.Sort(during)
-	slices.Sort(ratios)
 	t.Logf("evidence: %s: p99 of puts %v in quiet, %v while %d leases with a key end (%d and %d puts); by rounds: %.2f",
-		kind, p99(quiet), p99(during), leases/stormShare, len(quiet), len(during), ratios)
+		kind, p99(n.quiet), p99(n.during), leases/stormShare, len(n.quiet), len(n.during), n.ratios)
 }
 
 // withLeases starts a member that has so many leases but for those that are to end.

@@ -72,21 +72,13 @@ func watchCrowd(t *testing.T, kind harness.Kind, behind, stuck int) {
 	client := m.Client()
 	defer client.Close()
 
-	var quiet, during []time.Duration
-	var ratios []float64
+	var n noticed
 	for range rounds {
-		// Quiet on both sides: the speed of a shared disk drifts.
-		around := writes(t, client, time.After(phase))
-		beside := writes(t, client, readElsewhere(ctx, t, m, behind))
-		around = append(around, writes(t, client, time.After(phase))...)
-		slices.Sort(around)
-		ratios = append(ratios, float64(p99(beside))/float64(p99(around)))
-		quiet, during = append(quiet, around...), append(during, beside...)
+		n.round(t, client, phase, func() <-chan time.Time { return readElsewhere(ctx, t, m, behind) })
 	}
-	report("in quiet", quiet)
-	report(fmt.Sprintf("while a watcher catches up on %d revisions", behind), during)
-	slices.Sort(ratios)
-	t.Logf("evidence: %s: p99 of puts beside that watcher, to that in quiet, by rounds: %.2f", kind, ratios)
+	report("in quiet", n.quiet)
+	report(fmt.Sprintf("while a watcher catches up on %d revisions", behind), n.during)
+	t.Logf("evidence: %s: p99 of puts beside that watcher, to that in quiet, by rounds: %.2f", kind, n.ratios)
 
 	if err := m.ForgetPeak(); err != nil {
 		t.Fatal(err)
