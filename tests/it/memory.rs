@@ -8,6 +8,7 @@ use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest};
 use rpc::Client;
 use rpc::kv::{PUT, RANGE, TXN};
+use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -39,14 +40,17 @@ async fn connected(address: &str) -> Client {
     Client::new(channel).with_response_bytes_max(usize::MAX)
 }
 
-async fn filled(server: &Server) -> Client {
+/// A member with this limit that has all values.
+async fn filled(limit: &str) -> (TempDir, Server, Client) {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &[&format!("--memory-limit={limit}")]);
     let client = connected(&server.client).await;
     for number in 0..VALUES {
         let (key, value) = (format!("k{number}").into_bytes(), vec![b'x'; 500_000]);
         let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
         client.unary(&PUT, &put).await.unwrap();
     }
-    client
+    (directory, server, client)
 }
 
 /// Asks for all values in an order that is not that of the keys, or in a transaction: then a
@@ -68,9 +72,7 @@ async fn read_all(client: &Client, reader: usize) -> Result<usize, Status> {
 /// each thread kept the memory of the response that it has made.
 #[tokio::test]
 async fn full_ranges_stay_within_the_limit_and_small_reads_go_on() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path(), &["--memory-limit=256mib"]);
-    let client = filled(&server).await;
+    let (_directory, server, client) = filled("256mib").await;
     let readers: Vec<_> = (0..READERS)
         .map(|reader| {
             let address = server.client.clone();
@@ -104,9 +106,7 @@ async fn full_ranges_stay_within_the_limit_and_small_reads_go_on() {
 /// The read goes on for a while, and takes its memory.
 #[tokio::test]
 async fn the_limit_holds_beside_clients_that_give_up() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path(), &["--memory-limit=256mib"]);
-    let client = filled(&server).await;
+    let (_directory, server, client) = filled("256mib").await;
     let mut readers = JoinSet::new();
     for _ in 0..READERS {
         let client = client.clone();
@@ -124,9 +124,7 @@ async fn the_limit_holds_beside_clients_that_give_up() {
 
 #[tokio::test]
 async fn what_never_fits_is_refused_with_the_limit() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path(), &["--memory-limit=96000000"]);
-    let client = filled(&server).await;
+    let (_directory, _server, client) = filled("96000000").await;
     let refused = client.unary(&RANGE, &all(SortOrder::Descend)).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted);
     assert!(refused.message().ends_with("the limit is 96000000 bytes"), "{refused}");
@@ -137,9 +135,7 @@ async fn what_never_fits_is_refused_with_the_limit() {
 
 #[tokio::test]
 async fn transactions_and_sorts_draw_on_the_same_budget() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path(), &["--memory-limit=96000000"]);
-    let client = filled(&server).await;
+    let (_directory, server, client) = filled("96000000").await;
     let one = RangeRequest { key: b"k1".to_vec().into(), ..RangeRequest::default() };
     // Its response is short, but it holds all values.
     let sort_target = SortTarget::Value as i32;

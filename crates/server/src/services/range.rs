@@ -269,22 +269,19 @@ fn chunk(
     answered: i64,
     limit: i64,
 ) -> Result<Chunk, Status> {
-    let mut rows = Rows::new();
-    let mut last = Bytes::new();
     let began = Instant::now();
     let read = with_newest_view(api, |view| {
-        rows = Rows::unbounded();
+        let mut rows = Rows::unbounded();
         let mut last_row = Vec::new();
         let summary = view.range(&request, &mut |row| {
             rows.push(row);
             last_row.clear();
             last_row.extend_from_slice(row);
         })?;
-        last = last_row.into();
-        Ok::<_, ReadError>((summary, view.revision()))
+        Ok::<_, ReadError>((rows, Bytes::from(last_row), summary, view.revision()))
     });
     api.metrics.ranged(read.is_ok(), began.elapsed());
-    let (summary, view_revision) = read?;
+    let (rows, last, summary, view_revision) = read?;
     let revision = pinned.unwrap_or(view_revision);
     let (count, bytes) = (i64::try_from(rows.count()).unwrap_or(i64::MAX), rows.bytes());
     if summary.more && answered + count != limit {
