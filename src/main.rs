@@ -29,6 +29,7 @@ fn main() -> ExitCode {
     let name = words.next().unwrap_or_default();
     let words: Vec<OsString> = words.collect();
     let (product, words) = choose(&name, words);
+    abort_on_panic();
     match product {
         Product::Ctl if std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2") => {
             ctl2::main(words.into_iter(), ctl::has_command)
@@ -46,6 +47,16 @@ fn main() -> ExitCode {
         },
         Product::Server => server::main(words),
     }
+}
+
+/// Makes a panic on any thread abort the process, so that a tool never waits for a task that is
+/// gone. The server and the proxies replace this hook when they start their log.
+fn abort_on_panic() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |info| {
+        print(info);
+        std::process::abort();
+    }));
 }
 
 /// What the name and the first word choose, and the words that are left.

@@ -9,4 +9,5 @@ mod life;
 mod memory;
 mod process;
 mod released;
+mod serving;
 mod space;

@@ -2,31 +2,18 @@
 //!
 //! Measured: a server that responds at once costs 6-8 us a request on a single-threaded runtime and
 //! 9-10 us on the work-stealing one.
-//!
-//! *Invariants.* Blocking work of a runtime is done on threads of a lower priority.
 
 use std::future::Future;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
+use crate::contain;
 use crate::wakes::WakeQueue;
-
-/// The niceness of the threads for blocking work, of 19. Requests are served on the executors
-/// themselves. Not more, so that long reads go on beside other busy processes.
-#[cfg(target_os = "linux")]
-const POOL_NICENESS: i32 = 5;
-
-/// Lets other threads run first. Where the system forbids it, long work may delay requests.
-fn yield_to_others() {
-    #[cfg(target_os = "linux")]
-    let _forbidden =
-        rustix::process::setpriority_process(Some(rustix::thread::gettid()), POOL_NICENESS);
-}
 
 /// A runtime and its thread.
 #[derive(Debug, Clone)]
@@ -38,9 +25,9 @@ impl Executor {
         &self.0
     }
 
-    /// Starts `work` on this executor.
+    /// Starts `work`, which serves one connection, on this executor. A panic ends only that work.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        drop(self.0.spawn(work));
+        drop(self.0.spawn(contain::future(work)));
     }
 }
 
@@ -50,7 +37,7 @@ pub struct Executors {
     executors: Vec<Executor>,
     next: AtomicUsize,
     stop: watch::Sender<bool>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// How many cores there are.
@@ -74,11 +61,7 @@ impl Executors {
         let (stop, stopped) = watch::channel(false);
         let (mut executors, mut threads) = (Vec::new(), Vec::new());
         for number in 0..count.max(1) {
-            // The threads that the runtime starts are those of its pool.
-            let runtime = Builder::new_current_thread()
-                .enable_all()
-                .on_thread_start(yield_to_others)
-                .build()?;
+            let runtime = Builder::new_current_thread().enable_all().build()?;
             executors.push(Executor(runtime.handle().clone()));
             let mut stopped = stopped.clone();
             let thread = std::thread::Builder::new().name(format!("{name}-{number}"));
@@ -91,7 +74,7 @@ impl Executors {
                 runtime.shutdown_background();
             })?);
         }
-        Ok(Self { executors, next: AtomicUsize::new(0), stop, threads })
+        Ok(Self { executors, next: AtomicUsize::new(0), stop, threads: Mutex::new(threads) })
     }
 
     /// The executor for the next connection.
@@ -105,9 +88,11 @@ impl Executors {
     }
 
     /// Ends every executor; what still runs on them is dropped. Must not be called on an executor.
-    pub fn stop(mut self) {
+    pub fn stop(&self) {
         let _ = self.stop.send(true);
-        for thread in self.threads.drain(..) {
+        for thread in
+            std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner))
+        {
             // An executor that panicked has been reported by the panic hook.
             drop(thread.join());
         }
@@ -140,22 +125,5 @@ mod tests {
         });
         executors.stop();
         assert!(receive.recv().is_err(), "the waiting task was dropped with its lane");
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn only_blocking_work_yields_to_others() {
-        let niceness = || rustix::process::getpriority_process(Some(rustix::thread::gettid()));
-        let executors = Executors::start(1).expect("a runtime");
-        let (send, receive) = std::sync::mpsc::channel();
-        executors.next().spawn(async move {
-            let pool = tokio::task::spawn_blocking(niceness).await.expect("no panic");
-            let both = (niceness().expect("known"), pool.expect("known"));
-            send.send(both).expect("awaited");
-        });
-        let own = niceness().expect("known");
-        let (executor, pool) = receive.recv().expect("ran");
-        assert_eq!((executor, pool.max(own)), (own, own.max(super::POOL_NICENESS)));
-        executors.stop();
     }
 }

@@ -12,6 +12,7 @@
 //!
 //! *Absent.* Requests and protocols on a connection: they are `server`'s and `peer`'s.
 
+pub mod contain;
 mod dial;
 pub mod dns;
 mod executors;

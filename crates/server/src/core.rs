@@ -16,6 +16,9 @@ use telemetry::metrics::Metrics;
 use telemetry::trace::timing;
 use tokio::sync;
 
+use crate::Capacities;
+use crate::damage::DamageReporter;
+use crate::pool::Pool;
 use crate::reload::Live;
 
 /// Shorter intervals of progress notifications are raised to this one, as in etcd.
@@ -44,10 +47,11 @@ pub(crate) struct Options {
     /// Whether profiles are offered.
     pub(crate) profiles: bool,
     pub(crate) watch: watch::Limits,
+    pub(crate) capacities: Capacities,
 }
 
 impl Options {
-    pub(crate) fn of(config: &Config, live: Arc<Live>) -> Self {
+    pub(crate) fn of(config: &Config, capacities: Capacities, live: Arc<Live>) -> Self {
         let bytes = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let progress_interval = match config.watch_progress_notify_interval {
             Duration::ZERO => PROGRESS_INTERVAL_DEFAULT,
@@ -59,6 +63,7 @@ impl Options {
             txn_ops_max: bytes(config.max_txn_ops),
             strict_reconfig_check: config.strict_reconfig_check,
             live,
+            capacities,
             request_timeout: config.request_timeout(),
             election_timeout: Duration::from_millis(config.election_timeout_ms),
             heartbeat: Duration::from_millis(config.heartbeat_interval_ms),
@@ -103,6 +108,13 @@ pub(crate) struct Core {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) options: Options,
     pub(crate) lease_ids: RequestIds,
+    /// Runs short jobs of a bounded size, so that none waits long for another.
+    pub(crate) pool: Pool,
+    /// Runs sorts and walks over many keys.
+    pub(crate) scans: Pool,
+    /// Hashes the database, which may take minutes.
+    pub(crate) hashes: Pool,
+    pub(crate) damage: DamageReporter,
     /// Changes each time that streams which require a leader are to be ended.
     pub(crate) leaderless: sync::watch::Receiver<u64>,
     pub(crate) phase: sync::watch::Receiver<Phase>,
@@ -120,12 +132,17 @@ impl Core {
         metrics: Arc<Metrics>,
         options: Options,
         notifications: Notifications,
+        damage: DamageReporter,
     ) -> Self {
         let Notifications { leaderless, phase, rights } = notifications;
         let started_ms = clock.unix_ms();
         Self {
             lease_ids: RequestIds::new(member.id(), started_ms),
             store: member.store_arc(),
+            pool: Pool::new("read", options.capacities.read_threads),
+            scans: Pool::new("scan", options.capacities.scan_threads),
+            hashes: Pool::new("hash", options.capacities.scan_threads),
+            damage,
             member,
             clock,
             metrics,

@@ -1,9 +1,7 @@
-//! Passes on that a handler has found damaged data.
+//! Reports damaged data that a request has found.
 //!
-//! A read cannot continue where the database is inconsistent: the client is to ask another member.
-//! The handler reports it here, and the member is repaired, or ends.
-
-use std::sync::OnceLock;
+//! A read cannot continue where the database is inconsistent, so the client has to ask another
+//! member. The handler reports the damage here, and the member is then repaired or exits.
 
 use grpc::Status;
 use node::requests::{Code, Rejected};
@@ -11,57 +9,44 @@ use storage::bolt;
 use store::{ReadError, TxnError};
 use tokio::sync::mpsc;
 
-static REPORTS: OnceLock<mpsc::Sender<String>> = OnceLock::new();
+/// Turns failed reads into statuses for clients, and passes damage on to the member.
+#[derive(Clone)]
+pub(crate) struct DamageReporter(mpsc::Sender<String>);
 
-/// The receiver of reported damage. Called once, by `run`.
-pub(crate) fn listen() -> mpsc::Receiver<String> {
-    let (reports, reported) = mpsc::channel(1);
-    // A second receiver in one process, as in tests, gets nothing.
-    drop(REPORTS.set(reports));
-    reported
-}
-
-/// Why a read of the state failed.
-pub(crate) trait ReadFailure {
-    /// The status for the client. Damage is reported.
-    fn refuse(self) -> Status;
-}
-
-impl ReadFailure for ReadError {
-    fn refuse(self) -> Status {
-        rejected(self).into()
+impl DamageReporter {
+    /// A reporter and the receiver of its reports.
+    pub(crate) fn new() -> (Self, mpsc::Receiver<String>) {
+        let (reports, reported) = mpsc::channel(1);
+        (Self(reports), reported)
     }
-}
 
-impl ReadFailure for TxnError {
-    fn refuse(self) -> Status {
-        match self {
-            Self::Refused(error) => error.into(),
-            Self::Read(error) => error.refuse(),
+    /// The status for a failed read or read-only transaction.
+    pub(crate) fn status(&self, error: impl Into<TxnError>) -> Status {
+        match error.into() {
+            TxnError::Refused(error) => error.into(),
+            TxnError::Read(error) => self.rejected(error).into(),
         }
     }
-}
 
-/// The reason for the client. Damage is reported.
-pub(crate) fn rejected(error: ReadError) -> Rejected {
-    if let ReadError::Damaged(damage) = &error {
-        report(damage.to_string());
+    /// The reason for a failed read.
+    pub(crate) fn rejected(&self, error: ReadError) -> Rejected {
+        if let ReadError::Damaged(damage) = &error {
+            self.report(damage.to_string());
+        }
+        error.into()
     }
-    error.into()
-}
 
-/// The status for a client whose copy of the database cannot be read on.
-pub(crate) fn unreadable(error: &bolt::Error) -> Status {
-    if !error.is_corrupt() {
-        return Status::new(Code::Unknown, error.to_string());
+    /// The status for a snapshot whose pages cannot be read.
+    pub(crate) fn unreadable(&self, error: &bolt::Error) -> Status {
+        if !error.is_corrupt() {
+            return Status::new(Code::Unknown, error.to_string());
+        }
+        self.report(error.to_string());
+        Status::new(Code::Unavailable, error.to_string())
     }
-    report(error.to_string());
-    Status::new(Code::Unavailable, error.to_string())
-}
 
-/// Only the first report matters.
-fn report(what: String) {
-    if let Some(reports) = REPORTS.get() {
-        drop(reports.try_send(what));
+    fn report(&self, what: String) {
+        // If a report is already waiting, this one adds nothing.
+        drop(self.0.try_send(what));
     }
 }

@@ -13,12 +13,13 @@ use proto::mvccpb::Event;
 use telemetry::metrics::Metrics;
 
 use crate::core::Core;
-use crate::damage::ReadFailure;
+use crate::damage::DamageReporter;
 
 /// A watch of some keys from a revision on, event by event.
 pub(crate) struct Feed {
     session: WatchStream,
     metrics: Arc<Metrics>,
+    damage: DamageReporter,
     /// Each with the revision of its response.
     events: VecDeque<(Event, Revision)>,
 }
@@ -31,7 +32,7 @@ impl Feed {
         session.handle(WatchRequest { request_union });
         let metrics = Arc::clone(&core.metrics);
         metrics.watchers.increment();
-        Self { session, metrics, events: VecDeque::new() }
+        Self { session, metrics, damage: core.damage.clone(), events: VecDeque::new() }
     }
 
     /// The next event, with the revision of its response; `None` when the watch is over.
@@ -42,13 +43,15 @@ impl Feed {
             }
             let session = &mut self.session;
             let responses = poll_fn(|context| session.poll_responses(context.waker()));
-            for response in responses.await.map_err(ReadFailure::refuse)? {
+            for response in responses.await.map_err(|error| self.damage.status(error))? {
                 if response.canceled {
                     return Ok(None);
                 }
                 for event in &response.events {
                     self.events.push_back((
-                        grpc::wire::decode(&event.load().map_err(ReadFailure::refuse)?)?,
+                        grpc::wire::decode(
+                            &event.load().map_err(|error| self.damage.status(error))?,
+                        )?,
                         response.revision,
                     ));
                 }

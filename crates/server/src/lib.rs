@@ -2,7 +2,10 @@
 //! calls.
 //!
 //! ```text
-//!  main ─► config ─► run ─► discovery, startup ─► member (threads: pump, log, apply, commit)
+//!  Server::start (library) ─┐
+//!  main (command) ──────────┤
+//!                     ┌─────┘
+//!                    run ─► discovery, startup ─► member (threads: pump, log, apply, commit)
 //!                     │                      ▲   └─► peer ─► other members
 //!                     ├─► net ─► connection ─► services, http (gateway, v2) ─► api ─► core
 //!                     ├─► background, corruption, cluster: tasks that need other members
@@ -16,11 +19,15 @@
 //! *Absent.* Flags: `config`. Ports, TLS and signals: `process`. Log, metrics and traces:
 //! `telemetry`.
 
+mod acceptor;
 mod api;
 mod audit;
 mod auth;
 mod background;
+mod capacities;
 mod cluster;
+mod command;
+mod compaction;
 mod connection;
 mod core;
 mod corruption;
@@ -29,23 +36,27 @@ mod execute;
 mod feed;
 mod gateway;
 mod http;
+mod library;
 mod limits;
 mod memory;
 mod native;
 mod peer_port;
+mod pool;
 mod reclaim;
 mod reload;
 mod run;
 mod services;
 mod startup;
-mod turns;
 mod v2;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+pub use capacities::Capacities;
+pub use config::Config;
 use config::{Notice, Outcome, Refusal};
 pub use http::is_probe;
+pub use library::{Handle, ServeError, Server, StartError};
 use process::print;
 use telemetry::log;
 
@@ -76,7 +87,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
             match log::configure(&config.log) {
                 Ok(()) => {
                     startup::log_warnings(&config);
-                    run::run(*config)
+                    command::run(*config)
                 }
                 Err(reason) => log_refusal(&Refusal::Config(reason)),
             }

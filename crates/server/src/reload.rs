@@ -17,11 +17,10 @@ use std::time::Duration;
 
 use config::{Config, Reloaded};
 use node::requests::compactor::Retention;
-use process::signals::Hangups;
 use store::Shared;
 use telemetry::log::{self, Level};
 use telemetry::trace::slow::Thresholds;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::log_notices;
 
@@ -77,14 +76,15 @@ impl Live {
     }
 }
 
-/// Reads the file of `running` again each time, until the process ends.
+/// Reads the file of `running` again whenever that is requested.
 pub(crate) async fn follow(
-    mut hangups: Hangups,
+    requested: Arc<Notify>,
     mut running: Config,
     live: Arc<Live>,
     store: Arc<Shared>,
 ) {
-    while hangups.next().await {
+    loop {
+        requested.notified().await;
         if running.config_file.is_empty() {
             log::info("received SIGHUP; there is no configuration file to read again").emit();
             continue;

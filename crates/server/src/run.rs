@@ -1,48 +1,49 @@
-//! Starts a member, serves until a signal or a fatal error, and stops it in order.
+//! Starts a member, serves until it is asked to stop or fails, and stops it in order.
 //!
 //! ```text
-//!  flags ─► data directory ─► listeners bound ─► members found (bootstrap) ─► Member::start
-//!        ─► peer port served ─► published ─► client ports served ─► ready ─► … ─► signal
-//!        ─► leadership handed over, streams ended ─► connections closed ─► Member::stop
-//!        ─► the signal's default end
+//!  config ─► data directory ─► listeners bound ─► members found (bootstrap) ─► Member::start
+//!         ─► peer port served ─► published ─► client ports served ─► ready ─► … ─► stop requested
+//!         ─► leadership transferred, streams ended ─► connections closed ─► Member::stop
 //! ```
 //!
-//! *Invariants.* 1. A client's connection is accepted only when the member can serve it. 2. After a
-//! fatal error nothing is written any more: one line, exit code 1.
+//! *Invariants.* A client's connection is accepted only when the member can serve it.
 //!
-//! *Contract.* `server/etcdmain/etcd.go` and `server/embed/etcd.go` of etcd v3.7.
+//! *Absent.* Everything process-wide (signals, exit codes, systemd): see `command`.
+//!
+//! *Contract.* `server/embed/etcd.go` of etcd v3.7.
 
-use std::process::ExitCode;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::Clock;
-use config::{Config, shown_words};
+use config::Config;
 use discovery::bootstrap::Bootstrapped;
 use discovery::{NotJoined, bootstrap};
 use member::clock::SystemClock;
 use member::{Member, Network};
 use net::{Executors, Gate, Gates, Listener};
-use node::requests::compactor::{Compactor, Retention};
+use process::directory;
 use process::ports::{self, Bound, Port};
-use process::signals::{End, Hangups, Signals, signalled};
-use process::tls::{self, Endpoint, Tls};
-use process::{descriptors, directory, notify};
-use proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
-use proxies::httpproxy;
+use process::tls::Tls;
 use storage::datadir::DataDir;
 use storage::disk::Real;
+use telemetry::log;
 use telemetry::metrics::{Measured, Metrics};
 use telemetry::observer::Reporter;
-use telemetry::{log, profiles, trace};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
+use crate::acceptor::Acceptor;
 use crate::api::{Api, Guards};
 use crate::connection::Service;
 use crate::core::{Core, Notifications, Options, Phase};
+use crate::damage::DamageReporter;
 use crate::peer_port::{self, PeerPort};
 use crate::reload::{self, Live};
-use crate::{background, cluster, corruption, damage, limits, memory, native, reclaim, startup};
+use crate::{
+    Capacities, background, cluster, compaction, corruption, limits, memory, native, reclaim,
+    startup,
+};
 
 /// How long open requests have at the end.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
@@ -57,66 +58,56 @@ const VERSION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// etcd's error for a member whose data directory is useless now.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
-/// Runs a member with this configuration until its end.
-pub(crate) fn run(mut config: Config) -> ExitCode {
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    log::info("Running: ").field("args", &shown_words(words)).emit();
-    startup::log_derived(&config.derive(), &config);
-    descriptors::raise_limit();
-    // Before data is loaded, which takes most of a member's memory.
-    if config.serves_profiles() {
-        profiles::begin_heap_profile();
-    }
-    if config.memory_mlock
-        && let Err(reason) = process::memory::lock()
-    {
-        return fail(&reason);
-    }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = match runtime {
-        Ok(runtime) => runtime,
-        Err(error) => return fail(&error.to_string()),
-    };
-    let ended = runtime.block_on(serve(&mut config));
-    // A thread that is blocked on a disk must not delay the end of the process.
-    runtime.shutdown_background();
-    let ended = if let Ok(End::Proxy) = ended { httpproxy::run(&mut config) } else { ended };
-    match ended {
-        Ok(End::Signal(number)) => end_by_signal(number),
-        Ok(End::Removed | End::Proxy) => ExitCode::SUCCESS,
-        Ok(End::Fatal(line)) => {
-            log::fatal("the member cannot go on").field("error", &line).emit();
-            ExitCode::FAILURE
-        }
-        Err(reason) => fail(&reason),
-    }
+/// How the caller of [`serve`] controls and observes the member.
+pub(crate) struct Control<'a> {
+    /// The member stops when the sender is dropped.
+    pub(crate) stop: oneshot::Receiver<Infallible>,
+    /// Makes the member read its configuration file again.
+    pub(crate) reload: Arc<Notify>,
+    /// Called when the member reaches a stage.
+    pub(crate) report: &'a mut dyn FnMut(Stage),
 }
 
-/// The end of a start that failed. etcd gives this message to all of them.
-fn fail(reason: &str) -> ExitCode {
-    log::fatal("discovery failed").field("error", reason).emit();
-    ExitCode::FAILURE
+/// The stages of a start, in their order.
+pub(crate) enum Stage {
+    /// The member knows its cluster.
+    Bootstrapped,
+    /// Its data directory is open and its threads run.
+    Started(Started),
+    /// It serves clients.
+    Ready,
 }
 
-/// Ends as a process that never handled the signal; a container's first process cannot.
-fn end_by_signal(number: i32) -> ExitCode {
-    log::flush();
-    if std::process::id() != 1 {
-        // Returns only when the signal cannot end the process.
-        drop(signal_hook::low_level::emulate_default_handler(number));
-    }
-    ExitCode::SUCCESS
+/// A member that has started, and what has to be closed after it.
+pub(crate) struct Started {
+    pub(crate) member: Member,
+    /// For clients and for peers.
+    pub(crate) executors: [Arc<Executors>; 2],
+    pub(crate) client_addresses: Vec<String>,
+    pub(crate) peer_addresses: Vec<String>,
 }
 
-async fn serve(config: &mut Config) -> Result<End, String> {
-    let mut signals = Signals::new().map_err(|error| error.to_string())?;
-    if startup::is_for_proxy(config)? {
-        return Ok(End::Proxy);
-    }
-    let hangups = Hangups::listen().map_err(|error| error.to_string())?;
+/// Why [`serve`] has returned.
+pub(crate) enum Ended {
+    /// The caller asked for it.
+    Stopped,
+    /// The member was removed from the cluster.
+    Removed,
+    /// The member cannot continue after this error. It has not been stopped in order.
+    Fatal(String),
+    /// The cluster is full, and the configuration asks for a proxy in that case.
+    Proxy,
+}
+
+/// Runs a member. The error is the reason why it could not start.
+pub(crate) async fn serve(
+    config: &mut Config,
+    capacities: Capacities,
+    mut control: Control<'_>,
+) -> Result<Ended, String> {
     let prepared = tokio::select! {
         prepared = Prepared::prepare(config) => prepared?,
-        (number, name) = signals.next() => return Ok(signalled(number, name)),
+        _ = &mut control.stop => return Ok(Ended::Stopped),
     };
     let config = &*config;
     let client = peer::Client::new(Arc::clone(&prepared.network.dial), config.peer_dial_timeout());
@@ -125,17 +116,19 @@ async fn serve(config: &mut Config) -> Result<End, String> {
         bootstrapped = bootstrap => match bootstrapped {
             Ok(bootstrapped) => bootstrapped,
             Err(NotJoined::Full(_)) if config.discovery_fallback == "proxy" => {
-                return Ok(End::Proxy);
+                return Ok(Ended::Proxy);
             }
             Err(NotJoined::Full(reason) | NotJoined::Failed(reason)) => return Err(reason),
         },
-        (number, name) = signals.next() => return Ok(signalled(number, name)),
+        _ = &mut control.stop => return Ok(Ended::Stopped),
     };
-    trace::start(&config.tracing);
+    (control.report)(Stage::Bootstrapped);
     let live = Arc::clone(&prepared.live);
-    let running = prepared.start(config, bootstrapped).await?;
-    tokio::spawn(reload::follow(hangups, config.clone(), live, Arc::clone(&running.api.store)));
-    Ok(running.run(config, &mut signals).await)
+    let running = prepared.start(config, &capacities, bootstrapped).await?;
+    let store = Arc::clone(&running.api.store);
+    tokio::spawn(reload::follow(Arc::clone(&control.reload), config.clone(), live, store));
+    (control.report)(Stage::Started(running.started()));
+    Ok(running.run(config, control).await)
 }
 
 /// What is prepared before a member starts: its directory, its ports.
@@ -201,7 +194,14 @@ impl Prepared {
     }
 
     /// Starts the member and its background tasks.
-    async fn start(self, config: &Config, bootstrapped: Bootstrapped) -> Result<Running, String> {
+    async fn start(
+        self,
+        config: &Config,
+        capacities: &Capacities,
+        bootstrapped: Bootstrapped,
+    ) -> Result<Running, String> {
+        let executors =
+            Executors::start(capacities.executors).map_err(|error| error.to_string())?;
         let directory = self.directory.clone();
         let plan = startup::member(config, self.directory, bootstrapped, self.network);
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
@@ -217,13 +217,14 @@ impl Prepared {
 
         let (phase, phases) = watch::channel(Phase::Serving);
         let (leaderless, lost) = watch::channel(0);
-        let options = Options::of(config, self.live);
+        let options = Options::of(config, capacities.clone(), self.live);
         let election = options.election_timeout;
         let notifications = Notifications { leaderless: lost, phase: phases, rights };
-        let core = Arc::new(Core::new(member.clone(), clock, metrics, options, notifications));
+        let (damage, damages) = DamageReporter::new();
+        let core =
+            Arc::new(Core::new(member.clone(), clock, metrics, options, notifications, damage));
         let api = Arc::new(Api::new(Arc::clone(&core), self.guards, memory::limit(config)));
         let service = Arc::new(Service::new(Arc::clone(&api), config));
-        let executors = Executors::start_per_core().map_err(|error| error.to_string())?;
         tokio::spawn(watch_leader(member.clone(), leaderless, election));
         tokio::spawn(background::hasten_election(member.clone(), config.clone()));
         tokio::spawn(background::ask_versions(member.clone()));
@@ -239,8 +240,13 @@ impl Prepared {
             native::start(&api.native, &core);
         }
         let has_data = self.is_initialized && !member.status().is_damaged;
-        if has_data && config.gate(config::Gate::InitialCorruptCheck) {
-            corruption::check_before_serving(&core).await?;
+        if has_data
+            && config.gate(config::Gate::InitialCorruptCheck)
+            && let Err(reason) = corruption::check_before_serving(&core).await
+        {
+            // Closes the files, for a program that goes on after a failed start.
+            let _timed_out = tokio::time::timeout(DRAIN_MAX, member.stop()).await;
+            return Err(reason);
         }
         if self.is_initialized {
             let failed = self.failed.clone();
@@ -258,7 +264,9 @@ impl Prepared {
             failures: self.failures,
             phase,
             all_closed,
-            _peer_executors: self.peer_executors,
+            damages,
+            peer_addresses: self.peer_addresses,
+            peer_executors: Arc::new(self.peer_executors),
         })
     }
 }
@@ -272,14 +280,26 @@ struct Running {
     phase: watch::Sender<Phase>,
     /// Closes with the last connection of a client.
     all_closed: mpsc::Receiver<()>,
-    _peer_executors: Executors,
+    /// Damage that requests have found in the database.
+    damages: mpsc::Receiver<String>,
+    peer_addresses: Vec<String>,
+    peer_executors: Arc<Executors>,
 }
 
 impl Running {
-    /// Serves until the end, and ends in order.
-    async fn run(mut self, config: &Config, signals: &mut Signals) -> End {
+    fn started(&self) -> Started {
+        let clients = self.clients.iter().map(|(listener, _)| listener.address().to_owned());
+        Started {
+            member: self.api.member.clone(),
+            executors: [Arc::clone(&self.acceptor.executors), Arc::clone(&self.peer_executors)],
+            client_addresses: clients.collect(),
+            peer_addresses: self.peer_addresses.clone(),
+        }
+    }
+
+    /// Serves until there is a reason to stop, and then stops in order.
+    async fn run(mut self, config: &Config, mut control: Control<'_>) -> Ended {
         let member = self.api.member.clone();
-        let mut damages = damage::listen();
         let is_early = |(_, port): &(Listener, Port)| *port == Port::Metrics;
         let (metrics, clients): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.clients).into_iter().partition(is_early);
@@ -293,37 +313,36 @@ impl Running {
                 () = wait_published(&member), if !is_settled => {
                     is_settled = true;
                     self.open(config);
+                    (control.report)(Stage::Ready);
                 }
-                line = member.fatal() => break End::Fatal(line),
-                Some(line) = self.failures.recv() => break End::Fatal(line),
-                Some(damage) = damages.recv() => member.report_damage(&damage),
-                () = member.removed() => break End::Removed,
-                (number, name) = signals.next() => break signalled(number, name),
+                line = member.fatal() => break Ended::Fatal(line),
+                Some(line) = self.failures.recv() => break Ended::Fatal(line),
+                Some(damage) = self.damages.recv() => member.report_damage(&damage),
+                () = member.removed() => break Ended::Removed,
+                _ = &mut control.stop => break Ended::Stopped,
             }
         };
         let Self { api, acceptor, phase, mut all_closed, .. } = self;
         // Requests in progress end on them.
         let _executors = Arc::clone(&acceptor.executors);
         drop(acceptor);
-        if let End::Fatal(_) = end {
+        if let Ended::Fatal(_) = end {
             return end;
         }
-        if let End::Removed = end {
+        if let Ended::Removed = end {
             log::warn("server error").field("error", REMOVED).emit();
             log::warn("data-dir used by this member must be removed").emit();
         }
         startup::log_closing(config, "closing etcd server");
         tokio::select! {
             () = stop(&phase, &mut all_closed, &member) => {
-                trace::stop().await;
                 if let Some(auditor) = &api.auditor {
                     auditor.flush();
                 }
                 startup::log_closing(config, "closed etcd server");
             }
             // A worker that failed does not report that it has stopped.
-            line = member.fatal() => return End::Fatal(line),
-            (number, _) = signals.next() => return End::Signal(number),
+            line = member.fatal() => return Ended::Fatal(line),
         }
         end
     }
@@ -336,8 +355,7 @@ impl Running {
             startup::log_serving(&listener, port);
             self.acceptor.accept(listener, port);
         }
-        notify::ready();
-        tokio::spawn(compact(Arc::clone(&self.api), self.api.options.live.retention()));
+        tokio::spawn(compaction::run(Arc::clone(&self.api), self.api.options.live.retention()));
     }
 }
 
@@ -352,52 +370,6 @@ async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>,
         log::warn("connections are cut off: their requests did not end in time").emit();
     }
     member.stop().await;
-}
-
-/// Accepts connections of clients.
-struct Acceptor {
-    service: Arc<Service>,
-    executors: Arc<Executors>,
-    gate: Gate,
-    open: mpsc::Sender<()>,
-    failed: mpsc::Sender<String>,
-}
-
-impl Acceptor {
-    /// Accepts on this port until the process stops.
-    fn accept(&self, listener: Listener, port: Port) {
-        let (service, executors) = (Arc::clone(&self.service), Arc::clone(&self.executors));
-        let (gate, open, failed) = (self.gate.clone(), self.open.clone(), self.failed.clone());
-        let mut phase = service.api.phase.clone();
-        tokio::spawn(async move {
-            loop {
-                let permit = gate.enter().await;
-                let accepted = tokio::select! {
-                    accepted = listener.accept() => accepted,
-                    _ = phase.wait_for(|phase| *phase == Phase::Stopping) => return,
-                };
-                let (accepted, peer) = match accepted {
-                    Ok(accepted) => accepted,
-                    Err(error) => {
-                        let address = listener.address();
-                        // Only the first one ends the process.
-                        drop(failed.try_send(format!("accept on {address}: {error}")));
-                        return;
-                    }
-                };
-                let (service, open) = (Arc::clone(&service), open.clone());
-                executors.next().spawn(async move {
-                    match accepted.open().await {
-                        Ok((stream, identity)) => {
-                            service.serve(stream, (peer, identity), port).await;
-                        }
-                        Err(refused) => tls::log_refused(Endpoint::Client, peer, &refused),
-                    }
-                    drop((permit, open));
-                });
-            }
-        });
-    }
 }
 
 /// Waits until this member is published and, if that comes soon, the cluster version is decided:
@@ -422,52 +394,6 @@ async fn watch_leader(member: Member, leaderless: watch::Sender<u64>, election: 
         polls = if has_leader { 0 } else { polls + 1 };
         if polls >= LEADERLESS_POLLS {
             leaderless.send_modify(|times| *times += 1);
-        }
-    }
-}
-
-/// Compacts the history by the configuration, and follows its changes.
-async fn compact(api: Arc<Api>, mut retention: watch::Receiver<Option<Retention>>) {
-    loop {
-        let asked = *retention.borrow_and_update();
-        let changed = match asked {
-            None => retention.changed().await,
-            Some(asked) => {
-                let compactor = Compactor::new(asked, api.now(), api.store.revision());
-                tokio::select! {
-                    changed = retention.changed() => changed,
-                    () = compact_for_ever(&api, compactor) => return,
-                }
-            }
-        };
-        if changed.is_err() {
-            return;
-        }
-    }
-}
-
-/// Compacts the history in one way, while this member leads.
-async fn compact_for_ever(api: &Api, mut compactor: Compactor) {
-    loop {
-        tokio::time::sleep(compactor.interval()).await;
-        // Followers record revisions, too, so that they can compact when they become leader.
-        let due = compactor.tick(api.now(), api.store.revision());
-        let Some(at) = due.filter(|_| api.member.is_leader()) else { continue };
-        let compaction = CompactionRequest { revision: at.get(), physical: false };
-        log::info("starting auto compaction").field("revision", &at.get()).emit();
-        let request =
-            InternalRaftRequest { compaction: Some(compaction), ..InternalRaftRequest::default() };
-        match api.propose(request).await {
-            Ok(_) | Err(node::requests::Rejected::Compacted) => {
-                compactor.done(at, api.now());
-                log::info("completed auto compaction").field("revision", &at.get()).emit();
-            }
-            Err(error) => {
-                log::warn("failed auto compaction")
-                    .field("revision", &at.get())
-                    .text("error", &error)
-                    .emit();
-            }
         }
     }
 }

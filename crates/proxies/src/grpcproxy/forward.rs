@@ -123,7 +123,7 @@ pub(super) async fn namespaced_stream(
     let mut responses = proxy.upstream.ask_framed(method, &headers, asked, false).await?;
     let (sender, queue) = sender::queue();
     let namespace = proxy.namespace.clone();
-    tokio::spawn(async move {
+    net::contain::spawn(async move {
         let ended = loop {
             let next = tokio::select! {
                 next = responses.next() => next,

@@ -72,7 +72,7 @@ pub(super) async fn keep_alive(
     let lost = leader::lost(proxy, &headers)?;
     let (sender, queue) = sender::queue();
     let (proxy, caller) = (Arc::clone(proxy), Caller::of(&headers));
-    tokio::spawn(async move {
+    net::contain::spawn(async move {
         let ended = tokio::select! {
             ended = pass_on(&proxy, &caller, messages, &sender) => ended,
             status = lost => Err(status),

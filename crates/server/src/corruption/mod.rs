@@ -33,7 +33,6 @@ use tokio::time::MissedTickBehavior;
 
 use crate::background;
 use crate::core::Core;
-use crate::damage;
 
 /// Views that are tried when a compaction overtakes the hashing.
 const VIEWS_MAX: usize = 10;
@@ -51,7 +50,7 @@ pub(crate) fn start(core: &Arc<Core>, config: &Config) {
 /// The hash of this member's history up to `at`, 0 for all of it, and its newest revision.
 pub(crate) async fn hash(core: &Arc<Core>, at: Revision) -> Result<(HashKv, Revision), Rejected> {
     let reading = Arc::clone(core);
-    let hashed = tokio::task::spawn_blocking(move || {
+    let hashed = core.hashes.run(move || {
         let began = std::time::Instant::now();
         let mut tries = VIEWS_MAX;
         let hashed = loop {
@@ -67,9 +66,9 @@ pub(crate) async fn hash(core: &Arc<Core>, at: Revision) -> Result<(HashKv, Revi
         reading.metrics.hash_rev_seconds.observe(began.elapsed());
         hashed
     });
-    // Only a stop of the process takes the work away.
+    // The pool fails only without threads or after a logged panic: another member has to serve.
     let hashed = hashed.await.map_err(|_| Rejected::Stopped)?;
-    hashed.map_err(damage::rejected)
+    hashed.map_err(|error| core.damage.rejected(error))
 }
 
 /// The hashes of all other members, up to `at`. One after the other, each at its addresses in

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use proto::json::Writer;
 
 use super::response::Failure;
-use crate::turns;
+use crate::pool::Pool;
 
 /// The longest piece that an executor's thread converts.
 const SHORT_BYTES: usize = 16 * 1024;
@@ -15,13 +15,13 @@ const SHORT_BYTES: usize = 16 * 1024;
 /// Writes the next piece of a message behind `out`. Whoever drops this while it waits has lost
 /// both.
 pub(super) async fn push(
+    pool: &Pool,
     mut writer: Writer,
     piece: Bytes,
     mut out: Vec<u8>,
 ) -> Result<(Writer, Vec<u8>), Failure> {
     let is_short = piece.len() <= SHORT_BYTES;
     let convert = move || writer.push(&piece, &mut out).map(|()| (writer, out));
-    let converted = if is_short { Ok(convert()) } else { turns::work(|_| convert()).await };
-    // Without a thread for it the process stops.
+    let converted = if is_short { Ok(convert()) } else { pool.run(convert).await };
     converted.ok().and_then(Result::ok).ok_or(Failure::UNEXPECTED_EOF)
 }

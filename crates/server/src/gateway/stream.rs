@@ -19,6 +19,7 @@ use super::unary::{before, framed, grpc_request, request};
 use super::{PIECE_BYTES, PIECES_AHEAD, convert};
 use crate::api::Api;
 use crate::auth::Origin;
+use crate::pool::Pool;
 
 /// Messages of the client that wait for the call.
 const MESSAGES_AHEAD: usize = 4;
@@ -34,6 +35,7 @@ enum Head {
 
 /// Sends a stream of responses to a client.
 struct ResponseSender {
+    pool: Pool,
     head: Option<oneshot::Sender<Head>>,
     pieces: mpsc::Sender<Item>,
     out: Vec<u8>,
@@ -88,9 +90,10 @@ pub(super) async fn serve(
     };
     let (head, first_head) = oneshot::channel();
     let (pieces, body) = mpsc::channel(PIECES_AHEAD);
-    let sender = ResponseSender { head: Some(head), pieces, out: Vec::new() };
+    let sender =
+        ResponseSender { pool: api.pool.clone(), head: Some(head), pieces, out: Vec::new() };
     let called = crate::services::serve(Arc::clone(api), origin, request);
-    tokio::spawn(async move {
+    net::contain::spawn(async move {
         let gone = sender.pieces.clone();
         let feeding = async {
             if let Some(feeding) = feeding {
@@ -162,7 +165,7 @@ async fn send_all(
         let is_complete = matches!(part, Part::MessageEnd);
         if let Part::Piece(piece) = part {
             let out = std::mem::take(&mut sender.out);
-            let (current, out) = convert::push(current, piece, out).await?;
+            let (current, out) = convert::push(&sender.pool, current, piece, out).await?;
             (writer, sender.out) = (Some(current), out);
         } else {
             current.end(&mut sender.out).map_err(|_| Failure::UNEXPECTED_EOF)?;

@@ -15,6 +15,7 @@ use super::response::{self, Failure, Messages, Part};
 use super::{PIECE_BYTES, PIECES_AHEAD, convert};
 use crate::api::Api;
 use crate::auth::Origin;
+use crate::pool::Pool;
 
 /// A longer response is sent in chunks, as by Go's server.
 const UNCHUNKED_BYTES_MAX: usize = 2048;
@@ -134,12 +135,17 @@ async fn ask(
     loop {
         match messages.next().await {
             Part::Piece(piece) => {
-                (writer, out) = match convert::push(writer, piece, out).await {
+                (writer, out) = match convert::push(&api.pool, writer, piece, out).await {
                     Ok(converted) => converted,
                     Err(failure) => return Outcome::Failed(failure),
                 };
                 if out.len() > UNCHUNKED_BYTES_MAX {
-                    return Outcome::Long(Box::new(Long { messages, writer, out }));
+                    return Outcome::Long(Box::new(Long {
+                        pool: api.pool.clone(),
+                        messages,
+                        writer,
+                        out,
+                    }));
                 }
             }
             Part::MessageEnd => {}
@@ -156,6 +162,7 @@ async fn ask(
 
 /// A response that is converted while it is sent.
 struct Long {
+    pool: Pool,
     messages: Messages,
     writer: Writer,
     out: Vec<u8>,
@@ -164,7 +171,7 @@ struct Long {
 impl Long {
     fn into_body(self, deadline: Option<Instant>) -> Body {
         let (pieces, body) = mpsc::channel(PIECES_AHEAD);
-        tokio::spawn(async move {
+        net::contain::spawn(async move {
             // The status was sent: a response that ends too early is invalid JSON, so that clients
             // notice.
             let _ended = before(deadline, self.send(&pieces)).await;
@@ -174,11 +181,11 @@ impl Long {
 
     /// Sends everything; `None` when it could not.
     async fn send(self, pieces: &mpsc::Sender<Item>) -> Option<()> {
-        let Self { mut messages, mut writer, mut out } = self;
+        let Self { pool, mut messages, mut writer, mut out } = self;
         loop {
             match messages.next().await {
                 Part::Piece(piece) => {
-                    (writer, out) = convert::push(writer, piece, out).await.ok()?;
+                    (writer, out) = convert::push(&pool, writer, piece, out).await.ok()?;
                 }
                 Part::MessageEnd => {}
                 Part::End(ended) => {

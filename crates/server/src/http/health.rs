@@ -2,7 +2,7 @@
 //!
 //! *Invariants.* Every check ends: a read within the time of a request, the others at once. A
 //! stalled disk makes the member unready, as writes wait for it; it stays alive, as a restart would
-//! not help.
+//! not help. No check uses the pools of client reads, so overload alone fails none.
 //!
 //! *Contract.* `server/etcdserver/api/etcdhttp/health.go` of etcd v3.7.
 
@@ -18,7 +18,6 @@ use proto::etcdserverpb::{AlarmType, RangeRequest};
 use telemetry::log;
 
 use crate::api::Api;
-use crate::damage::ReadFailure;
 
 /// How long one write of the log or one commit of the database may take before the member is not
 /// healthy. Longer than a busy disk needs, shorter than a client waits.
@@ -32,6 +31,8 @@ enum Check {
     LinearizableRead,
     NonLearner,
     Disk,
+    /// Queued reads make progress.
+    Progress,
 }
 
 impl Check {
@@ -42,12 +43,13 @@ impl Check {
             Self::LinearizableRead => "linearizable_read",
             Self::NonLearner => "non_learner",
             Self::Disk => "disk",
+            Self::Progress => "progress",
         }
     }
 
     /// Whether the check is listed: one that etcd does not have is not while it succeeds.
     const fn is_listed(self, is_ok: bool) -> bool {
-        !(is_ok && matches!(self, Self::Disk))
+        !(is_ok && matches!(self, Self::Disk | Self::Progress))
     }
 
     async fn run(self, api: &Arc<Api>) -> Result<(), String> {
@@ -62,6 +64,7 @@ impl Check {
             Self::SerializableRead => read(api).await,
             Self::Disk => disk(api)
                 .map_err(|took| format!("a write has been under way for {} s", took.as_secs())),
+            Self::Progress => progress(api),
             Self::DataCorruption | Self::NonLearner => Ok(()),
         }
     }
@@ -84,8 +87,20 @@ async fn read(api: &Arc<Api>) -> Result<(), String> {
     match tokio::time::timeout(api.options.request_timeout, read).await {
         Err(_) => Err(Rejected::Timeout.to_string()),
         Ok(Err(stopped)) => Err(stopped.message.into_owned()),
-        Ok(Ok(result)) => result.map_err(|error| error.refuse().message.into_owned()),
+        Ok(Ok(result)) => result.map_err(|error| api.damage.status(error).message.into_owned()),
     }
+}
+
+/// Fails when a pool has queued jobs and has made no progress for too long.
+fn progress(api: &Api) -> Result<(), String> {
+    for pool in [&api.pool] {
+        let stalled = pool.stalled_for();
+        if stalled > api.options.capacities.stall_max {
+            let (name, seconds) = (pool.name(), stalled.as_secs());
+            return Err(format!("queued {name} jobs have made no progress for {seconds} s"));
+        }
+    }
+    Ok(())
 }
 
 /// How long the disk has been busy, if that is too long.
@@ -99,7 +114,7 @@ fn in_time(busy: Duration) -> Result<(), Duration> {
 
 /// The probes, with their paths and checks.
 const PROBES: [(&str, &str, &[Check]); 2] = [
-    ("/livez", "livez", &[Check::SerializableRead]),
+    ("/livez", "livez", &[Check::SerializableRead, Check::Progress]),
     (
         "/readyz",
         "readyz",
@@ -109,6 +124,7 @@ const PROBES: [(&str, &str, &[Check]); 2] = [
             Check::LinearizableRead,
             Check::NonLearner,
             Check::Disk,
+            Check::Progress,
         ],
     ),
 ];
@@ -206,8 +222,8 @@ mod tests {
 
     #[test]
     fn probes_have_their_checks_by_name() {
-        assert_eq!(find("/livez").map(|(_, checks)| checks.len()), Some(1));
-        assert_eq!(find("/readyz").map(|(_, checks)| checks.len()), Some(5));
+        assert_eq!(find("/livez").map(|(_, checks)| checks.len()), Some(2));
+        assert_eq!(find("/readyz").map(|(_, checks)| checks.len()), Some(6));
         assert_eq!(find("/readyz/non_learner"), Some(("readyz", &[Check::NonLearner][..])));
         for path in ["/livez/linearizable_read", "/readyz/", "/livez/", "/readyzz", "/readyz/x"] {
             assert!(!is_check(path), "{path}");

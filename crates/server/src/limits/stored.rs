@@ -23,7 +23,6 @@ use store::{ReadError, Shared, View};
 use super::CHECK_INTERVAL;
 use super::rules::Prefix;
 use crate::core::Core;
-use crate::damage::ReadFailure;
 use crate::feed::Feed;
 
 /// The pause before a failed count is repeated.
@@ -176,7 +175,7 @@ async fn count(core: Arc<Core>, usage: Arc<Usage>, wanted: &Weak<Usage>) -> Resu
         Ok((view.revision(), keys, bytes))
     })
     .await?
-    .map_err(ReadError::refuse)?;
+    .map_err(|error: ReadError| core.damage.status(error))?;
     usage.keys.store(keys, Ordering::Relaxed);
     usage.bytes.store(bytes, Ordering::Relaxed);
     usage.is_counted.store(true, Ordering::Release);

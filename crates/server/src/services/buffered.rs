@@ -18,7 +18,6 @@ use store::View;
 use super::range::SHORT_BYTES;
 use crate::api::Api;
 use crate::memory::Reserved;
-use crate::turns;
 
 /// What a read yields that may hold only so many bytes of rows.
 pub(super) enum Bounded<T> {
@@ -76,5 +75,5 @@ pub(super) async fn sort_bytes(
     let view = api.store.view();
     // What cannot be read is reported by the read itself, if that comes to it.
     let bytes = move |range| view.sort_bytes(&range).unwrap_or(0);
-    turns::sort(move |_| sorted.into_iter().map(bytes).max().unwrap_or(0)).await
+    api.scans.run(move || sorted.into_iter().map(bytes).max().unwrap_or(0)).await
 }

@@ -30,9 +30,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use super::buffered::{Allowance, Bounded};
 use super::range::{in_key_order, with_newest_view};
 use crate::api::Api;
-use crate::damage::ReadFailure;
 use crate::memory::Reserved;
-use crate::turns::{self, Turn};
 
 /// Encoded rows that are held; a response that is not longer is sent as it is.
 const HELD_BYTES_MAX: usize = 4 << 20;
@@ -162,7 +160,7 @@ pub(super) async fn range(
     let (items, others) = mpsc::channel(PIECES_AHEAD);
     let rows =
         Rest { api: Arc::clone(api), request, resume, left: rest, piece_bytes, _memory: memory };
-    tokio::spawn(rows.send(tail, items));
+    net::contain::spawn(rows.send(tail, items));
     Ok(EncodedResponse::Long { first, rest: others, bytes })
 }
 
@@ -173,26 +171,14 @@ pub(super) async fn find_newest(
     allowance: Allowance,
 ) -> Result<Found, Status> {
     let (reading, asked) = (Arc::clone(api), request.clone());
-    let find = move |turn: &mut Turn| {
+    let find = move || {
         let Allowance { bytes_max, memory: _memory } = allowance;
-        with_newest_view(&reading, |view| find(view, &asked, bytes_max, turn))
+        with_newest_view(&reading, |view| find(view, &asked, bytes_max))
     };
-    if in_key_order(request) {
-        turns::work(find).await?
-    } else if request.count_only || request.limit == 1 {
-        // Locks and elections ask for the first or the last key.
-        turns::work_at_once(find).await?
-    } else {
-        turns::sort(find).await?
-    }
+    api.scans.run(find).await?
 }
 
-fn find(
-    view: &View,
-    request: &RangeRequest,
-    held_bytes_max: usize,
-    turn: &mut Turn,
-) -> Result<Found, ReadError> {
+fn find(view: &View, request: &RangeRequest, held_bytes_max: usize) -> Result<Found, ReadError> {
     let mut held = if held_bytes_max == usize::MAX { Rows::unbounded() } else { Rows::new() };
     let (mut rest, revision) = (0, view.revision());
     if !in_key_order(request) {
@@ -202,7 +188,6 @@ fn find(
             } else {
                 rest += framed_len(row.len());
             }
-            turn.read(row.len());
         })?;
         return Ok(Found { held, rest, resume: None, summary, revision });
     }
@@ -213,7 +198,6 @@ fn find(
         let resume = chunk.resume.take();
         let mut push = |row: &[u8]| held.push(row);
         chunk = view.range_chunk(request, resume.as_ref(), usize::MAX, room, &mut push)?;
-        turn.read(chunk.bytes);
         if chunk.resume.is_none() || held.bytes() >= held_bytes_max {
             break;
         }
@@ -221,7 +205,6 @@ fn find(
     let summary = match &chunk.resume {
         Some(resume) => {
             let summary = view.measure(request, resume, &mut |row| rest += framed_len(row))?;
-            turn.read(0);
             summary
         }
         None if chunk.more => RangeSummary { count: view.count_page(request, &chunk)?, more: true },
@@ -253,8 +236,8 @@ impl Rest {
         while let Some(resume) = self.resume.take() {
             let (api, request) = (Arc::clone(&self.api), self.request.clone());
             let bytes = self.piece_bytes.min(self.left);
-            let read = turns::work(move |_| read_piece(&api, &request, &resume, bytes));
-            let piece = read.await?.map_err(ReadFailure::refuse)?;
+            let read = self.api.pool.run(move || read_piece(&api, &request, &resume, bytes));
+            let piece = read.await?.map_err(|error| self.api.damage.status(error))?;
             self.left = self.left.checked_sub(piece.bytes).ok_or_else(changed)?;
             for rows in piece.rows.into_iter().filter(|rows| !rows.is_empty()) {
                 if items.send(Item::Message(rows)).await.is_err() {

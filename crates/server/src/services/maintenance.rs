@@ -93,14 +93,16 @@ async fn shrink(api: &Api) -> Result<(), Rejected> {
 pub(super) async fn hash(api: &Arc<Api>, _: &HashRequest) -> Result<EncodedResponse, Status> {
     api.member.commit_now().await?;
     let reading = Arc::clone(api);
-    let (hash, revision) = grpc::blocking(move || {
-        let began = Instant::now();
-        let hashed =
-            with_newest_view(&reading, |view| view.hash().map(|hash| (hash, view.revision())));
-        reading.metrics.hash_seconds.observe(began.elapsed());
-        hashed
-    })
-    .await??;
+    let (hash, revision) = api
+        .hashes
+        .run(move || {
+            let began = Instant::now();
+            let hashed =
+                with_newest_view(&reading, |view| view.hash().map(|hash| (hash, view.revision())));
+            reading.metrics.hash_seconds.observe(began.elapsed());
+            hashed
+        })
+        .await??;
     let header = Some(api.member.header(revision));
     Ok(EncodedResponse::of(&HashResponse { header, hash }))
 }

@@ -269,7 +269,7 @@ async fn streaming(
     };
     let timeout = call.time_left();
     let (mut stream, items) = Stream::new(call, encoding);
-    tokio::spawn(async move {
+    net::contain::spawn(async move {
         // An observer may wait for other clients for long.
         let message = if method == Method::Observe { Bytes::new() } else { request.clone() };
         let running = async {

@@ -28,8 +28,6 @@ use super::stream::Stream;
 use super::{buffered, long_range};
 use crate::api::Api;
 use crate::auth::Caller;
-use crate::damage::ReadFailure;
-use crate::turns;
 
 /// What an executor reads for one request before the pool takes over.
 const SLICE_ROWS: usize = 128;
@@ -56,7 +54,7 @@ pub(super) fn with_newest_view<T, E>(
     mut read: impl FnMut(&View) -> Result<T, E>,
 ) -> Result<T, Status>
 where
-    E: ReadFailure,
+    E: Into<store::TxnError>,
 {
     let compacted: Status = Rejected::Compacted.into();
     let mut tries = 0;
@@ -64,7 +62,7 @@ where
         let view = api.store.view();
         let status: Status = match read(&view) {
             Ok(result) => return Ok(result),
-            Err(error) => error.refuse(),
+            Err(error) => api.damage.status(error),
         };
         tries += 1;
         let overtaken =
@@ -208,7 +206,7 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
     let mut request = asked.0;
     if request.count_only {
         let reading = Arc::clone(&api);
-        let response = grpc::blocking(move || {
+        let response = api.scans.run(move || {
             let began = Instant::now();
             let result = with_newest_view(&reading, |view| {
                 let RangeSummary { count, .. } = view.range(&request, &mut |_| {})?;
@@ -231,7 +229,7 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
     let (mut bytes, mut reserved) = (0, None);
     loop {
         let reading = Arc::clone(&api);
-        let chunk = turns::work(move |_| chunk(&reading, request, pinned, answered, limit));
+        let chunk = api.pool.run(move || chunk(&reading, request, pinned, answered, limit));
         let chunk = chunk.await??;
         let Some(next) = chunk.next else {
             return stream.respond(chunk.response).await;

@@ -21,7 +21,6 @@ use super::range::{SHORT_BYTES, with_newest_view};
 use super::stats::ResponseCounts;
 use crate::api::Api;
 use crate::auth::Caller;
-use crate::turns::{self, Turn};
 
 /// Runs a transaction. `is_plain`: the response is not compressed.
 pub(super) async fn txn(
@@ -96,12 +95,13 @@ async fn read_on_pool(
 ) -> Result<Found, Status> {
     let sort_bytes = buffered::sort_bytes(api, &mut ranges(request)).await?;
     let read = |allowance| {
+        let scans = &api.scans;
         let (api, request) = (Arc::clone(api), request.clone());
-        let read = move |turn: &mut Turn| {
+        let read = move || {
             let Allowance { bytes_max, memory: _memory } = allowance;
-            read_newest(&api, &request, bytes_max, &mut |bytes| turn.read(bytes))
+            read_newest(&api, &request, bytes_max, &mut |_| {})
         };
-        async { turns::work(read).await? }
+        async { scans.run(read).await? }
     };
     let (found, reserved) = buffered::read(api, sort_bytes, is_plain, read).await?;
     Ok(Found { response: long_range::hold(found.response, reserved), ..found })

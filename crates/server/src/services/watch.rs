@@ -1,7 +1,7 @@
 //! The service Watch: passes requests to a session, and its responses to the connection.
 //!
 //! *Invariants.* An executor's thread reads one slice of history for a watcher at most; one that is
-//! far behind reads the others beside requests (`turns`), and rests between them (`pace`).
+//! far behind reads the others beside requests (`pool`), and rests between them (`pace`).
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -17,7 +17,6 @@ use node::requests::plan::WatchedKeys;
 use node::requests::watch::{Limits, Response, WatchStream};
 use proto::etcdserverpb::WatchRequest;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use store::ReadError;
 use telemetry::metrics::{Broken, Metrics, WatchLoop};
 use tokio::time::{MissedTickBehavior, interval_at};
 
@@ -26,8 +25,6 @@ use super::pace::Pace;
 use super::stream::{ITEM_BYTES, Stream};
 use crate::api::Api;
 use crate::auth::Caller;
-use crate::damage::ReadFailure;
-use crate::turns;
 
 /// Counts a stream and its watchers while they live.
 struct Gauge {
@@ -142,7 +139,7 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
         let mut next = tokio::select! {
             biased;
             status = stream.interrupted() => return Err(canceled(status)),
-            responses = responses => Next::Responses(responses.map_err(ReadError::refuse)?),
+            responses = responses => Next::Responses(responses.map_err(|error| api.damage.status(error))?),
             request = requests.next(), if is_open => Next::Request(request.map_err(|status| {
                 count_broken(&api, &status);
                 canceled(status)
@@ -200,7 +197,7 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
                 stream.flush().await.map_err(canceled)?;
                 measure(&api.metrics.watch_loop, &responses, begun.elapsed());
                 if session.is_far_behind() {
-                    free(responses).await?;
+                    free(&api, responses).await?;
                 }
                 gauge.set(session.watchers());
                 // A watcher that catches up must not block the executor.
@@ -219,21 +216,21 @@ async fn read_slice(
     let (begun, is_far_behind) = (Instant::now(), session.is_far_behind());
     let revisions_max = pace.begin(begun.into(), api.store.revision());
     let read = move || (session.read_history(revisions_max), session);
-    let (responses, session) = if is_far_behind { turns::work(|_| read()).await? } else { read() };
+    let (responses, session) = if is_far_behind { api.pool.run(read).await? } else { read() };
     if session.is_far_behind() {
         pace.end(begun.into(), begun.elapsed(), session.covered());
     } else {
         *pace = Pace::default();
     }
-    Ok((session, responses.map_err(ReadError::refuse)?))
+    Ok((session, responses.map_err(|error| api.damage.status(error))?))
 }
 
 /// Frees the events of a slice of history where no request waits: it takes as long as to send them.
-async fn free(responses: Vec<Response>) -> Result<(), Status> {
+async fn free(api: &Api, responses: Vec<Response>) -> Result<(), Status> {
     if responses.is_empty() {
         return Ok(());
     }
-    turns::work(move |_| drop(responses)).await
+    api.pool.run(move || drop(responses)).await
 }
 
 /// Measures how long responses took that were sent together.
@@ -259,19 +256,21 @@ async fn send(
     response: &Response,
     pace: &mut Pace,
 ) -> Result<Duration, Status> {
-    let api = &stream.call.api;
+    let api = Arc::clone(&stream.call.api);
     let header = (api.member.cluster_id(), stream.member(), api.member.status().term);
     let length = response.encoded_len(header);
     // A longer one is encoded while it is sent: a thousand revisions may take a gigabyte, and what
     // is not copied is shared by all watchers.
     if length > ITEM_BYTES {
-        let parts = response.parts(header, ITEM_BYTES).map(|part| part.map_err(ReadError::refuse));
+        let parts = response
+            .parts(header, ITEM_BYTES)
+            .map(|part| part.map_err(|error| api.damage.status(error)));
         // Boxed: this future is part of that of other calls.
         return Box::pin(stream.push_parts(length, parts, pace.take_saved())).await;
     }
     let mut bytes = BytesMut::with_capacity(PREFIX + length);
     wire::put_prefix(&mut bytes, 0, length);
-    response.encode(header, &mut bytes).map_err(ReadError::refuse)?;
+    response.encode(header, &mut bytes).map_err(|error| api.damage.status(error))?;
     stream.push(bytes.freeze()).await.map(|()| Duration::ZERO)
 }
 

@@ -101,7 +101,7 @@ pub(super) fn respond(api: &Api, path: &[u8], found: &Found, is_recursive: bool)
         return indexed(api, Body::Plain(text.into()), found.index);
     }
     let (pieces, body) = mpsc::channel(PIECES_AHEAD);
-    tokio::spawn(async move {
+    net::contain::spawn(async move {
         let mut is_more = true;
         while is_more {
             if pieces.send(Item::Message(std::mem::take(&mut text).into())).await.is_err() {

@@ -25,7 +25,7 @@ pub(super) fn respond(
     let (events, body) = mpsc::channel(EVENTS_AHEAD);
     let response = indexed(api, Body::Stream(body), watcher.index);
     let mut phase = api.phase.clone();
-    tokio::spawn(async move {
+    net::contain::spawn(async move {
         tokio::select! {
             () = forward(&watcher, watched.is_stream, &events) => {}
             () = events.closed() => {}

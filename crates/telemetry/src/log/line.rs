@@ -16,6 +16,9 @@ use super::{Format, Level, encode, is_enabled, sample, zone};
 /// Frames of a panic's stack that are logged.
 const FRAMES_MAX: usize = 64;
 
+/// The crates whose panics always stop the process, also when a request has called them.
+const CORE_CRATES: [&str; 6] = ["raft", "storage", "store", "node", "worker", "member"];
+
 /// The exit code after a panic, as of Go's programs.
 const PANIC_CODE: i32 = 2;
 
@@ -74,23 +77,34 @@ pub fn fatal(msg: &str) -> Line {
     Line::new(Level::Fatal, msg, Location::caller())
 }
 
-/// From now on a panic on any thread ends the process after one line: what the thread has left
-/// half done is nothing to go on with.
-pub(super) fn end_on_panic() {
+/// Installs the panic hook. A panic in code that serves one connection is logged, and unwinds to
+/// [`net::contain`]. Any other panic exits the process after one line, because the state that it
+/// left behind cannot be trusted.
+pub(super) fn install_panic_hook() {
     std::panic::set_hook(Box::new(|info| {
         let text = info.payload_as_str().unwrap_or("panic");
         let thread = std::thread::current();
-        let here = Location::caller();
-        panic(text, info.location().unwrap_or(here))
-            .field("thread", thread.name().unwrap_or("unnamed"))
-            .emit();
+        let thread = thread.name().unwrap_or("unnamed");
+        let at = info.location().unwrap_or(Location::caller());
+        if net::contain::is_contained() && !is_in_core(at.file()) {
+            let line = with_stack(Level::Error, "panic while serving a request", at);
+            line.field("error", text).field("thread", thread).emit();
+            return;
+        }
+        with_stack(Level::Panic, text, at).field("thread", thread).emit();
         std::process::exit(PANIC_CODE);
     }));
 }
 
-/// The line of a panic, which has its own location.
-fn panic(msg: &str, at: &Location<'_>) -> Line {
-    let mut line = Line::new(Level::Panic, msg, at);
+/// Whether a source file belongs to the member's core, which all requests share.
+fn is_in_core(file: &str) -> bool {
+    let name = file.rsplit_once("crates/").and_then(|(_, rest)| rest.split_once('/'));
+    name.is_some_and(|(name, _)| CORE_CRATES.contains(&name))
+}
+
+/// The line of a panic, with its location and its stack.
+fn with_stack(level: Level, msg: &str, at: &Location<'_>) -> Line {
+    let mut line = Line::new(level, msg, at);
     if !line.bytes.is_empty() {
         let frames = frames(&Backtrace::force_capture().to_string());
         if !frames.is_empty() {
@@ -277,6 +291,35 @@ fn frames(printed: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Runs again as a child process, because a panic hook is process-wide.
+    #[test]
+    fn only_a_panic_outside_a_request_exits_the_process() {
+        const IS_CHILD: &str = "QUORATE_TEST_PANICS";
+        if std::env::var_os(IS_CHILD).is_some() {
+            crate::log::start();
+            assert_eq!(net::contain::call(|| panic!("in a request")), None::<()>);
+            panic!("elsewhere");
+        }
+        let name = std::thread::current().name().expect("the test's name").to_owned();
+        let mut child = std::process::Command::new(std::env::current_exe().expect("a path"));
+        let output = child.args(["--exact", &name]).env(IS_CHILD, "1").output().expect("it runs");
+        let log = String::from_utf8_lossy(&output.stderr);
+        let parse = |line| serde_json::from_str::<serde_json::Value>(line).expect("JSON");
+        let lines: Vec<_> = log.lines().map(parse).collect();
+        let shown: Vec<_> = lines.iter().map(|it| [&it["level"], &it["msg"]]).collect();
+        assert_eq!(shown, [["error", "panic while serving a request"], ["panic", "elsewhere"]]);
+        assert_eq!(lines[0]["error"], "in a request");
+        assert_eq!(output.status.code(), Some(PANIC_CODE));
+    }
+
+    #[test]
+    fn the_core_is_recognized_by_its_source_files() {
+        assert!(is_in_core("crates/store/src/watch/hub.rs"));
+        assert!(is_in_core("/src/crates/quorate/crates/raft/src/log.rs"));
+        assert!(!is_in_core("crates/server/src/core.rs"));
+        assert!(!is_in_core("http-1.5.0/src/header/map.rs"));
+    }
 
     #[test]
     fn a_stack_has_our_own_frames() {

@@ -94,7 +94,7 @@ static OUTPUTS: RwLock<Vec<Arc<Output>>> = RwLock::new(Vec::new());
 /// Starts to write to stderr, until the configuration names the outputs, and makes panics end the
 /// process after a line. Called first of all.
 pub fn start() {
-    line::end_on_panic();
+    line::install_panic_hook();
     if let Ok(stderr) = sink::stderr() {
         replace(vec![stderr]);
     }

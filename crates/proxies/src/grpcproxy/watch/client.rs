@@ -54,7 +54,7 @@ pub(crate) async fn serve(
         header: Mutex::default(),
         progress: Notify::new(),
     };
-    tokio::spawn(async move {
+    net::contain::spawn(async move {
         let ended = tokio::select! {
             status = client.serve(messages) => status,
             status = lost => status,

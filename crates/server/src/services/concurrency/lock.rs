@@ -28,7 +28,7 @@ pub(crate) async fn lock(client: &Client, request: LockRequest) -> Result<LockRe
     // Meanwhile the lease may have ended, which another member may know first.
     client.api.read_index().await?;
     let view = client.api.store.view();
-    let own = queue::get(&view, &own_key.key)?;
+    let own = queue::get(&client.api, &view, &own_key.key)?;
     guard.disarm();
     if own.is_none() {
         return Err(refused(EXPIRED));

@@ -25,7 +25,6 @@ use store::watch::{Filter, SubscriptionId, Watched};
 use super::Client;
 use crate::api::Api;
 use crate::core::Phase;
-use crate::damage::ReadFailure;
 
 /// Attempts to remove a key whose owner is gone, and the pause between: together about as long as
 /// an election.
@@ -66,17 +65,22 @@ impl Queue {
         let (reading, request) = (Arc::clone(&client.api), self.request(SortOrder::Ascend, 0));
         let look = move || {
             let view = reading.store.view();
-            let first = one(&view, &request)?;
+            let first = one(&reading, &view, &request)?;
             Ok((view, first))
         };
-        grpc::blocking(look).await?
+        client.api.pool.run(look).await?
     }
 
     /// The newest key that was created before a revision.
-    fn last_before(&self, view: &View, created: i64) -> Result<Option<Predecessor>, Status> {
+    fn last_before(
+        &self,
+        api: &Api,
+        view: &View,
+        created: i64,
+    ) -> Result<Option<Predecessor>, Status> {
         let keys_only = true;
         let request = RangeRequest { keys_only, ..self.request(SortOrder::Descend, created - 1) };
-        Ok(one(view, &request)?.map(Predecessor::of))
+        Ok(one(api, view, &request)?.map(Predecessor::of))
     }
 
     fn request(&self, order: SortOrder, max_create_revision: i64) -> RangeRequest {
@@ -94,10 +98,10 @@ impl Queue {
 }
 
 /// The first row of a range.
-fn one(view: &View, request: &RangeRequest) -> Result<Option<KeyValue>, Status> {
+fn one(api: &Api, view: &View, request: &RangeRequest) -> Result<Option<KeyValue>, Status> {
     let mut found = None;
     view.range(request, &mut |row| found = Some(Bytes::copy_from_slice(row)))
-        .map_err(ReadFailure::refuse)?;
+        .map_err(|error| api.damage.status(error))?;
     found.map(|row| grpc::wire::decode(&row)).transpose()
 }
 
@@ -116,10 +120,10 @@ impl Predecessor {
 }
 
 /// One key, as it is in a view.
-pub(super) fn get(view: &View, key: &Bytes) -> Result<Option<Predecessor>, Status> {
+pub(super) fn get(api: &Api, view: &View, key: &Bytes) -> Result<Option<Predecessor>, Status> {
     let (key, serializable, keys_only) = (key.clone(), true, true);
     let request = RangeRequest { key, serializable, keys_only, ..RangeRequest::default() };
-    Ok(one(view, &request)?.map(Predecessor::of))
+    Ok(one(api, view, &request)?.map(Predecessor::of))
 }
 
 /// The caller's key in a queue, and when it was created.
@@ -243,7 +247,12 @@ impl OwnKey {
     /// The next older key. A queue may be long: it is read on the pool, where no connection waits.
     async fn ahead(&self, client: &Client) -> Result<Option<Predecessor>, Status> {
         let (reading, own_key) = (Arc::clone(&client.api), self.clone());
-        grpc::blocking(move || own_key.queue.last_before(&reading.store.view(), own_key.created))
+        client
+            .api
+            .pool
+            .run(move || {
+                own_key.queue.last_before(&reading, &reading.store.view(), own_key.created)
+            })
             .await?
     }
 }
@@ -335,7 +344,7 @@ async fn deletion(api: &Api, ahead: &Predecessor) -> Result<(), Status> {
     api.metrics.watchers.increment();
     let _subscription = Subscription { api, id };
     // It may have gone before the subscription.
-    let now = get(&api.store.view(), &ahead.key)?;
+    let now = get(api, &api.store.view(), &ahead.key)?;
     if now.is_none_or(|now| now.created != ahead.created) {
         return Ok(());
     }

@@ -27,6 +27,7 @@ use telemetry::log;
 use tokio::sync::{mpsc, oneshot};
 
 use super::stream::Stream;
+use crate::damage::DamageReporter;
 use producer::{Piece, Producer};
 
 /// Pieces that wait for the connection.
@@ -90,7 +91,7 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
     log::info("sending database snapshot to client").field("total-bytes", &total).emit();
     let store = api.store.clone();
     let writes = move || store.revision().0;
-    copy(Arc::new(image), version, BOUNDS, writes, stream).await?;
+    copy(Arc::new(image), version, BOUNDS, api.damage.clone(), writes, stream).await?;
     watched(&Weak::new(), &BOUNDS, stream.flush()).await?;
     api.metrics.snapshot_seconds.observe(began.elapsed());
     log::info("successfully sent database snapshot to client")
@@ -106,13 +107,14 @@ async fn copy(
     image: Arc<Image>,
     version: String,
     bounds: Bounds,
+    damage: DamageReporter,
     writes: impl Fn() -> i64 + Send + 'static,
     sink: &mut impl FrameSink,
 ) -> Result<(), Status> {
     let (sender, mut pieces) = mpsc::channel(PIECES_MAX);
     let (gone, image_gone) = oneshot::channel();
     let watch = Arc::downgrade(&image);
-    Producer { image, version, bounds, writes, pieces: sender, gone }.start()?;
+    Producer { image, version, bounds, damage, writes, pieces: sender, gone }.start()?;
     let sent = forward(&mut pieces, &watch, &bounds, sink).await;
     // Without a receiver the producer ends.
     drop(pieces);
@@ -212,7 +214,7 @@ mod tests {
         bounds: Bounds,
         receiver: &mut Receiver,
     ) -> Result<(), Status> {
-        copy(image, "3.7.0".to_owned(), bounds, writes(), receiver).await
+        copy(image, "3.7.0".to_owned(), bounds, DamageReporter::new().0, writes(), receiver).await
     }
 
     fn batch(value: u8) -> Batch {

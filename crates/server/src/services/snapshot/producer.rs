@@ -16,7 +16,7 @@ use storage::bolt::Image;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Bounds;
-use crate::damage;
+use crate::damage::DamageReporter;
 
 /// Bytes of one message, as etcd sends them.
 pub(super) const BLOB_BYTES: usize = 32 * 1024;
@@ -33,6 +33,7 @@ pub(super) struct Producer<W> {
     pub(super) image: Arc<Image>,
     pub(super) version: String,
     pub(super) bounds: Bounds,
+    pub(super) damage: DamageReporter,
     /// A number that changes with every write.
     pub(super) writes: W,
     pub(super) pieces: mpsc::Sender<Result<Piece, Status>>,
@@ -54,8 +55,8 @@ impl<W: Fn() -> i64 + Send + 'static> Producer<W> {
     }
 
     fn run(self) {
-        let Self { image, version, bounds, writes, pieces, gone } = self;
-        let digest = pass(&image, &version, &bounds, writes, &pieces);
+        let Self { image, version, bounds, damage, writes, pieces, gone } = self;
+        let digest = pass(&image, &version, &bounds, &damage, writes, &pieces);
         drop(image);
         // The end of the image does not wait for the digest.
         drop(gone);
@@ -73,13 +74,14 @@ fn pass(
     image: &Image,
     version: &str,
     bounds: &Bounds,
+    damage: &DamageReporter,
     writes: impl Fn() -> i64,
     pieces: &mpsc::Sender<Result<Piece, Status>>,
 ) -> Option<Sha256> {
     let (mut digest, mut left) = (Sha256::new(), image.len());
     let mut pace = Pace::new(bounds.bytes_per_second, writes());
     while left > 0 {
-        let piece = Piece::read(image, left, pace.step(), version, &mut digest);
+        let piece = Piece::read(image, left, pace.step(), version, &mut digest, damage);
         let bytes = piece.as_ref().map(|piece| piece.bytes).ok();
         pieces.blocking_send(piece).ok()?;
         // An error ends the snapshot.
@@ -161,10 +163,11 @@ impl Piece {
         max: usize,
         version: &str,
         digest: &mut Sha256,
+        damage: &DamageReporter,
     ) -> Result<Self, Status> {
         let total = image.len();
         let at = total - left;
-        let bytes = image.read_at(at, max).map_err(|error| damage::unreadable(&error))?;
+        let bytes = image.read_at(at, max).map_err(|error| damage.unreadable(&error))?;
         if bytes.is_empty() {
             let text = format!("database snapshot ends at {at} of {total} bytes");
             return Err(Status::new(Code::DataLoss, text));

@@ -1,0 +1,58 @@
+//! Automatic compaction (`--auto-compaction-retention`).
+//!
+//! *Absent.* The choice of the revision, which [`Compactor`] makes.
+
+use std::sync::Arc;
+
+use node::requests::compactor::{Compactor, Retention};
+use proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
+use telemetry::log;
+use tokio::sync::watch;
+
+use crate::api::Api;
+
+/// Compacts the history by the configuration, and follows its changes.
+pub(crate) async fn run(api: Arc<Api>, mut retention: watch::Receiver<Option<Retention>>) {
+    loop {
+        let asked = *retention.borrow_and_update();
+        let changed = match asked {
+            None => retention.changed().await,
+            Some(asked) => {
+                let compactor = Compactor::new(asked, api.now(), api.store.revision());
+                tokio::select! {
+                    changed = retention.changed() => changed,
+                    () = compact_for_ever(&api, compactor) => return,
+                }
+            }
+        };
+        if changed.is_err() {
+            return;
+        }
+    }
+}
+
+/// Compacts the history in one way, while this member leads.
+async fn compact_for_ever(api: &Api, mut compactor: Compactor) {
+    loop {
+        tokio::time::sleep(compactor.interval()).await;
+        // Followers record revisions, too, so that they can compact when they become leader.
+        let due = compactor.tick(api.now(), api.store.revision());
+        let Some(at) = due.filter(|_| api.member.is_leader()) else { continue };
+        let compaction = CompactionRequest { revision: at.get(), physical: false };
+        log::info("starting auto compaction").field("revision", &at.get()).emit();
+        let request =
+            InternalRaftRequest { compaction: Some(compaction), ..InternalRaftRequest::default() };
+        match api.propose(request).await {
+            Ok(_) | Err(node::requests::Rejected::Compacted) => {
+                compactor.done(at, api.now());
+                log::info("completed auto compaction").field("revision", &at.get()).emit();
+            }
+            Err(error) => {
+                log::warn("failed auto compaction")
+                    .field("revision", &at.get())
+                    .text("error", &error)
+                    .emit();
+            }
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Runs a member inside another program, such as a test.
+//!
+//! Several servers can run in one process. Signals, the logger, tracing and exit codes belong to
+//! the program: a server started here touches none of them.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use config::Config;
+use parking_lot::{Condvar, Mutex};
+use tokio::sync::oneshot;
+
+use crate::Capacities;
+use crate::run::{self, Control, Ended, Stage, Started};
+
+/// How long a member that has failed gets to close its files.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The member could not start. The text names the cause.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct StartError(String);
+
+/// Why a member that has started is not serving.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ServeError {
+    /// The member is still waiting for a quorum of its cluster.
+    #[error("the member is not ready yet; check that a quorum of its cluster is running")]
+    NotReady,
+    /// The member was removed from its cluster.
+    #[error("the member was removed from the cluster")]
+    Removed,
+    /// The member stopped after this error.
+    #[error("the member failed: {0}")]
+    Fatal(String),
+}
+
+/// Starts members in this process.
+///
+/// ```text
+/// let mut config = server::Config::default();
+/// config.data_dir = "test.etcd".to_owned();
+/// let member = server::Server::start(config)?;
+/// member.wait_ready(std::time::Duration::from_secs(10))?;
+/// let address = &member.client_addresses()[0];
+/// // Connect any etcd client to `address`.
+/// member.stop()?;
+/// ```
+#[derive(Debug)]
+pub struct Server;
+
+impl Server {
+    /// Binds the ports and starts a member on threads of its own. Blocks until the data directory
+    /// is open, but does not wait for other members to form a quorum.
+    pub fn start(config: Config) -> Result<Handle, StartError> {
+        Self::start_with(config, Capacities::default())
+    }
+
+    /// Like [`Server::start`], with other sizes of pools and budgets.
+    pub fn start_with(config: Config, capacities: Capacities) -> Result<Handle, StartError> {
+        let (stop, stop_requested) = oneshot::channel();
+        let shared = Arc::new(Shared::default());
+        let reporter = Reporter(Arc::clone(&shared));
+        let thread = std::thread::Builder::new()
+            .name("server".to_owned())
+            .spawn(move || run(config, capacities, stop_requested, &reporter))
+            .map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
+        let mut state = shared.state.lock();
+        shared.changed.wait_while(&mut state, |it| it.addresses.is_none() && it.result.is_none());
+        let Some((clients, peers)) = state.addresses.clone() else {
+            return Err(StartError(match state.result.take() {
+                Some(Err(ServeError::Fatal(reason))) => reason,
+                _ => "the member stopped while it was starting".to_owned(),
+            }));
+        };
+        drop(state);
+        Ok(Handle { clients, peers, shared, running: Some((stop, thread)) })
+    }
+}
+
+/// A running member. Dropping the handle stops the member.
+#[derive(Debug)]
+pub struct Handle {
+    clients: Vec<String>,
+    peers: Vec<String>,
+    shared: Arc<Shared>,
+    running: Option<(oneshot::Sender<Infallible>, JoinHandle<()>)>,
+}
+
+impl Handle {
+    /// The bound addresses for clients, such as `127.0.0.1:2379`: those of `listen_client_urls`,
+    /// then of `listen_client_http_urls`, then of `listen_metrics_urls`. Where a URL has port 0,
+    /// the address has the port that the system chose.
+    pub fn client_addresses(&self) -> &[String] {
+        &self.clients
+    }
+
+    /// The bound addresses for other members.
+    pub fn peer_addresses(&self) -> &[String] {
+        &self.peers
+    }
+
+    /// Blocks until the member serves clients, for at most `timeout`. Fails if it has stopped.
+    pub fn wait_ready(&self, timeout: Duration) -> Result<(), ServeError> {
+        let mut state = self.shared.state.lock();
+        let is_starting = |state: &mut State| !state.is_ready && state.result.is_none();
+        self.shared.changed.wait_while_for(&mut state, is_starting, timeout);
+        match &state.result {
+            Some(Err(error)) => Err(error.clone()),
+            _ if state.is_ready => Ok(()),
+            _ => Err(ServeError::NotReady),
+        }
+    }
+
+    /// Stops the member in order, and blocks until its ports and files are closed. Fails if the
+    /// member had already stopped by itself.
+    pub fn stop(mut self) -> Result<(), ServeError> {
+        self.join();
+        self.shared.state.lock().result.take().unwrap_or(Ok(()))
+    }
+
+    fn join(&mut self) {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
+            // `Reporter` has recorded a panic as the result.
+            drop(thread.join());
+        }
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.join();
+    }
+}
+
+/// What the server's thread reports to the handle.
+#[derive(Debug, Default)]
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// For clients and for peers; set when the member has started.
+    addresses: Option<(Vec<String>, Vec<String>)>,
+    is_ready: bool,
+    /// Set when the member has stopped.
+    result: Option<Result<(), ServeError>>,
+}
+
+/// The server thread's side of [`Shared`].
+struct Reporter(Arc<Shared>);
+
+impl Reporter {
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.0.state.lock());
+        self.0.changed.notify_all();
+    }
+}
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let error = ServeError::Fatal("the server's thread panicked".to_owned());
+            self.update(|state| state.result = Some(Err(error)));
+        }
+    }
+}
+
+/// The body of the server's thread.
+fn run(
+    mut config: Config,
+    capacities: Capacities,
+    stop: oneshot::Receiver<Infallible>,
+    reporter: &Reporter,
+) {
+    let mut started: Option<Started> = None;
+    let mut report = |stage| match stage {
+        Stage::Bootstrapped => {}
+        Stage::Started(member) => {
+            let addresses = (member.client_addresses.clone(), member.peer_addresses.clone());
+            reporter.update(|state| state.addresses = Some(addresses));
+            started = Some(member);
+        }
+        Stage::Ready => reporter.update(|state| state.is_ready = true),
+    };
+    config.derive();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let ended = config.check().and_then(|()| {
+        let runtime = runtime.as_ref().map_err(ToString::to_string)?;
+        let control = Control { stop, reload: Arc::default(), report: &mut report };
+        runtime.block_on(run::serve(&mut config, capacities, control))
+    });
+    if let (Ok(runtime), Some(started)) = (runtime, started) {
+        if let Ok(Ended::Fatal(_)) = ended {
+            // A process would exit now. Here the remaining threads have to be stopped.
+            let stop = async { tokio::time::timeout(CLOSE_TIME_MAX, started.member.stop()).await };
+            let _timed_out = runtime.block_on(stop);
+        }
+        drop(runtime);
+        started.executors.iter().for_each(|executors| executors.stop());
+    }
+    let result = match ended {
+        Ok(Ended::Stopped) => Ok(()),
+        Ok(Ended::Removed) => Err(ServeError::Removed),
+        Ok(Ended::Fatal(reason)) | Err(reason) => Err(ServeError::Fatal(reason)),
+        Ok(Ended::Proxy) => Err(ServeError::Fatal(
+            "the discovery URL's cluster is full; only the command can fall back to a proxy".into(),
+        )),
+    };
+    reporter.update(|state| state.result = Some(result));
+}

@@ -1,0 +1,66 @@
+//! `Server::start` and its handle.
+
+use std::time::Duration;
+
+use base::url::Url;
+use proto::etcdserverpb::RangeRequest;
+use server::{Capacities, ServeError, Server};
+
+use super::{Client, Member, PATIENCE, config};
+
+async fn value(client: &Client) -> Vec<u8> {
+    let request = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+    client.range(&request).await.unwrap().kvs[0].value.to_vec()
+}
+
+#[tokio::test]
+async fn servers_in_one_process_are_independent() {
+    let [first, second] = [(); 2].map(|()| Member::start(Capacities::default(), 0));
+    first.connect().await.put("k", b"first".to_vec()).await;
+    second.connect().await.put("k", b"second".to_vec()).await;
+    assert_eq!(value(&first.connect().await).await, b"first");
+    assert_eq!(first.handle.stop(), Ok(()));
+    assert_eq!(value(&second.connect().await).await, b"second");
+}
+
+#[tokio::test]
+async fn a_stopped_server_has_released_its_directory_and_its_sockets() {
+    let directory = tempfile::tempdir().unwrap();
+    let first = Server::start(config(directory.path())).unwrap();
+    first.wait_ready(PATIENCE).unwrap();
+    let address = first.client_addresses()[0].clone();
+    Client::connect(&address).await.put("k", b"kept".to_vec()).await;
+
+    let other = tempfile::tempdir().unwrap();
+    let mut same_port = config(other.path());
+    same_port.listen_client_urls = vec![Url::parse(&format!("http://{address}")).unwrap()];
+    let refused = Server::start(same_port).unwrap_err().to_string();
+    assert!(refused.contains("already in use"), "{refused}");
+
+    assert_eq!(first.stop(), Ok(()));
+    let second = Server::start(config(directory.path())).unwrap();
+    second.wait_ready(PATIENCE).unwrap();
+    assert_eq!(value(&Client::connect(&second.client_addresses()[0]).await).await, b"kept");
+}
+
+#[test]
+fn an_invalid_configuration_is_an_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = config(directory.path());
+    config.heartbeat_interval_ms = 0;
+    let refused = Server::start(config).unwrap_err();
+    assert_eq!(refused.to_string(), "--heartbeat-interval must be >0 (set to 0ms)");
+}
+
+#[test]
+fn a_member_without_a_quorum_starts_and_stops_but_is_not_ready() {
+    let directory = tempfile::tempdir().unwrap();
+    // The other member has a port on which nothing listens.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut config = config(directory.path());
+    config.initial_cluster += &format!(",other=http://{}", silent.local_addr().unwrap());
+    drop(silent);
+    let member = Server::start(config).unwrap();
+    assert_eq!(member.wait_ready(Duration::from_millis(10)), Err(ServeError::NotReady));
+    assert_eq!(member.stop(), Ok(()));
+}

@@ -1,0 +1,56 @@
+//! The serving layer, tested on members that run in this process.
+
+mod client;
+mod library;
+
+use std::path::Path;
+use std::time::Duration;
+
+use base::url::Url;
+use server::{Capacities, Config, Handle, Server};
+use tempfile::TempDir;
+
+use client::Client;
+
+/// How long anything may take before the test counts as hung.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A single member on free loopback ports.
+fn config(directory: &Path) -> Config {
+    let any_port = || vec![Url::parse("http://127.0.0.1:0").unwrap()];
+    let mut config = Config::default();
+    config.data_dir = directory.join("data").display().to_string();
+    config.listen_client_urls = any_port();
+    config.listen_peer_urls = any_port();
+    config
+}
+
+/// A member that is ready, and its directory.
+struct Member {
+    handle: Handle,
+    _directory: TempDir,
+}
+
+impl Member {
+    fn start(capacities: Capacities, memory_limit: u64) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let mut config = config(directory.path());
+        config.memory_limit = memory_limit;
+        let handle = Server::start_with(config, capacities).unwrap();
+        handle.wait_ready(PATIENCE).unwrap();
+        Self { handle, _directory: directory }
+    }
+
+    fn address(&self) -> &str {
+        &self.handle.client_addresses()[0]
+    }
+
+    async fn connect(&self) -> Client {
+        Client::connect(self.address()).await
+    }
+}
+
+/// Fails the test if `work` hangs.
+async fn finishes<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(PATIENCE, work).await.expect("it hangs")
+}
