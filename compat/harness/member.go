@@ -241,7 +241,12 @@ func (m *Member) Spawn() error {
 	cmd.Env = append(CleanEnv(), "ETCD_VERIFY="+m.verify())
 	cmd.Env = append(cmd.Env, m.Env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	collectPanics, err := watchForPanics(m.logPath)
+	if err != nil {
+		return err
+	}
 	if err := cmd.Start(); err != nil {
+		collectPanics()
 		return err
 	}
 	exited := make(chan struct{})
@@ -250,6 +255,7 @@ func (m *Member) Spawn() error {
 	m.mu.Unlock()
 	go func() {
 		_ = cmd.Wait()
+		collectPanics()
 		close(exited)
 	}()
 	return nil
