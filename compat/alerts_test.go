@@ -146,7 +146,7 @@ func (p *prometheus) expect(alerts []string, may ...string) {
 	fired := p.fired()
 	for _, alert := range alerts {
 		if !slices.Contains(fired, alert) {
-			p.t.Errorf("%s did not fire, but %v", alert, fired)
+			harness.Timing(p.t).Errorf("%s did not fire, but %v", alert, fired)
 		}
 	}
 	for _, alert := range fired {

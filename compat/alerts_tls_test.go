@@ -59,7 +59,11 @@ func TestTLSAlerts(t *testing.T) {
 	for _, name := range []string{"strange", "over", "elsewhere", "for-clients"} {
 		theirs, ours := told(name, tools.Etcdctl), told(name, tools.Ours, "ctl")
 		t.Log(name, theirs)
-		if theirs != ours || !strings.HasPrefix(theirs, "remote error: tls: ") {
+		const alert = "remote error: tls: "
+		if !strings.HasPrefix(theirs, alert) || strings.Contains(ours, "reset") || strings.Contains(ours, "broken pipe") {
+			// A client that closes with unread data resets the connection, which can discard its alert.
+			harness.Timing(t).Errorf("%s: etcdctl says %q, ours %q", name, theirs, ours)
+		} else if theirs != ours {
 			t.Errorf("%s: etcdctl says %q, ours %q", name, theirs, ours)
 		}
 	}

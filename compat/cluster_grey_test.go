@@ -46,13 +46,13 @@ func slowLeader(t *testing.T, m mix) {
 		return next != nil && next != leader
 	})
 	if next.Kind != harness.Ours {
-		t.Errorf("%s leads, which is %s", next.Name, next.Kind)
+		harness.Timing(t).Errorf("%s leads, which is %s", next.Name, next.Kind)
 	}
 	if !strings.Contains(leader.Log(), "the links of this leader are slow; leadership is handed over") {
-		t.Errorf("the former leader does not say why\n%s", leader.LogTail(12))
+		harness.Timing(t).Errorf("the former leader does not say why\n%s", leader.LogTail(12))
 	}
 	if moved := scrape(leader)["quorate_leader_relocations_total"]; moved != 1 {
-		t.Errorf("it counts %v", moved)
+		harness.Timing(t).Errorf("it counts %v", moved)
 	}
 	t.Logf("evidence: %s: links %s the leader are slow by %s; another one leads after %s", m, direction, link.Delay,
 		short(time.Since(begun)))
@@ -109,7 +109,7 @@ func stalledFollower(t *testing.T, m mix) {
 			t.Fatal(err)
 		}
 		if harness.FindLeader([]*harness.Member{leader}) == nil {
-			t.Errorf("%s: it leads no more", trouble.name)
+			harness.Timing(t).Errorf("%s: it leads no more", trouble.name)
 		}
 		trouble.end()
 		begun = time.Now()

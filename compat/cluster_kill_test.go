@@ -51,7 +51,7 @@ func leaderKills(t *testing.T, m mix, rounds int) {
 	// Two members that start to campaign in the same moment split the votes, in either product; of a few
 	// elections beside other tests nothing follows.
 	if rounds >= 20 && late*20 > rounds {
-		t.Errorf("%d of %d elections took longer than two election timeouts: %v", late, rounds, elections)
+		harness.Timing(t).Errorf("%d of %d elections took longer than two election timeouts: %v", late, rounds, elections)
 	}
 }
 

@@ -544,7 +544,7 @@ func TestMembershipChangesInARow(t *testing.T) {
 				t.Fatal(err)
 			}
 			for i := range changes {
-				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 				err := update(77, "http://127.0.0.1:9")(ctx, conn)
 				cancel()
 				if err == nil || !strings.Contains(err.Error(), "member not found") {

@@ -116,7 +116,7 @@ func slowPeer(t *testing.T, m mix) {
 	}
 	behind := revision(leader) - revision(slow)
 	if behind < 30 {
-		t.Errorf("the slow one is behind by %d writes of 60", behind)
+		harness.Timing(t).Errorf("the slow one is behind by %d writes of 60", behind)
 	}
 	_, peak, err := leader.Memory()
 	if err != nil {

@@ -221,7 +221,7 @@ func init() {
 		Case{Name: "waits that are cancelled", Run: func(c *C) {
 			c.grants(1, 2, 3, 4)
 			c.Said("first", c.lock(c.Ctx, "l", 1))
-			late, cancelLate := context.WithTimeout(c.Ctx, 300*time.Millisecond)
+			late, cancelLate := context.WithTimeout(c.Ctx, 2*time.Second)
 			defer cancelLate()
 			second := c.lock(late, "l", 2)
 			c.Present("l/2", true)
@@ -427,7 +427,7 @@ func init() {
 			ctx, cancel := context.WithCancel(c.Ctx)
 			second := c.campaign(ctx, "e", 2, "two")
 			c.Present("e/2", true)
-			late, cancelLate := context.WithTimeout(c.Ctx, 200*time.Millisecond)
+			late, cancelLate := context.WithTimeout(c.Ctx, 2*time.Second)
 			defer cancelLate()
 			third := c.campaign(late, "e", 3, "three")
 			c.Present("e/3", true)

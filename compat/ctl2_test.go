@@ -46,7 +46,7 @@ func newAPI2Shell(t *testing.T, kind harness.Kind, tool ...string) api2Shell {
 // settle waits until the cluster has its version, which is a change of the store, too.
 func (s api2Shell) settle(t *testing.T) {
 	t.Helper()
-	for range 100 {
+	for range 1000 {
 		var versions struct{ EtcdCluster string }
 		if answer, err := http.Get(s.m.ClientURL() + "/version"); err == nil {
 			err = json.NewDecoder(answer.Body).Decode(&versions)
@@ -132,7 +132,7 @@ func (s api2Shell) mask(text string) string {
 }
 
 // api2Corpus runs every command of a file by each tool and compares.
-func api2Corpus(t *testing.T, commands []command, names []string, shells []api2Shell) {
+func api2Corpus(t testing.TB, commands []command, names []string, shells []api2Shell) {
 	t.Helper()
 	for _, c := range commands {
 		out := compareShells(t, fmt.Sprintf("%d: %s", c.line, c.text), names, func(i int) string {
@@ -272,7 +272,8 @@ func TestCtlAPI2Cluster(t *testing.T) {
 			c := command{text: line, args: strings.Fields(line), mixed: true} // members stand in the order of their ids
 			commands = append(commands, c)
 		}
-		api2Corpus(t, commands, []string{"etcdctl 3.4", "quorate ctl"}, shells)
+		// Each tool asks any member, which may lag behind the last change or be in an election.
+		api2Corpus(harness.Timing(t), commands, []string{"etcdctl 3.4", "quorate ctl"}, shells)
 	}
 	run("cluster-health", "set /a 1", "member remove m3", "member update $ID1 http://$PEER1")
 	for _, c := range clusters {

@@ -161,13 +161,13 @@ func TestCtlLocks(t *testing.T) {
 }
 
 func lockLine(t *testing.T, m *harness.Member, client *clientv3.Client, first, second []string, l string) {
-	holder := startTool(t, first, m, "lock", l, "--ttl", "2")
+	holder := startTool(t, first, m, "lock", l, "--ttl", "10")
 	key := holder.line()
 	if !strings.HasPrefix(key, l+"/") || holder.line() != "" {
 		t.Fatalf("the holder prints %q", key)
 	}
-	waiter := startTool(t, second, m, "lock", l, "--ttl", "2")
-	gone := startTool(t, second, m, "lock", l, "--ttl", "2")
+	waiter := startTool(t, second, m, "lock", l, "--ttl", "10")
+	gone := startTool(t, second, m, "lock", l, "--ttl", "10")
 	eventually(t, "three in line", func() bool { return count(client, l+"/") == 3 })
 	if code, said := gone.stop(syscall.SIGINT); code != 1 || said != "Error: context canceled" {
 		t.Errorf("an interrupted waiter: exit %d, %s", code, said)

@@ -51,7 +51,8 @@ func (f *lasting) until(t *testing.T, wanted string) []string {
 		select {
 		case line, ok := <-f.lines:
 			if !ok {
-				t.Fatalf("%v ended before %q: %q", f.cmd.Args, wanted, seen)
+				// Both tools end a watch when their member loses its leader.
+				harness.Timing(t).Fatalf("%v ended before %q: %q", f.cmd.Args, wanted, seen)
 			}
 			if seen = append(seen, line); strings.Contains(line, wanted) {
 				return seen
@@ -141,7 +142,7 @@ func TestCtlFailover(t *testing.T) {
 			}
 		}
 		if told[0] != told[1] {
-			t.Errorf("one member of three is dead:\n%s\n%s", told[0], told[1])
+			harness.Timing(t).Errorf("one member of three is dead:\n%s\n%s", told[0], told[1])
 		}
 		harness.MustStart(t, m)
 	}

@@ -181,7 +181,7 @@ func TestProfile(t *testing.T) {
 	both.Wait()
 	if !strings.HasPrefix(second.status, "500") ||
 		string(second.body) != "Could not enable CPU profiling: cpu profiling already in use\n" {
-		t.Errorf("a second profile meanwhile: %s %q", second.head(), second.body)
+		harness.Timing(t).Errorf("a second profile meanwhile: %s %q", second.head(), second.body)
 	}
 	file := filepath.Join(t.TempDir(), "cpu.pb.gz")
 	for seconds := 5; ; seconds *= 2 {

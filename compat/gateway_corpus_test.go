@@ -35,15 +35,20 @@ func gatewayCorpus(routes []string) []gatewayRequest {
 		if !waits {
 			bodies = append(bodies, "", "{}", `{"unknown":[1,{"a":null}]}`)
 		}
+		// Only streams end by their timeout. Other calls get enough time for a busy machine.
+		timeout := "Grpc-Timeout: 8S"
+		if below == "watch" || below == "lease/keepalive" {
+			timeout = "Grpc-Timeout: 300m"
+		}
 		for _, body := range bodies {
 			corpus = append(corpus, gatewayRequest{method: "POST", path: route, body: body,
-				headers: []string{"Grpc-Timeout: 300m"}, gist: strings.HasSuffix(route, "snapshot") ||
+				headers: []string{timeout}, gist: strings.HasSuffix(route, "snapshot") ||
 					strings.HasSuffix(route, "/hash") || below == "maintenance/status"})
 		}
 		for _, method := range []string{"GET", "PUT", "DELETE", "PATCH", "HEAD"} {
 			add(method, route, "")
 		}
-		add("POST", strings.Replace(route, "/v3/", "/v3beta/", 1), "[", "Grpc-Timeout: 300m")
+		add("POST", strings.Replace(route, "/v3/", "/v3beta/", 1), "[", timeout)
 		add("POST", route+"/", "{}")
 	}
 	gatewayPaths(add)

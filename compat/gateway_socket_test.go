@@ -165,8 +165,10 @@ func TestGatewaySockets(t *testing.T) {
 		began := time.Now()
 		if kind == harness.Real {
 			m.Kill() // it would wait for the websockets
-		} else if err := m.Stop(); err != nil || time.Since(began) > 5*time.Second {
-			g.log("stopped after %s: %v", time.Since(began), err)
+		} else if err := m.Stop(); err != nil {
+			t.Error(err)
+		} else if took := time.Since(began); took > 5*time.Second {
+			harness.Timing(t).Errorf("stopped after %s", took)
 		}
 		idle.read(1)
 		return g.lines

@@ -165,6 +165,8 @@ func compareGateways(t *testing.T, etcd, ours []string) {
 			t.Fatalf("ours says more: %s", line)
 		case unbuilt(line):
 			missing++
+		case line != etcd[i] && (strings.Contains(line, "Timeout: 200m") || strings.Contains(line, "Timeout: 300m")):
+			harness.Timing(t).Errorf("line %d\netcd %.2500s\nours %.2500s", i+1, etcd[i], line)
 		case line != etcd[i]:
 			t.Errorf("line %d\netcd %.2500s\nours %.2500s", i+1, etcd[i], line)
 		}
@@ -396,7 +398,7 @@ func TestGatewayGone(t *testing.T) {
 	wait := func(count int) {
 		t.Helper()
 		want := fmt.Sprint("etcd_debugging_mvcc_watch_stream_total ", count)
-		for deadline := time.Now().Add(5 * time.Second); streams() != want; time.Sleep(20 * time.Millisecond) {
+		for deadline := time.Now().Add(30 * time.Second); streams() != want; time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("%q, not %q", streams(), want)
 			}

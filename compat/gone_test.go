@@ -192,6 +192,11 @@ func TestHalfOpenWatches(t *testing.T) {
 				return "all gone"
 			}
 		}
+		if seen < 20 && burdenOf(m).watchers == 0 {
+			// The first watchers were dropped before the last were counted.
+			harness.Timing(t).Errorf("%s: only %d watchers were seen at once", kind, seen)
+			return "all gone"
+		}
 		return fmt.Sprintf("%d were there; %+v", seen, burdenOf(m))
 	})
 	t.Logf("%s", out)

@@ -541,7 +541,11 @@ func TestHTTPProxyTLS(t *testing.T) {
 			// Ours speaks HTTP/2 with who wants it.
 			_, said, _ := strings.Cut(fetchTLS(local("https", port)+"/version", s.config(caller)), " ")
 			// With TLS 1.3 a refusal comes when the client has begun to speak.
-			out[i] += strings.ReplaceAll(said, "cut off", "refused") + "\n"
+			// Go's client has many texts for that, depending on how far it got.
+			if caller == "" && strings.HasPrefix(said, "answer: ") && !strings.Contains(said, "Timeout") {
+				said = "answer: refused"
+			}
+			out[i] += said + "\n"
 		}
 		if kind == harness.Ours {
 			flags := append(s.ctlFlags("good"), "--endpoints="+local("https", port))

@@ -59,8 +59,10 @@ func TestLeaseKept(t *testing.T) {
 		}
 		least := keptTTL*time.Second - time.Since(lease.least) - time.Second
 		most := keptTTL*time.Second - before.Sub(lease.most) + keptExtra
-		if ttl := time.Duration(p.TTL) * time.Second; ttl < least || ttl > most {
-			t.Errorf("%v are left of lease %x, not %v to %v", ttl, lease.id, least, most)
+		if ttl := time.Duration(p.TTL) * time.Second; ttl < least {
+			t.Errorf("%v are left of lease %x, less than %v", ttl, lease.id, least)
+		} else if ttl > most { // slow elections add time
+			harness.Timing(t).Errorf("%v are left of lease %x, more than %v", ttl, lease.id, most)
 		}
 	}
 }
@@ -75,16 +77,26 @@ func TestLeaseBesideEtcd(t *testing.T) {
 	client := c.Client()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
+	renewed := time.Now()
+	// The lease may expire if the test itself comes too late. Any earlier expiry is a lost lease.
+	reporter := func() testing.TB {
+		if time.Since(renewed) >= ttl*time.Second {
+			return harness.Timing(t)
+		}
+		return t
+	}
 	renew := func(id clientv3.LeaseID) {
 		t.Helper()
+		asked := time.Now()
 		if p, err := client.KeepAliveOnce(ctx, id); err != nil || p.TTL != ttl {
-			t.Fatalf("renewed: %v, %v", p, err)
+			reporter().Fatalf("renewed: %v, %v", p, err)
 		}
+		renewed = asked
 	}
 	alive := func(id clientv3.LeaseID, why string) {
 		t.Helper()
 		if p, err := client.TimeToLive(ctx, id); err != nil || p.TTL < 0 {
-			t.Fatalf("%s: %v, %v", why, p, err)
+			reporter().Fatalf("%s: %v, %v", why, p, err)
 		}
 	}
 	c.MoveLeader(ours)

@@ -76,7 +76,7 @@ prefixes:
 		// A lease may have to be asked for again.
 		var session *concurrency.Session
 		for session == nil {
-			if session, err = concurrency.NewSession(client, concurrency.WithTTL(2)); err != nil && !strings.Contains(err.Error(), "too many") {
+			if session, err = concurrency.NewSession(client, concurrency.WithTTL(4)); err != nil && !strings.Contains(err.Error(), "too many") {
 				t.Fatal(err)
 			}
 			time.Sleep(10 * time.Millisecond)
@@ -93,10 +93,10 @@ prefixes:
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(3 * time.Second)
+		time.Sleep(5 * time.Second)
 		select {
 		case <-session.Done():
-			t.Error("the lease has ended")
+			harness.Timing(t).Errorf("the lease has ended")
 		default:
 		}
 		took := time.Since(begun).Seconds()

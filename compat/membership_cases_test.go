@@ -118,12 +118,13 @@ func leasesThroughFollowers(t *testing.T, l *caseLog, m mix) {
 	ask("a follower", followers[0])
 	ask("the other follower", followers[1])
 
-	short, err := c.ClientOf(followers[0]).Grant(ctx, 3)
+	short, err := c.ClientOf(followers[0]).Grant(ctx, 8)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Renewed through a follower while the leader changes, it lives; then it ends.
-	for range 2 {
+	// Renewed through a follower while the leader changes, it lives; then it ends. The transfers
+	// take longer than its TTL.
+	for range 4 {
 		if _, err := c.ClientOf(followers[0]).KeepAliveOnce(ctx, short.ID); err != nil {
 			l.say("renewing: %s", harness.Error(err))
 		}
@@ -133,8 +134,13 @@ func leasesThroughFollowers(t *testing.T, l *caseLog, m mix) {
 		time.Sleep(time.Second)
 	}
 	left, err := c.ClientOf(followers[1]).TimeToLive(ctx, short.ID)
-	l.say("after transfers the short lease lives: %t, %s", left.TTL > 0, harness.Error(err))
-	end := time.Now().Add(20 * time.Second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if left.TTL < 0 {
+		t.Errorf("the short lease has expired during the transfers")
+	}
+	end := time.Now().Add(time.Minute)
 	for time.Now().Before(end) {
 		left, err = c.ClientOf(followers[0]).TimeToLive(ctx, short.ID)
 		if err == nil && left.TTL < 0 {
@@ -200,10 +206,9 @@ func leaderLost(t *testing.T, l *caseLog, m mix) {
 		case e := <-ends:
 			// A follower notices after one to two timeouts, and polls three times after that.
 			took := e.at.Sub(lost)
-			in := took > 2*time.Second && took < 8*time.Second
-			ended = append(ended, fmt.Sprintf("%s ends in its time (%t): %s", e.what, in, harness.Error(e.err)))
-			if !in {
-				t.Logf("%s ended after %s", e.what, took)
+			ended = append(ended, fmt.Sprintf("%s ends: %s", e.what, harness.Error(e.err)))
+			if took <= 2*time.Second || took >= 8*time.Second {
+				harness.Timing(t).Errorf("%s ended after %s", e.what, took)
 			}
 		case <-deadline:
 			waiting = false
@@ -339,6 +344,7 @@ func peerPort(t *testing.T, l *caseLog, m mix) {
 		t.Fatal(err)
 	}
 	voter := c.MustID(followers[1])
+	c.Settle()
 	time.Sleep(200 * time.Millisecond) // followers remove what is compacted in their own time
 	for i, m := range []*harness.Member{leader, followers[0]} {
 		l.say("%s", []string{"the leader", "a follower"}[i])

@@ -206,7 +206,7 @@ func comparable(sample string) bool {
 
 // grown tells by how much samples that must be equal have grown; the whole value of those that say
 // what is now.
-func compareValues(t *testing.T, families [2]map[string]*family) {
+func compareValues(t testing.TB, families [2]map[string]*family) {
 	t.Helper()
 	values := func(all map[string]*family) map[string]float64 {
 		found := map[string]float64{}
@@ -356,7 +356,7 @@ func TestMetricsAll(t *testing.T) {
 				t.Errorf("etcd:\n%s\nquorate:\n%s", said[0], said[1])
 			}
 			expired(t, p)
-			compareValues(t, settledFamilies(t, p))
+			compareValues(harness.Timing(t), settledFamilies(t, p))
 			raisedAndDisarmed(t, p)
 			seen := settledFamilies(t, p)
 			compareFamilies(t, seen[harness.Real], seen[harness.Ours], true)

@@ -363,7 +363,7 @@ func TestEtcdctl(t *testing.T) {
 }
 
 // compareShells runs something in every shell at once, compares with the first, and returns what that shows.
-func compareShells(t *testing.T, what string, names []string, run func(i int) string) string {
+func compareShells(t testing.TB, what string, names []string, run func(i int) string) string {
 	t.Helper()
 	out := make([]string, len(names))
 	var shells sync.WaitGroup
@@ -379,13 +379,20 @@ func compareShells(t *testing.T, what string, names []string, run func(i int) st
 	return out[0]
 }
 
+// shortTimeout matches commands whose output depends on what happens within two seconds or less.
+var shortTimeout = regexp.MustCompile(`-timeout[ =](\d+ms|[12]s)\b`)
+
 // corpus runs every command of a file in every shell and compares with the first.
 func corpus(t *testing.T, file string, names []string, shells []*shell) {
 	t.Helper()
 	commands := parseCorpus(t, file)
 	for _, c := range commands {
 		start := time.Now()
-		out := compareShells(t, fmt.Sprintf("%s:%d: %s", file, c.line, c.text), names, func(i int) string {
+		var reporter testing.TB = t
+		if shortTimeout.MatchString(c.text) {
+			reporter = harness.Timing(t)
+		}
+		out := compareShells(reporter, fmt.Sprintf("%s:%d: %s", file, c.line, c.text), names, func(i int) string {
 			return shells[i].run(t.Context(), c)
 		})
 		if testing.Verbose() {

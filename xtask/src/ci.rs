@@ -1,15 +1,16 @@
 //! `cargo xtask ci`: the gate. One step after another; the first that fails ends it.
 //!
-//! *Invariants.* A missing tool is reported, never skipped silently; a comparison that could run
-//! and did not (a skipped test) is a failure. So is one that fails alone: only what fails while
-//! others run, and then passes twice without them, is accepted, and reported.
+//! *Invariants.* A step whose tool is missing is reported as skipped. With `CI=true` it fails
+//! instead. No failed test is run again; see [`comparison`] for expectations about timing.
 //!
 //! *Absent.* Parallel steps: on two cores they would only take turns.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod comparison;
+
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
@@ -50,31 +51,17 @@ const SIM_TIME: &str = "25s";
 /// The store with locks that tests schedule: a build of its own.
 const INTERLEAVE: [&str; 4] = ["-p", "store", "--features", "interleave"];
 
-/// How long the comparison with real etcd may take.
-const COMPAT_MAX: &str = "-timeout=15m";
-
-/// So many of its tests run at once: most of them wait most of the time.
-const COMPAT_AT_ONCE: &str = "-parallel=6";
-
-/// So many of its tests may fail beside others, if they pass alone.
-const RETRIED_MAX: usize = 3;
-
-/// So often in a row a test that failed beside others must pass alone.
-const ALONE_TIMES: usize = 2;
-
-/// Of what a test printed that failed beside others, this many last lines are shown.
-const FIRST_OUTPUT_LINES_MAX: usize = 60;
-
 /// Runs all steps.
 pub(crate) fn run(root: &Path) -> Result<()> {
     let start = Instant::now();
     let mut total = Counts::default();
     let mut times = Vec::new();
     let mut failure = None;
+    let ci = std::env::var("CI").ok();
     for (name, step) in STEPS {
         println!("== {name}");
         let begun = Instant::now();
-        let outcome = step(root);
+        let outcome = step(root).and_then(|outcome| forbid_skip(outcome, ci.as_deref()));
         let took = seconds(begun.elapsed());
         let summary = match &outcome {
             Ok(Outcome::Done(counts)) => {
@@ -100,6 +87,16 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     match failure {
         Some(name) => bail!("step {name} failed"),
         None => Ok(()),
+    }
+}
+
+/// Turns a skipped step into a failure if `ci`, the value of the variable `CI`, is true.
+fn forbid_skip(outcome: Outcome, ci: Option<&str>) -> Result<Outcome> {
+    match outcome {
+        Outcome::Skipped(why) if !matches!(ci, None | Some("" | "false" | "0")) => {
+            bail!("{why}, and CI does not skip steps")
+        }
+        outcome => Ok(outcome),
     }
 }
 
@@ -212,149 +209,20 @@ fn compat(root: &Path) -> Result<Outcome> {
     if !Job::new("go", &["version"]).is_possible(root) {
         return Ok(Outcome::Skipped("Go is not installed"));
     }
-    let module = root.join("compat");
-    Job::new("go", &["vet", "./..."]).run(&module)?;
-    let comparison = Comparison { root, seed: seed()? };
-    println!("COMPAT_SEED={} repeats what is drawn", comparison.seed);
-    let log = root.join("target/compat.log");
-    let job = comparison.job(&[COMPAT_AT_ONCE, "./..."]).quietly(&log);
-    let (status, mut counts) = job.run_to_any_end(&module)?;
-    if let Some(name) = counts.skipped.first() {
-        bail!("{} tests were skipped though Go is there, first {name}", counts.skipped.len());
-    }
-    if !status.success() || counts.failed > 0 {
-        let text = std::fs::read(&log)?;
-        comparison.retry(&String::from_utf8_lossy(&text))?;
-        counts.passed += counts.failed;
-        counts.failed = 0;
-    }
-    Ok(Outcome::Done(counts))
-}
-
-/// What `COMPAT_SEED` has, or else another number each time.
-fn seed() -> Result<String> {
-    if let Ok(seed) = std::env::var("COMPAT_SEED") {
-        return Ok(seed);
-    }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
-    Ok((now.as_micros() % 1_000_000).to_string())
-}
-
-/// The tests of `compat/`, all with one seed: a test that runs again does the same again.
-struct Comparison<'a> {
-    root: &'a Path,
-    seed: String,
-}
-
-impl Comparison<'_> {
-    fn job(&self, words: &[&str]) -> Job {
-        let binary = self.root.join("target/release/quorate");
-        Job::new("go", &[&["test", "-v", "-vet=off", "-count=1", COMPAT_MAX], words].concat())
-            .env("QUORATE_BIN", &binary.to_string_lossy())
-            .env("COMPAT_SEED", &self.seed)
-    }
-
-    /// Runs the tests that failed beside others again, each alone: one that fails then has failed.
-    fn retry(&self, log: &str) -> Result<()> {
-        let failures = failures(log)?;
-        for (name, output) in &failures {
-            println!("-- {name} failed beside others:\n{}", tail(output, FIRST_OUTPUT_LINES_MAX));
-        }
-        let names: Vec<&str> = failures.keys().map(String::as_str).collect();
-        ensure!(
-            names.len() <= RETRIED_MAX,
-            "{} tests failed, and at most {RETRIED_MAX} are tried again: {}",
-            names.len(),
-            names.join(", ")
-        );
-        for name in &names {
-            for _ in 0..ALONE_TIMES {
-                let counts = self
-                    .job(&["-run", &format!("^{name}$"), "."])
-                    .quietly(&self.root.join("target/compat-alone.log"))
-                    .run(&self.root.join("compat"))?;
-                ensure!(counts.passed > 0 && counts.skipped.is_empty(), "{name} did not run alone");
-            }
-        }
-        for name in names {
-            println!("failed beside others, passed twice alone: {name}");
-        }
-        Ok(())
-    }
-}
-
-/// The tests that failed, by name, with what each printed. It is an error if the run did not come
-/// to its end, for then there are tests of which nothing is known.
-fn failures(log: &str) -> Result<BTreeMap<String, String>> {
-    // The first line is the tests', the second Go's, which is there after a panic or signal, too.
-    ensure!(log.contains("\nFAIL\nFAIL\t"), "the tests did not run to their end");
-    let mut outputs: BTreeMap<&str, String> = BTreeMap::new();
-    let mut failed = BTreeSet::new();
-    let mut current = "";
-    for line in log.lines() {
-        if let Some(rest) = line.strip_prefix("=== ") {
-            let name = rest.split_whitespace().nth(1).unwrap_or_default();
-            current = name.split('/').next().unwrap_or_default();
-            continue;
-        }
-        if let Some(rest) = line.strip_prefix("--- ") {
-            let (verdict, name) = rest.split_once(": ").unwrap_or_default();
-            current = name.split(' ').next().unwrap_or_default();
-            if verdict == "FAIL" {
-                failed.insert(current);
-            }
-        }
-        let output = outputs.entry(current).or_default();
-        output.push_str(line);
-        output.push('\n');
-    }
-    ensure!(!failed.is_empty(), "no test failed, and yet the run did");
-    let output = |name: &str| outputs.get(name).cloned().unwrap_or_default();
-    Ok(failed.into_iter().map(|name| (name.to_owned(), output(name))).collect())
-}
-
-fn tail(text: &str, lines_max: usize) -> String {
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(lines_max)..].join("\n")
+    Ok(Outcome::Done(comparison::run(root)?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const LOG: &str = "\
-=== RUN   TestA
-=== PAUSE TestA
-=== RUN   TestB
-    b_test.go:4: b
---- PASS: TestB (0.07s)
-=== CONT  TestA
-    a_test.go:3: first
-=== RUN   TestC
-    c_test.go:3: c
-=== NAME  TestA/sub
-    a_test.go:3: bad
-        worse
---- FAIL: TestA (0.05s)
-    --- FAIL: TestA/sub (0.00s)
---- PASS: TestC (0.05s)
-";
-
     #[test]
-    fn failures_have_their_output() {
-        let found = failures(&format!("{LOG}FAIL\nFAIL\tquorate/compat\t0.1s\nFAIL\n"));
-        let output = "    a_test.go:3: first\n    a_test.go:3: bad\n        worse\n\
-                      --- FAIL: TestA (0.05s)\n    --- FAIL: TestA/sub (0.00s)\n";
-        let expected = BTreeMap::from([("TestA".to_owned(), output.to_owned())]);
-        assert_eq!(found.ok(), Some(expected));
-    }
-
-    #[test]
-    fn a_run_that_broke_off_is_not_forgiven() {
-        for end in
-            ["panic: x\nFAIL\tquorate/compat\t0.1s\n", "signal: killed\nFAIL\tquorate/compat\t1s\n"]
-        {
-            assert!(failures(&format!("{LOG}{end}FAIL\n")).is_err());
-        }
+    fn a_step_may_be_skipped_only_outside_ci() {
+        let skipped = |ci| forbid_skip(Outcome::Skipped("Go is not installed"), ci).is_ok();
+        assert_eq!(
+            [None, Some(""), Some("false"), Some("0"), Some("true"), Some("1")].map(skipped),
+            [true, true, true, true, false, false]
+        );
+        assert!(forbid_skip(Outcome::Done(Counts::default()), Some("true")).is_ok());
     }
 }

@@ -1,0 +1,215 @@
+//! Runs the comparisons with real etcd in `compat/`, and decides whether they have passed.
+//!
+//! *Invariants.* Every failure that Go reports is final: a failed check, a panic of a test or of a
+//! member, a hang. Only an expectation that a test has marked with `harness.Timing` gets another
+//! chance. In the first run the harness logs such a miss instead of failing the test. The test must
+//! then pass alone, with the same seed and with the marked expectations enforced.
+//!
+//! *Contract.* `compat/harness/timing.go`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Result, ensure};
+
+use crate::job::{Counts, Job};
+
+/// How long one run of `go test` may take.
+const TIMEOUT: &str = "-timeout=15m";
+
+/// How many tests run at once. Most of them wait most of the time.
+const PARALLEL: &str = "-parallel=6";
+
+/// More tests than this with a missed timing expectation are not a coincidence.
+const RERUN_TESTS_MAX: usize = 5;
+
+/// How often in a row such a test must pass alone.
+const ALONE_TIMES: usize = 2;
+
+/// How many last lines are shown of each failed test's output.
+const OUTPUT_LINES_MAX: usize = 100;
+
+/// Precedes the test's name in the line that `harness.Timing` logs.
+const TIMING_MARK: &str = ": timing failure in ";
+
+/// Begins the line that `TestMain` prints for a panic in a member's log.
+const PANIC_MARK: &str = "panic of a member: ";
+
+/// Runs all comparisons.
+pub(super) fn run(root: &Path) -> Result<Counts> {
+    let module = root.join("compat");
+    Job::new("go", &["vet", "./..."]).run(&module)?;
+    let seed = seed()?;
+    println!("COMPAT_SEED={seed} repeats what is drawn");
+    let go_test = |words: &[&str]| {
+        Job::new("go", &[&["test", "-v", "-vet=off", "-count=1", TIMEOUT], words].concat())
+            .env("QUORATE_BIN", &root.join("target/release/quorate").to_string_lossy())
+            .env("COMPAT_SEED", &seed)
+    };
+    let path = root.join("target/compat.log");
+    let first = go_test(&[PARALLEL, "./..."]).env("COMPAT_DEFER_TIMING", "1").quietly(&path);
+    let (status, mut counts) = first.run_to_any_end(&module)?;
+    let log = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
+    print!("{}", report(&log));
+    for name in verdict(status.success(), &log)? {
+        for _ in 0..ALONE_TIMES {
+            let alone = go_test(&["-run", &format!("^{name}$"), "."])
+                .env("COMPAT_DEFER_TIMING", "")
+                .quietly(&root.join("target/compat-alone.log"))
+                .run(&module)?;
+            ensure!(alone.passed > 0 && alone.skipped.is_empty(), "{name} did not run alone");
+        }
+        println!("missed a timing expectation beside others, passed twice alone: {name}");
+    }
+    // The tests that a missed expectation ended early have passed now.
+    counts.passed += std::mem::take(&mut counts.skipped).len();
+    Ok(counts)
+}
+
+/// The value of `COMPAT_SEED`, or else another number each time.
+fn seed() -> Result<String> {
+    if let Ok(seed) = std::env::var("COMPAT_SEED") {
+        return Ok(seed);
+    }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
+    Ok((now.as_micros() % 1_000_000).to_string())
+}
+
+/// Judges the first run by its exit status and its log. Returns the tests that must still pass
+/// alone; an error is final.
+fn verdict(is_success: bool, log: &str) -> Result<BTreeSet<&str>> {
+    let failed = with_result(log, "FAIL");
+    ensure!(failed.is_empty(), "failed: {}", Vec::from_iter(failed).join(", "));
+    ensure!(!log.contains(PANIC_MARK), "a member has panicked");
+    ensure!(is_success, "the tests did not run to their end");
+    let late = missed_timing(log);
+    for name in with_result(log, "SKIP") {
+        ensure!(late.contains(name), "{name} was skipped although Go is installed");
+    }
+    let rerun: BTreeSet<&str> = late.into_iter().map(top_level).collect();
+    ensure!(
+        rerun.len() <= RERUN_TESTS_MAX,
+        "more than {RERUN_TESTS_MAX} tests missed a timing expectation: {rerun:?}"
+    );
+    Ok(rerun)
+}
+
+/// The tests and subtests for which Go reports `result`.
+fn with_result<'a>(log: &'a str, result: &str) -> BTreeSet<&'a str> {
+    let prefix = format!("--- {result}: ");
+    let rests = log.lines().filter_map(|line| line.trim_start().strip_prefix(&prefix));
+    rests.filter_map(|rest| rest.split(' ').next()).collect()
+}
+
+/// The tests and subtests that missed a timing expectation.
+fn missed_timing(log: &str) -> BTreeSet<&str> {
+    log.lines().filter_map(|line| Some(line.split_once(TIMING_MARK)?.1.split_once(": ")?.0)).collect()
+}
+
+fn top_level(name: &str) -> &str {
+    name.split('/').next().unwrap_or(name)
+}
+
+/// The output of the tests that failed or missed a timing expectation. If the run broke off, also
+/// the start of Go's explanation.
+fn report(log: &str) -> String {
+    let mut report = String::new();
+    for name in with_result(log, "FAIL").union(&missed_timing(log)) {
+        let output = output_of(log, name);
+        let tail = &output[output.len().saturating_sub(OUTPUT_LINES_MAX)..];
+        report += &format!("-- output of {name}\n{}\n", tail.join("\n"));
+    }
+    let crash = log.lines().skip_while(|line| !line.starts_with("panic: "));
+    report.extend(crash.take(OUTPUT_LINES_MAX).flat_map(|line| [line, "\n"]));
+    report
+}
+
+/// The lines that one test or subtest printed. Go interleaves those of parallel tests.
+fn output_of<'a>(log: &'a str, name: &str) -> Vec<&'a str> {
+    let mut is_current = false;
+    let mut lines = Vec::new();
+    for line in log.lines() {
+        if let Some(rest) = line.strip_prefix("=== ") {
+            is_current = rest.split_whitespace().nth(1) == Some(name);
+        } else if line.starts_with("--- ") {
+            is_current = false;
+        } else if is_current {
+            lines.push(line);
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LATE: &str = "\
+=== RUN   TestA/sub
+    a_test.go:3: timing failure in TestA/sub: stopped after 6s
+=== RUN   TestB
+    b_test.go:4: b
+--- PASS: TestB (0.07s)
+=== NAME  TestA/sub
+    a_test.go:5: more
+        and more
+";
+
+    fn judge(is_success: bool, log: &str) -> String {
+        verdict(is_success, log).map_or_else(|error| error.to_string(), |it| format!("{it:?}"))
+    }
+
+    #[test]
+    fn only_tests_that_missed_a_timing_expectation_run_again() {
+        assert_eq!(judge(true, "--- PASS: TestB (0.07s)\n"), "{}");
+        for result in ["PASS", "SKIP"] {
+            let log = format!("{LATE}--- PASS: TestA (1s)\n    --- {result}: TestA/sub (1s)\n");
+            assert_eq!(judge(true, &log), r#"{"TestA"}"#);
+        }
+    }
+
+    #[test]
+    fn a_failure_is_final_even_in_a_test_that_was_also_late() {
+        let log = format!("{LATE}--- FAIL: TestA (1s)\n    --- FAIL: TestA/sub (1s)\nFAIL\n");
+        assert_eq!(judge(false, &log), "failed: TestA, TestA/sub");
+    }
+
+    #[test]
+    fn panics_and_hangs_are_final() {
+        let log = format!("{LATE}PASS\npanic of a member: log: x\n");
+        assert_eq!(judge(false, &log), "a member has panicked");
+        for end in ["panic: x", "panic: test timed out after 15m0s", "signal: killed"] {
+            assert_eq!(judge(false, &format!("{LATE}{end}\n")), "the tests did not run to their end");
+        }
+    }
+
+    #[test]
+    fn any_other_skip_is_a_failure() {
+        let log = format!("{LATE}--- PASS: TestA (1s)\n    --- SKIP: TestA/other (1s)\n");
+        assert_eq!(judge(true, &log), "TestA/other was skipped although Go is installed");
+    }
+
+    #[test]
+    fn reruns_are_bounded() {
+        let log = |count| -> String {
+            (0..count).map(|n| format!("    a.go:1: timing failure in Test{n}: late\n")).collect()
+        };
+        assert!(verdict(true, &log(RERUN_TESTS_MAX)).is_ok());
+        assert!(verdict(true, &log(RERUN_TESTS_MAX + 1)).is_err());
+    }
+
+    #[test]
+    fn the_report_has_the_output_of_late_tests_and_the_crash() {
+        let expected = "-- output of TestA/sub\n    a_test.go:3: timing failure in TestA/sub: \
+                        stopped after 6s\n    a_test.go:5: more\n        and more\npanic: x\n";
+        assert_eq!(report(&format!("{LATE}--- PASS: TestA (1s)\npanic: x\n")), expected);
+    }
+
+    #[test]
+    fn the_harness_prints_these_marks() {
+        let timing = include_str!("../../../compat/harness/timing.go");
+        assert!(timing.contains(&format!("\"{}\"", TIMING_MARK.trim_start_matches([':', ' ']))));
+        assert!(include_str!("../../../compat/main_test.go").contains(PANIC_MARK));
+    }
+}
