@@ -40,21 +40,25 @@ async fn connected(address: &str) -> Client {
     Client::new(channel).with_response_bytes_max(usize::MAX)
 }
 
+async fn put(client: &Client, number: usize) {
+    let (key, value) = (format!("k{number}").into_bytes(), vec![b'x'; 500_000]);
+    let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
+    client.unary(&PUT, &put).await.unwrap();
+}
+
 /// A member with this limit that has all values.
 async fn filled(limit: &str) -> (TempDir, Server, Client) {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path(), &[&format!("--memory-limit={limit}")]);
     let client = connected(&server.client).await;
     for number in 0..VALUES {
-        let (key, value) = (format!("k{number}").into_bytes(), vec![b'x'; 500_000]);
-        let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
-        client.unary(&PUT, &put).await.unwrap();
+        put(&client, number).await;
     }
     (directory, server, client)
 }
 
-/// Asks for all values in an order that is not that of the keys, or in a transaction: then a
-/// response is complete in memory before it is sent. Returns how many it has.
+/// Asks for all values in descending order, sorted by value, or in a transaction. Returns how many
+/// the response has.
 async fn read_all(client: &Client, reader: usize) -> Result<usize, Status> {
     let by_value = RangeRequest { sort_target: SortTarget::Value as i32, ..all(SortOrder::Ascend) };
     let range = match reader % 3 {
@@ -78,14 +82,7 @@ async fn full_ranges_stay_within_the_limit_and_small_reads_go_on() {
             let address = server.client.clone();
             tokio::spawn(async move {
                 let client = connected(&address).await;
-                // Where others take too long for their responses, there is a next time.
-                let values = loop {
-                    match read_all(&client, reader).await {
-                        Ok(values) => break values,
-                        Err(refused) => assert_eq!(refused.code(), Code::ResourceExhausted),
-                    }
-                };
-                assert_eq!(values, VALUES);
+                assert_eq!(read_all(&client, reader).await.unwrap(), VALUES);
             })
         })
         .collect();
@@ -123,33 +120,37 @@ async fn the_limit_holds_beside_clients_that_give_up() {
 }
 
 #[tokio::test]
-async fn what_never_fits_is_refused_with_the_limit() {
-    let (_directory, _server, client) = filled("96000000").await;
-    let refused = client.unary(&RANGE, &all(SortOrder::Descend)).await.unwrap_err();
-    assert_eq!(refused.code(), Code::ResourceExhausted);
-    assert!(refused.message().ends_with("the limit is 96000000 bytes"), "{refused}");
-    // In the order of keys a response is read while it is sent.
-    let response = client.unary(&RANGE, &all(SortOrder::None)).await.unwrap();
-    assert_eq!(response.kvs.len(), VALUES);
+async fn reads_of_30_mb_in_any_order_work_under_192_mib() {
+    let (_directory, server, client) = filled("192mib").await;
+    for reader in 0..3 {
+        assert_eq!(read_all(&client, reader).await.unwrap(), VALUES);
+    }
+    let peak = server.peak_memory();
+    assert!(peak < 192 << 20, "{peak} bytes");
 }
 
 #[tokio::test]
-async fn transactions_and_sorts_draw_on_the_same_budget() {
-    let (_directory, server, client) = filled("96000000").await;
+async fn only_a_sort_that_can_never_fit_is_refused() {
+    let (_directory, _server, client) = filled("96000000").await;
+    // With these, the values are more than the limit leaves.
+    for number in VALUES..VALUES + 20 {
+        put(&client, number).await;
+    }
     let one = RangeRequest { key: b"k1".to_vec().into(), ..RangeRequest::default() };
-    // Its response is short, but it holds all values.
+    // Its response is short, but the sort holds all values.
     let sort_target = SortTarget::Value as i32;
     let by_value = RangeRequest { sort_target, keys_only: true, ..all(SortOrder::Ascend) };
-    for request in [txn(all(SortOrder::None), 20), txn(one.clone(), 100), txn(by_value.clone(), 1)]
-    {
-        let refused = client.unary(&TXN, &request).await.map(drop).unwrap_err();
+    let in_txn = client.unary(&TXN, &txn(by_value.clone(), 1)).await.map(drop);
+    for refused in [client.unary(&RANGE, &by_value).await.map(drop), in_txn] {
+        let refused = refused.unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted);
+        assert!(refused.message().ends_with("the limit is 96000000 bytes"), "{refused}");
     }
-    assert_eq!(client.unary(&RANGE, &by_value).await.unwrap_err().code(), Code::ResourceExhausted);
-    assert!(server.peak_memory() < LIMIT_BYTES, "the first of them has 600 MB");
 
     let first = client.unary(&RANGE, &RangeRequest { limit: 2, ..by_value }).await.unwrap();
-    assert_eq!((first.kvs.len(), first.count), (2, VALUES as i64));
+    assert_eq!((first.kvs.len(), first.count), (2, VALUES as i64 + 20));
+    let descending = client.unary(&RANGE, &all(SortOrder::Descend)).await.unwrap();
+    assert_eq!(descending.kvs.len(), VALUES + 20);
     // More than the budget in all: each gives back what it had.
     for _ in 0..8 {
         let responses = client.unary(&TXN, &txn(one.clone(), 10)).await.unwrap().responses;

@@ -71,5 +71,5 @@ pub const MEMORY_OWN_BYTES: usize = 128 << 20;
 /// What clients' requests may use even where the index leaves less of the memory limit.
 pub const MEMORY_BUDGET_BYTES_MIN: usize = 32 << 20;
 
-/// How long a read waits for memory before it is refused.
-pub const MEMORY_WAIT_MAX: Duration = Duration::from_secs(10);
+/// What an idle member needs for itself. One large sort may use all that this leaves of the limit.
+pub const MEMORY_OWN_BYTES_MIN: usize = 48 << 20;

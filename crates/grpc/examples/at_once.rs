@@ -38,7 +38,7 @@ async fn respond(mut request: Request) -> Response<Body> {
     } else {
         EncodedResponse::of(&PutResponse { header: header(), prev_kv: None })
     };
-    success(response.into_body(Encoding::Identity), Encoding::Identity)
+    success(response.into_body(), Encoding::Identity)
 }
 
 async fn serve(stream: std::net::TcpStream) {

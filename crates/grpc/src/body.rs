@@ -11,6 +11,7 @@ use http_body::{Frame, SizeHint};
 use tokio::sync::mpsc;
 
 use super::status::{Status, ok_trailers};
+use crate::blocks::BlockReceiver;
 use crate::text::Text;
 
 /// A response body.
@@ -27,8 +28,8 @@ pub enum Body {
     Message(Bytes),
     /// The pieces of one gRPC message, then success.
     Chunks(VecDeque<Bytes>),
-    /// The first pieces of a gRPC message, then the others as they come.
-    Long(VecDeque<Bytes>, mpsc::Receiver<Item>),
+    /// One gRPC message that is read while it is sent, then its status.
+    Long(BlockReceiver),
     /// The trailers that report success are still to be sent.
     Trailers,
     /// Messages as they come.
@@ -42,6 +43,21 @@ pub enum Item {
     Message(Bytes),
     /// The end.
     End(Result<(), Status>),
+    /// The call has failed in the middle of a message.
+    Cut(Status),
+}
+
+impl Item {
+    fn into_frame(self) -> Frame<Bytes> {
+        let mut trailers = HeaderMap::new();
+        match self {
+            Self::Message(bytes) => return Frame::data(bytes),
+            Self::End(Ok(())) => trailers = ok_trailers(),
+            Self::End(Err(status)) => status.put(&mut trailers),
+            Self::Cut(status) => status.put_as_reset(&mut trailers),
+        }
+        Frame::trailers(trailers)
+    }
 }
 
 impl http_body::Body for Body {
@@ -68,11 +84,12 @@ impl http_body::Body for Body {
                 Some(chunk) => (Frame::data(chunk), Self::Chunks(chunks)),
                 None => (Frame::trailers(ok_trailers()), Self::Empty),
             },
-            Self::Long(mut first, rest) => match first.pop_front() {
-                Some(piece) => (Frame::data(piece), Self::Long(first, rest)),
-                None => {
-                    *this = Self::Stream(rest);
-                    return Pin::new(this).poll_frame(context);
+            Self::Long(mut blocks) => match blocks.poll_next(context) {
+                Poll::Ready(Item::Message(block)) => (Frame::data(block), Self::Long(blocks)),
+                Poll::Ready(end) => (end.into_frame(), Self::Empty),
+                Poll::Pending => {
+                    *this = Self::Long(blocks);
+                    return Poll::Pending;
                 }
             },
             Self::Trailers => (Frame::trailers(ok_trailers()), Self::Empty),
@@ -83,12 +100,7 @@ impl http_body::Body for Body {
                 };
                 match item {
                     Some(Item::Message(bytes)) => (Frame::data(bytes), Self::Stream(items)),
-                    Some(Item::End(Ok(()))) => (Frame::trailers(ok_trailers()), Self::Empty),
-                    Some(Item::End(Err(status))) => {
-                        let mut trailers = HeaderMap::with_capacity(2);
-                        status.put(&mut trailers);
-                        (Frame::trailers(trailers), Self::Empty)
-                    }
+                    Some(end) => (end.into_frame(), Self::Empty),
                     // The task ended without a status: the stream is reset.
                     None => return Poll::Ready(None),
                 }

@@ -4,16 +4,15 @@ mod txn;
 
 use std::collections::VecDeque;
 
-use base::mapped::{self, HEAP_BYTES_MAX};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use proto::etcdserverpb::ResponseHeader;
-use tokio::sync::mpsc;
 
-use super::body::{Body, Item};
+use super::blocks::BlockReceiver;
+use super::body::Body;
 use super::status::Status;
-use super::wire::{self, Encoding, PREFIX};
+use super::wire::{self, PREFIX};
 pub use txn::TxnRows;
 
 /// Bytes of one piece; a longer row has a piece of its own.
@@ -31,6 +30,12 @@ const KVS: u32 = 2;
 const MORE: u32 = 3;
 const COUNT: u32 = 4;
 
+/// The fields around a `RangeResponse` in a `RangeStreamResponse`.
+pub const IN_STREAM: [u32; 1] = [1];
+
+/// The same in a `TxnResponse`: `responses`, then `response_range`.
+pub const IN_TXN: [u32; 2] = [3, 1];
+
 /// A response message with its frame.
 #[derive(Debug)]
 pub enum EncodedResponse {
@@ -38,15 +43,16 @@ pub enum EncodedResponse {
     Single(Bytes),
     /// In several.
     Pieces(VecDeque<Bytes>),
-    /// The first pieces of one that is too long for the memory; the others are read while it is
-    /// sent.
+    /// Too long to hold in memory: it is read while it is sent.
     Long {
-        /// They begin with the frame.
-        first: VecDeque<Bytes>,
-        /// The other pieces, and how it ended.
-        rest: mpsc::Receiver<Item>,
+        /// The framed message, and the status of the call.
+        blocks: BlockReceiver,
         /// The bytes of the message.
         bytes: usize,
+        /// The message without its rows.
+        outline: Bytes,
+        /// The number of its rows.
+        rows: usize,
     },
 }
 
@@ -81,47 +87,20 @@ impl EncodedResponse {
         }
     }
 
-    /// The body that carries it, compressed if the client asked for it.
-    pub fn into_body(self, encoding: Encoding) -> Body {
-        match (self, encoding) {
-            (Self::Single(bytes), Encoding::Identity) => Body::Message(bytes),
-            (Self::Pieces(pieces), Encoding::Identity) => Body::Chunks(pieces),
-            (Self::Single(bytes), Encoding::Gzip) if bytes.len() <= PIECE_BYTES => {
-                Self::from_pieces(wire::compress([bytes].iter())).into_body(Encoding::Identity)
-            }
-            (Self::Single(bytes), Encoding::Gzip) => compressed_beside([bytes].into()),
-            (Self::Pieces(pieces), Encoding::Gzip) => compressed_beside(pieces),
-            // Long responses are only made for callers that do not want compression.
-            (Self::Long { first, rest, .. }, _) => Body::Long(first, rest),
+    /// The body that carries it as it is.
+    pub fn into_body(self) -> Body {
+        match self {
+            Self::Single(bytes) => Body::Message(bytes),
+            Self::Pieces(pieces) => Body::Chunks(pieces),
+            Self::Long { blocks, .. } => Body::Long(blocks),
         }
     }
 }
 
-/// The body of a long message, which begins when it is compressed.
-fn compressed_beside(pieces: VecDeque<Bytes>) -> Body {
-    let (items, body) = mpsc::channel(1);
-    tokio::spawn(async move {
-        // Sending fails when the client is gone.
-        let ended = match compress(pieces).await {
-            Ok(pieces) => {
-                for piece in pieces {
-                    items.send(Item::Message(piece)).await.ok()?;
-                }
-                Ok(())
-            }
-            Err(status) => Err(status),
-        };
-        items.send(Item::End(ended)).await.ok()
-    });
-    Body::Stream(body)
-}
-
-/// Compresses a framed message; one that is longer than a piece where no connection waits.
-pub async fn compress(pieces: VecDeque<Bytes>) -> Result<VecDeque<Bytes>, Status> {
-    if pieces.iter().map(Bytes::len).sum::<usize>() <= PIECE_BYTES {
-        return Ok(wire::compress(pieces.iter()));
-    }
-    crate::blocking(move || wire::compress(pieces.iter())).await
+/// Writes what precedes a row of this length in a range's response.
+pub fn put_row_frame(buffer: &mut impl BufMut, row: usize) {
+    encode_key(KVS, WireType::LengthDelimited, buffer);
+    encode_varint(row as u64, buffer);
 }
 
 /// The bytes that a row of this length takes in a range's response.
@@ -139,8 +118,6 @@ pub struct Rows {
     piece: BytesMut,
     bytes: usize,
     rows: usize,
-    /// Pieces that end behind so many bytes of rows are [`mapped`].
-    heap_bytes_max: usize,
 }
 
 impl Default for Rows {
@@ -154,24 +131,14 @@ impl Rows {
     pub fn new() -> Self {
         let mut piece = BytesMut::with_capacity(FIRST_PIECE_BYTES);
         piece.put_bytes(0, HEAD_BYTES);
-        Self::in_piece(piece)
-    }
-
-    /// No rows yet, of a response that is complete before it is sent, however long it gets.
-    pub fn unbounded() -> Self {
-        Self { heap_bytes_max: HEAP_BYTES_MAX, ..Self::new() }
-    }
-
-    fn in_piece(piece: BytesMut) -> Self {
-        Self { full: VecDeque::new(), piece, bytes: 0, rows: 0, heap_bytes_max: usize::MAX }
+        Self { full: VecDeque::new(), piece, bytes: 0, rows: 0 }
     }
 
     /// Adds an encoded `mvccpb.KeyValue`.
     pub fn push(&mut self, row: &[u8]) {
         let needed = framed_len(row.len());
         self.reserve(needed);
-        encode_key(KVS, WireType::LengthDelimited, &mut self.piece);
-        encode_varint(row.len() as u64, &mut self.piece);
+        put_row_frame(&mut self.piece, row.len());
         self.piece.extend_from_slice(row);
         self.bytes += needed;
         self.rows += 1;
@@ -193,14 +160,7 @@ impl Rows {
     }
 
     fn end_piece(&mut self) {
-        let piece = std::mem::take(&mut self.piece);
-        let is_mapped = self.bytes > self.heap_bytes_max;
-        self.full.push_back(if is_mapped { mapped::copy(&piece) } else { piece.freeze() });
-    }
-
-    /// Bytes of rows so far.
-    pub fn bytes(&self) -> usize {
-        self.bytes
+        self.full.push_back(std::mem::take(&mut self.piece).freeze());
     }
 
     /// Rows so far.
@@ -208,54 +168,14 @@ impl Rows {
         self.rows
     }
 
-    /// Rows that continue a response whose head was sent already, with room for `bytes` in one
-    /// piece: one that grows is copied.
-    pub fn continued(bytes: usize) -> Self {
-        Self::in_piece(BytesMut::with_capacity(bytes))
-    }
-
-    /// The pieces of such a continuation.
-    pub fn into_pieces(mut self) -> VecDeque<Bytes> {
-        self.end_piece();
-        self.full
-    }
-
-    /// The first pieces of a framed `RangeResponse` of which `rest` bytes of rows are to follow,
-    /// then what closes it, and the bytes of the complete message.
-    pub fn begin(
-        mut self,
-        header: &ResponseHeader,
-        rest: usize,
-        more: bool,
-        count: i64,
-    ) -> (VecDeque<Bytes>, Bytes, usize) {
-        let tail = tail(more, count);
-        let mut head = Vec::with_capacity(2 * HEAD_BYTES);
-        prost::encoding::message::encode(HEADER, header, &mut head);
-        let bytes = head.len() + self.bytes + rest + tail.len();
-        self.close(head, bytes);
-        (self.full, tail, bytes)
-    }
-
     /// The framed `RangeResponse`.
     pub fn finish(
-        self,
-        header: Option<&ResponseHeader>,
-        more: bool,
-        count: i64,
-    ) -> EncodedResponse {
-        self.finish_within(&[], header, more, count)
-    }
-
-    /// The same inside other messages, by the fields that it is in, the outermost first.
-    pub fn finish_within(
         mut self,
-        outer: &[u32],
         header: Option<&ResponseHeader>,
         more: bool,
         count: i64,
     ) -> EncodedResponse {
-        let (head, length) = self.enclose(outer, header, more, count);
+        let (head, length) = self.enclose(&[], header, more, count);
         self.close(head, length);
         EncodedResponse::from_pieces(self.full)
     }
@@ -268,25 +188,12 @@ impl Rows {
         more: bool,
         count: i64,
     ) -> (Vec<u8>, usize) {
-        let tail = tail(more, count);
+        let tail = range_tail(more, count);
         if !tail.is_empty() {
             self.reserve(tail.len());
             self.piece.extend_from_slice(&tail);
         }
-        let mut head = Vec::with_capacity(2 * HEAD_BYTES);
-        if let Some(header) = header {
-            prost::encoding::message::encode(HEADER, header, &mut head);
-        }
-        let mut length = head.len() + self.bytes + tail.len();
-        for field in outer.iter().rev() {
-            let mut wrapped = Vec::with_capacity(2 * HEAD_BYTES);
-            encode_key(*field, WireType::LengthDelimited, &mut wrapped);
-            encode_varint(length as u64, &mut wrapped);
-            length += wrapped.len();
-            wrapped.append(&mut head);
-            head = wrapped;
-        }
-        (head, length)
+        range_head(outer, header, self.bytes + tail.len())
     }
 
     /// Puts the frame of a message of `length` bytes, and the message's head, in front.
@@ -309,8 +216,27 @@ impl Rows {
     }
 }
 
-/// What closes a `RangeResponse`.
-fn tail(more: bool, count: i64) -> Bytes {
+/// What precedes the rows of a `RangeResponse` inside the fields `outer`, the outermost first, and
+/// the length of the whole. `rest` is the length of the rows and the tail.
+pub fn range_head(outer: &[u32], header: Option<&ResponseHeader>, rest: usize) -> (Vec<u8>, usize) {
+    let mut head = Vec::with_capacity(2 * HEAD_BYTES);
+    if let Some(header) = header {
+        prost::encoding::message::encode(HEADER, header, &mut head);
+    }
+    let mut length = head.len() + rest;
+    for field in outer.iter().rev() {
+        let mut wrapped = Vec::with_capacity(2 * HEAD_BYTES);
+        encode_key(*field, WireType::LengthDelimited, &mut wrapped);
+        encode_varint(length as u64, &mut wrapped);
+        length += wrapped.len();
+        wrapped.append(&mut head);
+        head = wrapped;
+    }
+    (head, length)
+}
+
+/// What follows the rows of a `RangeResponse`.
+pub fn range_tail(more: bool, count: i64) -> Bytes {
     let mut tail = BytesMut::with_capacity(16);
     if more {
         encode_key(MORE, WireType::Varint, &mut tail);
@@ -341,9 +267,8 @@ fn prepend(first: Bytes, head: &[u8]) -> (Bytes, Option<Bytes>) {
 
 #[cfg(test)]
 mod tests {
-    use base::Rng;
     use node::requests::Code;
-    use proto::etcdserverpb::{RangeResponse, RangeStreamResponse};
+    use proto::etcdserverpb::RangeResponse;
     use proto::mvccpb::KeyValue;
 
     use super::*;
@@ -368,7 +293,7 @@ mod tests {
         let header = ResponseHeader { cluster_id: u64::MAX, revision: 3, ..Default::default() };
         for sizes in [vec![], vec![3], vec![100; 20], vec![70_000; 29], vec![400_000, 1, 900_000]] {
             let kvs: Vec<_> = sizes.iter().map(|size| kv(*size)).collect();
-            let mut rows = Rows::unbounded();
+            let mut rows = Rows::new();
             for kv in &kvs {
                 rows.push(&kv.encode_to_vec());
             }
@@ -385,31 +310,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_begun_and_continued_is_the_message() {
-        let header = ResponseHeader { member_id: 9, revision: 3, ..Default::default() };
-        let kvs: Vec<_> = (0..8).map(|number| kv(50_000 * number)).collect();
-        let (held, left) = kvs.split_at(5);
-        let (mut rows, mut others, mut rest) = (Rows::new(), Rows::continued(300_000), 0);
-        for kv in held {
-            rows.push(&kv.encode_to_vec());
-        }
-        for kv in left {
-            rest += framed_len(kv.encoded_len());
-            others.push(&kv.encode_to_vec());
-        }
-        let (mut pieces, tail, bytes) = rows.begin(&header, rest, true, 8);
-        pieces.extend(others.into_pieces());
-        pieces.push_back(tail);
-        let response = RangeResponse { header: Some(header), kvs, more: true, count: 8 };
-        assert_eq!(bytes, response.encoded_len());
-        assert_eq!(joined(EncodedResponse::Pieces(pieces)), wire::frame(&response));
-    }
-
-    #[test]
     fn a_response_that_no_client_accepts_is_refused_before_it_begins() {
         let of = |bytes| {
-            let (_, rest) = mpsc::channel(1);
-            EncodedResponse::Long { first: VecDeque::new(), rest, bytes }.within_bounds()
+            let (_, blocks) = crate::blocks::channel();
+            EncodedResponse::Long { blocks, bytes, outline: Bytes::new(), rows: 0 }.within_bounds()
         };
         assert!(of((1 << 31) - 1).is_ok());
         let refused = of(1 << 31).expect_err("too long");
@@ -418,28 +322,19 @@ mod tests {
         assert_eq!(refused.message, text);
     }
 
-    #[tokio::test(flavor = "current_thread")]
-    async fn long_responses_are_compressed_as_short_ones_are() {
-        let mut rng = Rng::new(1);
-        for size in [1, 2 * PIECE_BYTES, 2 * HEAP_BYTES_MAX] {
+    #[test]
+    fn long_responses_are_compressed_as_short_ones_are() {
+        let mut rng = base::Rng::new(1);
+        for size in [1, 2 * PIECE_BYTES, 2 * base::mapped::HEAP_BYTES_MAX] {
             // Noise stays as long as it is.
             let value = (0..size).map(|_| rng.next_u64() as u8).collect();
             let framed = wire::frame(&KeyValue { value, ..KeyValue::default() });
             let pieces = [&framed[..3]].into_iter().chain(framed[3..].chunks(PIECE_BYTES));
-            let compressed = compress(pieces.map(Bytes::copy_from_slice).collect()).await;
-            let compressed = joined(EncodedResponse::from_pieces(compressed.expect("compressed")));
+            let compressed = wire::compress(pieces);
+            let compressed = joined(EncodedResponse::from_pieces(compressed));
             let (prefix, message) = compressed.split_at(PREFIX);
             assert_eq!(prefix, [&[1][..], &(message.len() as u32).to_be_bytes()].concat());
             assert!(wire::decompress(message, framed.len()).expect("valid") == framed[PREFIX..]);
         }
-    }
-
-    #[test]
-    fn a_response_of_a_stream_is_wrapped() {
-        let mut rows = Rows::new();
-        rows.push(&kv(1).encode_to_vec());
-        let range = RangeResponse { kvs: vec![kv(1)], ..RangeResponse::default() };
-        let response = RangeStreamResponse { range_response: Some(range) };
-        assert_eq!(joined(rows.finish_within(&[1], None, false, 0)), wire::frame(&response));
     }
 }

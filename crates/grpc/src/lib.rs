@@ -15,6 +15,7 @@
 //!
 //! *Contract.* grpc-go v1.82 under etcd v3.7.
 
+pub mod blocks;
 mod body;
 pub mod connection;
 pub mod early;

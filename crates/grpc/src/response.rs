@@ -38,11 +38,12 @@ pub fn failure(status: &Status) -> Response<Body> {
 }
 
 /// Waits for work that occupies a thread: it goes to the executor's pool, so that other connections
-/// of the executor do not wait with it.
+/// of the executor do not wait with it. That pool has no fixed size, so this is for health checks
+/// and diagnostics only.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
     let done: Result<T, _> = tokio::task::spawn_blocking(work).await;
-    // Only a stop of the process takes the work away; a panic has ended the process.
+    // The work is dropped only when the executor stops; a panic here exits the process.
     done.map_err(|_| Rejected::Stopped.into())
 }

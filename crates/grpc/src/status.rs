@@ -3,11 +3,16 @@
 use std::borrow::Cow;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+use http2::Reason;
 use node::requests::{Code, Rejected};
 use store::ApplyError;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+
+/// Marks trailers that an HTTP/2 connection replaces by RST_STREAM; its value is the error code.
+/// The mark is never sent.
+const RESET: HeaderName = HeaderName::from_static("quorate-reset");
 
 /// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +42,27 @@ impl Status {
             headers.insert(GRPC_MESSAGE, text);
         }
     }
+
+    /// Adds it to the trailers of a call that has failed in the middle of a message.
+    ///
+    /// grpc-go ignores trailers after an incomplete message, and reports `unexpected EOF`. So the
+    /// stream is reset instead, with the HTTP/2 error that gRPC clients map to this code. Filling
+    /// up the message is no option: some clients use a message before they see the status.
+    pub(crate) fn put_as_reset(&self, trailers: &mut HeaderMap) {
+        let reason = match self.code {
+            Code::Unavailable => Reason::REFUSED_STREAM,
+            Code::ResourceExhausted => Reason::ENHANCE_YOUR_CALM,
+            Code::Canceled | Code::DeadlineExceeded => Reason::CANCEL,
+            _ => Reason::INTERNAL_ERROR,
+        };
+        self.put(trailers);
+        trailers.insert(RESET, HeaderValue::from(reason.0));
+    }
+}
+
+/// The reason for which a stream is to be reset instead of ending with these trailers.
+pub(crate) fn reset_reason(trailers: &HeaderMap) -> Option<Reason> {
+    trailers.get(RESET)?.to_str().ok()?.parse().ok().map(Reason)
 }
 
 /// The trailers of a call that succeeded.

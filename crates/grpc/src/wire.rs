@@ -268,10 +268,11 @@ pub fn put_prefix(buffer: &mut impl BufMut, flag: u8, length: usize) {
 }
 
 /// A framed message, compressed: `pieces` begin with the prefix.
-pub fn compress<'a>(pieces: impl Iterator<Item = &'a Bytes>) -> VecDeque<Bytes> {
+pub fn compress(pieces: impl Iterator<Item = impl AsRef<[u8]>>) -> VecDeque<Bytes> {
     let mut encoder = GzEncoder::new(vec![0; PREFIX], Compression::fast());
     let (mut skip, mut compressed) = (PREFIX, VecDeque::new());
     for piece in pieces {
+        let piece = piece.as_ref();
         let skipped = skip.min(piece.len());
         skip -= skipped;
         // Writing to memory cannot fail.

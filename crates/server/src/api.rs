@@ -45,8 +45,7 @@ pub(crate) struct Api {
     pub(crate) auditor: Option<Arc<Auditor>>,
     /// Limits of users and prefixes, if there are any.
     pub(crate) limits: Option<Arc<Limits>>,
-    /// The budget of memory, if there is a limit.
-    pub(crate) memory: Option<Arc<Memory>>,
+    pub(crate) memory: Arc<Memory>,
     /// Permits of calls that wait for a lock or to be elected.
     pub(crate) lock_waiters: Semaphore,
     /// Permits of snapshots that are being sent to clients.
@@ -67,8 +66,8 @@ impl Api {
     pub(crate) fn new(core: Arc<Core>, guards: Guards, memory_limit: Option<u64>) -> Self {
         let Guards { auth, auditor, limits } = guards;
         let (auditor, limits) = (auditor.map(Arc::new), limits.map(Arc::new));
-        let memory =
-            memory_limit.map(|limit| Arc::new(Memory::new(limit, Arc::clone(&core.store))));
+        let capacities = &core.options.capacities;
+        let memory = Arc::new(Memory::new(memory_limit, capacities, Arc::clone(&core.store)));
         let scraped = Arc::new(Scraped {
             member: core.member.clone(),
             store: Arc::clone(&core.store),
@@ -95,12 +94,10 @@ impl Api {
 fn show_guards(
     auditor: Option<Arc<Auditor>>,
     limits: Option<Arc<Limits>>,
-    memory: Option<Arc<Memory>>,
+    memory: Arc<Memory>,
 ) -> Box<dyn Fn(&mut Page) + Send + Sync> {
     Box::new(move |page| {
-        if let Some(memory) = &memory {
-            memory.show(page);
-        }
+        memory.show(page);
         if let Some(auditor) = &auditor {
             let help = "Operations that the audit log is missing.";
             page.count("quorate_audit_lines_lost_total", help, &[], auditor.lost());

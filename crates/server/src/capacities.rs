@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// Each scan may take a few megabytes that no budget counts.
+const SCAN_THREADS_MAX: usize = 32;
+
 /// Sizes and time limits of one server. Tests make them tiny, to reach every limit quickly.
 #[derive(Debug, Clone)]
 pub struct Capacities {
@@ -13,6 +16,22 @@ pub struct Capacities {
     pub scan_threads: usize,
     /// `/livez` fails when queued jobs have made no progress for this long.
     pub stall_max: Duration,
+    /// Memory for rows that were read and wait for their clients. A memory limit may lower it.
+    pub buffer_bytes: usize,
+    /// Caps the budget that a memory limit leaves for clients.
+    pub budget_bytes_max: usize,
+    /// How long a client may take for one piece of a response while others wait for a buffer. The
+    /// rest of the piece is then dropped, and read again later.
+    pub buffer_hold: Duration,
+    /// A response is aborted if its client reads nothing for this long while other reads wait for
+    /// the memory that it holds.
+    pub contended_stall_max: Duration,
+    /// A response whose revision was compacted is aborted if its client reads nothing for this
+    /// long.
+    pub compacted_stall_max: Duration,
+    /// It is also aborted when the database file has grown by this much since the compaction,
+    /// because the pages that it pins cannot be reused.
+    pub compacted_growth_bytes_max: u64,
 }
 
 impl Default for Capacities {
@@ -22,8 +41,14 @@ impl Default for Capacities {
             executors: cores,
             read_threads: cores,
             // More than one for each core, so that a medium sort seldom waits for huge ones.
-            scan_threads: 4 * cores,
+            scan_threads: (4 * cores).min(SCAN_THREADS_MAX),
             stall_max: Duration::from_secs(60),
+            buffer_bytes: 32 << 20,
+            budget_bytes_max: usize::MAX,
+            buffer_hold: Duration::from_millis(100),
+            contended_stall_max: Duration::from_secs(10),
+            compacted_stall_max: Duration::from_secs(600),
+            compacted_growth_bytes_max: 1 << 30,
         }
     }
 }

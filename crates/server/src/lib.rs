@@ -59,6 +59,7 @@ pub use http::is_probe;
 pub use library::{Handle, ServeError, Server, StartError};
 use process::print;
 use telemetry::log;
+pub use telemetry::log::{Level as LogLevel, set_level as set_log_level};
 
 /// etcd's log line for a configuration file.
 const LOADED: &str = "loaded server configuration, other configuration command line flags and \

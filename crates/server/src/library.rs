@@ -1,7 +1,8 @@
 //! Runs a member inside another program, such as a test.
 //!
 //! Several servers can run in one process. Signals, the logger, tracing and exit codes belong to
-//! the program: a server started here touches none of them.
+//! the program: a server started here touches none of them. Members log to standard error;
+//! [`crate::set_log_level`] sets the level for all of them.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,22 +1,30 @@
-//! The budget of memory for what clients ask for: reads, watchers, snapshots.
+//! The memory budget for what clients ask for: reads, watchers, snapshots.
 //!
 //! ```text
 //!  limit (--memory-limit, control group) − the member itself, cached pages, index = budget
-//!   ├─ 6/8 long reads and snapshots ─┐ a queue each: first in, first out
-//!   ├─ 1/8 short reads ──────────────┘
-//!   └─ 1/8 events that wait for streams; beyond it a stream reads history
+//!   ├─ 2/8 selections: which rows an unfinished response has
+//!   ├─ 2/8 buffers:    rows that were read and wait for their client
+//!   ├─ 2/8 sorts:      working memory while a sort runs
+//!   ├─ 1/8 snapshots
+//!   └─ 1/8 events that wait for watchers; beyond it a watcher reads history
 //! ```
 //!
 //! *Invariants.*
-//! 1. Writes, leases, and reads that an executor serves at once, never wait here.
-//! 2. A response that does not fit waits for [`MEMORY_WAIT_MAX`] at most, and is refused then.
-//! 3. Without a limit nothing is counted, and nothing waits.
+//! 1. Writes, leases and short reads never wait here.
+//! 2. A request acquires resources in this order: selection, then sort or buffer, then a thread of
+//!    a pool. It never waits for one while it holds a later one.
+//! 3. Every queue moves, so no wait needs a timeout. A sort ends by itself, a buffer is taken back
+//!    from a client that does not read, and a stalled response or snapshot is aborted.
+//! 4. Without a limit only buffers are bounded.
 //!
-//! *Absent.* The index: it is needed for every request, and has what it needs.
+//! *Absent.* The index, which every request needs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use base::limits::{MEMORY_BUDGET_BYTES_MIN, MEMORY_OWN_BYTES, MEMORY_WAIT_MAX, PAGE_CACHE_BYTES};
+use base::limits::{
+    MEMORY_BUDGET_BYTES_MIN, MEMORY_OWN_BYTES, MEMORY_OWN_BYTES_MIN, PAGE_CACHE_BYTES,
+};
 use config::Config;
 use grpc::Status;
 use node::requests::Code;
@@ -26,17 +34,16 @@ use store::Shared;
 use telemetry::metrics::{Counter, Gauge, Page};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Responses up to so many bytes have a share of their own, so that they do not wait for long ones.
-const SHORT_BYTES: usize = 1 << 20;
+use crate::Capacities;
 
-/// What one permit stands for.
+/// The bytes that one permit stands for.
 const UNIT_BYTES: usize = 1024;
 
-/// Memory that is in use until the last of these is dropped.
-pub(crate) type Reserved = Arc<OwnedSemaphorePermit>;
+/// How often a waiting request checks whether its share has shrunk below what it asks for.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The limit of this process in bytes: the flag's, or a tenth less than its control group's, which
-/// ends a process that exceeds it.
+/// kills a process that exceeds it.
 pub(crate) fn limit(config: &Config) -> Option<u64> {
     let given = Some(config.memory_limit).filter(|bytes| *bytes > 0);
     let allowed = cgroup::memory_limit().map(|bytes| bytes / 10 * 9);
@@ -49,23 +56,46 @@ pub(crate) fn page_cache_bytes(limit: Option<u64>) -> usize {
     PAGE_CACHE_BYTES.min(most)
 }
 
+/// What memory is reserved for. Each purpose has its own share of the budget and its own queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Selection,
+    Buffer,
+    Sort,
+    Snapshot,
+}
+
+/// Memory that counts as used until this is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Reserved(Option<OwnedSemaphorePermit>);
+
+impl Reserved {
+    /// Gives back what exceeds `bytes`.
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        if let Some(permit) = &mut self.0 {
+            drop(permit.split(permit.num_permits().saturating_sub(bytes.div_ceil(UNIT_BYTES))));
+        }
+    }
+}
+
 /// A part of the budget, and the queue for it.
 #[derive(Debug)]
 struct Share {
-    eighths: usize,
     free: Arc<Semaphore>,
     /// All permits, in use or not.
     permits: Mutex<usize>,
+    waiting: Gauge,
 }
 
 impl Share {
-    fn new(eighths: usize) -> Self {
-        Self { eighths, free: Arc::new(Semaphore::new(0)), permits: Mutex::new(0) }
+    fn new() -> Self {
+        let free = Arc::new(Semaphore::new(0));
+        Self { free, permits: Mutex::new(0), waiting: Gauge::default() }
     }
 
-    /// Follows the budget. Permits in use remain: then the share shrinks with the next calls.
-    fn resize(&self, budget_bytes: usize) {
-        let wanted = budget_bytes / 8 * self.eighths / UNIT_BYTES;
+    /// Follows the budget. Permits in use remain, so the share may shrink only with later calls.
+    fn resize(&self, bytes: usize) {
+        let wanted = (bytes / UNIT_BYTES).clamp(1, u32::MAX as usize);
         let mut permits = self.permits.lock();
         if wanted > *permits {
             self.free.add_permits(wanted - *permits);
@@ -79,112 +109,153 @@ impl Share {
         self.permits.lock().saturating_sub(self.free.available_permits()) * UNIT_BYTES
     }
 
-    /// Permits for so many bytes, unless there are never so many.
-    fn permits_for(&self, bytes: usize) -> Option<u32> {
-        let permits = bytes.div_ceil(UNIT_BYTES);
-        u32::try_from(permits).ok().filter(|_| permits <= *self.permits.lock())
+    /// The permits for `bytes`. A request that is larger than the share takes all of it, and so
+    /// runs alone.
+    fn permits_for(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes.div_ceil(UNIT_BYTES).min(*self.permits.lock())).unwrap_or(u32::MAX)
     }
 }
 
 /// The budget of a member.
 pub(crate) struct Memory {
-    limit_bytes: u64,
+    limit_bytes: Option<usize>,
+    buffer_bytes_max: usize,
+    budget_bytes_max: usize,
     store: Arc<Shared>,
-    long: Share,
-    short: Share,
-    waiting: Gauge,
+    /// In the order of [`Purpose`].
+    shares: [Share; 4],
     refused: Counter,
 }
 
 impl Memory {
     /// The budget that this limit leaves.
-    pub(crate) fn new(limit_bytes: u64, store: Arc<Shared>) -> Self {
+    pub(crate) fn new(limit: Option<u64>, capacities: &Capacities, store: Arc<Shared>) -> Self {
         let memory = Self {
-            limit_bytes,
+            limit_bytes: limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)),
+            buffer_bytes_max: capacities.buffer_bytes,
+            budget_bytes_max: capacities.budget_bytes_max,
             store,
-            long: Share::new(6),
-            short: Share::new(1),
-            waiting: Gauge::default(),
+            shares: std::array::from_fn(|_| Share::new()),
             refused: Counter::default(),
         };
+        memory.shares[Purpose::Buffer as usize].resize(memory.buffer_bytes_max);
         memory.resize();
         memory
     }
 
-    fn budget_bytes(&self) -> usize {
-        let limit = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
-        let needed = MEMORY_OWN_BYTES
-            + page_cache_bytes(Some(self.limit_bytes))
-            + self.store.index_size().bytes();
+    /// Whether the process has a memory limit.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.limit_bytes.is_some()
+    }
+
+    /// The share for a purpose; `None` if nothing bounds it.
+    fn share(&self, purpose: Purpose) -> Option<&Share> {
+        (self.is_limited() || purpose == Purpose::Buffer).then(|| &self.shares[purpose as usize])
+    }
+
+    /// What the limit leaves for clients if the member itself takes `own_bytes`.
+    fn left_beside(&self, own_bytes: usize) -> usize {
+        let Some(limit) = self.limit_bytes else { return usize::MAX };
+        let needed =
+            own_bytes + page_cache_bytes(Some(limit as u64)) + self.store.index_size().bytes();
         limit.saturating_sub(needed).max(MEMORY_BUDGET_BYTES_MIN)
+    }
+
+    fn budget_bytes(&self) -> usize {
+        self.left_beside(MEMORY_OWN_BYTES).min(self.budget_bytes_max)
     }
 
     /// Follows the index, which grows with the keys.
     fn resize(&self) {
-        let budget = self.budget_bytes();
-        self.store.hub().set_event_bytes_max(budget / 8);
-        self.long.resize(budget);
-        self.short.resize(budget);
+        if !self.is_limited() {
+            return;
+        }
+        let eighth = self.budget_bytes() / 8;
+        self.store.hub().set_event_bytes_max(eighth);
+        let [selections, buffers, sorts, snapshots] = &self.shares;
+        selections.resize(2 * eighth);
+        buffers.resize(self.buffer_bytes_max.min(2 * eighth));
+        sorts.resize(2 * eighth);
+        snapshots.resize(eighth);
     }
 
-    /// Reserves memory for a long response, if nobody has to wait for it.
-    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<Reserved> {
+    /// The bytes that could be reserved now.
+    pub(crate) fn free_bytes(&self, purpose: Purpose) -> usize {
+        self.share(purpose).map_or(usize::MAX, |share| share.free.available_permits() * UNIT_BYTES)
+    }
+
+    /// Whether a request is waiting for such memory.
+    pub(crate) fn is_awaited(&self, purpose: Purpose) -> bool {
+        self.share(purpose).is_some_and(|share| share.waiting.get() > 0)
+    }
+
+    /// Reserves memory if that needs no wait.
+    pub(crate) fn try_reserve(&self, purpose: Purpose, bytes: usize) -> Option<Reserved> {
+        let Some(share) = self.share(purpose) else { return Some(Reserved::default()) };
         self.resize();
-        let permits = self.long.permits_for(bytes)?;
-        Arc::clone(&self.long.free).try_acquire_many_owned(permits).ok().map(Arc::new)
+        let permit = Arc::clone(&share.free).try_acquire_many_owned(share.permits_for(bytes));
+        Some(Reserved(Some(permit.ok()?)))
     }
 
-    /// Waits for the memory of a response that is held until it was sent.
-    pub(crate) async fn reserve(&self, bytes: usize) -> Result<Reserved, Status> {
-        let share = if bytes <= SHORT_BYTES { &self.short } else { &self.long };
-        self.reserve_of(share, bytes).await
+    /// Reserves memory that a request could do without, if half of the share stays free.
+    pub(crate) fn try_reserve_spare(&self, purpose: Purpose, bytes: usize) -> Option<Reserved> {
+        let half = self.share(purpose).map_or(0, |share| *share.permits.lock() * UNIT_BYTES / 2);
+        let is_spare = self.free_bytes(purpose).saturating_sub(bytes) > half;
+        is_spare.then(|| self.try_reserve(purpose, bytes))?
     }
 
-    /// Waits for the memory of a response that is read while it is sent, however slowly.
-    pub(crate) async fn reserve_streamed(&self, bytes: usize) -> Result<Reserved, Status> {
-        self.reserve_of(&self.long, bytes).await
-    }
-
-    async fn reserve_of(&self, share: &Share, bytes: usize) -> Result<Reserved, Status> {
-        self.resize();
-        let Some(permits) = share.permits_for(bytes) else {
+    /// Waits for memory, first in, first out. Fails only if it would not fit the limit even with
+    /// an idle member.
+    pub(crate) async fn reserve(&self, purpose: Purpose, bytes: usize) -> Result<Reserved, Status> {
+        let Some(share) = self.share(purpose) else { return Ok(Reserved::default()) };
+        if bytes > self.left_beside(MEMORY_OWN_BYTES_MIN) {
             return Err(self.refuse(&format!("a response that takes {bytes} bytes of memory")));
-        };
-        let _waiting = self.waiting.enter();
-        let free = Arc::clone(&share.free).acquire_many_owned(permits);
-        match tokio::time::timeout(MEMORY_WAIT_MAX, free).await {
-            Ok(Ok(permit)) => Ok(Arc::new(permit)),
-            _ => Err(self.refuse("the responses under way")),
+        }
+        if let Some(reserved) = self.try_reserve(purpose, bytes) {
+            return Ok(reserved);
+        }
+        let _waiting = share.waiting.enter();
+        loop {
+            let asked = share.permits_for(bytes);
+            let share_has_shrunk = async {
+                while share.permits_for(bytes) >= asked {
+                    tokio::time::sleep(RECHECK_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                // The semaphore is never closed.
+                permit = Arc::clone(&share.free).acquire_many_owned(asked) => {
+                    return Ok(Reserved(permit.ok()));
+                }
+                () = share_has_shrunk => {}
+            }
         }
     }
 
-    fn refuse(&self, what: &str) -> Status {
+    /// Counts a refusal, and returns its status.
+    pub(crate) fn refuse(&self, what: &str) -> Status {
         self.refused.increment();
-        let text = format!(
-            "etcdserver: too little memory for {what}: the limit is {} bytes",
-            self.limit_bytes
-        );
+        let limit = self.limit_bytes.unwrap_or(usize::MAX);
+        let text = format!("etcdserver: too little memory for {what}: the limit is {limit} bytes");
         Status::new(Code::ResourceExhausted, text)
     }
 
-    /// Adds the budget to `/metrics`.
+    /// Adds the budget to `/metrics`, if there is a limit.
     pub(crate) fn show(&self, page: &mut Page) {
+        let Some(limit) = self.limit_bytes else { return };
         self.resize();
-        let used =
-            self.long.used_bytes() + self.short.used_bytes() + self.store.hub().event_bytes();
+        let used: usize = self.shares.iter().map(Share::used_bytes).sum();
+        let used = used + self.store.hub().event_bytes();
+        let waiting: f64 = self.shares.iter().map(|share| share.waiting.get() as f64).sum();
         for (name, help, value) in [
-            ("quorate_memory_limit_bytes", "The memory limit.", self.limit_bytes as f64),
+            ("quorate_memory_limit_bytes", "The memory limit.", limit as f64),
             (
                 "quorate_memory_budget_bytes",
                 "What the memory limit leaves for reads, watchers and snapshots.",
                 self.budget_bytes() as f64,
             ),
             ("quorate_memory_budget_used_bytes", "What is in use of that.", used as f64),
-            (
-                "quorate_memory_waiting_requests",
-                "Reads that wait for memory.",
-                self.waiting.get() as f64,
-            ),
+            ("quorate_memory_waiting_requests", "Reads that wait for memory.", waiting),
         ] {
             page.gauge(name, help, value);
         }

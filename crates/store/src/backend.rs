@@ -250,6 +250,16 @@ impl Tables {
         self.database.in_use_bytes() + rows
     }
 
+    /// Tables with all rows of bucket `key` up to `revision`. If these are all in the database, the
+    /// result does not keep the memtables alive.
+    pub(crate) fn up_to(self: &Arc<Self>, revision: Revision) -> Arc<Self> {
+        let mut tables = [self.frozen.as_ref(), Some(&self.active)].into_iter().flatten();
+        if tables.any(|table| table.may_hold(RevKey::first_of(revision))) {
+            return Arc::clone(self);
+        }
+        Arc::new(Self { active: Arc::default(), frozen: None, database: self.database.clone() })
+    }
+
     /// The value of a row in a bucket other than `key`.
     pub(crate) fn plain(
         &self,

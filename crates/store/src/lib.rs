@@ -39,8 +39,9 @@ pub use legacy::{is_native, is_of_users};
 pub use load::history;
 pub use membership::{Downgrade, Member};
 pub use mvcc::{
-    Change, HashKv, IndexSize, RangeChunk, RangeSummary, Resume, RevKey, Swept, TxnError, TxnPart,
-    View, is_read_only, read_txn, read_txn_message,
+    Allowance, Change, Cursor, HashKv, IndexSize, RangeChunk, RangeSummary, Resume, RevKey,
+    RowSource, Selection, Swept, TxnError, TxnPart, View, is_read_only, read_txn, read_txn_message,
+    select_txn,
 };
 pub use operation::{Counts, Operation};
 pub use restore::{Join, in_turn};

@@ -89,7 +89,7 @@ impl Begun {
     /// at the status.
     pub(super) async fn finish_stream<R: Message + Default>(self) -> Result<Vec<R>, Status> {
         let (head, body) = self.0.into_parts();
-        let body = finishes(body.collect()).await.unwrap();
+        let body = finishes(body.collect()).await.map_err(|reset| status_of_reset(&reset))?;
         let trailers: HeaderMap = body.trailers().cloned().unwrap_or(head.headers);
         let (mut bytes, mut messages) = (body.to_bytes(), Vec::new());
         while !bytes.is_empty() {
@@ -105,5 +105,17 @@ impl Begun {
         }
         let status = Status::from_header_map(&trailers).expect("a status");
         if status.code() == tonic::Code::Ok { Ok(messages) } else { Err(status) }
+    }
+}
+
+/// The status that gRPC's specification gives a stream that the server has reset.
+fn status_of_reset(error: &hyper::Error) -> Status {
+    let text = format!("{error:?}");
+    if text.contains("REFUSED_STREAM") {
+        Status::unavailable(text)
+    } else if text.contains("ENHANCE_YOUR_CALM") {
+        Status::resource_exhausted(text)
+    } else {
+        Status::internal(text)
     }
 }

@@ -2,6 +2,7 @@
 
 mod client;
 mod library;
+mod long_reads;
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,6 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A single member on free loopback ports.
 fn config(directory: &Path) -> Config {
+    server::set_log_level(server::LogLevel::Error);
     let any_port = || vec![Url::parse("http://127.0.0.1:0").unwrap()];
     let mut config = Config::default();
     config.data_dir = directory.join("data").display().to_string();

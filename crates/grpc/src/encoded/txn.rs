@@ -6,14 +6,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::etcdserverpb::ResponseHeader;
 
-use super::{EncodedResponse, HEADER, HEAP_BYTES_MAX, PREFIX, Rows, wire};
+use super::{EncodedResponse, HEADER, IN_TXN, PREFIX, Rows, wire};
 
-/// Field numbers of `TxnResponse`.
+/// Field number of `TxnResponse.succeeded`.
 const SUCCEEDED: u32 = 2;
-const RESPONSES: u32 = 3;
-
-/// Field number of `ResponseOp.response_range`.
-const RESPONSE_RANGE: u32 = 1;
 
 /// Responses up to this size are put into one piece.
 const SINGLE_BYTES_MAX: usize = 4 * 1024;
@@ -33,15 +29,14 @@ pub struct TxnRows {
 impl TxnRows {
     /// Adds an encoded `mvccpb.KeyValue` to the current range.
     pub fn push(&mut self, row: &[u8]) {
-        let heap_bytes_max = HEAP_BYTES_MAX.saturating_sub(self.bytes);
-        self.current.get_or_insert_with(|| Rows { heap_bytes_max, ..Rows::new() }).push(row);
+        self.current.get_or_insert_default().push(row);
     }
 
     /// Ends the current range.
     pub fn end_range(&mut self, header: &ResponseHeader, more: bool, count: i64) {
         let mut rows = self.current.take().unwrap_or_default();
         self.counts.push(rows.count());
-        let (head, length) = rows.enclose(&[RESPONSES, RESPONSE_RANGE], Some(header), more, count);
+        let (head, length) = rows.enclose(&IN_TXN, Some(header), more, count);
         rows.put_head(&head);
         self.pieces.append(&mut rows.full);
         self.bytes += length;

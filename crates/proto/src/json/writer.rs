@@ -1,8 +1,8 @@
 //! Writes the JSON of a message from its wire form, which may come in pieces.
 //!
 //! *Invariants.*
-//! 1. Beside what is written, it holds one field of the outermost message at most: that is one row
-//!    of a long response.
+//! 1. Beside what is written, it holds at most one string or bytes field, however deeply the
+//!    message is nested.
 //! 2. A list is written as it comes: its elements must stand together, as every encoder has them.
 
 use bytes::{Buf, BytesMut};
@@ -28,8 +28,14 @@ pub enum Form {
 /// A message that is being written.
 #[derive(Debug)]
 pub struct Writer {
-    outermost: Open,
+    /// The messages that have begun, the outermost first.
+    open: Vec<Open>,
     form: Form,
+    /// The bytes that have been converted or skipped. It is ahead of the input while an unknown
+    /// field is being skipped.
+    position: usize,
+    /// The bytes of an unknown field that have not come yet.
+    to_skip: usize,
     /// The part of a field that has come.
     partial: BytesMut,
 }
@@ -40,13 +46,13 @@ struct Open {
     /// The list that is open, by its field's number.
     list: Option<u32>,
     is_first: bool,
-    /// Bytes that are left when it is over.
-    left_at_end: usize,
+    /// The position at which it ends.
+    end: usize,
 }
 
 impl Open {
-    fn new(message: &'static Message, left_at_end: usize) -> Self {
-        Self { message, list: None, is_first: true, left_at_end }
+    fn new(message: &'static Message, end: usize) -> Self {
+        Self { message, list: None, is_first: true, end }
     }
 
     /// Writes what stands in front of a value of this field.
@@ -79,7 +85,8 @@ impl Writer {
     /// Begins a message.
     pub fn new(message: &'static Message, form: Form, out: &mut Vec<u8>) -> Self {
         out.push(b'{');
-        Self { outermost: Open::new(message, 0), form, partial: BytesMut::new() }
+        let open = vec![Open::new(message, usize::MAX)];
+        Self { open, form, position: 0, to_skip: 0, partial: BytesMut::new() }
     }
 
     /// Writes the fields that are complete with these bytes.
@@ -99,126 +106,123 @@ impl Writer {
 
     /// Ends the message.
     pub fn end(mut self, out: &mut Vec<u8>) -> Result<(), Malformed> {
-        if !self.partial.is_empty() {
-            return Err(Malformed);
-        }
-        self.outermost.end_list(out);
+        let is_complete = self.partial.is_empty() && self.to_skip == 0;
+        let ([outermost], true) = (&mut self.open[..], is_complete) else { return Err(Malformed) };
+        outermost.end_list(out);
         out.push(b'}');
         Ok(())
     }
 
-    /// Writes complete fields and returns the bytes that are left.
+    /// Writes what is complete and returns the bytes that are left.
     fn fields<'a>(&mut self, bytes: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], Malformed> {
         let mut rest = bytes;
-        while let Some(length) = field_len(rest)? {
-            let (field, behind) = rest.split_at(length);
-            write_field(&mut self.outermost, self.form, field, out)?;
-            rest = behind;
-        }
-        Ok(rest)
-    }
-}
-
-/// The bytes of the field that these begin with; none when it is not complete.
-fn field_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
-    let mut rest = bytes;
-    // A varint that ends early may go on in the next piece; one of ten bytes does not.
-    let is_cut = |rest: &[u8]| rest.len() < 10 && rest.iter().all(|byte| byte & 0x80 != 0);
-    if is_cut(rest) {
-        return Ok(None);
-    }
-    let (_, wire) = decode_key(&mut rest).map_err(|_| Malformed)?;
-    let body = match wire {
-        WireType::SixtyFourBit => 8,
-        WireType::ThirtyTwoBit => 4,
-        WireType::Varint | WireType::LengthDelimited if is_cut(rest) => return Ok(None),
-        WireType::Varint => {
-            decode_varint(&mut rest).map_err(|_| Malformed)?;
-            0
-        }
-        WireType::LengthDelimited => {
-            let length = decode_varint(&mut rest).map_err(|_| Malformed)?;
-            usize::try_from(length).map_err(|_| Malformed)?
-        }
-        WireType::StartGroup | WireType::EndGroup => return Err(Malformed),
-    };
-    let length = (bytes.len() - rest.len()).checked_add(body).ok_or(Malformed)?;
-    Ok((length <= bytes.len()).then_some(length))
-}
-
-/// Writes one field of the outermost message, with everything in it.
-fn write_field(
-    outermost: &mut Open,
-    form: Form,
-    bytes: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Malformed> {
-    let mut rest = bytes;
-    // What is open inside the outermost message.
-    let mut inner: Vec<Open> = Vec::new();
-    loop {
-        let top = inner.last_mut().unwrap_or(&mut *outermost);
-        if rest.len() <= top.left_at_end {
-            if rest.len() < top.left_at_end {
-                return Err(Malformed);
+        loop {
+            let skipped = self.to_skip.min(rest.len());
+            rest.advance(skipped);
+            self.to_skip -= skipped;
+            while let Some(mut done) = self.open.pop_if(|open| open.end == self.position) {
+                done.end_list(out);
+                out.push(b'}');
             }
-            let Some(mut done) = inner.pop() else { return Ok(()) };
-            done.end_list(out);
-            out.push(b'}');
-            continue;
-        }
-        let within = rest.len() - top.left_at_end;
-        let length = field_len(&rest[..within])?.ok_or(Malformed)?;
-        let behind = rest.len() - length;
-        let (number, wire) = decode_key(&mut rest).map_err(|_| Malformed)?;
-        let field = top.message.fields.iter().find(|field| field.number == number);
-        let Some(field) = field else {
-            rest = &rest[rest.len() - behind..];
-            continue;
-        };
-        match (field.kind, wire) {
-            (Kind::Message(message), WireType::LengthDelimited) => {
-                decode_varint(&mut rest).map_err(|_| Malformed)?;
+            let Some(head) = FieldHead::read(rest)? else { return Ok(rest) };
+            let top = self.open.last_mut().ok_or(Malformed)?;
+            let length = head.len.checked_add(head.body_len).ok_or(Malformed)?;
+            let end = self.position.checked_add(length).filter(|end| *end <= top.end);
+            let end = end.ok_or(Malformed)?;
+            let Some(field) = top.message.fields.iter().find(|it| it.number == head.number) else {
+                (self.position, self.to_skip) = (end, length);
+                continue;
+            };
+            if let (Kind::Message(message), WireType::LengthDelimited) = (field.kind, head.wire) {
                 top.lead(field, out);
                 out.push(b'{');
-                inner.push(Open::new(message, behind));
+                self.open.push(Open::new(message, end));
+                rest.advance(head.len);
+                self.position += head.len;
+                continue;
             }
-            (Kind::String | Kind::Bytes, WireType::LengthDelimited) => {
-                decode_varint(&mut rest).map_err(|_| Malformed)?;
-                let (value, after) = rest.split_at(rest.len() - behind);
-                rest = after;
-                if value.is_empty() && !field.is_repeated && field.oneof.is_none() {
-                    continue;
-                }
-                top.lead(field, out);
-                match field.kind {
-                    Kind::Bytes => {
-                        out.push(b'"');
-                        base64::put(out, value);
-                        out.push(b'"');
-                    }
-                    _ => put_string(out, std::str::from_utf8(value).map_err(|_| Malformed)?, form),
-                }
-            }
-            (Kind::Message(_) | Kind::String | Kind::Bytes, _) => return Err(Malformed),
-            (kind, WireType::Varint) => {
-                let value = decode_varint(&mut rest).map_err(|_| Malformed)?;
-                if value != 0 || field.is_repeated || field.oneof.is_some() {
-                    top.lead(field, out);
-                    put_number(out, kind, value);
-                }
-            }
-            (kind, WireType::LengthDelimited) => {
-                decode_varint(&mut rest).map_err(|_| Malformed)?;
-                while rest.len() > behind {
-                    let value = decode_varint(&mut rest).map_err(|_| Malformed)?;
-                    top.lead(field, out);
-                    put_number(out, kind, value);
-                }
-            }
-            _ => return Err(Malformed),
+            let Some(body) = rest.get(head.len..length) else { return Ok(rest) };
+            write_value(top, field, self.form, (head.wire, body), out)?;
+            rest.advance(length);
+            self.position = end;
         }
     }
+}
+
+/// The key of a field, and the length of its value.
+struct FieldHead {
+    number: u32,
+    wire: WireType,
+    /// The bytes before the value.
+    len: usize,
+    body_len: usize,
+}
+
+impl FieldHead {
+    /// Reads the head that `bytes` begin with; `None` when it is not complete.
+    fn read(bytes: &[u8]) -> Result<Option<Self>, Malformed> {
+        let mut rest = bytes;
+        // A varint that ends early may go on in the next piece; one of ten bytes does not.
+        let is_cut = |rest: &[u8]| rest.len() < 10 && rest.iter().all(|byte| byte & 0x80 != 0);
+        if is_cut(rest) {
+            return Ok(None);
+        }
+        let (number, wire) = decode_key(&mut rest).map_err(|_| Malformed)?;
+        let body_len = match wire {
+            WireType::SixtyFourBit => 8,
+            WireType::ThirtyTwoBit => 4,
+            WireType::Varint | WireType::LengthDelimited if is_cut(rest) => return Ok(None),
+            WireType::Varint => {
+                let mut behind = rest;
+                decode_varint(&mut behind).map_err(|_| Malformed)?;
+                rest.len() - behind.len()
+            }
+            WireType::LengthDelimited => {
+                let length = decode_varint(&mut rest).map_err(|_| Malformed)?;
+                usize::try_from(length).map_err(|_| Malformed)?
+            }
+            WireType::StartGroup | WireType::EndGroup => return Err(Malformed),
+        };
+        Ok(Some(Self { number, wire, len: bytes.len() - rest.len(), body_len }))
+    }
+}
+
+/// Writes a field of `message` that is not a message itself.
+fn write_value(
+    message: &mut Open,
+    field: &Field,
+    form: Form,
+    (wire, mut body): (WireType, &[u8]),
+    out: &mut Vec<u8>,
+) -> Result<(), Malformed> {
+    let shows_zero = field.is_repeated || field.oneof.is_some();
+    match (field.kind, wire) {
+        (Kind::String | Kind::Bytes, WireType::LengthDelimited)
+            if body.is_empty() && !shows_zero => {}
+        (Kind::String, WireType::LengthDelimited) => {
+            message.lead(field, out);
+            put_string(out, std::str::from_utf8(body).map_err(|_| Malformed)?, form);
+        }
+        (Kind::Bytes, WireType::LengthDelimited) => {
+            message.lead(field, out);
+            out.push(b'"');
+            base64::put(out, body);
+            out.push(b'"');
+        }
+        (Kind::Message(_) | Kind::String | Kind::Bytes, _) => return Err(Malformed),
+        // One number, or a packed list of them.
+        (kind, WireType::Varint | WireType::LengthDelimited) => {
+            while !body.is_empty() {
+                let value = decode_varint(&mut body).map_err(|_| Malformed)?;
+                if value != 0 || shows_zero || wire == WireType::LengthDelimited {
+                    message.lead(field, out);
+                    put_number(out, kind, value);
+                }
+            }
+        }
+        _ => return Err(Malformed),
+    }
+    Ok(())
 }
 
 fn put_number(out: &mut Vec<u8>, kind: Kind, value: u64) {

@@ -10,7 +10,7 @@ use super::response::Failure;
 use crate::pool::Pool;
 
 /// The longest piece that an executor's thread converts.
-const SHORT_BYTES: usize = 16 * 1024;
+const SHORT_BYTES: usize = grpc::blocks::BLOCK_BYTES;
 
 /// Writes the next piece of a message behind `out`. Whoever drops this while it waits has lost
 /// both.
@@ -21,6 +21,10 @@ pub(super) async fn push(
     mut out: Vec<u8>,
 ) -> Result<(Writer, Vec<u8>), Failure> {
     let is_short = piece.len() <= SHORT_BYTES;
+    if piece.len() == SHORT_BYTES {
+        // A long response comes in blocks of this size. Other connections get a turn between them.
+        tokio::task::yield_now().await;
+    }
     let convert = move || writer.push(&piece, &mut out).map(|()| (writer, out));
     let converted = if is_short { Ok(convert()) } else { pool.run(convert).await };
     converted.ok().and_then(Result::ok).ok_or(Failure::UNEXPECTED_EOF)

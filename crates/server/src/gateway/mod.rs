@@ -54,7 +54,7 @@ const JSON_BYTES_PER_BYTE: usize = 2;
 const BODY_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Bytes of JSON that are sent together.
-const PIECE_BYTES: usize = 64 * 1024;
+const PIECE_BYTES: usize = 16 * 1024;
 
 /// Pieces that wait for the connection.
 const PIECES_AHEAD: usize = 4;

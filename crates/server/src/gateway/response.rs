@@ -75,6 +75,13 @@ impl Failure {
         StatusCode::from_u16(number).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
+    /// Writes it as the last line of a response that has begun.
+    pub(super) fn write_line(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(b"{\"error\":");
+        self.write(Form::Html, out);
+        out.extend_from_slice(b"}\n");
+    }
+
     /// Writes it as JSON.
     pub(super) fn write(&self, form: Form, out: &mut Vec<u8>) {
         out.extend_from_slice(format!("{{\"code\":{}", self.code).as_bytes());

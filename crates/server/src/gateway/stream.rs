@@ -39,6 +39,8 @@ struct ResponseSender {
     head: Option<oneshot::Sender<Head>>,
     pieces: mpsc::Sender<Item>,
     out: Vec<u8>,
+    /// The client has received the start of a line, but not its end.
+    is_line_open: bool,
 }
 
 impl ResponseSender {
@@ -53,14 +55,16 @@ impl ResponseSender {
     /// Sends what was written; false when the client has gone.
     async fn flush(&mut self) -> bool {
         let piece = Bytes::from(std::mem::take(&mut self.out));
+        self.is_line_open = piece.last().map_or(self.is_line_open, |last| *last != b'\n');
         piece.is_empty() || self.pieces.send(Item::Message(piece)).await.is_ok()
     }
 
     /// Ends with a failure.
     async fn fail(mut self, failure: Failure) {
-        self.out.extend_from_slice(b"{\"error\":");
-        failure.write(Form::Html, &mut self.out);
-        self.out.extend_from_slice(b"}\n");
+        if self.is_line_open {
+            self.out.push(b'\n');
+        }
+        failure.write_line(&mut self.out);
         self.set_head(Head::Failed(failure));
         self.flush().await;
     }
@@ -90,8 +94,13 @@ pub(super) async fn serve(
     };
     let (head, first_head) = oneshot::channel();
     let (pieces, body) = mpsc::channel(PIECES_AHEAD);
-    let sender =
-        ResponseSender { pool: api.pool.clone(), head: Some(head), pieces, out: Vec::new() };
+    let sender = ResponseSender {
+        pool: api.pool.clone(),
+        head: Some(head),
+        pieces,
+        out: Vec::new(),
+        is_line_open: false,
+    };
     let called = crate::services::serve(Arc::clone(api), origin, request);
     net::contain::spawn(async move {
         let gone = sender.pieces.clone();

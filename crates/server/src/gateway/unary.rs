@@ -172,31 +172,39 @@ impl Long {
     fn into_body(self, deadline: Option<Instant>) -> Body {
         let (pieces, body) = mpsc::channel(PIECES_AHEAD);
         net::contain::spawn(async move {
-            // The status was sent: a response that ends too early is invalid JSON, so that clients
-            // notice.
-            let _ended = before(deadline, self.send(&pieces)).await;
+            let sent = tokio::select! {
+                sent = before(deadline, self.send(&pieces)) => sent,
+                () = pieces.closed() => return,
+            };
+            // The HTTP status has been sent. The unfinished JSON makes parsers fail, and a last
+            // line names the cause.
+            if let Err(failure) = sent.unwrap_or(Err(Failure::DEADLINE)) {
+                let mut line = vec![b'\n'];
+                failure.write_line(&mut line);
+                drop(pieces.send(Item::Message(line.into())).await);
+            }
         });
         Body::Stream(body)
     }
 
-    /// Sends everything; `None` when it could not.
-    async fn send(self, pieces: &mpsc::Sender<Item>) -> Option<()> {
+    /// Sends everything.
+    async fn send(self, pieces: &mpsc::Sender<Item>) -> Result<(), Failure> {
         let Self { pool, mut messages, mut writer, mut out } = self;
         loop {
             match messages.next().await {
                 Part::Piece(piece) => {
-                    (writer, out) = convert::push(&pool, writer, piece, out).await.ok()?;
+                    (writer, out) = convert::push(&pool, writer, piece, out).await?;
                 }
                 Part::MessageEnd => {}
                 Part::End(ended) => {
-                    ended.ok()?;
-                    writer.end(&mut out).ok()?;
-                    return pieces.send(Item::Message(out.into())).await.ok();
+                    ended?;
+                    writer.end(&mut out).map_err(|_| Failure::UNEXPECTED_EOF)?;
+                    return pieces.send(Item::Message(out.into())).await.map_err(|_| Failure::GONE);
                 }
             }
             if out.len() >= PIECE_BYTES {
                 let piece = std::mem::take(&mut out);
-                pieces.send(Item::Message(piece.into())).await.ok()?;
+                pieces.send(Item::Message(piece.into())).await.map_err(|_| Failure::GONE)?;
             }
         }
     }

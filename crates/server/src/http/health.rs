@@ -93,7 +93,7 @@ async fn read(api: &Arc<Api>) -> Result<(), String> {
 
 /// Fails when a pool has queued jobs and has made no progress for too long.
 fn progress(api: &Api) -> Result<(), String> {
-    for pool in [&api.pool] {
+    for pool in [&api.pool, &api.scans] {
         let stalled = pool.stalled_for();
         if stalled > api.options.capacities.stall_max {
             let (name, seconds) = (pool.name(), stalled.as_secs());

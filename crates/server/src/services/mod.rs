@@ -12,14 +12,14 @@
 //! *Contract.* `server/etcdserver/api/v3rpc` of etcd v3.7.
 
 mod auth;
-mod buffered;
 mod call;
 mod cluster;
+mod compression;
 pub(crate) mod concurrency;
 mod health;
 pub(crate) mod lease;
 mod locks;
-mod long_range;
+mod long_read;
 mod maintenance;
 mod pace;
 mod range;
@@ -127,7 +127,10 @@ async fn unary(
         Ok(response) => {
             call.sent(response.message_bytes());
             call.finish(0);
-            success(response.into_body(encoding), encoding)
+            match compression::body(&call.api, response, encoding).await {
+                Ok(body) => success(body, encoding),
+                Err(status) => failure(&status),
+            }
         }
         Err(status) => {
             call.refused();
@@ -146,14 +149,14 @@ async fn dispatch(
     match call.method {
         Method::Range => {
             let request = call.open(message).await?;
-            range::range(&call.api, &call.caller, &request, encoding == Encoding::Identity).await
+            range::range(&call.api, &call.caller, &request, encoding).await
         }
         Method::Put => call.write::<PutRequest>(message).await,
         Method::DeleteRange => call.write::<DeleteRangeRequest>(message).await,
         Method::Txn => {
             wire::check_depth(&message)?;
             let request = call.open(message).await?;
-            txn::txn(&call.api, &call.caller, request, encoding == Encoding::Identity).await
+            txn::txn(&call.api, &call.caller, request, encoding).await
         }
         // A future is as large as its largest branch: that of the frequent calls stays small.
         _ => {

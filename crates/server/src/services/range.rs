@@ -1,21 +1,15 @@
 //! Reads of keys, short and long.
 //!
-//! ```text
-//!  short:  one slice on the executor's thread      ─► one piece
-//!  longer: on the executor's pool                  ─► pieces, each row copied once
-//!  long:   measured, then read while it is sent ─► `long_range`
-//! ```
-//!
-//! *Invariants.* An executor's thread reads one slice of `SLICE_ROWS` and `SLICE_BYTES` at most for
-//! a request; what is longer goes to the pool.
+//! *Invariants.* An executor's thread reads at most one slice of `SLICE_ROWS` and `SLICE_BYTES` for
+//! a request. Anything longer goes to `long_read`.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use base::Revision;
 use bytes::Bytes;
+use grpc::Status;
 use grpc::encoded::{EncodedResponse, Rows};
-use grpc::{Status, wire};
+use grpc::wire::{self, Encoding};
 use node::requests::Rejected;
 use node::requests::plan::{Streamed, Way};
 use proto::etcdserverpb::RangeRequest;
@@ -23,9 +17,9 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use store::{RangeSummary, ReadError, View};
 use telemetry::trace::slow;
 
+use super::long_read::{self, Chunk, Query};
 use super::stats::ResponseCounts;
 use super::stream::Stream;
-use super::{buffered, long_range};
 use crate::api::Api;
 use crate::auth::Caller;
 
@@ -33,8 +27,10 @@ use crate::auth::Caller;
 const SLICE_ROWS: usize = 128;
 const SLICE_BYTES: usize = 32 * 1024;
 
-/// Rows up to this size need no share of the memory limit.
-pub(super) const SHORT_BYTES: usize = 256 * 1024;
+/// The longest response that is held in memory without a reservation, with and without a memory
+/// limit. Thousands of clients may each leave one unread.
+const SHORT_BYTES_MAX: usize = 256 * 1024;
+const SHORT_BYTES_MAX_LIMITED: usize = 64 * 1024;
 
 /// How often a read of the newest revision is tried again when a compaction overtakes its view.
 pub(super) const NEWER_VIEWS_MAX: usize = 8;
@@ -42,11 +38,10 @@ pub(super) const NEWER_VIEWS_MAX: usize = 8;
 /// Rows of the first response of a stream.
 const STREAM_ROWS_FIRST: i64 = 10;
 
-/// The memory that a stream usually takes: the response that is sent, and the next.
-const STREAM_BYTES: usize = 4 << 20;
-
-/// Field number of `RangeStreamResponse.range_response`.
-const RANGE_RESPONSE: [u32; 1] = [1];
+/// The longest response that may be held in memory without a reservation.
+pub(super) fn short_bytes_max(api: &Api) -> usize {
+    if api.memory.is_limited() { SHORT_BYTES_MAX_LIMITED } else { SHORT_BYTES_MAX }
+}
 
 /// Reads from the newest view; again from a newer one when a compaction overtook it.
 pub(super) fn with_newest_view<T, E>(
@@ -73,16 +68,16 @@ where
     }
 }
 
-/// Serves a range. `is_plain`: the response is not compressed.
+/// Serves a range.
 pub(super) async fn range(
     api: &Arc<Api>,
     caller: &Caller,
     request: &RangeRequest,
-    is_plain: bool,
+    encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
     let way = api.plan(request).await?;
     let asked = Instant::now();
-    let result = range_planned(api, caller, request, way, is_plain).await;
+    let result = range_planned(api, caller, request, way, encoding).await;
     let took = asked.elapsed();
     api.metrics.read_seconds.observe(result.is_ok(), took);
     if took > api.options.live.thresholds.apply() {
@@ -100,14 +95,14 @@ async fn range_planned(
     caller: &Caller,
     request: &RangeRequest,
     way: Way,
-    is_plain: bool,
+    encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
     if way == Way::ConfirmedView {
         api.read_index().await?;
     }
     let began = Instant::now();
     let reader = api.admit_reader(caller, request).await?;
-    let result = read(api, request, is_plain).await;
+    let result = read(api, request, encoding).await;
     reader.check(api, caller, request).await?;
     api.metrics.ranged(result.is_ok(), began.elapsed());
     result
@@ -116,35 +111,23 @@ async fn range_planned(
 async fn read(
     api: &Arc<Api>,
     request: &RangeRequest,
-    is_plain: bool,
+    encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
-    if request.range_end.is_empty() {
-        return with_newest_view(api, |view| read_all(api, view, request));
-    }
-    if in_key_order(request) {
-        let slice = with_newest_view(api, |view| first_slice(api, view, request))?;
-        if let Some(response) = slice {
-            return Ok(response);
-        }
-        if is_plain {
-            return Box::pin(long_range::range(api, request.clone())).await;
-        }
-    }
-    Box::pin(read_complete(api, request, is_plain)).await
-}
-
-/// Reads a response that is complete in memory before it is sent.
-async fn read_complete(
-    api: &Arc<Api>,
-    request: &RangeRequest,
-    is_plain: bool,
-) -> Result<EncodedResponse, Status> {
-    let sort_bytes = buffered::sort_bytes(api, &mut std::iter::once(request)).await?;
-    let read = |allowance| async move {
-        Ok(long_range::find_newest(api, request, allowance).await?.into_response(api))
+    let short = if request.range_end.is_empty() {
+        Some(with_newest_view(api, |view| read_all(api, view, request))?)
+    } else if in_key_order(request) {
+        with_newest_view(api, |view| first_slice(api, view, request))?
+    } else {
+        None
     };
-    let (response, reserved) = buffered::read(api, sort_bytes, is_plain, read).await?;
-    Ok(long_range::hold(response, reserved))
+    // One row may be megabytes long. Without a memory limit it is not worth reading it again.
+    let fits = |response: &EncodedResponse| {
+        !api.memory.is_limited() || response.message_bytes() <= SHORT_BYTES_MAX_LIMITED
+    };
+    if let Some(response) = short.filter(fits) {
+        return Ok(response);
+    }
+    Ok(Box::pin(long_read::read(api, Query::Range(request.clone()), encoding)).await?.response)
 }
 
 /// The complete response.
@@ -161,7 +144,7 @@ fn is_sorted(request: &RangeRequest) -> bool {
 }
 
 /// Whether the rows can be read in the order of the response.
-pub(super) fn in_key_order(request: &RangeRequest) -> bool {
+fn in_key_order(request: &RangeRequest) -> bool {
     let is_filtered = request.min_mod_revision != 0
         || request.max_mod_revision != 0
         || request.min_create_revision != 0
@@ -203,100 +186,33 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
     }
     // The rest is read at the revision of this moment, or at the requested one.
     api.authorize(&stream.call.caller, &asked).await?;
-    let mut request = asked.0;
-    if request.count_only {
-        let reading = Arc::clone(&api);
-        let response = api.scans.run(move || {
-            let began = Instant::now();
-            let result = with_newest_view(&reading, |view| {
-                let RangeSummary { count, .. } = view.range(&request, &mut |_| {})?;
-                let header = reading.member.header(view.revision());
-                Ok::<_, ReadError>(Rows::new().finish_within(
-                    &RANGE_RESPONSE,
-                    Some(&header),
-                    false,
-                    count,
-                ))
-            });
-            reading.metrics.ranged(result.is_ok(), began.elapsed());
-            result
-        });
-        return stream.respond(response.await??).await;
-    }
+    let (mut request, encoding) = (asked.0, stream.encoding());
     let limit = if request.limit == 0 { i64::MAX } else { request.limit };
     request.limit = STREAM_ROWS_FIRST.min(limit);
-    let (mut answered, mut pinned) = (0, None);
-    let (mut bytes, mut reserved) = (0, None);
+    let (mut sent, mut revision) = (0, None);
     loop {
-        let reading = Arc::clone(&api);
-        let chunk = api.pool.run(move || chunk(&reading, request, pinned, answered, limit));
-        let chunk = chunk.await??;
-        let Some(next) = chunk.next else {
-            return stream.respond(chunk.response).await;
+        let began = Instant::now();
+        let query = Query::Chunk(Chunk { request: request.clone(), revision, sent, limit });
+        let found = tokio::select! {
+            biased;
+            found = long_read::read(&api, query, encoding) => found,
+            status = stream.interrupted() => return Err(status),
         };
-        stream.respond(chunk.response).await?;
-        bytes += chunk.bytes;
-        if let (Some(memory), None, true) = (&api.memory, &reserved, bytes > SHORT_BYTES) {
-            reserved = Some(memory.reserve_streamed(STREAM_BYTES).await?);
+        api.metrics.ranged(found.is_ok(), began.elapsed());
+        let found = found?;
+        let bytes = found.response.message_bytes();
+        stream.respond(found.response).await?;
+        let Some(last_key) = found.continues_after else { return Ok(()) };
+        sent += found.rows.iter().sum::<usize>() as i64;
+        let revision = *revision.get_or_insert(found.revision);
+        if request.revision == 0 {
+            request.revision = revision.get();
         }
-        answered += chunk.rows;
-        pinned = Some(chunk.revision);
-        request = next;
-        let size = chunk.bytes;
-        request.limit = adjusted(request.limit, size, api.options.request_bytes_max);
+        request.key = [&last_key[..], &[0]].concat().into();
+        request.limit = adjusted(request.limit, bytes, api.options.request_bytes_max);
         // A negative limit is none in etcd, and one response has everything then.
-        request.limit = request.limit.min(limit - answered);
+        request.limit = request.limit.min(limit - sent);
     }
-}
-
-/// One response of a stream.
-struct Chunk {
-    response: EncodedResponse,
-    rows: i64,
-    bytes: usize,
-    /// The revision of the state when the stream began.
-    revision: Revision,
-    /// The next request; `None` at the end.
-    next: Option<RangeRequest>,
-}
-
-fn chunk(
-    api: &Api,
-    request: RangeRequest,
-    pinned: Option<Revision>,
-    answered: i64,
-    limit: i64,
-) -> Result<Chunk, Status> {
-    let began = Instant::now();
-    let read = with_newest_view(api, |view| {
-        let mut rows = Rows::unbounded();
-        let mut last_row = Vec::new();
-        let summary = view.range(&request, &mut |row| {
-            rows.push(row);
-            last_row.clear();
-            last_row.extend_from_slice(row);
-        })?;
-        Ok::<_, ReadError>((rows, Bytes::from(last_row), summary, view.revision()))
-    });
-    api.metrics.ranged(read.is_ok(), began.elapsed());
-    let (rows, last, summary, view_revision) = read?;
-    let revision = pinned.unwrap_or(view_revision);
-    let (count, bytes) = (i64::try_from(rows.count()).unwrap_or(i64::MAX), rows.bytes());
-    if summary.more && answered + count != limit {
-        let mut next = request;
-        let key = wire::decode::<proto::mvccpb::KeyValue>(&last)?.key;
-        next.key = [&key[..], &[0]].concat().into();
-        if next.revision == 0 {
-            next.revision = revision.get();
-        }
-        let response = rows.finish_within(&RANGE_RESPONSE, None, false, 0);
-        return Ok(Chunk { response, rows: count, bytes, revision, next: Some(next) });
-    }
-    // In the last response, `count` is the number of keys from its first one on.
-    let total = answered + summary.count;
-    let header = api.member.header(revision);
-    let response = rows.finish_within(&RANGE_RESPONSE, Some(&header), summary.more, total);
-    Ok(Chunk { response, rows: count, bytes, revision, next: None })
 }
 
 /// Twice as many rows after a small response, half as many after a large one.

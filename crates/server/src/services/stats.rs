@@ -36,7 +36,7 @@ pub(super) struct ResponseCounts {
 }
 
 impl ResponseCounts {
-    /// Reads the fields of a response; `None` for one that is read while it is sent.
+    /// Reads the fields of a response.
     pub(super) fn of(response: &EncodedResponse) -> Option<Self> {
         let mut counts = Self::default();
         match response {
@@ -53,7 +53,10 @@ impl ResponseCounts {
                     };
                 }
             }
-            EncodedResponse::Long { .. } => return None,
+            EncodedResponse::Long { outline, rows, .. } => {
+                counts.read(outline)?;
+                counts.rows = i64::try_from(*rows).ok()?;
+            }
         }
         Some(counts)
     }

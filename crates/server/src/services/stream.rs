@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::MemberId;
 use bytes::{Bytes, BytesMut};
-use grpc::encoded::{self, EncodedResponse};
+use grpc::encoded::EncodedResponse;
 use grpc::wire::{self, Encoding};
 use grpc::{Item, Status};
 use node::requests::{Code, Rejected};
@@ -29,6 +29,8 @@ pub(super) struct Stream {
     encoding: Encoding,
     items: mpsc::Sender<Item>,
     gathered: BytesMut,
+    /// Only a part of the last message has been sent.
+    is_in_message: bool,
     leaderless: watch::Receiver<u64>,
     phase: watch::Receiver<Phase>,
 }
@@ -40,7 +42,10 @@ impl Stream {
         leaderless.mark_unchanged();
         let phase = call.api.phase.clone();
         let gathered = BytesMut::new();
-        (Self { call, encoding, items, gathered, leaderless, phase }, receiver)
+        (
+            Self { call, encoding, items, gathered, is_in_message: false, leaderless, phase },
+            receiver,
+        )
     }
 
     /// Adds a message that is framed already; it is sent by the next [`Stream::flush`].
@@ -54,7 +59,7 @@ impl Stream {
 
     /// Adds a framed message that is in pieces.
     async fn push_compressed(&mut self, pieces: VecDeque<Bytes>) -> Result<(), Status> {
-        for piece in encoded::compress(pieces).await? {
+        for piece in super::compression::compress(&self.call.api, pieces).await? {
             self.push_bytes(piece).await?;
         }
         Ok(())
@@ -152,8 +157,19 @@ impl Stream {
                 }
                 Ok(())
             }
-            EncodedResponse::Long { .. } => {
-                Err(Status::new(Code::Internal, "a stream has no answer of this kind"))
+            EncodedResponse::Long { mut blocks, bytes, .. } => {
+                self.call.sent(bytes);
+                loop {
+                    match blocks.next().await {
+                        Item::End(ended) => {
+                            self.is_in_message = false;
+                            return ended;
+                        }
+                        Item::Cut(status) => return Err(status),
+                        block => self.send(block).await?,
+                    }
+                    self.is_in_message = true;
+                }
             }
         }
     }
@@ -192,8 +208,17 @@ impl Stream {
             let bytes = self.gathered.split().freeze();
             drop(self.items.send(Item::Message(bytes)).await);
         }
-        drop(self.items.send(Item::End(ended)).await);
+        let end = match ended {
+            Err(status) if self.is_in_message => Item::Cut(status),
+            ended => Item::End(ended),
+        };
+        drop(self.items.send(end).await);
         self.call.finish(code);
+    }
+
+    /// The compression that the client has asked for.
+    pub(super) fn encoding(&self) -> Encoding {
+        self.encoding
     }
 
     /// The id of the member that serves the stream.

@@ -1,33 +1,31 @@
 //! Transactions.
 //!
-//! *Invariants.* An executor's thread reads single keys alone, and `SHORT_BYTES` of them at most.
-//! Anything else is read, and its response encoded, on the pool: writes of the same executor do not
-//! wait for that. A long response of one that only reads is within the memory limit (`buffered`).
+//! *Invariants.* An executor's thread reads only single keys, and only a short response. Anything
+//! else goes to `long_read`, so that writes on the same executor do not wait for it.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use grpc::encoded::{TxnRows, framed_len};
+use grpc::encoded::TxnRows;
+use grpc::wire::Encoding;
 use grpc::{EncodedResponse, Status};
 use node::requests::plan::Way;
-use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{RangeRequest, ResponseHeader, TxnRequest};
+use proto::etcdserverpb::{ResponseHeader, TxnRequest};
 use store::{Counts, TxnError, TxnPart, View, read_txn};
 use telemetry::trace::slow;
 
-use super::buffered::{self, Allowance, Bounded};
-use super::long_range;
-use super::range::{SHORT_BYTES, with_newest_view};
+use super::long_read::{self, Query, txn_ranges};
+use super::range::{short_bytes_max, with_newest_view};
 use super::stats::ResponseCounts;
 use crate::api::Api;
 use crate::auth::Caller;
 
-/// Runs a transaction. `is_plain`: the response is not compressed.
+/// Runs a transaction.
 pub(super) async fn txn(
     api: &Arc<Api>,
     caller: &Caller,
     request: TxnRequest,
-    is_plain: bool,
+    encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
     let way = api.plan(&request).await?;
     if way == Way::Propose {
@@ -35,7 +33,7 @@ pub(super) async fn txn(
         return api.answer::<TxnRequest>(response).map(|response| EncodedResponse::of(&response));
     }
     let asked = Instant::now();
-    let result = read_planned(api, caller, &request, way, is_plain).await;
+    let result = read_planned(api, caller, &request, way, encoding).await;
     let took = asked.elapsed();
     if took > api.options.live.thresholds.apply() {
         let result = result.as_ref().map_err(|status| &*status.message);
@@ -60,94 +58,54 @@ async fn read_planned(
     caller: &Caller,
     request: &TxnRequest,
     way: Way,
-    is_plain: bool,
+    encoding: Encoding,
 ) -> Result<Found, Status> {
     if way == Way::ConfirmedView {
         api.read_index().await?;
     }
     let began = Instant::now();
     let reader = api.admit_reader(caller, request).await?;
-    let result = read(api, request, is_plain).await;
+    let result = read(api, request, encoding).await;
     reader.check(api, caller, request).await?;
     api.metrics.read_txn_seconds.observe(result.is_ok(), began.elapsed());
     result
 }
 
-async fn read(api: &Arc<Api>, request: &TxnRequest, is_plain: bool) -> Result<Found, Status> {
-    if is_short(&api.store.view(), request)
-        && let Bounded::Complete(found) = read_newest(api, request, SHORT_BYTES, &mut |_| {})?
-    {
+async fn read(api: &Arc<Api>, request: &TxnRequest, encoding: Encoding) -> Result<Found, Status> {
+    let mut counts = Counts::default();
+    let short = with_newest_view(api, |view| {
+        counts = Counts::default();
+        is_short(api, view, request)
+            .then(|| read_short(api, view, request, &mut counts))
+            .transpose()
+    });
+    api.metrics.count(counts);
+    if let Some(found) = short? {
         return Ok(found);
     }
-    Box::pin(read_on_pool(api, request, is_plain)).await
+    let found = Box::pin(long_read::read(api, Query::Txn(request.clone()), encoding)).await?;
+    Ok(Found { response: found.response, rows: found.rows })
 }
 
-/// Whether all its ranges are single keys whose rows are known to be few bytes together.
-fn is_short(view: &View, request: &TxnRequest) -> bool {
-    let bytes: Option<usize> = ranges(request).map(|range| view.single_row_bytes(range)).sum();
-    bytes.is_some_and(|bytes| bytes <= SHORT_BYTES)
+/// Whether it looks only at single keys, and its rows are known to be few bytes together.
+fn is_short(api: &Api, view: &View, request: &TxnRequest) -> bool {
+    let bytes: Option<usize> = txn_ranges(request).map(|range| view.single_row_bytes(range)).sum();
+    request.compare.iter().all(|compare| compare.range_end.is_empty())
+        && bytes.is_some_and(|bytes| bytes <= short_bytes_max(api))
 }
 
-async fn read_on_pool(
-    api: &Arc<Api>,
-    request: &TxnRequest,
-    is_plain: bool,
-) -> Result<Found, Status> {
-    let sort_bytes = buffered::sort_bytes(api, &mut ranges(request)).await?;
-    let read = |allowance| {
-        let scans = &api.scans;
-        let (api, request) = (Arc::clone(api), request.clone());
-        let read = move || {
-            let Allowance { bytes_max, memory: _memory } = allowance;
-            read_newest(&api, &request, bytes_max, &mut |_| {})
-        };
-        async { scans.run(read).await? }
-    };
-    let (found, reserved) = buffered::read(api, sort_bytes, is_plain, read).await?;
-    Ok(Found { response: long_range::hold(found.response, reserved), ..found })
-}
-
-/// Reads from the newest view, and holds no row begun after `bytes_max`. `note` gets the bytes of
-/// each.
-fn read_newest(
+fn read_short(
     api: &Api,
+    view: &View,
     request: &TxnRequest,
-    bytes_max: usize,
-    note: &mut dyn FnMut(usize),
-) -> Result<Bounded<Found>, Status> {
-    let mut counts = Counts::default();
-    let found = with_newest_view(api, |view| {
-        counts = Counts::default();
-        let (mut rows, mut bytes, mut is_complete) = (TxnRows::default(), 0, true);
-        let header = ResponseHeader { revision: view.revision().get(), ..Default::default() };
-        let succeeded = read_txn(view, request, &mut counts, &mut |part| match part {
-            TxnPart::Row(row) => {
-                is_complete = bytes < bytes_max;
-                if is_complete {
-                    rows.push(row);
-                }
-                bytes += framed_len(row.len());
-                note(row.len());
-            }
-            TxnPart::End(summary) => rows.end_range(&header, summary.more, summary.count),
-        })?;
-        if !is_complete {
-            return Ok(Bounded::TooLong(bytes));
-        }
-        let (response, rows) = rows.finish(&api.member.header(view.revision()), succeeded);
-        Ok::<_, TxnError>(Bounded::Complete(Found { response, rows }))
-    });
-    // What is read again counts then.
-    if !matches!(found, Ok(Bounded::TooLong(_))) {
-        api.metrics.count(counts);
-    }
-    found
-}
-
-/// The ranges of both branches.
-fn ranges(request: &TxnRequest) -> impl Iterator<Item = &RangeRequest> + Send {
-    request.success.iter().chain(&request.failure).filter_map(|op| match &op.request {
-        Some(Request::RequestRange(range)) => Some(range),
-        _ => None,
-    })
+    counts: &mut Counts,
+) -> Result<Found, TxnError> {
+    let mut rows = TxnRows::default();
+    let header = ResponseHeader { revision: view.revision().get(), ..Default::default() };
+    let succeeded = read_txn(view, request, counts, &mut |part| match part {
+        TxnPart::Row(row) => rows.push(row),
+        TxnPart::End(summary) => rows.end_range(&header, summary.more, summary.count),
+    })?;
+    let (response, rows) = rows.finish(&api.member.header(view.revision()), succeeded);
+    Ok(Found { response, rows })
 }

@@ -31,6 +31,7 @@ mod range;
 mod recent;
 pub(crate) mod row;
 pub(crate) mod run;
+mod selection;
 mod sort;
 mod sparse;
 mod timeline;
@@ -45,7 +46,8 @@ pub use pieces::{RangeChunk, Resume};
 pub use range::RangeSummary;
 pub use revision::RevKey;
 pub use row::Parts;
-pub use txn::{TxnError, TxnPart, is_read_only, read_txn, read_txn_message};
+pub use selection::{Allowance, Cursor, RowSource, Selection};
+pub use txn::{TxnError, TxnPart, is_read_only, read_txn, read_txn_message, select_txn};
 pub use view::{Change, View};
 
 pub(crate) use view::Core;

@@ -1,12 +1,8 @@
-//! Long reads in key order, piece by piece: each from a view of its own, and the length of the rest
-//! before it is read.
+//! Reads in key order that stop after a bounded amount of work, and estimates of that work.
 //!
-//! *Invariants.*
-//! 1. All pieces are read at one revision: ask for it, or use the same view until the end.
-//! 2. [`View::measure`] and [`View::range_chunk`] agree to the byte on what is left. The lengths of
-//!    rows that are the newest of their keys are in the index; other rows are read for them.
+//! *Invariants.* All chunks of a read are read at one revision: ask for it, or use the same view.
 //!
-//! *Absent.* Order, filters and `count_only` of a request: nobody looks at them here.
+//! *Absent.* Order, filters and `count_only` in chunks. Long responses use `selection`.
 
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
@@ -14,7 +10,7 @@ use proto::etcdserverpb::RangeRequest;
 use super::count;
 use super::index::{self, VISIT_MAX};
 use super::key_index::Found;
-use super::range::{Plan, RangeSummary, make_or_strip, stored};
+use super::range::{Order, Plan, has_filters, make_or_strip, stored};
 use super::view::View;
 use crate::backend::Reader;
 use crate::error::ReadError;
@@ -141,6 +137,17 @@ impl View {
         Ok(count::skip(&self.core.index, &request.key, plan.end, plan.at, rows + 1)?.keys > rows)
     }
 
+    /// About how many keys a read has to look at, up to `max`. No row is read.
+    pub fn keys_to_visit(&self, request: &RangeRequest, max: usize) -> Result<usize, ReadError> {
+        let plan = Plan::new(request, self.read_at(request.revision)?);
+        if request.count_only || request.range_end.is_empty() {
+            return Ok(1);
+        }
+        let stops_at_limit = plan.order == Order::ByKey && !has_filters(request);
+        let max = plan.limit.filter(|_| stops_at_limit).map_or(max, |limit| limit.min(max));
+        Ok(count::skip(&self.core.index, &request.key, plan.end, plan.at, max)?.keys)
+    }
+
     /// The bytes of the row that a read of a single key has, if the index knows them.
     pub fn single_row_bytes(&self, request: &RangeRequest) -> Option<usize> {
         if !request.range_end.is_empty() {
@@ -218,42 +225,6 @@ impl View {
             Some(Page { first, rows, next }) => self.count_behind(&plan, first, *rows, next),
             None => self.count(&request.key, &request.range_end, plan.at),
         }
-    }
-
-    /// Shows the lengths of the rows that are left of a read, and sums it up as a whole.
-    pub fn measure(
-        &self,
-        request: &RangeRequest,
-        resume: &Resume,
-        show: &mut dyn FnMut(usize),
-    ) -> Result<RangeSummary, ReadError> {
-        let plan = Plan::new(request, self.read_at(request.revision)?);
-        let mut rows = self.rows(&plan);
-        let (mut count, mut from) = (resume.rows, Some(resume.key.clone()));
-        while let Some(start) = from {
-            let (mut known, mut visited, mut cut) = (Vec::new(), Visited::default(), None);
-            from = self.visit_piece(&plan, &start, |key, found| {
-                if plan.limit.is_some_and(|limit| count as usize >= limit) {
-                    cut = Some(Box::<[u8]>::from(key));
-                    return false;
-                }
-                count += 1;
-                match rows.known_bytes(key, &found) {
-                    Some(bytes) => known.push(bytes),
-                    None => visited.push(key, found),
-                }
-                true
-            })?;
-            known.into_iter().for_each(&mut *show);
-            for (key, found) in visited.iter() {
-                show(rows.read(key, found, <[u8]>::len)?);
-            }
-            if let Some(key) = cut {
-                let count = self.count_behind(&plan, &resume.first, count, &key)?;
-                return Ok(RangeSummary { count, more: true });
-            }
-        }
-        Ok(RangeSummary { count, more: false })
     }
 }
 

@@ -3,7 +3,7 @@
 //! ```text
 //!  index ──(revisions of one hold of the lock)──► rows ──► sink         key order: streamed
 //!  index ──(revisions, the best so far)──► sort, cut ──► rows ──► sink  any other order: `sort`
-//!  index ──(lengths of rows)──► what is left of a long answer           `chunk`
+//!  either of them ──(revisions and lengths of rows)──► `selection`      long responses
 //! ```
 //!
 //! *Invariants.*
@@ -46,6 +46,8 @@ pub struct RangeSummary {
 pub(super) enum Answer<'a> {
     Stored(Bytes),
     Made(&'a [u8]),
+    /// The length of a stored row that [`Plan::skips_rows`] has left unread.
+    Unread(usize),
 }
 
 impl AsRef<[u8]> for Answer<'_> {
@@ -53,11 +55,13 @@ impl AsRef<[u8]> for Answer<'_> {
         match self {
             Self::Stored(bytes) => bytes,
             Self::Made(bytes) => bytes,
+            Self::Unread(_) => &[],
         }
     }
 }
 
-pub(super) type Sink<'a> = dyn FnMut(Answer<'_>) -> Result<(), ReadError> + 'a;
+/// Takes each row with its revision.
+pub(super) type Sink<'a> = dyn FnMut(RevKey, Answer<'_>) -> Result<(), ReadError> + 'a;
 
 /// A request, understood.
 #[derive(Clone, Copy)]
@@ -67,6 +71,8 @@ pub(super) struct Plan<'a> {
     pub(super) at: Revision,
     /// Rows are made from the index, as far as it knows what is in them.
     pub(super) from_index: bool,
+    /// Stored rows are not read if the index knows their length.
+    pub(super) skips_rows: bool,
     /// The limit, when there is one.
     pub(super) limit: Option<usize>,
     /// Keys that have not changed since are filtered out.
@@ -106,6 +112,7 @@ impl<'a> Plan<'a> {
             end: End::of(&request.range_end),
             at,
             from_index: request.keys_only && !by_value,
+            skips_rows: false,
             limit: usize::try_from(request.limit).ok().filter(|limit| *limit > 0),
             // A key was created no later than it was changed.
             since: Revision(request.min_mod_revision.max(request.min_create_revision)),
@@ -154,7 +161,11 @@ pub(super) fn make_or_strip(
 }
 
 /// Encodes a stored row without its value.
-fn strip(reader: &mut Reader<'_>, at: RevKey, out: &mut Vec<u8>) -> Result<(), ReadError> {
+pub(super) fn strip(
+    reader: &mut Reader<'_>,
+    at: RevKey,
+    out: &mut Vec<u8>,
+) -> Result<(), ReadError> {
     let row = stored(reader, at)?;
     let parts = Parts::read(&row).ok_or(Damage::RowMalformed(at))?;
     Parts { value: &[], ..parts }.write(out);
@@ -167,7 +178,9 @@ enum Row {
     /// Stored, and to be answered without its value.
     Stripped(RevKey),
     /// Made already, up to this place.
-    Made(usize),
+    Made(RevKey, usize),
+    /// Stored with this length, and not to be read.
+    Unread(RevKey, usize),
 }
 
 /// What one hold of the index's lock brought.
@@ -180,11 +193,14 @@ struct Piece {
 impl Piece {
     fn add(&mut self, plan: &Plan<'_>, key: &[u8], found: &Found) {
         self.rows.push(match (plan.from_index, found.is_leased) {
-            (false, _) => Row::Stored(found.modified),
+            (false, _) => match plan.skips_rows.then(|| found.row_bytes(key)).flatten() {
+                Some(bytes) => Row::Unread(found.modified, bytes),
+                None => Row::Stored(found.modified),
+            },
             (true, true) => Row::Stripped(found.modified),
             (true, false) => {
                 make(key, found, &mut self.made);
-                Row::Made(self.made.len())
+                Row::Made(found.modified, self.made.len())
             }
         });
     }
@@ -195,19 +211,20 @@ impl Piece {
         if self.rows.len() > 1 {
             reader.expect(self.rows.iter().filter_map(|row| match row {
                 Row::Stored(at) | Row::Stripped(at) => Some(*at),
-                Row::Made(_) => None,
+                Row::Made(..) | Row::Unread(..) => None,
             }));
         }
         for row in self.rows.drain(..) {
             match row {
-                Row::Stored(at) => sink(Answer::Stored(stored(reader, at)?))?,
+                Row::Stored(at) => sink(at, Answer::Stored(stored(reader, at)?))?,
                 Row::Stripped(at) => {
                     stripped.clear();
                     strip(reader, at, &mut stripped)?;
-                    sink(Answer::Made(&stripped))?;
+                    sink(at, Answer::Made(&stripped))?;
                 }
-                Row::Made(end) => {
-                    sink(Answer::Made(&self.made[start..end]))?;
+                Row::Unread(at, bytes) => sink(at, Answer::Unread(bytes))?,
+                Row::Made(at, end) => {
+                    sink(at, Answer::Made(&self.made[start..end]))?;
                     start = end;
                 }
             }
@@ -230,7 +247,7 @@ impl View {
         request: &RangeRequest,
         sink: &mut dyn FnMut(&[u8]),
     ) -> Result<RangeSummary, ReadError> {
-        self.answers(request, &mut |answer| {
+        self.answers(request, &mut |_, answer| {
             sink(answer.as_ref());
             Ok(())
         })
@@ -241,15 +258,23 @@ impl View {
         request: &RangeRequest,
         sink: &mut Sink<'_>,
     ) -> Result<RangeSummary, ReadError> {
-        let plan = Plan::new(request, self.read_at(request.revision)?);
+        self.execute(&Plan::new(request, self.read_at(request.revision)?), sink)
+    }
+
+    pub(super) fn execute(
+        &self,
+        plan: &Plan<'_>,
+        sink: &mut Sink<'_>,
+    ) -> Result<RangeSummary, ReadError> {
+        let request = plan.request;
         if request.count_only {
             let count = self.count(&request.key, &request.range_end, plan.at)?;
             return Ok(RangeSummary { count, more: false });
         }
         match plan.order {
-            Order::ByKey => self.in_key_order(&plan, sink),
+            Order::ByKey => self.in_key_order(plan, sink),
             Order::Sorted { target, descend, limit_first } => {
-                self.sorted(&plan, target, descend, limit_first, sink)
+                self.sorted(plan, target, descend, limit_first, sink)
             }
         }
     }
@@ -352,6 +377,7 @@ impl View {
             index::visit(&self.core.index, from, plan.end, plan.at, show)?;
             return Ok(None);
         }
+        self.report_progress();
         Ok(index::visit_once(&self.core.index, from, plan.end, plan.at, plan.since, show)?)
     }
 }

@@ -31,10 +31,18 @@ const ROWS_MIN: usize = 4;
 /// A row that waits for the sort.
 struct Candidate {
     found: Found,
-    /// Only when the row will be made from the index.
-    key: Box<[u8]>,
-    /// Only when the sort is by value.
-    row: Bytes,
+    /// The row in a sort by value, the key if the row is made from the index, otherwise empty.
+    data: Bytes,
+    /// The length of the stored row, if the index knows it.
+    row_bytes: Option<u32>,
+}
+
+impl Candidate {
+    fn new(plan: &Plan<'_>, key: &[u8], found: Found) -> Self {
+        let data = if plan.from_index { Bytes::copy_from_slice(key) } else { Bytes::new() };
+        let row_bytes = found.row_bytes(key).and_then(|bytes| u32::try_from(bytes).ok());
+        Self { found, data, row_bytes }
+    }
 }
 
 /// What a sort begins with.
@@ -59,16 +67,16 @@ impl Packer {
     /// Takes in the candidates that were added since the last call.
     fn pack(&mut self, candidates: &mut [Candidate]) {
         while self.loose.end < candidates.len() {
-            self.bytes += candidates[self.loose.end].row.len();
+            self.bytes += candidates[self.loose.end].data.len();
             self.loose.end += 1;
             if self.bytes < mapped::HEAP_BYTES_MAX {
                 continue;
             }
             let loose = &mut candidates[self.loose.clone()];
-            let rows: Vec<&[u8]> = loose.iter().map(|candidate| &candidate.row[..]).collect();
+            let rows: Vec<&[u8]> = loose.iter().map(|candidate| &candidate.data[..]).collect();
             let mut block = mapped::concat(&rows);
             for candidate in loose {
-                candidate.row = block.split_to(candidate.row.len());
+                candidate.data = block.split_to(candidate.data.len());
             }
             (self.loose.start, self.bytes) = (self.loose.end, 0);
         }
@@ -111,7 +119,8 @@ impl View {
             let mut piece = Vec::new();
             from = self.visit_piece(&plan, &start, |key, found| {
                 if plan.passes(&found) {
-                    let bytes = if by_value { found.row_bytes(key) } else { Some(key.len()) };
+                    let key_bytes = if plan.from_index { key.len() } else { 0 };
+                    let bytes = if by_value { found.row_bytes(key) } else { Some(key_bytes) };
                     piece.push((bytes, found.modified));
                 }
                 keys + piece.len() < keys_max
@@ -119,8 +128,8 @@ impl View {
             for (bytes, at) in piece {
                 let bytes =
                     bytes.map_or_else(|| stored(&mut reader, at).map(|row| row.len()), Ok)?;
-                // A stable sort needs room for a second list.
-                let bytes = bytes + 2 * size_of::<Candidate>();
+                // A stable sort needs room for half as many again.
+                let bytes = bytes + 3 * size_of::<Candidate>() / 2;
                 (keys, all, largest) = (keys + 1, all + bytes, bytes.max(largest));
             }
         }
@@ -167,7 +176,7 @@ impl View {
         let Some(latest) = recent::latest(index, start, plan.end, plan.at, max, rank)? else {
             return Ok(None);
         };
-        let candidate = |(key, found)| Candidate { found, key, row: Bytes::new() };
+        let candidate = |(key, found): (Box<[u8]>, _)| Candidate::new(plan, &key, found);
         let candidates: Vec<_> = latest.into_iter().map(candidate).collect();
         let count = self.count_from(start, plan.end, plan.at)?;
         Ok(Some(Gathered { more: candidates.len() > limit, candidates, count }))
@@ -198,17 +207,17 @@ impl View {
                 }
                 count += 1;
                 if plan.passes(&found) {
-                    let key = if plan.from_index { key.into() } else { Box::default() };
-                    piece.push(Candidate { found, key, row: Bytes::new() });
+                    piece.push(Candidate::new(plan, key, found));
                     passed += 1;
                 }
                 true
             })?;
             for mut candidate in piece.drain(..) {
                 if by_value {
+                    self.report_progress();
                     // Copied, or it would hold its page.
                     let row = stored(&mut reader, candidate.found.modified)?;
-                    candidate.row = Bytes::copy_from_slice(&row);
+                    candidate.data = Bytes::copy_from_slice(&row);
                 }
                 candidates.push(candidate);
                 if let Some(best) = plan.limit.filter(|_| candidates.len() >= held) {
@@ -251,18 +260,21 @@ impl View {
         let cut = plan.limit.unwrap_or(usize::MAX);
         let mut made = Vec::new();
         for candidate in candidates.into_iter().take(cut) {
+            let at = candidate.found.modified;
             made.clear();
             if plan.from_index {
-                make_or_strip(&mut reader, &candidate.key, &candidate.found, &mut made)?;
-                sink(Answer::Made(&made))?;
+                make_or_strip(&mut reader, &candidate.data, &candidate.found, &mut made)?;
+                sink(at, Answer::Made(&made))?;
             } else if by_value && plan.request.keys_only {
                 let parts = value_of(&candidate)?;
                 Parts { value: &[], ..parts }.write(&mut made);
-                sink(Answer::Made(&made))?;
+                sink(at, Answer::Made(&made))?;
             } else if by_value {
-                sink(Answer::Stored(candidate.row))?;
+                sink(at, Answer::Stored(candidate.data))?;
+            } else if let Some(bytes) = candidate.row_bytes.filter(|_| plan.skips_rows) {
+                sink(at, Answer::Unread(bytes as usize))?;
             } else {
-                sink(Answer::Stored(stored(&mut reader, candidate.found.modified)?))?;
+                sink(at, Answer::Stored(stored(&mut reader, at)?))?;
             }
         }
         Ok(RangeSummary { count, more })
@@ -271,7 +283,7 @@ impl View {
 
 fn value_of(candidate: &Candidate) -> Result<Parts<'_>, ReadError> {
     let damage = Damage::RowMalformed(candidate.found.modified);
-    Parts::read(&candidate.row).ok_or_else(|| damage.into())
+    Parts::read(&candidate.data).ok_or_else(|| damage.into())
 }
 
 /// Whether a sort leaves the order of keys, or turns it round.
@@ -315,8 +327,8 @@ fn sort(candidates: &mut [Candidate], target: i32, descend: bool) -> Result<(), 
                 value_of(candidate)?;
             }
             let value = |candidate: &Candidate| {
-                let parts = Parts::read(&candidate.row).unwrap_or_default();
-                candidate.row.slice_ref(parts.value)
+                let parts = Parts::read(&candidate.data).unwrap_or_default();
+                candidate.data.slice_ref(parts.value)
             };
             if descend {
                 candidates.sort_by_cached_key(|candidate| std::cmp::Reverse(value(candidate)));

@@ -26,6 +26,7 @@ use proto::mvccpb::KeyValue;
 use super::index::{self, End};
 use super::range::{Answer, RangeSummary};
 use super::row::Parts;
+use super::selection::{Allowance, Selection};
 use super::view::View;
 use crate::error::{ApplyError, Damage, ReadError};
 use crate::lease::Lessor;
@@ -66,17 +67,46 @@ pub fn read_txn(
     counts: &mut Counts,
     sink: &mut dyn FnMut(TxnPart<'_>),
 ) -> Result<bool, TxnError> {
+    for_each_range(view, request, counts, &mut |range| {
+        let summary = view.range(range, &mut |row| sink(TxnPart::Row(row)))?;
+        sink(TxnPart::End(summary));
+        Ok(())
+    })
+}
+
+/// Like [`read_txn`], but only selects the rows of each range.
+pub fn select_txn(
+    view: &View,
+    request: &TxnRequest,
+    counts: &mut Counts,
+    allowance: &mut Allowance,
+) -> Result<(bool, Vec<Selection>), TxnError> {
+    let mut selections = Vec::new();
+    let succeeded = for_each_range(view, request, counts, &mut |range| {
+        selections.push(view.select(range, allowance)?);
+        Ok(())
+    })?;
+    Ok((succeeded, selections))
+}
+
+/// Evaluates the compares, checks the ranges of the chosen branch, and calls `read` for each.
+fn for_each_range(
+    view: &View,
+    request: &TxnRequest,
+    counts: &mut Counts,
+    read: &mut dyn FnMut(&RangeRequest) -> Result<(), ReadError>,
+) -> Result<bool, TxnError> {
     let mut pass = Counts::default();
-    let succeeded = read_txn_in(view, request, &mut pass, sink);
+    let succeeded = for_each_range_in(view, request, &mut pass, read);
     counts.add(pass);
     succeeded
 }
 
-fn read_txn_in(
+fn for_each_range_in(
     view: &View,
     request: &TxnRequest,
     pass: &mut Counts,
-    sink: &mut dyn FnMut(TxnPart<'_>),
+    read: &mut dyn FnMut(&RangeRequest) -> Result<(), ReadError>,
 ) -> Result<bool, TxnError> {
     assert!(is_read_only(request), "only ranges can be answered from a view");
     let path = Path::decide(view, request)?;
@@ -90,8 +120,7 @@ fn read_txn_in(
     for op in ops {
         if let Some(Request::RequestRange(range)) = &op.request {
             pass.ranges += 1;
-            let summary = view.range(range, &mut |row| sink(TxnPart::Row(row)))?;
-            sink(TxnPart::End(summary));
+            read(range)?;
         }
     }
     Ok(path.succeeded)
@@ -136,10 +165,10 @@ pub(super) fn range_response(
     request: &RangeRequest,
 ) -> Result<RangeResponse, ReadError> {
     let mut kvs = Vec::new();
-    let summary = view.answers(request, &mut |answer| {
+    let summary = view.answers(request, &mut |_, answer| {
         let decoded = match answer {
             Answer::Stored(bytes) => proto::decode::<KeyValue>(bytes),
-            Answer::Made(bytes) => proto::decode::<KeyValue>(bytes),
+            made => proto::decode::<KeyValue>(made.as_ref()),
         };
         kvs.push(decoded.map_err(|_| malformed(&request.key))?);
         Ok(())
@@ -296,6 +325,7 @@ fn holds(view: &View, compare: &Compare) -> Result<bool, ReadError> {
     let (mut any, mut all) = (false, true);
     let mut rows = Vec::new();
     let end = End::of(&compare.range_end);
+    view.report_progress();
     index::visit(&view.core.index, &compare.key, end, view.revision(), |_, found| {
         any = true;
         if needs_row {
@@ -319,6 +349,7 @@ fn holds(view: &View, compare: &Compare) -> Result<bool, ReadError> {
     }
     let mut reader = view.tables.reader();
     for at in rows {
+        view.report_progress();
         let row = reader.row(at)?.ok_or(Damage::RowMissing(at))?;
         let parts = Parts::read(&row).ok_or(Damage::RowMalformed(at))?;
         if !satisfies(compare, &parts) {

@@ -36,6 +36,7 @@ pub struct View {
     compacted: Revision,
     /// The newest compaction whose rows are gone (or hidden until the next commit).
     swept: Revision,
+    on_progress: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
 /// One change, for watchers.
@@ -92,7 +93,18 @@ impl View {
             swept <= compacted && compacted <= revision,
             "{swept} <= {compacted} <= {revision}"
         );
-        Self { core, tables, revision, compacted, swept }
+        Self { core, tables, revision, compacted, swept, on_progress: None }
+    }
+
+    /// The same view. Its long reads call `on_progress` regularly, to show that they are not stuck.
+    pub fn with_progress(&self, on_progress: Arc<dyn Fn() + Send + Sync>) -> Self {
+        Self { on_progress: Some(on_progress), ..self.clone() }
+    }
+
+    pub(super) fn report_progress(&self) {
+        if let Some(report) = &self.on_progress {
+            report();
+        }
     }
 
     /// This view as a transaction at `revision` sees it while it writes.

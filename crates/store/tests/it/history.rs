@@ -1,6 +1,8 @@
 //! Random histories, applied to the store and to the naive model, with commits, crashes and
 //! slices of compactions in between.
 
+use std::collections::VecDeque;
+
 use arbtest::arbitrary::{Result, Unstructured};
 use arbtest::arbtest;
 use base::{MemberId, Revision};
@@ -15,7 +17,7 @@ use proto::etcdserverpb::{
     TxnRequest, TxnResponse,
 };
 use proto::mvccpb::KeyValue;
-use store::{ApplyError, ReadError, Response, StoreOptions, View};
+use store::{Allowance, ApplyError, Cursor, RangeSummary, ReadError, Response, StoreOptions, View};
 
 use crate::member::Member;
 use crate::model::Model;
@@ -399,15 +401,6 @@ fn chunks_of_a_read_put_together_are_the_read() {
                 .expect("readable");
             assert!(chunk.rows <= max_rows);
             let Some(next) = chunk.resume else { break chunk.more };
-            let mut lengths = vec![];
-            let summary =
-                view.measure(&request, &next, &mut |row| lengths.push(row)).expect("readable");
-            assert_eq!((summary.count, summary.more), (complete.count, complete.more));
-            lengths.sort_unstable();
-            let mut left: Vec<_> =
-                complete.kvs[kvs.len()..].iter().map(Message::encoded_len).collect();
-            left.sort_unstable();
-            assert_eq!(lengths, left);
             resume = Some(next);
         };
         assert_eq!((kvs, more), (complete.kvs, complete.more));
@@ -415,6 +408,51 @@ fn chunks_of_a_read_put_together_are_the_read() {
     })
     .size_min(2_000)
     .size_max(8_000)
+    .budget_ms(1_000);
+}
+
+/// Any range is selected at some moment, and read later in small steps, whatever happens between.
+#[test]
+fn a_selection_reads_the_same_after_writes_and_compactions() {
+    arbtest(|u| {
+        let options = StoreOptions { compaction_batch: 3, ..StoreOptions::default() };
+        let (mut member, mut model) = (Member::new(options), Model::new());
+        let mut open = vec![];
+        for _ in 0..u.arbitrary_len::<[u8; 24]>()?.min(150) {
+            step_without_restart(u, &mut member, &mut model)?;
+            let (view, request) = (member.view(), range(u, &model)?);
+            if let Ok(expected) = model.range(&request, model.revision) {
+                let inline_bytes = u.int_in_range(0..=40)?;
+                let select = |bytes| {
+                    view.select(&request, &mut Allowance { bytes, inline_bytes }).expect("readable")
+                };
+                let needed = select(0).memory_bytes();
+                assert_eq!(select(needed.saturating_sub(1)).is_complete(), needed == 0);
+                let selection = select(needed);
+                let RangeSummary { count, more } = selection.summary;
+                assert_eq!((count, more), (expected.count, expected.more), "{request:?}");
+                let bytes = expected.kvs.iter().map(|kv| kv.encode_length_delimited_to_vec().len());
+                assert_eq!(selection.delimited_bytes, bytes.sum::<usize>());
+                let source = view.row_source([&selection].into_iter());
+                open.push((selection, source, Cursor::default(), VecDeque::from(expected.kvs)));
+            }
+            for (selection, source, cursor, expected) in &mut open {
+                source.follow(&view);
+                if u.ratio(1, 4)? {
+                    let (from, mut found) = (*cursor, None);
+                    let mut one = |row: &[u8], behind| {
+                        (found, *cursor) = (Some(KeyValue::decode(row).expect("a row")), behind);
+                        false
+                    };
+                    source.read(selection, from, &mut one).expect("readable");
+                    assert_eq!(found, expected.pop_front());
+                }
+            }
+        }
+        Ok(())
+    })
+    .size_min(4_000)
+    .size_max(20_000)
     .budget_ms(1_000);
 }
 

@@ -155,7 +155,10 @@ impl<B: http_body::Body<Data = Bytes> + Unpin> Sending<B> {
                         self.is_last = self.body.is_end_stream();
                     }
                     Err(frame) => {
-                        connection.finish(stream, frame.into_trailers().ok().as_ref());
+                        match frame.trailers_ref().and_then(crate::status::reset_reason) {
+                            Some(reason) => connection.abort(stream, reason),
+                            None => connection.finish(stream, frame.trailers_ref()),
+                        }
                         return Progress::Done;
                     }
                 },

@@ -28,6 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::stream::Stream;
 use crate::damage::DamageReporter;
+use crate::memory::Purpose;
 use producer::{Piece, Producer};
 
 /// Pieces that wait for the connection.
@@ -78,9 +79,10 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
         turn = api.snapshots.acquire() => turn,
         status = stream.interrupted() => return Err(status),
     };
-    let _memory = match &api.memory {
-        Some(memory) => Some(memory.reserve_streamed(MEMORY_BYTES).await?),
-        None => None,
+    let _memory = tokio::select! {
+        biased;
+        memory = api.memory.reserve(Purpose::Snapshot, MEMORY_BYTES) => memory?,
+        status = stream.interrupted() => return Err(status),
     };
     let began = Instant::now();
     let view = api.member.commit_now().await?;

@@ -1,0 +1,163 @@
+//! A queue of blocks of a long message, which the sender can take back.
+//!
+//! A response that can be read again does not have to occupy memory while its client is not
+//! reading. The sender fills the queue only when the receiver asks for more, and empties it again
+//! when the memory is needed elsewhere.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use node::requests::Code;
+use parking_lot::Mutex;
+
+use crate::body::Item;
+use crate::status::Status;
+
+/// The unit in which a connection takes a long message: the usual size of an HTTP/2 frame.
+pub const BLOCK_BYTES: usize = 16 * 1024;
+
+#[derive(Debug, Default)]
+struct State {
+    blocks: VecDeque<Bytes>,
+    /// The status that follows the blocks, if they are the last.
+    end: Option<Result<(), Status>>,
+    /// Set while the receiver waits for blocks.
+    receiver: Option<Waker>,
+    sender: Option<Waker>,
+    /// One of the two ends was dropped.
+    is_closed: bool,
+}
+
+/// The end that produces blocks.
+#[derive(Debug)]
+pub struct BlockSender(Arc<Mutex<State>>);
+
+/// The end that the connection reads.
+#[derive(Debug)]
+pub struct BlockReceiver {
+    state: Arc<Mutex<State>>,
+    has_begun: bool,
+}
+
+/// An empty queue.
+pub fn channel() -> (BlockSender, BlockReceiver) {
+    let state = Arc::new(Mutex::new(State::default()));
+    (BlockSender(Arc::clone(&state)), BlockReceiver { state, has_begun: false })
+}
+
+impl BlockSender {
+    /// Waits until the receiver has taken everything and asks for more, or is gone.
+    pub async fn wanted(&self) {
+        self.wait(|state| state.receiver.is_some() || state.is_closed).await;
+    }
+
+    /// Waits until the receiver is gone.
+    pub async fn closed(&self) {
+        self.wait(|state| state.is_closed).await;
+    }
+
+    /// Whether the receiver is gone.
+    pub fn is_closed(&self) -> bool {
+        self.0.lock().is_closed
+    }
+
+    async fn wait(&self, is_ready: impl Fn(&State) -> bool) {
+        poll_fn(|context| {
+            let mut state = self.0.lock();
+            if is_ready(&state) {
+                return Poll::Ready(());
+            }
+            state.sender = Some(context.waker().clone());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Queues blocks, and the status of the call if they are the last.
+    pub fn push(&self, mut blocks: VecDeque<Bytes>, end: Option<Result<(), Status>>) {
+        let mut state = self.0.lock();
+        state.blocks.append(&mut blocks);
+        state.end = end;
+        wake(state.receiver.take());
+    }
+
+    /// Drops the blocks that the receiver has not taken, and returns their length. If there were
+    /// any, the status that followed them is dropped too.
+    pub fn take_back(&self) -> usize {
+        let mut state = self.0.lock();
+        let blocks = std::mem::take(&mut state.blocks);
+        if !blocks.is_empty() {
+            state.end = None;
+        }
+        drop(state);
+        blocks.iter().map(Bytes::len).sum()
+    }
+}
+
+impl BlockReceiver {
+    /// The next block, or the status.
+    pub async fn next(&mut self) -> Item {
+        poll_fn(|context| self.poll_next(context)).await
+    }
+
+    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Item> {
+        let mut state = self.state.lock();
+        if let Some(block) = state.blocks.pop_front() {
+            self.has_begun = true;
+            return Poll::Ready(Item::Message(block));
+        }
+        let abandoned = || Err(Status::new(Code::Internal, "etcdserver: the response was cut off"));
+        match state.end.take().or_else(|| state.is_closed.then(abandoned)) {
+            Some(Err(status)) if self.has_begun => return Poll::Ready(Item::Cut(status)),
+            Some(end) => return Poll::Ready(Item::End(end)),
+            None => {}
+        }
+        state.receiver = Some(context.waker().clone());
+        wake(state.sender.take());
+        Poll::Pending
+    }
+}
+
+impl Drop for BlockSender {
+    fn drop(&mut self) {
+        let mut state = self.0.lock();
+        state.is_closed = true;
+        wake(state.receiver.take());
+    }
+}
+
+impl Drop for BlockReceiver {
+    fn drop(&mut self) {
+        let mut state = self.state.lock();
+        state.is_closed = true;
+        wake(state.sender.take());
+    }
+}
+
+fn wake(waker: Option<Waker>) {
+    if let Some(waker) = waker {
+        waker.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn blocks_that_were_taken_back_are_not_followed_by_success() {
+        let (sender, mut receiver) = channel();
+        sender.push(["a", "bc", "def"].map(Bytes::from).into(), Some(Ok(())));
+        assert!(matches!(receiver.next().await, Item::Message(block) if block == "a"));
+        assert_eq!(sender.take_back(), 5);
+        let refill = async {
+            sender.wanted().await;
+            drop(sender);
+        };
+        let (item, ()) = tokio::join!(receiver.next(), refill);
+        assert!(matches!(item, Item::Cut(status) if status.code == Code::Internal));
+    }
+}

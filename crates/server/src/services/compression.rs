@@ -1,0 +1,46 @@
+//! Compresses responses that are complete in memory.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use grpc::wire::{self, Encoding};
+use grpc::{Body, EncodedResponse, Status};
+
+use crate::api::Api;
+
+/// An executor compresses up to this many bytes itself.
+const ON_EXECUTOR_BYTES_MAX: usize = 32 * 1024;
+
+/// Compressing more than this is not a short job.
+const SHORT_JOB_BYTES_MAX: usize = 2 << 20;
+
+/// Compresses a framed message.
+pub(super) async fn compress(
+    api: &Api,
+    pieces: VecDeque<Bytes>,
+) -> Result<VecDeque<Bytes>, Status> {
+    let bytes: usize = pieces.iter().map(Bytes::len).sum();
+    if bytes <= ON_EXECUTOR_BYTES_MAX {
+        return Ok(wire::compress(pieces.iter()));
+    }
+    let pool = if bytes <= SHORT_JOB_BYTES_MAX { &api.pool } else { &api.scans };
+    let reporting = pool.clone();
+    pool.run(move || wire::compress(pieces.into_iter().inspect(|_| reporting.report_progress())))
+        .await
+}
+
+/// The body of a unary response in the encoding that the client has asked for.
+pub(super) async fn body(
+    api: &Api,
+    response: EncodedResponse,
+    encoding: Encoding,
+) -> Result<Body, Status> {
+    let pieces = match response {
+        EncodedResponse::Single(framed) if encoding == Encoding::Gzip => [framed].into(),
+        EncodedResponse::Pieces(pieces) if encoding == Encoding::Gzip => pieces,
+        // A long response takes care of its own compression.
+        response => return Ok(response.into_body()),
+    };
+    // Boxed, because this future is part of every call's.
+    Box::pin(compress(api, pieces)).await.map(Body::Chunks)
+}

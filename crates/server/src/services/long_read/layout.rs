@@ -1,0 +1,238 @@
+//! The bytes of a framed response whose rows have been selected but not read.
+//!
+//! ```text
+//!  prefix, header │ row row row … │ more, count, next range's header │ row row … │ more, count
+//!      literal         rows                    literal                   rows        literal
+//! ```
+//!
+//! *Invariants.* Any part of it can be read any number of times, with the same result.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use grpc::blocks::BLOCK_BYTES;
+use grpc::encoded::{self, framed_len};
+use grpc::{PREFIX, wire};
+use prost::Message;
+use proto::etcdserverpb::{ResponseHeader, TxnResponse};
+use store::{Cursor, ReadError, RowSource, Selection, View};
+
+enum Part {
+    Literal(Bytes),
+    Rows(Selection),
+}
+
+impl Part {
+    fn len(&self) -> usize {
+        match self {
+            Self::Literal(bytes) => bytes.len(),
+            Self::Rows(selection) => rows_len(selection),
+        }
+    }
+}
+
+/// The encoded length of all rows: each has one byte for its field's key.
+fn rows_len(selection: &Selection) -> usize {
+    selection.rows + selection.delimited_bytes
+}
+
+/// A framed response.
+#[derive(Clone)]
+pub(super) struct Layout {
+    parts: Arc<[Part]>,
+    len: usize,
+    /// The message without its rows and without the ranges of a transaction, for the logs.
+    pub(super) outline: Bytes,
+    pub(super) source: RowSource,
+}
+
+/// The start of a part or of a row.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Position {
+    /// From the start of the response.
+    pub(super) offset: usize,
+    part: usize,
+    cursor: Cursor,
+}
+
+/// Consecutive bytes of a response.
+pub(super) struct Piece {
+    /// Each is an allocation of its own, so that a block in the connection keeps no other alive.
+    pub(super) blocks: VecDeque<Bytes>,
+    /// The last position that is not after the first byte.
+    pub(super) start: Position,
+    /// The position after the last byte.
+    pub(super) end: Position,
+}
+
+impl Layout {
+    /// A `RangeResponse`.
+    pub(super) fn range(view: &View, header: &ResponseHeader, rows: Selection) -> Self {
+        let parts = enclose(&[], Some(header), rows);
+        let literals = parts.iter().filter_map(|part| match part {
+            Part::Literal(bytes) => Some(&bytes[..]),
+            Part::Rows(_) => None,
+        });
+        let outline = literals.collect::<Vec<_>>().concat().into();
+        Self::framed(view, outline, parts.into())
+    }
+
+    /// A `RangeStreamResponse`.
+    pub(super) fn chunk(view: &View, header: Option<&ResponseHeader>, rows: Selection) -> Self {
+        Self::framed(view, Bytes::new(), enclose(&encoded::IN_STREAM, header, rows).into())
+    }
+
+    /// A `TxnResponse` with a range response for each selection.
+    pub(super) fn txn(
+        view: &View,
+        header: &ResponseHeader,
+        succeeded: bool,
+        ranges: Vec<Selection>,
+    ) -> Self {
+        let outline = TxnResponse { header: Some(*header), succeeded, responses: Vec::new() };
+        let outline = Bytes::from(outline.encode_to_vec());
+        let inner = ResponseHeader { revision: header.revision, ..ResponseHeader::default() };
+        let mut parts = vec![Part::Literal(outline.clone())];
+        parts.extend(ranges.into_iter().flat_map(|it| enclose(&encoded::IN_TXN, Some(&inner), it)));
+        Self::framed(view, outline, parts)
+    }
+
+    fn framed(view: &View, outline: Bytes, mut parts: Vec<Part>) -> Self {
+        let message_bytes = parts.iter().map(Part::len).sum();
+        let mut prefix = Vec::with_capacity(PREFIX);
+        wire::put_prefix(&mut prefix, 0, message_bytes);
+        parts.insert(0, Part::Literal(prefix.into()));
+        let source = view.row_source(selections(&parts));
+        Self { parts: parts.into(), len: PREFIX + message_bytes, outline, source }
+    }
+
+    /// The length of the message with its prefix.
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The memory that it takes when it is complete.
+    pub(super) fn memory_bytes(&self) -> usize {
+        selections(&self.parts).map(Selection::memory_bytes).sum::<usize>()
+    }
+
+    /// Whether all selections have fitted their allowance. Only then can it be read.
+    pub(super) fn is_complete(&self) -> bool {
+        selections(&self.parts).all(Selection::is_complete)
+    }
+
+    /// The number of rows in each range.
+    pub(super) fn row_counts(&self) -> Vec<usize> {
+        selections(&self.parts).map(|selection| selection.rows).collect()
+    }
+
+    /// The encoded length of the longest row.
+    pub(super) fn row_bytes_max(&self) -> usize {
+        selections(&self.parts).map(|it| framed_len(it.row_bytes_max)).max().unwrap_or(0)
+    }
+
+    /// Reads the bytes from offset `first` on, to the end of the row that makes them at least
+    /// `bytes` long. `from` must not be after `first`.
+    pub(super) fn read(
+        &self,
+        from: Position,
+        first: usize,
+        bytes: usize,
+    ) -> Result<Piece, ReadError> {
+        let mut writer = PieceWriter {
+            piece: Piece { blocks: VecDeque::new(), start: from, end: from },
+            open: Vec::new(),
+            wanted: first..first + bytes,
+            response_bytes: self.len,
+        };
+        let mut frame = Vec::new();
+        while !writer.is_full()
+            && let Position { part, cursor, .. } = writer.piece.end
+            && let Some(content) = self.parts.get(part)
+        {
+            match content {
+                Part::Literal(literal) => writer.write(literal),
+                Part::Rows(selection) => {
+                    self.source.read(selection, cursor, &mut |row, behind| {
+                        frame.clear();
+                        encoded::put_row_frame(&mut frame, row.len());
+                        writer.write(&frame);
+                        writer.write(row);
+                        writer.reach(part, behind);
+                        !writer.is_full()
+                    })?;
+                    if writer.is_full() {
+                        break;
+                    }
+                }
+            }
+            writer.reach(part + 1, Cursor::default());
+        }
+        Ok(writer.finish())
+    }
+}
+
+fn selections(parts: &[Part]) -> impl Iterator<Item = &Selection> {
+    parts.iter().filter_map(|part| match part {
+        Part::Literal(_) => None,
+        Part::Rows(selection) => Some(selection),
+    })
+}
+
+/// The parts of a `RangeResponse` inside the fields `outer`.
+fn enclose(outer: &[u32], header: Option<&ResponseHeader>, rows: Selection) -> [Part; 3] {
+    let tail = encoded::range_tail(rows.summary.more, rows.summary.count);
+    let (head, _) = encoded::range_head(outer, header, rows_len(&rows) + tail.len());
+    [Part::Literal(head.into()), Part::Rows(rows), Part::Literal(tail)]
+}
+
+/// Cuts the wanted bytes of a response into blocks.
+struct PieceWriter {
+    piece: Piece,
+    /// The block that is being filled.
+    open: Vec<u8>,
+    /// Offsets in the response. Bytes before them are skipped.
+    wanted: std::ops::Range<usize>,
+    response_bytes: usize,
+}
+
+impl PieceWriter {
+    fn is_full(&self) -> bool {
+        self.piece.end.offset >= self.wanted.end
+    }
+
+    /// Takes the next bytes of the response.
+    fn write(&mut self, bytes: &[u8]) {
+        let skipped = self.wanted.start.saturating_sub(self.piece.end.offset);
+        let mut rest = bytes.get(skipped..).unwrap_or_default();
+        self.piece.end.offset += bytes.len();
+        while !rest.is_empty() {
+            if self.open.is_empty() {
+                let left = self.response_bytes.saturating_sub(self.piece.end.offset) + rest.len();
+                self.open.reserve_exact(BLOCK_BYTES.min(left));
+            }
+            let (now, later) = rest.split_at(rest.len().min(BLOCK_BYTES - self.open.len()));
+            self.open.extend_from_slice(now);
+            rest = later;
+            if self.open.len() == BLOCK_BYTES {
+                self.piece.blocks.push_back(std::mem::take(&mut self.open).into());
+            }
+        }
+    }
+
+    /// Notes that the bytes so far end at this position.
+    fn reach(&mut self, part: usize, cursor: Cursor) {
+        self.piece.end = Position { offset: self.piece.end.offset, part, cursor };
+        if self.piece.end.offset <= self.wanted.start {
+            self.piece.start = self.piece.end;
+        }
+    }
+
+    fn finish(mut self) -> Piece {
+        if !self.open.is_empty() {
+            self.piece.blocks.push_back(self.open.into());
+        }
+        self.piece
+    }
+}

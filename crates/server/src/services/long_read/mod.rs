@@ -1,0 +1,256 @@
+//! Ranges and read-only transactions that are too long for an executor.
+//!
+//! ```text
+//!  select the rows (pool or scans) ─► layout ─┬─ short: the complete response
+//!                                             └─ long: `transfer` reads it as the client takes it
+//! ```
+//!
+//! The response is never complete in memory, whatever its order or filters. While it is sent, the
+//! member holds its selection, a few bytes for each row.
+//!
+//! *Invariants.* Resources are acquired in the order that [`crate::memory`] states. A job owns the
+//! reservations that it needs, because it may outlive its request.
+
+mod layout;
+mod transfer;
+
+use std::sync::Arc;
+
+use base::Revision;
+use bytes::Bytes;
+use grpc::wire::Encoding;
+use grpc::{EncodedResponse, Status};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{RangeRequest, TxnRequest};
+use store::{Allowance, Counts, RangeSummary, TxnError, View, select_txn};
+
+use super::range::with_newest_view;
+use crate::api::Api;
+use crate::memory::{Purpose, Reserved};
+use crate::pool::Pool;
+use layout::Layout;
+
+/// A read that looks at more keys is a scan, and must not delay the short jobs.
+const SHORT_JOB_KEYS_MAX: usize = 4096;
+
+/// The memory that a job may use for a selection, or for a sort, without a reservation. The number
+/// of threads bounds the sum.
+const UNRESERVED_BYTES_MAX: usize = 1 << 20;
+
+/// The most that a selection holds of rows without values, to save reading them from the database.
+const INLINE_BYTES_MAX: usize = 16 << 20;
+
+/// Such rows may take this fraction of the memory that is free for selections.
+const INLINE_FRACTION: usize = 16;
+
+/// How often rows are selected again because there are more than memory was reserved for.
+const SELECTIONS_MAX: usize = 8;
+
+/// A request that reads.
+pub(super) enum Query {
+    Range(RangeRequest),
+    Txn(TxnRequest),
+    /// One response of a range stream.
+    Chunk(Chunk),
+}
+
+/// The part of a range stream that is sent next.
+pub(super) struct Chunk {
+    pub(super) request: RangeRequest,
+    /// The store's revision when the stream began; `None` for the first chunk.
+    pub(super) revision: Option<Revision>,
+    /// The rows that earlier chunks have sent.
+    pub(super) sent: i64,
+    /// The limit of the whole stream.
+    pub(super) limit: i64,
+}
+
+/// The result of a query.
+pub(super) struct Found {
+    pub(super) response: EncodedResponse,
+    /// The number of rows in each range.
+    pub(super) rows: Vec<usize>,
+    /// The store's revision when the rows were selected.
+    pub(super) revision: Revision,
+    /// The last key of a chunk that another one has to follow.
+    pub(super) continues_after: Option<Bytes>,
+}
+
+/// The result of a job that selects rows.
+struct Selected {
+    layout: Layout,
+    revision: Revision,
+    continues_after: Option<Bytes>,
+    /// The operations of a transaction, for the metrics.
+    counts: Counts,
+    /// The framed response, if it is short.
+    complete: Option<Bytes>,
+}
+
+/// Serves a query.
+pub(super) async fn read(
+    api: &Arc<Api>,
+    query: Query,
+    encoding: Encoding,
+) -> Result<Found, Status> {
+    let (memory, query) = (&api.memory, Arc::new(query));
+    let inline_bytes =
+        INLINE_BYTES_MAX.min(memory.free_bytes(Purpose::Selection) / INLINE_FRACTION);
+    let bytes = if memory.is_limited() { UNRESERVED_BYTES_MAX + inline_bytes } else { usize::MAX };
+    let (mut allowance, mut reserved) = (Allowance { bytes, inline_bytes }, None);
+    for _ in 0..SELECTIONS_MAX {
+        let job = Job { api: Arc::clone(api), query: Arc::clone(&query), allowance, reserved };
+        let (selected, held) = job.run().await?;
+        let Selected { layout, revision, continues_after, counts, complete } = selected;
+        let (rows, needed) = (layout.row_counts(), layout.memory_bytes());
+        let response = if let Some(framed) = complete {
+            EncodedResponse::Single(framed)
+        } else if layout.is_complete()
+            && let Some(mut held) = held.or_else(|| memory.try_reserve(Purpose::Selection, needed))
+        {
+            held.shrink_to(needed);
+            transfer::start(api, layout, held, encoding)
+        } else {
+            // Holds nothing while it waits. Meanwhile the range may grow a little.
+            drop(layout);
+            allowance = Allowance { bytes: needed + needed / 8, inline_bytes: 0 };
+            reserved = Some(memory.reserve(Purpose::Selection, allowance.bytes).await?);
+            continue;
+        };
+        api.metrics.count(counts);
+        return Ok(Found { response, rows, revision, continues_after });
+    }
+    Err(memory.refuse("a range that keeps growing"))
+}
+
+/// The work of selecting a query's rows.
+struct Job {
+    api: Arc<Api>,
+    query: Arc<Query>,
+    allowance: Allowance,
+    /// The memory for the selection, if the request had to wait for it.
+    reserved: Option<Reserved>,
+}
+
+impl Job {
+    /// Runs on the pool that suits the query's size. Returns the reservation with the result.
+    async fn run(self) -> Result<(Selected, Option<Reserved>), Status> {
+        let api = Arc::clone(&self.api);
+        let if_short = api.pool.run(move || match self.query.is_short(&self.api.store.view()) {
+            true => Ok(self.select(|api| &api.pool)),
+            false => Err(self),
+        });
+        let job = match if_short.await? {
+            Ok(selected) => return selected,
+            Err(job) => job,
+        };
+        let mut sort_memory = Reserved::default();
+        if api.memory.is_limited() && job.query.ranges().any(View::may_sort_much) {
+            let (reading, query) = (Arc::clone(&api), Arc::clone(&job.query));
+            let measure =
+                move || query.sort_bytes(&observed(&reading.store.view(), &reading.scans));
+            let bytes = api.scans.run(measure).await?;
+            if bytes > UNRESERVED_BYTES_MAX {
+                sort_memory = api.memory.reserve(Purpose::Sort, bytes).await?;
+            }
+        }
+        let select = move || {
+            let _sort_memory = sort_memory;
+            job.select(|api| &api.scans)
+        };
+        api.scans.run(select).await?
+    }
+
+    fn select(self, pool: fn(&Api) -> &Pool) -> Result<(Selected, Option<Reserved>), Status> {
+        let Self { api, query, allowance, reserved } = self;
+        let select = |view: &View| query.select(&api, &observed(view, pool(&api)), allowance);
+        let mut selected = with_newest_view(&api, select)?;
+        let layout = &selected.layout;
+        if layout.is_complete() && layout.len() <= grpc::blocks::BLOCK_BYTES {
+            let blocks = layout.read(layout::Position::default(), 0, layout.len());
+            let mut blocks = blocks.map_err(|error| api.damage.status(error))?.blocks;
+            selected.complete = blocks.pop_front();
+        }
+        Ok((selected, reserved))
+    }
+}
+
+/// A view whose long reads report their progress to the pool that runs them.
+fn observed(view: &View, pool: &Pool) -> View {
+    let pool = pool.clone();
+    view.with_progress(Arc::new(move || pool.report_progress()))
+}
+
+impl Query {
+    /// Its ranges; of a transaction, those of both branches.
+    fn ranges(&self) -> Box<dyn Iterator<Item = &RangeRequest> + Send + '_> {
+        match self {
+            Self::Range(request) | Self::Chunk(Chunk { request, .. }) => {
+                Box::new(std::iter::once(request))
+            }
+            Self::Txn(request) => Box::new(txn_ranges(request)),
+        }
+    }
+
+    /// Whether it looks at few keys and needs little memory.
+    fn is_short(&self, view: &View) -> bool {
+        let compares = if let Self::Txn(txn) = self { &txn.compare[..] } else { &[] };
+        let compared = compares.iter().map(|compare| RangeRequest {
+            key: compare.key.clone(),
+            range_end: compare.range_end.clone(),
+            ..RangeRequest::default()
+        });
+        let mut ranges = self.ranges().cloned().chain(compared);
+        let left = ranges.try_fold(SHORT_JOB_KEYS_MAX, |left, range| {
+            // The read itself reports a range that cannot be read.
+            left.checked_sub(view.keys_to_visit(&range, left + 1).unwrap_or(0))
+        });
+        left.is_some() && self.sort_bytes(view) <= UNRESERVED_BYTES_MAX
+    }
+
+    /// The working memory of its largest sort.
+    fn sort_bytes(&self, view: &View) -> usize {
+        self.ranges().map(|range| view.sort_bytes(range).unwrap_or(0)).max().unwrap_or(0)
+    }
+
+    fn select(
+        &self,
+        api: &Api,
+        view: &View,
+        mut allowance: Allowance,
+    ) -> Result<Selected, TxnError> {
+        let (revision, mut counts) = (view.revision(), Counts::default());
+        let (header, mut continues_after) = (api.member.header(revision), None);
+        let layout = match self {
+            Self::Range(request) => {
+                Layout::range(view, &header, view.select(request, &mut allowance)?)
+            }
+            Self::Txn(request) => {
+                let (succeeded, ranges) = select_txn(view, request, &mut counts, &mut allowance)?;
+                Layout::txn(view, &header, succeeded, ranges)
+            }
+            Self::Chunk(chunk) => {
+                let mut rows = view.select(&chunk.request, &mut allowance)?;
+                if rows.summary.more && chunk.sent + rows.rows as i64 != chunk.limit {
+                    continues_after = view.last_key(&rows)?;
+                    rows.summary = RangeSummary::default();
+                    Layout::chunk(view, None, rows)
+                } else {
+                    // Only the last chunk has a header, and the count of the whole range.
+                    rows.summary.count += chunk.sent;
+                    let header = api.member.header(chunk.revision.unwrap_or(revision));
+                    Layout::chunk(view, Some(&header), rows)
+                }
+            }
+        };
+        Ok(Selected { layout, revision, continues_after, counts, complete: None })
+    }
+}
+
+/// The ranges of both branches of a transaction.
+pub(super) fn txn_ranges(request: &TxnRequest) -> impl Iterator<Item = &RangeRequest> + Send {
+    request.success.iter().chain(&request.failure).filter_map(|op| match &op.request {
+        Some(Request::RequestRange(range)) => Some(range),
+        _ => None,
+    })
+}

@@ -1,0 +1,241 @@
+//! Sends a long response, reading its rows as fast as the client takes them.
+//!
+//! ```text
+//!  client wants more ─► reserve a buffer ─► read a piece (pool) ─► queue its blocks
+//!          ▲                                                           │
+//!          └──── all taken, or the rest taken back from a slow client ◄┘
+//! ```
+//!
+//! *Invariants.*
+//! 1. A client that does not read holds its selection and one block, and no buffer.
+//! 2. A compaction does not interrupt a response: its rows stay pinned in the database file.
+//! 3. A response is aborted only within the bounds of [`crate::Capacities`].
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use grpc::blocks::{self, BLOCK_BYTES, BlockSender};
+use grpc::wire::{self, Encoding};
+use grpc::{EncodedResponse, PREFIX, Status};
+use node::requests::{Code, Rejected};
+use telemetry::log;
+use tokio::time::{Instant, timeout};
+
+use super::layout::{Layout, Position};
+use crate::api::Api;
+use crate::memory::{Purpose, Reserved};
+
+/// The size of a piece while buffers are plentiful. Each piece wakes two threads.
+const PIECE_BYTES_MAX: usize = 1 << 20;
+
+/// The size of a piece when buffers are scarce or the client is slow.
+const PIECE_BYTES_MIN: usize = 4 * BLOCK_BYTES;
+
+/// For how many intervals of `Capacities::buffer_hold` a client keeps a piece that no other
+/// response is waiting for.
+const HOLD_INTERVALS_MAX: u32 = 10;
+
+/// Starts to send a response. `reserved` is the memory of its selections.
+pub(super) fn start(
+    api: &Arc<Api>,
+    layout: Layout,
+    reserved: Reserved,
+    encoding: Encoding,
+) -> EncodedResponse {
+    let (sender, receiver) = blocks::channel();
+    let (outline, bytes) = (layout.outline.clone(), layout.len() - PREFIX);
+    let rows = layout.row_counts().iter().sum();
+    let transfer = Transfer {
+        api: Arc::clone(api),
+        layout,
+        _selections: reserved,
+        position: Position::default(),
+        sent: 0,
+    };
+    net::contain::spawn(transfer.run(sender, encoding));
+    EncodedResponse::Long { blocks: receiver, bytes, outline, rows }
+}
+
+struct Transfer {
+    api: Arc<Api>,
+    layout: Layout,
+    _selections: Reserved,
+    /// Where reading starts again; not after `sent`.
+    position: Position,
+    /// The bytes that the connection has taken.
+    sent: usize,
+}
+
+impl Transfer {
+    async fn run(mut self, out: BlockSender, encoding: Encoding) {
+        // gRPC lets the sender choose for each message. A compressed message has to be complete in
+        // memory, because its length comes first.
+        let for_compression = (encoding == Encoding::Gzip)
+            .then(|| self.api.memory.try_reserve_spare(Purpose::Selection, self.layout.len()));
+        let sent = match for_compression.flatten() {
+            Some(reserved) => return self.send_compressed(&out, reserved).await,
+            None => self.send(&out).await,
+        };
+        if let Err(status) = sent
+            && !out.is_closed()
+        {
+            self.abort(&out, status);
+        }
+    }
+
+    async fn send(&mut self, out: &BlockSender) -> Result<(), Status> {
+        let mut is_slow = false;
+        while self.sent < self.layout.len() {
+            self.wait_for_client(out).await?;
+            let (bytes, mut buffer) = self.reserve_buffer(out, is_slow).await?;
+            let (layout, position, sent) = (self.layout.clone(), self.position, self.sent);
+            let read = self.api.pool.run(move || {
+                let piece = layout.read(position, sent, bytes);
+                buffer.shrink_to(piece.as_ref().map_or(0, |piece| piece.end.offset - sent));
+                (piece, buffer)
+            });
+            let (piece, _buffer) = read.await?;
+            let piece = piece.map_err(|error| self.api.damage.status(error))?;
+            let (end, len) = (piece.end.offset, self.layout.len());
+            if end <= sent || end > len {
+                return Err(Status::new(
+                    Code::DataLoss,
+                    "rows differ from the lengths in the index",
+                ));
+            }
+            out.push(piece.blocks, (end == len).then_some(Ok(())));
+            self.wait_until_taken(out).await;
+            let unsent = out.take_back();
+            is_slow = unsent > 0;
+            self.position = if is_slow { piece.start } else { piece.end };
+            self.sent = end - unsent;
+        }
+        Ok(())
+    }
+
+    /// Waits until the connection asks for more. Fails if the client has stalled at others' cost.
+    async fn wait_for_client(&mut self, out: &BlockSender) -> Result<(), Status> {
+        let api = Arc::clone(&self.api);
+        let (capacities, since) = (&api.options.capacities, Instant::now());
+        loop {
+            let is_compacted = self.follow_store()?;
+            if timeout(capacities.buffer_hold * HOLD_INTERVALS_MAX, out.wanted()).await.is_ok() {
+                return if out.is_closed() { Err(Rejected::Canceled.into()) } else { Ok(()) };
+            }
+            let stalled = since.elapsed();
+            if is_compacted && stalled > capacities.compacted_stall_max {
+                let seconds = stalled.as_secs();
+                return Err(compacted(&format!("the client read nothing for {seconds} s")));
+            }
+            if stalled > capacities.contended_stall_max && api.memory.is_awaited(Purpose::Selection)
+            {
+                return Err(api.memory.refuse("a response that its client is not reading"));
+            }
+        }
+    }
+
+    /// Moves on to the newest state of the store, so that no old pages stay pinned. Returns true
+    /// if a compaction prevents that, and fails if the pinned pages have become too costly.
+    fn follow_store(&mut self) -> Result<bool, Status> {
+        let view = self.api.store.view();
+        if self.layout.source.follow(&view) {
+            return Ok(false);
+        }
+        let growth_max = self.api.options.capacities.compacted_growth_bytes_max;
+        if self.layout.source.file_growth(&view) > growth_max {
+            return Err(compacted(&format!("the database grew by more than {growth_max} bytes")));
+        }
+        Ok(true)
+    }
+
+    /// Chooses the size of the next piece, and waits for its memory.
+    async fn reserve_buffer(
+        &self,
+        out: &BlockSender,
+        is_slow: bool,
+    ) -> Result<(usize, Reserved), Status> {
+        // A piece ends with a whole row.
+        let left = self.layout.len() - self.sent;
+        let needed = |bytes: usize| left.min(bytes + self.layout.row_bytes_max());
+        let memory = &self.api.memory;
+        if !is_slow
+            && let Some(buffer) = memory.try_reserve_spare(Purpose::Buffer, needed(PIECE_BYTES_MAX))
+        {
+            return Ok((PIECE_BYTES_MAX, buffer));
+        }
+        tokio::select! {
+            buffer = memory.reserve(Purpose::Buffer, needed(PIECE_BYTES_MIN)) => {
+                Ok((PIECE_BYTES_MIN, buffer?))
+            }
+            () = out.closed() => Err(Rejected::Canceled.into()),
+        }
+    }
+
+    /// Waits until the connection has taken the queued piece, or has had it for long enough.
+    async fn wait_until_taken(&self, out: &BlockSender) {
+        let interval = self.api.options.capacities.buffer_hold;
+        for _ in 0..HOLD_INTERVALS_MAX {
+            let is_taken = timeout(interval, out.wanted()).await.is_ok();
+            if is_taken || self.api.memory.is_awaited(Purpose::Buffer) {
+                return;
+            }
+        }
+    }
+
+    /// Ends the call with an error.
+    fn abort(&self, out: &BlockSender, status: Status) {
+        log::warn("aborted a long response")
+            .field("sent-bytes", &self.sent)
+            .field("total-bytes", &self.layout.len())
+            .field("error", &*status.message)
+            .emit();
+        out.push(VecDeque::new(), Some(Err(status)));
+    }
+
+    /// Compresses the whole response, and holds the result until the client has taken it.
+    async fn send_compressed(self, out: &BlockSender, mut reserved: Reserved) {
+        let api = Arc::clone(&self.api);
+        let pool = if self.layout.len() <= PIECE_BYTES_MAX { &api.pool } else { &api.scans };
+        let reporting = pool.clone();
+        let compress = pool.run(move || {
+            let compressed = self.compress(|| reporting.report_progress())?;
+            reserved.shrink_to(compressed.iter().map(Bytes::len).sum());
+            Ok((compressed, reserved))
+        });
+        let compressed = tokio::select! {
+            compressed = compress => compressed,
+            () = out.closed() => return,
+        };
+        match compressed.flatten() {
+            Ok((blocks, _reserved)) => {
+                out.push(blocks, Some(Ok(())));
+                out.closed().await;
+            }
+            Err(status) => out.push(VecDeque::new(), Some(Err(status))),
+        }
+    }
+
+    fn compress(&self, report_progress: impl Fn()) -> Result<VecDeque<Bytes>, Status> {
+        let (mut position, mut failure) = (Position::default(), None);
+        let pieces = std::iter::from_fn(|| {
+            report_progress();
+            let piece = self.layout.read(position, position.offset, PIECE_BYTES_MIN);
+            let piece = piece.map_err(|error| failure = Some(error)).ok()?;
+            position = piece.end;
+            (!piece.blocks.is_empty()).then_some(piece.blocks)
+        });
+        let compressed = wire::compress(pieces.flatten());
+        failure.map_or(Ok(compressed), |error| Err(self.api.damage.status(error)))
+    }
+}
+
+/// The status of a response whose compacted revision is not kept any longer. etcd's clients
+/// repeat a read that fails with this code.
+fn compacted(reason: &str) -> Status {
+    let text = format!(
+        "etcdserver: the revision of this response was compacted while it was sent, and {reason}; \
+         repeat the request"
+    );
+    Status::new(Code::Unavailable, text)
+}
