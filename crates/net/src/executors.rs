@@ -8,6 +8,7 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
@@ -17,17 +18,35 @@ use crate::wakes::WakeQueue;
 
 /// A runtime and its thread.
 #[derive(Debug, Clone)]
-pub struct Executor(Handle);
+pub struct Executor {
+    runtime: Handle,
+    /// When the probe that has not run yet was started.
+    probed: Arc<Mutex<Option<Instant>>>,
+}
 
 impl Executor {
     /// The runtime, for callers that spawn tasks themselves.
     pub fn handle(&self) -> &Handle {
-        &self.0
+        &self.runtime
     }
 
     /// Starts `work`, which serves one connection, on this executor. A panic ends only that work.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        drop(self.0.spawn(contain::future(work)));
+        drop(self.runtime.spawn(contain::future(work)));
+    }
+
+    /// How long the probe that an earlier call has started is waiting to run. If it has run, starts
+    /// another and returns zero.
+    pub fn stalled_for(&self) -> Duration {
+        let mut probed = self.probed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(started) = *probed {
+            return started.elapsed();
+        }
+        *probed = Some(Instant::now());
+        drop(probed);
+        let probed = Arc::clone(&self.probed);
+        self.spawn(async move { *probed.lock().unwrap_or_else(PoisonError::into_inner) = None });
+        Duration::ZERO
     }
 }
 
@@ -62,7 +81,7 @@ impl Executors {
         let (mut executors, mut threads) = (Vec::new(), Vec::new());
         for number in 0..count.max(1) {
             let runtime = Builder::new_current_thread().enable_all().build()?;
-            executors.push(Executor(runtime.handle().clone()));
+            executors.push(Executor { runtime: runtime.handle().clone(), probed: Arc::default() });
             let mut stopped = stopped.clone();
             let thread = std::thread::Builder::new().name(format!("{name}-{number}"));
             threads.push(thread.spawn(move || {
@@ -80,6 +99,11 @@ impl Executors {
     /// The executor for the next connection.
     pub fn next(&self) -> &Executor {
         &self.executors[self.next.fetch_add(1, Ordering::Relaxed) % self.executors.len()]
+    }
+
+    /// All of them.
+    pub fn all(&self) -> &[Executor] {
+        &self.executors
     }
 
     /// How many there are.
@@ -101,7 +125,23 @@ impl Executors {
 
 #[cfg(test)]
 mod tests {
-    use super::Executors;
+    use super::{Duration, Executors};
+
+    #[test]
+    fn a_blocked_executor_counts_as_stalled_until_it_runs_again() {
+        const PAUSE: Duration = Duration::from_millis(2);
+        let executors = Executors::start(1).expect("a runtime");
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        executors.next().spawn(async move { assert!(released.recv().is_err()) });
+        assert_eq!(executors.next().stalled_for(), Duration::ZERO);
+        std::thread::sleep(PAUSE);
+        assert!(executors.next().stalled_for() >= PAUSE);
+        drop(release);
+        let (ran, has_run) = std::sync::mpsc::channel();
+        executors.next().spawn(async move { ran.send(()).expect("awaited") });
+        has_run.recv().expect("it runs after the probe");
+        assert_eq!(executors.next().stalled_for(), Duration::ZERO);
+    }
 
     #[test]
     fn work_goes_round_the_executors_and_ends_with_them() {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use base::limits::SNAPSHOTS_SERVED_MAX;
 use config::Config;
-use telemetry::metrics::{Kind, Page, Scraped};
+use net::Executor;
+use telemetry::metrics::{Gauge, Kind, Page, Scraped};
 use tokio::sync::Semaphore;
 
 use crate::audit::Auditor;
@@ -50,8 +51,12 @@ pub(crate) struct Api {
     pub(crate) lock_waiters: Semaphore,
     /// Permits of snapshots that are being sent to clients.
     pub(crate) snapshots: Semaphore,
+    /// Snapshots that wait for a permit or for memory.
+    pub(crate) waiting_snapshots: Gauge,
     /// Whether requests that etcd does not know are accepted.
     pub(crate) native: Arc<Native>,
+    /// The executors of client connections, for the liveness check.
+    pub(crate) executors: Vec<Executor>,
 }
 
 impl Deref for Api {
@@ -63,7 +68,12 @@ impl Deref for Api {
 }
 
 impl Api {
-    pub(crate) fn new(core: Arc<Core>, guards: Guards, memory_limit: Option<u64>) -> Self {
+    pub(crate) fn new(
+        core: Arc<Core>,
+        guards: Guards,
+        memory_limit: Option<u64>,
+        executors: &[Executor],
+    ) -> Self {
         let Guards { auth, auditor, limits } = guards;
         let (auditor, limits) = (auditor.map(Arc::new), limits.map(Arc::new));
         let capacities = &core.options.capacities;
@@ -85,7 +95,9 @@ impl Api {
             memory,
             lock_waiters: Semaphore::new(LOCK_WAITERS_MAX),
             snapshots: Semaphore::new(SNAPSHOTS_SERVED_MAX),
+            waiting_snapshots: Gauge::default(),
             native: Arc::default(),
+            executors: executors.to_vec(),
         }
     }
 }

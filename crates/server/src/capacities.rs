@@ -23,8 +23,8 @@ pub struct Capacities {
     /// How long a client may take for one piece of a response while others wait for a buffer. The
     /// rest of the piece is then dropped, and read again later.
     pub buffer_hold: Duration,
-    /// A response is aborted if its client reads nothing for this long while other reads wait for
-    /// the memory that it holds.
+    /// A response or a snapshot is aborted if its client reads nothing for this long while others
+    /// wait for what it holds.
     pub contended_stall_max: Duration,
     /// A response whose revision was compacted is aborted if its client reads nothing for this
     /// long.

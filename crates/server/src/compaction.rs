@@ -10,6 +10,7 @@ use telemetry::log;
 use tokio::sync::watch;
 
 use crate::api::Api;
+use crate::ticker::Ticker;
 
 /// Compacts the history by the configuration, and follows its changes.
 pub(crate) async fn run(api: Arc<Api>, mut retention: watch::Receiver<Option<Retention>>) {
@@ -33,8 +34,9 @@ pub(crate) async fn run(api: Arc<Api>, mut retention: watch::Receiver<Option<Ret
 
 /// Compacts the history in one way, while this member leads.
 async fn compact_for_ever(api: &Api, mut compactor: Compactor) {
+    let ticker = Ticker::every(compactor.interval());
     loop {
-        tokio::time::sleep(compactor.interval()).await;
+        ticker.tick().await;
         // Followers record revisions, too, so that they can compact when they become leader.
         let due = compactor.tick(api.now(), api.store.revision());
         let Some(at) = due.filter(|_| api.member.is_leader()) else { continue };

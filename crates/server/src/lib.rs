@@ -47,6 +47,7 @@ mod reload;
 mod run;
 mod services;
 mod startup;
+mod ticker;
 mod v2;
 
 use std::ffi::OsString;

@@ -27,6 +27,7 @@ use tokio::sync::watch;
 
 use crate::background;
 use crate::core::Core;
+use crate::ticker::Ticker;
 
 /// The interval of checks while members start, while it is not possible, and while it is.
 const START_INTERVAL: Duration = Duration::from_millis(50);
@@ -199,11 +200,12 @@ async fn mark(core: &Core) -> Result<(), String> {
 
 /// Expires keys whose time to live is over, while this member leads.
 async fn expire(core: Arc<Core>) {
+    let ticker = Ticker::while_leader(&core.member, EXPIRE_INTERVAL);
     loop {
-        tokio::time::sleep(EXPIRE_INTERVAL).await;
+        ticker.tick().await;
         let now = core.unix_ns();
         let is_due = core.store.v2().next_expiration().is_some_and(|next| next <= now);
-        if !is_due || !core.member.is_leader() {
+        if !is_due {
             continue;
         }
         let request = proto::etcdserverpb::Request {

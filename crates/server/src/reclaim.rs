@@ -11,12 +11,14 @@ use proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, InternalRa
 use telemetry::log;
 
 use crate::core::Core;
+use crate::ticker::Ticker;
 
 /// Watches the alarm until the process ends.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut reclaimer = Reclaimer::default();
+    let ticker = Ticker::every(INTERVAL);
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        ticker.tick().await;
         let Some(step) = reclaimer.tick(core.now(), space(&core)) else { continue };
         match core.propose(request(&core, step)).await {
             Ok(_) => log_done(&core, step),

@@ -40,6 +40,7 @@ use crate::core::{Core, Notifications, Options, Phase};
 use crate::damage::DamageReporter;
 use crate::peer_port::{self, PeerPort};
 use crate::reload::{self, Live};
+use crate::ticker::Ticker;
 use crate::{
     Capacities, background, cluster, compaction, corruption, limits, memory, native, reclaim,
     startup,
@@ -223,7 +224,12 @@ impl Prepared {
         let (damage, damages) = DamageReporter::new();
         let core =
             Arc::new(Core::new(member.clone(), clock, metrics, options, notifications, damage));
-        let api = Arc::new(Api::new(Arc::clone(&core), self.guards, memory::limit(config)));
+        let api = Arc::new(Api::new(
+            Arc::clone(&core),
+            self.guards,
+            memory::limit(config),
+            executors.all(),
+        ));
         let service = Arc::new(Service::new(Arc::clone(&api), config));
         tokio::spawn(watch_leader(member.clone(), leaderless, election));
         tokio::spawn(background::hasten_election(member.clone(), config.clone()));
@@ -388,8 +394,9 @@ async fn wait_published(member: &Member) {
 /// Counts the polls without a leader, and notifies streams that require one.
 async fn watch_leader(member: Member, leaderless: watch::Sender<u64>, election: Duration) {
     let mut polls = 0;
+    let ticker = Ticker::every(election);
     loop {
-        tokio::time::sleep(election).await;
+        ticker.tick().await;
         let has_leader = member.status().leader != base::MemberId::NONE;
         polls = if has_leader { 0 } else { polls + 1 };
         if polls >= LEADERLESS_POLLS {

@@ -39,7 +39,7 @@ impl Client {
         Self(sender)
     }
 
-    /// Starts a call of a method of the KV service. `encoding` is what the response may use.
+    /// Starts a call of a method of the KV service, or `Snapshot`. `encoding` is what the response may use.
     pub(super) async fn begin(
         &self,
         method: &str,
@@ -49,7 +49,8 @@ impl Client {
         let mut framed = vec![0];
         framed.put_u32(request.encoded_len() as u32);
         request.encode(&mut framed).unwrap();
-        let request = Request::post(format!("http://member/etcdserverpb.KV/{method}"))
+        let service = if method == "Snapshot" { "Maintenance" } else { "KV" };
+        let request = Request::post(format!("http://member/etcdserverpb.{service}/{method}"))
             .header("content-type", "application/grpc")
             .header("grpc-encoding", encoding)
             .body(Full::new(framed.into()))

@@ -8,7 +8,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, RangeRequest, RangeResponse, RangeStreamResponse,
-    RequestOp, TxnRequest, TxnResponse,
+    RequestOp, SnapshotRequest, SnapshotResponse, TxnRequest, TxnResponse,
 };
 use proto::mvccpb::KeyValue;
 use server::Capacities;
@@ -246,6 +246,23 @@ async fn a_stalled_client_loses_its_memory_only_when_others_wait_for_it() {
         codes.extend(Kind::Plain.finish(begun, &rows).await.err().map(|status| status.code()));
     }
     assert!(!codes.is_empty() && codes.iter().all(|code| *code == Code::ResourceExhausted));
+}
+
+#[tokio::test]
+async fn stalled_snapshots_do_not_block_a_backup() {
+    let contended_stall_max = Duration::from_millis(50);
+    // There is memory for one snapshot.
+    let capacities = Capacities { budget_bytes_max: 32 << 20, contended_stall_max, ..tiny() };
+    let member = Member::start(capacities, LIMIT);
+    let client = member.connect().await;
+    fill(&client, 20, 100_000, 7).await;
+    let stalled = client.begin("Snapshot", "identity", &SnapshotRequest::default()).await;
+    wait_for_metric(&member, USED, |bytes| bytes > 0.0).await;
+    let backup = client.begin("Snapshot", "identity", &SnapshotRequest::default()).await;
+    let pieces = backup.finish_stream::<SnapshotResponse>().await.unwrap();
+    assert_eq!(pieces.last().unwrap().blob.len(), 32, "it ends with the digest");
+    let aborted = stalled.finish_stream::<SnapshotResponse>().await.unwrap_err();
+    assert_eq!(aborted.code(), Code::ResourceExhausted);
 }
 
 #[tokio::test]

@@ -29,10 +29,10 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
 use store::HashKv;
 use telemetry::log;
-use tokio::time::MissedTickBehavior;
 
 use crate::background;
 use crate::core::Core;
+use crate::ticker::Ticker;
 
 /// Views that are tried when a compaction overtakes the hashing.
 const VIEWS_MAX: usize = 10;
@@ -151,15 +151,9 @@ async fn check_periodically(core: Arc<Core>, interval: Duration) {
         .text("local-member-id", &core.member.id())
         .duration("interval", interval)
         .emit();
-    let mut ticks = tokio::time::interval(interval);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    // The first one is at once.
-    ticks.tick().await;
+    let ticker = Ticker::while_leader(&core.member, interval);
     loop {
-        ticks.tick().await;
-        if !core.member.is_leader() {
-            continue;
-        }
+        ticker.tick().await;
         if let Err(error) = check_now(&core).await {
             log::warn("failed to check hash KV").text("error", &error).emit();
         }
@@ -185,11 +179,9 @@ async fn check_now(core: &Arc<Core>) -> Result<(), Rejected> {
 /// Compares the hashes that all members took at the same compactions, while this one leads.
 async fn check_compactions(core: Arc<Core>, interval: Duration) {
     let mut check = CompactionCheck::default();
+    let ticker = Ticker::while_leader(&core.member, interval);
     loop {
-        tokio::time::sleep(interval).await;
-        if !core.member.is_leader() {
-            continue;
-        }
+        ticker.tick().await;
         let own = core.member.id();
         log::info("starting compact hash check")
             .text("local-member-id", &own)

@@ -91,16 +91,20 @@ async fn read(api: &Arc<Api>) -> Result<(), String> {
     }
 }
 
-/// Fails when a pool has queued jobs and has made no progress for too long.
+/// Fails when a pool or an executor has queued work and has made no progress for too long.
 fn progress(api: &Api) -> Result<(), String> {
-    for pool in [&api.pool, &api.scans] {
-        let stalled = pool.stalled_for();
-        if stalled > api.options.capacities.stall_max {
-            let (name, seconds) = (pool.name(), stalled.as_secs());
-            return Err(format!("queued {name} jobs have made no progress for {seconds} s"));
-        }
-    }
-    Ok(())
+    let pools = [&api.pool, &api.scans].map(|pool| (pool.name(), pool.stalled_for()));
+    let executors = api.executors.iter().map(|executor| ("connection", executor.stalled_for()));
+    first_stalled(pools.into_iter().chain(executors), api.options.capacities.stall_max)
+}
+
+fn first_stalled(
+    mut queues: impl Iterator<Item = (&'static str, Duration)>,
+    stall_max: Duration,
+) -> Result<(), String> {
+    queues.find(|(_, stalled)| *stalled > stall_max).map_or(Ok(()), |(name, stalled)| {
+        Err(format!("queued {name} work has made no progress for {} s", stalled.as_secs()))
+    })
 }
 
 /// How long the disk has been busy, if that is too long.
@@ -237,6 +241,14 @@ mod tests {
         assert_eq!(in_time(late), Err(late));
         assert!(!Check::Disk.is_listed(true) && Check::Disk.is_listed(false));
         assert!(Check::NonLearner.is_listed(true));
+    }
+
+    #[test]
+    fn a_queue_that_is_stalled_for_too_long_is_named() {
+        let queues = [("read", Duration::from_secs(60)), ("scan", Duration::from_secs(61))];
+        let check = |seconds| first_stalled(queues.into_iter(), Duration::from_secs(seconds));
+        assert_eq!(check(61), Ok(()));
+        assert_eq!(check(60), Err("queued scan work has made no progress for 61 s".to_owned()));
     }
 
     #[test]

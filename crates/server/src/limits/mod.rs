@@ -34,6 +34,7 @@ use telemetry::metrics::Counter;
 
 use crate::auth::{Authenticator, Caller, Throttle};
 use crate::core::Core;
+use crate::ticker::Ticker;
 use rules::Rules;
 use stored::Stored;
 
@@ -171,8 +172,9 @@ pub(crate) fn start(limits: &Arc<Limits>, core: &Arc<Core>) {
 
 async fn follow(core: Weak<Core>, limits: Weak<Limits>, path: String) {
     let mut before = std::fs::read(&path).ok();
+    let ticker = Ticker::every(CHECK_INTERVAL);
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        ticker.tick().await;
         let asked = path.clone();
         let read_file = move || (std::fs::read(&asked).ok(), Rules::read(&asked));
         // Only a stop of the process takes the work away.

@@ -10,7 +10,7 @@
 //!    receiver does not accept a piece within [`Bounds::stall`], and when the pages that are pinned
 //!    for it, and for no earlier state, are more than [`Bounds::pinned_bytes`].
 //! 3. At most [`base::limits::SNAPSHOTS_SERVED_MAX`] run at once; others wait for their turn, and
-//!    pin nothing.
+//!    pin nothing. While one waits, a receiver that has stopped reading is aborted early.
 
 mod producer;
 
@@ -64,8 +64,19 @@ trait FrameSink: Send {
 }
 
 impl FrameSink for Stream {
-    fn push(&mut self, framed: Bytes) -> impl Future<Output = Result<(), Status>> + Send {
-        Stream::push(self, framed)
+    async fn push(&mut self, framed: Bytes) -> Result<(), Status> {
+        let api = Arc::clone(&self.call.api);
+        let stall_max = api.options.capacities.contended_stall_max;
+        let mut pushing = std::pin::pin!(Stream::push(self, framed));
+        loop {
+            if let Ok(pushed) = tokio::time::timeout(stall_max, &mut pushing).await {
+                return pushed;
+            }
+            if api.waiting_snapshots.get() > 0 {
+                let text = "snapshot aborted: its receiver is not reading, and others are waiting";
+                return Err(Status::new(Code::ResourceExhausted, text));
+            }
+        }
     }
 }
 
@@ -74,6 +85,7 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
     let api = Arc::clone(&stream.call.api);
     stream.call.enter(&request, &message).await?;
     api.authorize(&stream.call.caller, &request).await?;
+    let waiting = api.waiting_snapshots.enter();
     let _turn = tokio::select! {
         biased;
         turn = api.snapshots.acquire() => turn,
@@ -84,6 +96,7 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
         memory = api.memory.reserve(Purpose::Snapshot, MEMORY_BYTES) => memory?,
         status = stream.interrupted() => return Err(status),
     };
+    drop(waiting);
     let began = Instant::now();
     let view = api.member.commit_now().await?;
     let version = api.store.storage_version().unwrap_or_default();
