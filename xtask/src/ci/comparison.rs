@@ -104,7 +104,9 @@ fn with_result<'a>(log: &'a str, result: &str) -> BTreeSet<&'a str> {
 
 /// The tests and subtests that missed a timing expectation.
 fn missed_timing(log: &str) -> BTreeSet<&str> {
-    log.lines().filter_map(|line| Some(line.split_once(TIMING_MARK)?.1.split_once(": ")?.0)).collect()
+    log.lines()
+        .filter_map(|line| Some(line.split_once(TIMING_MARK)?.1.split_once(": ")?.0))
+        .collect()
 }
 
 fn top_level(name: &str) -> &str {
@@ -180,7 +182,10 @@ mod tests {
         let log = format!("{LATE}PASS\npanic of a member: log: x\n");
         assert_eq!(judge(false, &log), "a member has panicked");
         for end in ["panic: x", "panic: test timed out after 15m0s", "signal: killed"] {
-            assert_eq!(judge(false, &format!("{LATE}{end}\n")), "the tests did not run to their end");
+            assert_eq!(
+                judge(false, &format!("{LATE}{end}\n")),
+                "the tests did not run to their end"
+            );
         }
     }
 
