@@ -45,7 +45,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Bytes that a server may send on HTTP/2 before they are read.
 const STREAM_WINDOW: u32 = 1 << 20;
-const CONNECTION_WINDOW: u32 = 4 << 20;
+/// The largest possible, so that streams that are not read cannot stop the others.
+const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 
 /// Timeouts of a server; `None` is without limit.
 #[derive(Debug, Clone, Copy, Default)]
