@@ -28,6 +28,8 @@ type wire struct {
 	lines  []string
 	stream uint32
 	ping   byte
+
+	settingsAcks chan struct{}
 }
 
 func dialWire(m *harness.Member) *wire {
@@ -39,13 +41,23 @@ func dialWire(m *harness.Member) *wire {
 }
 
 func wireOver(conn net.Conn) *wire {
-	w := &wire{conn: conn, framer: http2.NewFramer(conn, conn), frames: make(chan string, 1000), stream: 1}
+	w := &wire{conn: conn, framer: http2.NewFramer(conn, conn), frames: make(chan string, 1000), stream: 1,
+		settingsAcks: make(chan struct{}, 1000)}
 	w.write(func() error {
 		_, _ = io.WriteString(conn, http2.ClientPreface)
 		return w.framer.WriteSettings()
 	})
 	go w.listen()
+	w.awaitSettingsAck()
 	return w
+}
+
+func (w *wire) awaitSettingsAck() {
+	select {
+	case <-w.settingsAcks:
+	case <-time.After(time.Minute):
+		w.lines = append(w.lines, "settings are not acknowledged")
+	}
 }
 
 // write says whether it could be written; what cannot be shows in what is heard.
@@ -68,6 +80,8 @@ func (w *wire) listen() {
 		case *http2.SettingsFrame:
 			if !f.IsAck() {
 				w.write(w.framer.WriteSettingsAck)
+			} else {
+				w.settingsAcks <- struct{}{}
 			}
 		case *http2.PingFrame:
 			if f.IsAck() {
@@ -130,6 +144,11 @@ func (w *wire) call(path string, message []byte) {
 	if message != nil {
 		w.write(func() error { return w.framer.WriteData(w.stream, true, frame(0, message)) })
 		w.hear("end of stream")
+	} else {
+		// Quorate sends the headers of a stream's response at once, which forgives the next ping. The
+		// round trip makes sure that this is the first ping, which never counts anyway.
+		w.write(func() error { return w.framer.WriteSettings() })
+		w.awaitSettingsAck()
 	}
 	w.stream += 2
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use grpc::connection::{Limits, Opened, http1, http2, open};
+use grpc::connection::{Dialect, Limits, Opened, http1, http2, open};
 use grpc::wire::Encoding;
 use grpc::{Body, EncodedResponse, Request, success};
 use http::Response;
@@ -21,7 +21,7 @@ const URLS: &str = "--listen-client-urls=http://";
 const LIMITS: Limits = Limits {
     streams_max: u32::MAX,
     keepalive: (Duration::from_hours(2), Duration::from_secs(20)),
-    ping_interval_min: None,
+    dialect: Dialect::GrpcGo { ping_interval_min: Duration::from_secs(5) },
 };
 
 fn header() -> Option<ResponseHeader> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
-use node::requests::Code;
+use node::requests::{Code, Rejected};
 
 use super::body::Body;
 use super::status::Status;
@@ -25,13 +25,20 @@ pub struct Head {
 /// Reads the headers; the error is the response to what is no gRPC request.
 pub fn check(head: &http2::Head) -> Result<Head, Box<Response<Body>>> {
     let kind = head.headers.get(header::CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
-    let Some(content_type) = response_type(kind) else {
+    // grpc-go is content if any of several values is valid.
+    let of_any = || {
+        let mut kinds = head.headers.get_all(header::CONTENT_TYPE).into_iter();
+        kinds.find_map(|kind| response_type(kind.as_bytes()))
+    };
+    let Some(content_type) = response_type(kind).or_else(of_any) else {
         let kind = String::from_utf8_lossy(kind);
         let text = format!("invalid gRPC request content-type {kind:?}");
         let status = Status::new(Code::InvalidArgument, text);
         return Err(refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, &status));
     };
-    let timeout = match head.headers.get(GRPC_TIMEOUT).map(|value| parse(value.as_bytes())) {
+    // Behind `net/http`, grpc-go takes an empty value for no timeout.
+    let timeout = head.headers.get(GRPC_TIMEOUT).filter(|value| !value.is_empty());
+    let timeout = match timeout.map(|value| parse(value.as_bytes())) {
         None => None,
         Some(Ok(timeout)) => Some(timeout),
         Some(Err(reason)) => {
@@ -43,6 +50,10 @@ pub fn check(head: &http2::Head) -> Result<Head, Box<Response<Body>>> {
         let method = head.method.as_str();
         let text = format!("Received a HEADERS frame with :method {method:?} which should be POST");
         return Err(refusal(StatusCode::METHOD_NOT_ALLOWED, &Status::new(Code::Internal, text)));
+    }
+    if timeout == Some(Duration::ZERO) {
+        // The call must have no effect, so its handler is not even started.
+        return Err(refusal(StatusCode::OK, &Rejected::DeadlineExceeded.into()));
     }
     Ok(Head { timeout, content_type })
 }

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Version, header};
+use http_body::Body as _;
 use http2::Head;
 
+use crate::percent;
 use crate::source::Source;
 
 /// A request.
@@ -17,14 +19,30 @@ pub struct Request {
 }
 
 impl Request {
+    /// The request as `net/http` passes it on to gRPC: the path has no query and no escapes.
+    pub fn with_decoded_path(mut self) -> Self {
+        if self.head.path.bytes().any(|byte| matches!(byte, b'?' | b'%')) {
+            let path = self.head.path.split('?').next().and_then(percent::decode_valid);
+            if let Some(path) = path {
+                Arc::make_mut(&mut self.head).path = path;
+            }
+        }
+        self
+    }
+
     /// The same as HTTP/1 would have it: with the authority in the header `host`.
     pub fn into_plain(self) -> http::Request<Source> {
+        let has_body = !self.body.is_end_stream();
         let mut request = http::Request::new(self.body);
         *request.method_mut() = self.head.method.clone();
         *request.version_mut() = Version::HTTP_2;
         *request.uri_mut() = path(&self.head.path).into();
         let headers = request.headers_mut();
         *headers = self.head.headers.clone();
+        if !has_body {
+            // A proxy must not announce a body that it will not send.
+            headers.remove(header::CONTENT_LENGTH);
+        }
         if let Ok(host) = HeaderValue::from_str(&self.head.authority)
             && !host.is_empty()
         {

@@ -10,13 +10,13 @@
 //! *Contract.* `rpc_util.go` of grpc-go v1.82: codes and texts.
 
 use std::collections::VecDeque;
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 
 use base::limits::TXN_DEPTH_MAX;
 use base::mapped;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::Compression;
-use flate2::read::GzDecoder;
+use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use node::requests::{Code, Rejected};
 use prost::Message;
@@ -36,6 +36,12 @@ pub const SENT_BYTES_MAX: usize = i32::MAX as usize;
 /// Fields of a wrong type that are left out of one message. No client sends even one, and each
 /// costs as much as a hundred good ones.
 const WRONG_FIELDS_MAX: usize = 1_024;
+
+/// The buffer for an incomplete message is at most this many times as large as its content.
+const GROWTH_FACTOR: usize = 16;
+
+/// The text of the error for a body that ends inside a message.
+const TRUNCATED: &str = "unexpected EOF";
 
 /// The shortest beginning of a gzip stream.
 const GZIP_HEADER: usize = 10;
@@ -84,10 +90,8 @@ impl Messages {
     /// The next message; `None` when the client has sent its last.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if !self.fill(PREFIX).await? {
-            return match self.rest.is_empty() && self.gathered.is_empty() {
-                true => Ok(None),
-                false => Err(Status::new(Code::Internal, "unexpected EOF")),
-            };
+            // As in grpc-go, an incomplete prefix counts as the end.
+            return Ok(None);
         }
         let flag = self.rest[0];
         let length = u32::from_be_bytes([self.rest[1], self.rest[2], self.rest[3], self.rest[4]]);
@@ -98,7 +102,7 @@ impl Messages {
             return Err(Status::new(Code::ResourceExhausted, text));
         }
         if !self.fill(PREFIX + length).await? {
-            return Err(Status::new(Code::Internal, "unexpected EOF"));
+            return Err(Status::new(Code::Internal, TRUNCATED));
         }
         self.rest.advance(PREFIX);
         let message = self.rest.split_to(length);
@@ -116,10 +120,24 @@ impl Messages {
         }
     }
 
-    /// The message of a call that has one.
+    /// The message of a unary call. As in grpc-go, anything after it is ignored, and a body that
+    /// ends too early has the code `Unknown`.
     pub async fn only(&mut self) -> Result<Bytes, Status> {
-        let missing = || Status::new(Code::Internal, "EOF");
-        self.next().await?.ok_or_else(missing)
+        match self.next().await {
+            Ok(Some(message)) => Ok(message),
+            Ok(None) => Err(Status::new(Code::Unknown, "EOF")),
+            Err(status) if status.message == TRUNCATED => {
+                Err(Status::new(Code::Unknown, TRUNCATED))
+            }
+            Err(status) => Err(status),
+        }
+    }
+
+    /// The message of a call in which only the server streams.
+    pub async fn only_of_stream(&mut self) -> Result<Bytes, Status> {
+        let text =
+            "cardinality violation: received no request message from non-client-streaming RPC";
+        self.next().await?.ok_or_else(|| Status::new(Code::Internal, text))
     }
 
     /// Receives until `rest` has at least `wanted` bytes. False when the client ended before.
@@ -142,18 +160,22 @@ impl Messages {
                 self.rest = data;
                 continue;
             }
-            if self.gathered.is_empty() {
-                self.gathered.reserve(wanted.max(self.rest.len() + data.len()));
-                self.gathered.extend_from_slice(&std::mem::take(&mut self.rest));
+            let held = self.gathered.len() + self.rest.len() + data.len();
+            if held > self.gathered.capacity() {
+                // The client has only claimed the length, so the buffer grows with what arrives.
+                let capacity = wanted.min(held.saturating_mul(GROWTH_FACTOR)).max(held);
+                self.gathered.reserve(capacity - self.gathered.len());
             }
+            self.gathered.extend_from_slice(&std::mem::take(&mut self.rest));
             self.gathered.extend_from_slice(&data);
         }
     }
 }
 
-/// The message that `compressed` stands for, if it has at most `bytes_max`.
+/// The message that `compressed` stands for, if it has at most `bytes_max`. As in Go, several gzip
+/// members are concatenated.
 pub fn decompress(compressed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
-    let mut decoder = GzDecoder::new(compressed);
+    let mut decoder = MultiGzDecoder::new(compressed);
     if decoder.header().is_none() {
         let reason = match compressed.len() {
             0 => "EOF",
@@ -166,7 +188,8 @@ pub fn decompress(compressed: &[u8], bytes_max: usize) -> Result<Bytes, Status> 
     let mut plain = Vec::new();
     let limit = bytes_max as u64 + 1;
     (&mut decoder).take(limit).read_to_end(&mut plain).map_err(|error| {
-        Status::new(Code::Internal, format!("grpc: failed to read decompressed data: {error}"))
+        let reason = gzip_reason(&error);
+        Status::new(Code::Internal, format!("grpc: failed to read decompressed data: {reason}"))
     })?;
     if plain.len() > bytes_max {
         let text =
@@ -174,6 +197,18 @@ pub fn decompress(compressed: &[u8], bytes_max: usize) -> Result<Bytes, Status> 
         return Err(Status::new(Code::ResourceExhausted, text));
     }
     Ok(plain.into())
+}
+
+/// Go's text for an error inside a gzip stream. Go adds an offset to "corrupt input".
+fn gzip_reason(error: &io::Error) -> &'static str {
+    // flate2 distinguishes these errors only by their text.
+    let text = error.to_string();
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => "unexpected EOF",
+        _ if text.contains("checksum") => "gzip: invalid checksum",
+        _ if text.contains("header") => "gzip: invalid header",
+        _ => "flate: corrupt input",
+    }
 }
 
 /// Decodes the request of a unary call.
@@ -340,6 +375,29 @@ mod tests {
         );
         let refused = decompress(&[1, 2, 3], 100).expect_err("garbage");
         assert_eq!(refused.message, "grpc: failed to decompress the message: unexpected EOF");
+    }
+
+    #[test]
+    fn gzip_members_are_concatenated_and_errors_have_the_texts_of_go() {
+        let member = |text: &[u8]| {
+            let framed = Bytes::from([&[0; PREFIX][..], text].concat());
+            compress([framed].iter()).make_contiguous().concat().split_off(PREFIX)
+        };
+        let two = [member(b"one "), member(b"two")].concat();
+        assert_eq!(decompress(&two, 100), Ok("one two".into()));
+        let mut damaged = two.clone();
+        damaged[two.len() - 5] ^= 1;
+        for (bytes, reason) in [
+            (&two[..two.len() - 1], "unexpected EOF"),
+            (&damaged, "gzip: invalid checksum"),
+            (&[&two[..], &[7; 20]].concat(), "gzip: invalid header"),
+        ] {
+            let refused = decompress(bytes, 100).expect_err(reason);
+            assert_eq!(
+                refused.message,
+                format!("grpc: failed to read decompressed data: {reason}")
+            );
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use fuzz::{Result, Unstructured, Verdict, fuzz, mutate, pieces};
 
 use crate::client::{Client, Pair, drain, opening};
 use crate::frame::Kind;
-use crate::{Connection, Event, Head, Limits};
+use crate::{Connection, Dialect, Event, Head, Limits};
 
 fn limits() -> Limits {
     Limits {
@@ -15,7 +15,7 @@ fn limits() -> Limits {
         stream_window: 2_000,
         connection_window: 100_000,
         fields_bytes_max: 10_000,
-        ping_interval_min: Some(Duration::from_secs(1)),
+        dialect: Dialect::GrpcGo { ping_interval_min: Duration::from_secs(1) },
     }
 }
 

@@ -8,17 +8,18 @@
 //! The server's side of a connection is complete; [`frame`] and [`hpack`] serve clients, too.
 //!
 //! *Invariants.* What a client may make this end remember or do is bounded: see [`Limits`] and
-//! `calm`. Input may be cut anywhere.
+//! `flood`. Input may be cut anywhere.
 //!
 //! *Absent.* Sockets and timers; priorities; pushed responses; upgrades from HTTP/1.
 //!
-//! *Contract.* RFC 9113 and RFC 7541; where they leave a choice, `internal/transport` of grpc-go
-//! v1.82.
+//! *Contract.* RFC 9113 and RFC 7541, with the leniencies of the Go server that etcd uses on the
+//! same port: see [`Dialect`].
 
-mod calm;
 #[cfg(test)]
 mod client;
 mod connection;
+mod dialect;
+mod flood;
 pub mod frame;
 #[cfg(test)]
 mod fuzz;
@@ -28,6 +29,7 @@ mod request;
 mod stream;
 
 pub use connection::{Connection, Event, Limits, Received, SHORT_BYTES_MAX, Sent};
+pub use dialect::Dialect;
 pub use frame::{PREFACE, Reason};
 pub use output::Output;
-pub use request::Head;
+pub use request::{FIELDS_MAX, Head, has_grpc_type};

@@ -1,12 +1,22 @@
 //! The head of a request, made of its fields.
 //!
-//! *Invariants.* A head that is given out is well-formed by RFC 9113, section 8, but for its
-//! authority and its scheme, which may be any text: gRPC's own server looks at neither.
+//! *Invariants.* A head has at most [`FIELDS_MAX`] headers, plus one value for each name that
+//! [`is_interpreted`]. Its authority and its scheme may be any text: grpc-go looks at neither.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method, header};
 
+use crate::Dialect;
 use crate::hpack::Field;
+
+/// Headers of a request that are stored regardless of their name. Go's servers accept any number,
+/// but a `HeaderMap` can panic on insertion once it has about 6,500 names. This bound leaves room
+/// for the headers that the gateway and the proxies add to their copies.
+pub const FIELDS_MAX: usize = 1_024;
+
+/// Stands for a `:method` that is missing or is not a token. Handlers reject it like any other
+/// method that they do not serve.
+const INVALID_METHOD: &[u8] = b"INVALID";
 
 /// What comes before the body of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,8 +33,8 @@ pub struct Head {
     pub headers: HeaderMap,
 }
 
-/// Headers of a connection with HTTP/1.
-const OF_CONNECTION: [HeaderName; 5] = [
+/// Headers that only have a meaning in HTTP/1.
+const CONNECTION_HEADERS: [HeaderName; 5] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
@@ -32,25 +42,32 @@ const OF_CONNECTION: [HeaderName; 5] = [
     header::UPGRADE,
 ];
 
-/// What fields may cost together before they are no longer collected.
+/// Why a header list does not start a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Not as the protocol has it.
-    Malformed,
-    /// Longer than allowed.
+    /// A field is invalid, or a pseudo-header is repeated or misplaced. Go rejects such a list
+    /// before it looks at the stream id, so the id remains unused.
+    InvalidField,
+    /// The fields are valid, but do not form a request.
+    InvalidRequest,
+    /// The request has a header that is specific to HTTP/1.
+    ConnectionHeader,
+    /// The list exceeds the size limit.
     TooLong,
 }
 
-/// Fields on their way to a head.
+/// Collects the fields of a header list.
 #[derive(Debug, Default)]
 pub(crate) struct Fields {
     method: Option<Bytes>,
     scheme: Option<Bytes>,
     authority: Option<Bytes>,
     path: Option<Bytes>,
+    protocol: Option<Bytes>,
     headers: HeaderMap,
     size: usize,
-    is_malformed: bool,
+    has_invalid_field: bool,
+    has_connection_header: bool,
 }
 
 impl Fields {
@@ -69,29 +86,44 @@ impl Fields {
             Field::Scheme(value) => (&mut self.scheme, value),
             Field::Authority(value) => (&mut self.authority, value),
             Field::Path(value) => (&mut self.path, value),
-            Field::Status(_) | Field::Malformed => return self.is_malformed = true,
+            Field::Protocol(value) => (&mut self.protocol, value),
+            Field::Status(_) | Field::InvalidValue(_) | Field::Malformed => {
+                return self.has_invalid_field = true;
+            }
             Field::Header(name, value) => {
-                self.is_malformed |=
-                    OF_CONNECTION.contains(name) || *name == header::TE && value != "trailers";
-                self.headers.append(name.clone(), value.clone());
+                self.has_connection_header |= CONNECTION_HEADERS.contains(name)
+                    || *name == header::TE && value != "trailers" && !value.is_empty();
+                if self.headers.len() < FIELDS_MAX
+                    || is_interpreted(name) && !self.headers.contains_key(name)
+                {
+                    self.headers.append(name.clone(), value.clone());
+                }
                 return;
             }
         };
-        // Each once, and before all others.
-        self.is_malformed |= !self.headers.is_empty() || pseudo.is_some();
+        // Each pseudo-header appears once, and before all other fields.
+        self.has_invalid_field |= !self.headers.is_empty() || pseudo.is_some();
         *pseudo = Some(value.clone());
     }
 
-    pub(crate) fn into_head(self, size_max: usize) -> Result<Head, Refusal> {
+    pub(crate) fn into_head(self, dialect: Dialect, size_max: usize) -> Result<Head, Refusal> {
+        if self.has_invalid_field {
+            return Err(Refusal::InvalidField);
+        }
         if self.size > size_max {
             return Err(Refusal::TooLong);
         }
-        let method = self.method.as_deref().and_then(|method| Method::from_bytes(method).ok());
-        let method = method.filter(|_| !self.is_malformed).ok_or(Refusal::Malformed)?;
-        let has_path = self.path.as_ref().is_some_and(|path| !path.is_empty());
-        if method != Method::CONNECT && !(has_path && self.scheme.is_some()) {
-            return Err(Refusal::Malformed);
+        match dialect {
+            Dialect::NetHttp => self.check_for_net_http()?,
+            Dialect::GrpcGo { .. } => {
+                if self.has_connection_header && self.headers.contains_key(header::CONNECTION) {
+                    return Err(Refusal::InvalidRequest);
+                }
+            }
         }
+        let method = Method::from_bytes(self.method.as_deref().unwrap_or_default())
+            .or_else(|_| Method::from_bytes(INVALID_METHOD))
+            .map_err(|_| Refusal::InvalidRequest)?;
         let text = |value: Option<Bytes>| {
             String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned()
         };
@@ -104,9 +136,62 @@ impl Fields {
         })
     }
 
-    /// Whether these may follow a body.
-    pub(crate) fn are_trailers(&self) -> bool {
-        let pseudo = [&self.method, &self.scheme, &self.authority, &self.path];
-        !self.is_malformed && pseudo.iter().all(|value| value.is_none())
+    fn check_for_net_http(&self) -> Result<(), Refusal> {
+        let is_set = |value: &Option<Bytes>| value.as_ref().is_some_and(|value| !value.is_empty());
+        let is_connect = self.method.as_deref() == Some(b"CONNECT");
+        let is_complete = is_set(&self.method) && is_set(&self.path) && self.scheme.is_some();
+        if !is_connect && !is_complete || is_set(&self.protocol) {
+            return Err(Refusal::InvalidRequest);
+        }
+        if self.has_connection_header {
+            return Err(Refusal::ConnectionHeader);
+        }
+        Ok(())
     }
+
+    /// Whether these fields may follow a body.
+    pub(crate) fn are_trailers(&self) -> bool {
+        let pseudo = [&self.method, &self.scheme, &self.authority, &self.path, &self.protocol];
+        !self.has_invalid_field && pseudo.iter().all(|value| value.is_none())
+    }
+
+    pub(crate) fn has_invalid_field(&self) -> bool {
+        self.has_invalid_field
+    }
+}
+
+/// Whether the `content-type` of a request or a response is one of gRPC's.
+pub fn has_grpc_type(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE);
+    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Whether a header can change how a request is served. Such a header is stored even after
+/// [`FIELDS_MAX`] others, so that the request has the same result as on etcd.
+fn is_interpreted(name: &HeaderName) -> bool {
+    // The JSON gateway passes a header with this prefix on as metadata.
+    let name = name.as_str().strip_prefix("grpc-metadata-").unwrap_or(name.as_str());
+    matches!(
+        name,
+        "accept"
+            | "authorization"
+            | "client-api-version"
+            | "connection"
+            | "content-length"
+            | "content-type"
+            | "expect"
+            | "grpc-encoding"
+            | "grpc-timeout"
+            | "hasleader"
+            | "host"
+            | "origin"
+            | "te"
+            | "token"
+            | "traceparent"
+            | "tracestate"
+            | "user-agent"
+            | "x-forwarded-for"
+            | "x-forwarded-host"
+            | "x-http-method-override"
+    )
 }

@@ -62,7 +62,7 @@ impl Stream {
 
     /// Bytes that may be sent when the client's settings give each stream `initial`.
     pub(crate) fn room(&self, initial: u32) -> usize {
-        usize::try_from(self.credit + i64::from(initial)).unwrap_or(0)
+        usize::try_from(self.credit.saturating_add(i64::from(initial))).unwrap_or(0)
     }
 
     pub(crate) fn sent(&mut self, bytes: usize) {
@@ -71,7 +71,7 @@ impl Stream {
 
     /// The client allows more; false when that is more than there can be.
     pub(crate) fn allow(&mut self, bytes: u32, initial: u32) -> bool {
-        self.credit += i64::from(bytes);
-        self.credit + i64::from(initial) <= i64::from(MAX_31)
+        self.credit = self.credit.saturating_add(i64::from(bytes));
+        self.room(initial) <= MAX_31 as usize
     }
 }

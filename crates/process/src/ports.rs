@@ -4,7 +4,7 @@
 //! schemes.
 
 use config::Config;
-use grpc::connection::Limits;
+use grpc::connection::{Dialect, Limits};
 use net::{BindOptions, Listener, Url};
 use telemetry::log;
 
@@ -54,7 +54,7 @@ pub fn clients(config: &Config, tls: &Tls) -> Result<Vec<(Listener, Port)>, Stri
 /// What the flags set for the connections of clients.
 pub fn connection_limits(config: &Config) -> Limits {
     Limits {
-        ping_interval_min: Some(config.grpc_keepalive_min_time),
+        dialect: Dialect::GrpcGo { ping_interval_min: config.grpc_keepalive_min_time },
         streams_max: config.max_concurrent_streams,
         keepalive: (config.grpc_keepalive_interval, config.grpc_keepalive_timeout),
     }

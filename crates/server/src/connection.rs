@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use config::Config;
-use grpc::connection::{self, Limits, Opened, http1, http2};
+use grpc::connection::{self, Dialect, Limits, Opened, http1, http2};
 use grpc::{Body, Request, Source};
 use http::{Response, header};
 use net::{RemoteAddress, RemoteIdentity, Stream};
@@ -74,8 +74,8 @@ impl Service {
                     };
                     http2::serve(stream, &first, &limits, service, stopping).await;
                 } else {
-                    // With TLS, etcd has an HTTP server in front of gRPC, which counts no pings.
-                    limits.ping_interval_min = None;
+                    // With TLS, etcd has Go's HTTP server in front of gRPC.
+                    limits.dialect = Dialect::NetHttp;
                     let service = |request| self.respond(request, &caller.origin, &identity, port);
                     http2::serve(stream, &first, &limits, service, stopping).await;
                 }
@@ -95,6 +95,7 @@ impl Service {
         let handler = match port == Port::Client && has_grpc_type(&request) {
             true => {
                 let api = Arc::clone(&self.api);
+                let request = request.with_decoded_path();
                 Handler::Grpc(crate::services::serve(api, origin.clone(), request))
             }
             // Boxed: the future of every request is as large as that of the largest kind.

@@ -8,6 +8,7 @@
 pub mod http1;
 pub mod http2;
 mod opening;
+mod unflushed;
 
 use bytes::Bytes;
 use http::Response;
@@ -16,6 +17,7 @@ use net::Stream;
 use crate::request::Request;
 use crate::source::Source;
 
+pub use ::http2::Dialect;
 pub use http1::HEAD_TIMEOUT;
 pub use http2::Limits;
 pub use opening::{Opened, Rewound, open};

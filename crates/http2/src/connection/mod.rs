@@ -9,10 +9,12 @@
 //! A stream is known to the caller by the token that it gave with [`Connection::accept`]. It is
 //! forgotten when both sides have ended, or after a reset.
 //!
-//! *Invariants.* What is buffered for a stream fits in its window; output beyond
-//! [`OUTPUT_BYTES_MAX`] is not accepted from the caller, who then does not read, either. After a
-//! violation of the protocol GOAWAY is the last frame.
+//! *Invariants.* The data buffered for a stream fits in its window. Response data is not accepted
+//! beyond [`OUTPUT_BYTES_MAX`], which is too little to stop reading: only frames that are not flow
+//! controlled can make the connection congested. After a connection error GOAWAY is the last frame.
 
+mod control;
+mod headers;
 mod receive;
 mod send;
 #[cfg(test)]
@@ -20,11 +22,12 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 
-use crate::calm::{Budget, Pings};
+use crate::Dialect;
+use crate::flood::{Budget, Pings};
 use crate::frame::{self, MAX_31, PAYLOAD_BYTES, Reason, WINDOW_DEFAULT, setting};
 use crate::hpack::{Decoder, Encoder};
 use crate::output::Output;
@@ -36,6 +39,13 @@ pub(crate) const OUTPUT_BYTES_MAX: usize = 256 * 1_024;
 
 /// The same for long data: a short response that comes next leaves before the rest of it.
 pub(crate) const LONG_OUTPUT_BYTES_MAX: usize = 192 * 1_024;
+
+/// Output at which the client is no longer read, because each frame may add a reply to it.
+pub(crate) const CONGESTED_BYTES: usize = 2 * OUTPUT_BYTES_MAX;
+
+/// The largest payload that is sent, even if the client accepts more.
+const SENT_PAYLOAD_BYTES_MAX: usize = 64 * 1_024;
+const _: () = assert!(OUTPUT_BYTES_MAX + SENT_PAYLOAD_BYTES_MAX < CONGESTED_BYTES);
 
 /// Data beyond this is long.
 pub const SHORT_BYTES_MAX: usize = 16 * 1_024;
@@ -60,8 +70,8 @@ pub struct Limits {
     pub connection_window: u32,
     /// Bytes of the fields of a request, each with 32 more.
     pub fields_bytes_max: u32,
-    /// How often a client may ping, where that has a policy.
-    pub ping_interval_min: Option<Duration>,
+    /// The Go server whose behaviour the connection reproduces.
+    pub dialect: Dialect,
 }
 
 /// What has happened on a connection.
@@ -116,6 +126,8 @@ pub enum Sent {
 struct Peer {
     stream_window: u32,
     payload_bytes: usize,
+    /// `stream_window` has grown, and blocked streams were not yet checked.
+    has_window_grown: bool,
 }
 
 /// How far a graceful shutdown is.
@@ -163,20 +175,17 @@ impl Connection {
     pub fn new(limits: Limits) -> Self {
         let mut output = Output::default();
         let buffer = output.buffer();
-        let mut settings = vec![
-            (setting::INITIAL_WINDOW_SIZE, limits.stream_window),
-            (setting::MAX_HEADER_LIST_SIZE, limits.fields_bytes_max),
-        ];
-        if limits.streams_max < u32::MAX {
-            settings.push((setting::MAX_CONCURRENT_STREAMS, limits.streams_max));
-        }
-        frame::write_settings(buffer, &settings);
+        frame::write_settings(buffer, &settings(&limits));
         let more = limits.connection_window.saturating_sub(WINDOW_DEFAULT);
         if more > 0 {
             frame::write_window_update(buffer, 0, more);
         }
         Self {
-            peer: Peer { stream_window: WINDOW_DEFAULT, payload_bytes: PAYLOAD_BYTES },
+            peer: Peer {
+                stream_window: WINDOW_DEFAULT,
+                payload_bytes: PAYLOAD_BYTES,
+                has_window_grown: false,
+            },
             input: receive::Input::default(),
             decoder: Decoder::default(),
             encoder: Encoder::default(),
@@ -189,13 +198,21 @@ impl Connection {
             room: i64::from(WINDOW_DEFAULT),
             is_blocked: false,
             budget: Budget::default(),
-            pings: limits.ping_interval_min.map(Pings::new),
+            pings: match limits.dialect {
+                Dialect::GrpcGo { ping_interval_min } => Some(Pings::new(ping_interval_min)),
+                Dialect::NetHttp => None,
+            },
             shutdown: Shutdown::None,
             has_failed: false,
             events: VecDeque::new(),
             output,
             limits,
         }
+    }
+
+    /// The limits that the connection was created with.
+    pub fn limits(&self) -> &Limits {
+        &self.limits
     }
 
     /// Reads what came from the client, cut anywhere.
@@ -205,6 +222,13 @@ impl Connection {
                 self.fail(fault);
             }
         }
+        self.apply_grown_window(now);
+    }
+
+    /// The time until which the client should not be read, because it sends too many frames that
+    /// carry no request.
+    pub fn throttled_until(&self, now: Instant) -> Option<Instant> {
+        self.budget.exceeded_until(now)
     }
 
     /// What has happened since.
@@ -249,7 +273,7 @@ impl Connection {
 
     /// Whether so much output waits that nothing should be read.
     pub fn is_congested(&self) -> bool {
-        self.output.len() >= OUTPUT_BYTES_MAX
+        self.output.len() >= CONGESTED_BYTES
     }
 
     /// Begins to end the connection: what has come is still served.
@@ -292,6 +316,26 @@ impl Connection {
     pub fn ping(&mut self) {
         frame::write_ping(self.output.buffer(), 0, b"keep it!");
     }
+}
+
+/// The settings that the server announces.
+fn settings(limits: &Limits) -> Vec<(u16, u32)> {
+    let mut settings = vec![
+        (setting::INITIAL_WINDOW_SIZE, limits.stream_window),
+        (setting::MAX_FRAME_SIZE, limits.dialect.payload_bytes_max() as u32),
+    ];
+    match limits.dialect {
+        // Browsers and Go's HTTP client assume a low stream limit unless one is announced.
+        Dialect::NetHttp => settings.extend([
+            (setting::MAX_CONCURRENT_STREAMS, limits.streams_max.min(MAX_31)),
+            (setting::MAX_HEADER_LIST_SIZE, limits.fields_bytes_max),
+        ]),
+        Dialect::GrpcGo { .. } if limits.streams_max < u32::MAX => {
+            settings.push((setting::MAX_CONCURRENT_STREAMS, limits.streams_max));
+        }
+        Dialect::GrpcGo { .. } => {}
+    }
+    settings
 }
 
 /// How much output may wait before data of this length has to.

@@ -1,22 +1,14 @@
-//! What comes from the client.
+//! Splits the client's bytes into frames, and handles DATA.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Buf, BytesMut};
-use http::{HeaderMap, StatusCode, header};
 
-use super::{Connection, Event, OUTPUT_BYTES_MAX, RECENT_MAX, SHUTDOWN_PING, Shutdown};
-use crate::calm::{FRAME_COST, SETTINGS_COST};
-use crate::frame::{
-    self, HEAD_BYTES, Head, Kind, MAX_31, PAYLOAD_BYTES, PREFACE, Reason, flag, setting,
-};
-use crate::request::{self, Fields, Refusal};
-use crate::stream::Stream;
-
-/// Bytes that a CONTINUATION counts beside its own, so that empty ones come to an end.
-const CONTINUATION_BYTES: usize = 1_024;
+use super::headers::List;
+use super::{Connection, Event};
+use crate::Dialect;
+use crate::flood::FRAME_COST;
+use crate::frame::{self, HEAD_BYTES, Head, Kind, PREFACE, Reason, flag};
 
 /// What an empty buffer may occupy.
 const IDLE_BYTES: usize = 1_024;
@@ -28,7 +20,7 @@ pub(super) enum Fault {
     Stream(u32, Reason),
 }
 
-fn broken(reason: Reason) -> Fault {
+pub(super) fn broken(reason: Reason) -> Fault {
     Fault::Connection(reason, b"")
 }
 
@@ -41,17 +33,7 @@ pub(super) struct Input {
     /// The frame of data that is under way: its stream, and the bytes to come.
     data: Option<(u32, usize, bool)>,
     /// Fields whose CONTINUATION is to come.
-    fields: Option<List>,
-}
-
-/// A list of fields in several frames.
-#[derive(Debug)]
-struct List {
-    stream: u32,
-    is_last: bool,
-    bytes: Vec<u8>,
-    /// What it counts.
-    size: usize,
+    pub(super) fields: Option<List>,
 }
 
 impl Connection {
@@ -76,6 +58,8 @@ impl Connection {
             bytes.advance(taken);
             return self.data(stream, data, is_last && taken == left);
         }
+        let payload_bytes_max = self.limits.dialect.payload_bytes_max();
+        let wanted = |bytes: &[u8]| wanted(bytes, payload_bytes_max);
         let mut partial = std::mem::take(&mut self.input.partial);
         let result = if partial.is_empty() && bytes.len() >= wanted(bytes)? {
             let (frame, rest) = bytes.split_at(wanted(bytes)?);
@@ -124,15 +108,16 @@ impl Connection {
         frame::write_reset(self.output.buffer(), stream, reason);
     }
 
-    fn forget(&mut self, stream: u32) {
+    pub(super) fn forget(&mut self, stream: u32) {
         let token = self.streams.remove(&stream).and_then(|stream| stream.token);
         self.events.extend(token.map(|token| Event::Reset { stream, token }));
     }
 
-    fn pay(&mut self, cost: u32, now: Instant) -> Result<(), Fault> {
-        match self.budget.pay(cost, now) {
-            true => Ok(()),
-            false => Err(broken(Reason::ENHANCE_YOUR_CALM)),
+    /// A violation of RFC 9113 that `net/http` reports and grpc-go ignores.
+    pub(super) fn violation(&self, fault: Fault) -> Result<(), Fault> {
+        match self.limits.dialect {
+            Dialect::NetHttp => Err(fault),
+            Dialect::GrpcGo { .. } => Ok(()),
         }
     }
 
@@ -151,16 +136,25 @@ impl Connection {
         if is_of_stream.is_some_and(|is_of_stream| is_of_stream != (head.stream != 0)) {
             return Err(broken(Reason::PROTOCOL_ERROR));
         }
+        // A request and its flow control are not charged: a client may send them at any rate.
+        let is_free = match head.kind {
+            Kind::Data | Kind::Headers | Kind::WindowUpdate => true,
+            Kind::Continuation => !payload.is_empty(),
+            _ => false,
+        };
+        if !is_free {
+            self.budget.charge(FRAME_COST, now);
+        }
         match head.kind {
             Kind::Data => self.data_head(head, payload, now),
             Kind::Headers => self.headers(head, payload, now),
             Kind::Continuation => self.continuation(head, payload, now),
-            Kind::Priority => priority(head.stream, payload),
-            Kind::ResetStream => self.reset(head.stream, payload, now),
-            Kind::Settings => self.settings(head, payload, now),
+            Kind::Priority => self.priority(head.stream, payload),
+            Kind::ResetStream => self.reset(head.stream, payload),
+            Kind::Settings => self.settings(head, payload),
             Kind::Ping => self.pinged(head, payload, now),
             Kind::WindowUpdate => self.window_update(head.stream, payload),
-            Kind::PushPromise => Err(broken(Reason::PROTOCOL_ERROR)),
+            Kind::PushPromise => self.violation(broken(Reason::PROTOCOL_ERROR)),
             // A client that goes away closes the connection when it has its responses.
             Kind::GoAway | Kind::Unknown(_) => Ok(()),
         }
@@ -169,10 +163,10 @@ impl Connection {
     fn data_head(&mut self, head: Head, payload: &[u8], now: Instant) -> Result<(), Fault> {
         let is_last = head.has(flag::END_STREAM);
         if head.stream > self.newest {
-            return Err(broken(Reason::PROTOCOL_ERROR));
+            self.violation(broken(Reason::PROTOCOL_ERROR))?;
         }
         if head.length == 0 && !is_last {
-            self.pay(FRAME_COST, now)?;
+            self.budget.charge(FRAME_COST, now);
         }
         self.receive_of_connection(head.length)?;
         let result = match self.streams.get_mut(&head.stream) {
@@ -180,10 +174,13 @@ impl Connection {
                 true => Ok(()),
                 false => Err(Fault::Stream(head.stream, Reason::FLOW_CONTROL_ERROR)),
             },
-            None if self.reset.contains(&head.stream) => Ok(()),
-            _ => {
-                self.pay(FRAME_COST, now)?;
-                Err(Fault::Stream(head.stream, Reason::STREAM_CLOSED))
+            Some(_) => Err(Fault::Stream(head.stream, Reason::STREAM_CLOSED)),
+            None => {
+                self.budget.charge(FRAME_COST, now);
+                match self.reset.contains(&head.stream) {
+                    true => Ok(()),
+                    false => self.violation(Fault::Stream(head.stream, Reason::STREAM_CLOSED)),
+                }
             }
         };
         if head.has(flag::PADDED) {
@@ -235,7 +232,7 @@ impl Connection {
         Ok(())
     }
 
-    fn report(&mut self, id: u32) {
+    pub(super) fn report(&mut self, id: u32) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         if let Some(token) = stream.token
             && !std::mem::replace(&mut stream.is_reported, true)
@@ -243,268 +240,13 @@ impl Connection {
             self.events.push_back(Event::Received(token));
         }
     }
-
-    fn headers(&mut self, head: Head, payload: &[u8], now: Instant) -> Result<(), Fault> {
-        let mut list = if head.has(flag::PADDED) { unpadded(payload)? } else { payload };
-        let mut depends = None;
-        if head.has(flag::PRIORITY) {
-            let (on, rest) = list.split_first_chunk().ok_or(broken(Reason::FRAME_SIZE_ERROR))?;
-            depends = Some(u32::from_be_bytes(*on) & MAX_31);
-            list = rest.get(1..).ok_or(broken(Reason::FRAME_SIZE_ERROR))?;
-        }
-        let is_last = head.has(flag::END_STREAM);
-        if !head.has(flag::END_HEADERS) {
-            let size = list.len() + CONTINUATION_BYTES;
-            let (stream, bytes) = (head.stream, list.to_vec());
-            self.input.fields = Some(List { stream, is_last, bytes, size });
-            return Ok(());
-        }
-        self.fields(head.stream, is_last, list, now)?;
-        match depends {
-            Some(on) if on == head.stream => {
-                Err(Fault::Stream(head.stream, Reason::PROTOCOL_ERROR))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn continuation(&mut self, head: Head, payload: &[u8], now: Instant) -> Result<(), Fault> {
-        let list = self.input.fields.take().filter(|list| list.stream == head.stream);
-        let mut list = list.ok_or(broken(Reason::PROTOCOL_ERROR))?;
-        list.bytes.extend_from_slice(payload);
-        list.size += payload.len() + CONTINUATION_BYTES;
-        if list.size > self.limits.fields_bytes_max as usize {
-            return Err(broken(Reason::ENHANCE_YOUR_CALM));
-        }
-        if head.has(flag::END_HEADERS) {
-            return self.fields(list.stream, list.is_last, &list.bytes, now);
-        }
-        self.input.fields = Some(list);
-        Ok(())
-    }
-
-    /// A complete list of fields: a request, or the trailers of one.
-    fn fields(&mut self, id: u32, is_last: bool, list: &[u8], now: Instant) -> Result<(), Fault> {
-        if id <= self.newest {
-            return self.trailers(id, is_last, list);
-        }
-        if id.is_multiple_of(2) {
-            return Err(broken(Reason::PROTOCOL_ERROR));
-        }
-        self.newest = id;
-        // Read in any case: later lists build on it.
-        let head = match self.recent(list) {
-            Some(head) => Ok(head),
-            None => self.read_head(list)?,
-        };
-        if let Shutdown::After(last) = self.shutdown
-            && id > last
-        {
-            self.remember_reset(id);
-            return Ok(());
-        }
-        if self.streams.len() >= self.limits.streams_max as usize {
-            self.pay(FRAME_COST, now)?;
-            return Err(Fault::Stream(id, Reason::REFUSED_STREAM));
-        }
-        let head = match head {
-            Ok(head) => head,
-            Err(refusal) => {
-                self.pay(FRAME_COST, now)?;
-                if refusal == Refusal::TooLong {
-                    self.streams.insert(id, Stream::new(0, None, is_last));
-                    let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-                    self.respond(id, status, &HeaderMap::new(), true);
-                    return Ok(());
-                }
-                return Err(Fault::Stream(id, Reason::PROTOCOL_ERROR));
-            }
-        };
-        let length = head.headers.get(header::CONTENT_LENGTH);
-        let expected = length.and_then(|length| length.to_str().ok()?.parse().ok());
-        if is_last && expected.is_some_and(|expected: u64| expected > 0) {
-            return Err(Fault::Stream(id, Reason::PROTOCOL_ERROR));
-        }
-        self.streams.insert(id, Stream::new(self.limits.stream_window, expected, is_last));
-        self.events.push_back(Event::Request { stream: id, head });
-        Ok(())
-    }
-
-    /// The head that the same bytes stood for, if they still do.
-    fn recent(&self, list: &[u8]) -> Option<Arc<request::Head>> {
-        let version = self.decoder.version();
-        let known = self.recent.iter().find(|(bytes, at, _)| *at == version && bytes == list);
-        known.map(|(.., head)| head.clone())
-    }
-
-    fn read_head(&mut self, list: &[u8]) -> Result<Result<Arc<request::Head>, Refusal>, Fault> {
-        let size_max = self.limits.fields_bytes_max as usize;
-        let before = self.decoder.version();
-        let fields = self.read_fields(list)?;
-        let head = match fields.into_head(size_max) {
-            Ok(head) => Arc::new(head),
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        // Bytes that change the table mean something else the next time.
-        if self.decoder.version() == before {
-            if self.recent.len() == RECENT_MAX {
-                self.recent.pop_front();
-            }
-            self.recent.push_back((list.to_vec(), before, head.clone()));
-        }
-        Ok(Ok(head))
-    }
-
-    fn read_fields(&mut self, list: &[u8]) -> Result<Fields, Fault> {
-        let size_max = self.limits.fields_bytes_max as usize;
-        let mut fields = Fields::new();
-        self.decoder
-            .decode(list, |field, size| fields.add(field, size, size_max))
-            .map_err(|_| broken(Reason::COMPRESSION_ERROR))?;
-        Ok(fields)
-    }
-
-    fn trailers(&mut self, id: u32, is_last: bool, list: &[u8]) -> Result<(), Fault> {
-        let fields = self.read_fields(list)?;
-        let Some(stream) = self.streams.get_mut(&id) else {
-            return match self.reset.contains(&id) {
-                true => Ok(()),
-                false => Err(broken(Reason::STREAM_CLOSED)),
-            };
-        };
-        if stream.is_received {
-            return Err(Fault::Stream(id, Reason::STREAM_CLOSED));
-        }
-        let is_short = stream.expected.is_some_and(|expected| expected > 0);
-        if !is_last || is_short || !fields.are_trailers() {
-            return Err(Fault::Stream(id, Reason::PROTOCOL_ERROR));
-        }
-        stream.is_received = true;
-        self.report(id);
-        Ok(())
-    }
-
-    fn reset(&mut self, id: u32, payload: &[u8], now: Instant) -> Result<(), Fault> {
-        if payload.len() != 4 {
-            return Err(broken(Reason::FRAME_SIZE_ERROR));
-        }
-        if id > self.newest {
-            return Err(broken(Reason::PROTOCOL_ERROR));
-        }
-        self.pay(FRAME_COST, now)?;
-        self.forget(id);
-        Ok(())
-    }
-
-    fn settings(&mut self, head: Head, payload: &[u8], now: Instant) -> Result<(), Fault> {
-        if head.has(flag::ACK) && !payload.is_empty() || !payload.len().is_multiple_of(6) {
-            return Err(broken(Reason::FRAME_SIZE_ERROR));
-        }
-        if head.has(flag::ACK) {
-            return Ok(());
-        }
-        self.pay(SETTINGS_COST, now)?;
-        for pair in payload.chunks_exact(6) {
-            let (mut number, mut value) = pair.split_at(2);
-            self.set(number.get_u16(), value.get_u32())?;
-        }
-        Head { length: 0, kind: Kind::Settings, flags: flag::ACK, stream: 0 }
-            .write(self.output.buffer());
-        Ok(())
-    }
-
-    fn set(&mut self, number: u16, value: u32) -> Result<(), Fault> {
-        match number {
-            setting::HEADER_TABLE_SIZE => self.encoder.resize(value),
-            setting::ENABLE_PUSH if value > 1 => return Err(broken(Reason::PROTOCOL_ERROR)),
-            setting::INITIAL_WINDOW_SIZE if value > MAX_31 => {
-                return Err(broken(Reason::FLOW_CONTROL_ERROR));
-            }
-            setting::INITIAL_WINDOW_SIZE => {
-                let has_grown = value > self.peer.stream_window;
-                self.peer.stream_window = value;
-                if has_grown {
-                    for stream in self.streams.values_mut() {
-                        unblock(stream, value, &mut self.events);
-                    }
-                }
-            }
-            setting::MAX_FRAME_SIZE => {
-                if !(PAYLOAD_BYTES..1 << 24).contains(&(value as usize)) {
-                    return Err(broken(Reason::PROTOCOL_ERROR));
-                }
-                self.peer.payload_bytes = (value as usize).min(OUTPUT_BYTES_MAX);
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn pinged(&mut self, head: Head, payload: &[u8], now: Instant) -> Result<(), Fault> {
-        if payload.len() != SHUTDOWN_PING.len() {
-            return Err(broken(Reason::FRAME_SIZE_ERROR));
-        }
-        if head.has(flag::ACK) {
-            if payload == SHUTDOWN_PING && self.shutdown == Shutdown::Announced {
-                self.shutdown = Shutdown::After(self.newest);
-                let buffer = self.output.buffer();
-                frame::write_goaway(buffer, self.newest, Reason::NO_ERROR, b"");
-            }
-            return Ok(());
-        }
-        frame::write_ping(self.output.buffer(), flag::ACK, payload);
-        self.pay(FRAME_COST, now)?;
-        let is_idle = self.streams.is_empty();
-        match self.pings.as_mut().is_none_or(|pings| pings.ping(is_idle, now)) {
-            true => Ok(()),
-            false => Err(Fault::Connection(Reason::ENHANCE_YOUR_CALM, b"too_many_pings")),
-        }
-    }
-
-    fn window_update(&mut self, id: u32, mut payload: &[u8]) -> Result<(), Fault> {
-        if payload.len() != 4 {
-            return Err(broken(Reason::FRAME_SIZE_ERROR));
-        }
-        let more = payload.get_u32() & MAX_31;
-        if id > self.newest {
-            return Err(broken(Reason::PROTOCOL_ERROR));
-        }
-        if id == 0 {
-            self.room += i64::from(more);
-            if more == 0 {
-                return Err(broken(Reason::PROTOCOL_ERROR));
-            }
-            if self.room > i64::from(MAX_31) {
-                return Err(broken(Reason::FLOW_CONTROL_ERROR));
-            }
-            // Whoever waits for the connection looks again.
-            self.written(0);
-            return Ok(());
-        }
-        let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
-        if more == 0 {
-            return Err(Fault::Stream(id, Reason::PROTOCOL_ERROR));
-        }
-        if !stream.allow(more, self.peer.stream_window) {
-            return Err(Fault::Stream(id, Reason::FLOW_CONTROL_ERROR));
-        }
-        unblock(stream, self.peer.stream_window, &mut self.events);
-        Ok(())
-    }
-}
-
-fn unblock(stream: &mut Stream, initial: u32, events: &mut VecDeque<Event>) {
-    if stream.is_blocked && stream.room(initial) > 0 {
-        stream.is_blocked = false;
-        events.extend(stream.token.map(Event::Writable));
-    }
 }
 
 /// The bytes of the first frame that have to be there before it is read.
-fn wanted(bytes: &[u8]) -> Result<usize, Fault> {
+fn wanted(bytes: &[u8], payload_bytes_max: usize) -> Result<usize, Fault> {
     let Some(head) = bytes.first_chunk::<HEAD_BYTES>() else { return Ok(HEAD_BYTES) };
     let head = Head::read(*head);
-    if head.length > PAYLOAD_BYTES {
+    if head.length > payload_bytes_max {
         return Err(broken(Reason::FRAME_SIZE_ERROR));
     }
     // Data is passed on as it comes.
@@ -517,14 +259,4 @@ fn unpadded(payload: &[u8]) -> Result<&[u8], Fault> {
     let (padding, rest) = payload.split_first().ok_or(broken(Reason::FRAME_SIZE_ERROR))?;
     let length = rest.len().checked_sub(usize::from(*padding));
     Ok(&rest[..length.ok_or(broken(Reason::PROTOCOL_ERROR))?])
-}
-
-fn priority(id: u32, payload: &[u8]) -> Result<(), Fault> {
-    let Some(on) = payload.first_chunk().filter(|_| payload.len() == 5) else {
-        return Err(Fault::Stream(id, Reason::FRAME_SIZE_ERROR));
-    };
-    match u32::from_be_bytes(*on) & MAX_31 == id {
-        true => Err(Fault::Stream(id, Reason::PROTOCOL_ERROR)),
-        false => Ok(()),
-    }
 }

@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 use http::{HeaderMap, HeaderName, StatusCode, header};
 
 use super::{Connection, RESET_MAX, Sent, output_max};
-use crate::calm::Pings;
+use crate::flood::Pings;
 use crate::frame::{self, HEAD_BYTES, Head, Kind, Reason, flag};
 
 /// Fields that most responses have in common.
@@ -15,10 +15,11 @@ const REPEATED: [HeaderName; 3] = [
 ];
 
 impl Connection {
-    /// Begins a response. `is_last`: it has neither body nor trailers.
+    /// Begins a response, or sends an interim one. `is_last`: it has neither body nor trailers.
     pub fn respond(&mut self, id: u32, status: StatusCode, headers: &HeaderMap, is_last: bool) {
         if self.streams.contains_key(&id) {
             self.write_fields(id, Some(status), headers, is_last);
+            self.pings.iter_mut().for_each(Pings::forgive);
             if is_last {
                 self.end(id);
             }

@@ -7,15 +7,20 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 use super::*;
 use crate::client::{Client, frame, opening};
+use crate::flood::{BUDGET, PERIOD};
 use crate::frame::{Kind, flag};
+use crate::hpack::put_text;
 
 const LIMITS: Limits = Limits {
     streams_max: 3,
     stream_window: 100_000,
     connection_window: 200_000,
     fields_bytes_max: 20_000,
-    ping_interval_min: None,
+    dialect: Dialect::NetHttp,
 };
+
+const GRPC_GO: Limits =
+    Limits { dialect: Dialect::GrpcGo { ping_interval_min: Duration::from_secs(5) }, ..LIMITS };
 
 /// `POST http /` with END_HEADERS.
 const POST: &[u8] = &[0x83, 0x86, 0x84];
@@ -158,7 +163,7 @@ fn output_that_is_not_read_stops_the_rest() {
     assert_eq!(pair.events(), []);
     // Short responses are still taken, up to a bound of their own.
     for id in (3..).step_by(2) {
-        if pair.server.is_congested() {
+        if pair.server.output().len() >= OUTPUT_BYTES_MAX {
             break;
         }
         pair.ask(id, flag::END_STREAM);
@@ -168,6 +173,7 @@ fn output_that_is_not_read_stops_the_rest() {
     pair.ask(1_001, flag::END_STREAM);
     assert_eq!(pair.server.send(1_001, &mut Bytes::from("short"), true), Sent::ConnectionIsFull);
     assert!(pair.server.output().len() < OUTPUT_BYTES_MAX + 2 * PAYLOAD_BYTES);
+    assert!(!pair.server.is_congested(), "responses alone never stop reading");
     pair.server.written(pair.server.output().len() - LONG_OUTPUT_BYTES_MAX / 2 + 1);
     assert_eq!(pair.events(), [Event::AllWritable]);
 }
@@ -223,7 +229,7 @@ fn an_early_response_ends_the_request() {
 }
 
 #[test]
-fn long_fields_are_refused_and_floods_end_the_connection() {
+fn header_lists_beyond_the_limit_are_refused() {
     let mut pair = Pair::new();
     // A field of 10,000 bytes that is put into no table, thrice.
     let field = [&[0, 1, b'a', 0x7f, 0x91, 0x4d][..], &[b'x'; 10_000]].concat();
@@ -233,7 +239,10 @@ fn long_fields_are_refused_and_floods_end_the_connection() {
     pair.send(&frame(Kind::Continuation, 0, 1, &rest[..1_500]));
     assert_eq!(pair.read(), Vec::<String>::new());
     pair.send(&frame(Kind::Continuation, flag::END_HEADERS, 1, &rest[1_500..]));
-    assert_eq!(pair.read(), ["goaway 0 11 "], "more bytes than fields may have");
+    assert_eq!(pair.read(), ["1 headers 431 end"], "the last frame crosses the limit");
+    pair.send(&frame(Kind::Headers, flag::END_STREAM, 3, &list));
+    pair.send(&frame(Kind::Continuation, 0, 3, &field));
+    assert_eq!(pair.read(), ["goaway 1 1 "], "the list continues beyond the limit");
 
     let mut pair = Pair::new();
     let flags = flag::END_HEADERS | flag::END_STREAM;
@@ -241,34 +250,135 @@ fn long_fields_are_refused_and_floods_end_the_connection() {
     pair.send(&frame(Kind::Headers, flags, 1, &many));
     assert_eq!(pair.read(), ["1 headers 431 end"], "few bytes that stand for many");
 
-    let mut pair = Pair::new();
-    pair.send(&frame(Kind::Headers, 0, 1, POST));
-    (0..30).for_each(|_| pair.send(&frame(Kind::Continuation, 0, 1, b"")));
-    assert_eq!(pair.read(), ["goaway 0 11 "], "CONTINUATION without an end");
+    let mut pair = Pair::with(GRPC_GO);
+    pair.send(&frame(Kind::Headers, flags, 1, &many));
+    assert_eq!(pair.read(), ["1 reset 6"]);
+}
+
+/// `POST http /` with further fields.
+fn post_with<N: AsRef<[u8]>>(fields: impl IntoIterator<Item = (N, &'static str)>) -> Vec<u8> {
+    let mut list = POST.to_vec();
+    for (name, value) in fields {
+        list.push(0);
+        put_text(name.as_ref(), &mut list);
+        put_text(value.as_bytes(), &mut list);
+    }
+    list
 }
 
 #[test]
-fn requests_that_are_taken_back_are_counted() {
-    let mut pair = Pair::new();
-    let mut stream = 1;
-    while !pair.server.is_over() {
-        pair.send(&frame(Kind::Headers, flag::END_HEADERS, stream, POST));
-        pair.send(&frame(Kind::ResetStream, 0, stream, &[0, 0, 0, 8]));
-        stream += 2;
-        if stream.is_multiple_of(101) {
-            pair.now += Duration::from_millis(1);
-        }
+fn a_request_with_very_many_names_is_served_with_its_token() {
+    let mut pair = Pair::with(Limits { fields_bytes_max: 1 << 20, ..LIMITS });
+    let names = (0..25_000).map(|number| (format!("{number:x}"), ""));
+    let last = [("token", "first"), ("token", "second"), ("grpc-metadata-hasleader", "true")];
+    let list = post_with(names.chain(last.map(|(name, value)| (name.to_owned(), value))));
+    pair.send(&frame(Kind::Headers, flag::END_HEADERS, 1, &list));
+    let Some(Event::Request { head, .. }) = pair.server.next_event() else { panic!("no request") };
+    assert_eq!(head.headers.len(), crate::FIELDS_MAX + 2);
+    assert_eq!(head.headers["token"], "first");
+    assert_eq!(head.headers["grpc-metadata-hasleader"], "true");
+}
+
+#[test]
+fn floods_are_throttled_and_the_connection_survives() {
+    let floods = [
+        frame(Kind::ResetStream, 0, 3, &[0, 0, 0, 8]),
+        frame(Kind::Settings, 0, 0, &[]),
+        frame(Kind::Ping, 0, 0, &[0; 8]),
+        frame(Kind::Data, 0, 1, &[]),
+        frame(Kind::Priority, 0, 1, &[0; 5]),
+        frame(Kind::Unknown(77), 0, 0, &[]),
+    ];
+    for flood in floods {
+        let mut pair = Pair::new();
+        pair.ask(1, 0);
+        pair.send(&flood.repeat(BUDGET as usize / 2));
+        assert_eq!(pair.server.throttled_until(pair.now), None);
+        pair.send(&flood.repeat(5 * BUDGET as usize));
+        assert_eq!(pair.server.throttled_until(pair.now), Some(pair.now + PERIOD));
+        assert_eq!(pair.server.throttled_until(pair.now + PERIOD), None);
         pair.events();
-        assert!(stream < 100_000, "a flood goes on");
+        pair.ask(5, 0);
     }
-    assert!(stream > 30_000, "{stream}");
-    assert_eq!(pair.read(), [format!("goaway {} 11 ", stream - 2)]);
+}
+
+#[test]
+fn any_number_of_streams_may_be_cancelled_at_once() {
+    let mut pair = Pair::with(Limits { streams_max: u32::MAX, ..GRPC_GO });
+    let streams = (1..100_000).step_by(2);
+    streams.clone().for_each(|stream| pair.ask(stream, 0));
+    streams.for_each(|stream| pair.send(&frame(Kind::ResetStream, 0, stream, &[0, 0, 0, 8])));
+    assert_eq!(pair.events().len(), 50_000);
+    assert!(pair.server.is_idle() && pair.read().is_empty());
+    pair.ask(100_001, 0);
+}
+
+#[test]
+fn frames_that_grpc_go_ignores_are_errors_only_for_net_http() {
+    let largest = MAX_31.to_be_bytes();
+    for (sent, of_net_http) in [
+        (frame(Kind::ResetStream, 0, 3, &[0, 0, 0, 8]), None),
+        (frame(Kind::Data, 0, 3, b"idle"), Some("goaway 1 1 ")),
+        (frame(Kind::WindowUpdate, 0, 3, &[0, 0, 0, 1]), Some("goaway 1 1 ")),
+        (frame(Kind::WindowUpdate, 0, 0, &largest), Some("goaway 1 3 ")),
+        (frame(Kind::WindowUpdate, 0, 1, &largest), Some("1 reset 3")),
+        (frame(Kind::Priority, 0, 1, &[0, 0, 0, 1, 9]), Some("1 reset 1")),
+        (frame(Kind::PushPromise, flag::END_HEADERS, 1, &[0, 0, 0, 2]), Some("goaway 1 1 ")),
+        (frame(Kind::Settings, 0, 0, &[0, 2, 0, 0, 0, 2]), Some("goaway 1 1 ")),
+        (frame(Kind::Settings, 0, 0, &[0, 5, 0, 0, 0, 0]), Some("goaway 1 1 ")),
+    ] {
+        for (limits, expected) in [(GRPC_GO, None), (LIMITS, of_net_http)] {
+            let mut pair = Pair::with(limits);
+            pair.ask(1, 0);
+            pair.send(&sent);
+            let error = pair.read().into_iter().find(|line| line != "Settings ack");
+            assert_eq!(error.as_deref(), expected, "{sent:?}");
+        }
+    }
+}
+
+#[test]
+fn headers_of_http1_are_treated_as_each_go_server_does() {
+    for (field, of_grpc_go) in [
+        (("te", "gzip"), None),
+        (("keep-alive", "1"), None),
+        (("connection", "close"), Some("1 reset 1")),
+    ] {
+        for (limits, expected) in [(GRPC_GO, of_grpc_go), (LIMITS, Some("1 headers 400 end"))] {
+            let mut pair = Pair::with(limits);
+            let flags = flag::END_HEADERS | flag::END_STREAM;
+            pair.send(&frame(Kind::Headers, flags, 1, &post_with([field])));
+            assert_eq!(pair.read().first().map(String::as_str), expected, "{field:?}");
+        }
+    }
+}
+
+#[test]
+fn a_ping_in_answer_to_headers_is_forgiven() {
+    let mut pair = Pair::with(Limits { streams_max: 100, ..GRPC_GO });
+    for stream in (1..20).step_by(2) {
+        pair.ask(stream, flag::END_STREAM);
+        pair.server.respond(stream, StatusCode::OK, &HeaderMap::new(), false);
+        pair.send(&frame(Kind::Ping, 0, 0, &[0; 8]));
+        assert_eq!(pair.read(), [format!("{stream} headers 200"), "Ping ack".to_owned()]);
+    }
+}
+
+#[test]
+fn pings_in_answer_to_data_never_end_the_connection() {
+    let mut pair = Pair::with(GRPC_GO);
+    for stream in (1..60_000).step_by(2) {
+        pair.ask(stream, flag::END_STREAM);
+        assert_eq!(pair.server.send(stream, &mut Bytes::from("x"), true), Sent::All);
+        pair.send(&frame(Kind::Ping, 0, 0, &[0; 8]));
+        assert_eq!(pair.read().len(), 2);
+    }
+    assert!(!pair.server.is_over());
 }
 
 #[test]
 fn a_client_that_pings_too_often_is_cut_off() {
-    let ping_interval_min = Some(Duration::from_secs(5));
-    let mut pair = Pair::with(Limits { ping_interval_min, ..LIMITS });
+    let mut pair = Pair::with(GRPC_GO);
     for _ in 0..3 {
         pair.send(&frame(Kind::Ping, 0, 0, &[0; 8]));
         assert_eq!(pair.read(), ["Ping ack"]);
@@ -301,8 +411,7 @@ fn a_shutdown_serves_what_was_under_way() {
 
 #[test]
 fn pings_beside_a_long_response_are_forgiven() {
-    let ping_interval_min = Some(Duration::from_secs(5));
-    let mut pair = Pair::with(Limits { ping_interval_min, ..LIMITS });
+    let mut pair = Pair::with(GRPC_GO);
     pair.ask(1, flag::END_STREAM);
     let mut data = Bytes::from(vec![0; 100_000]);
     for _ in 0..20 {

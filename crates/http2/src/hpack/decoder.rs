@@ -50,8 +50,8 @@ impl Decoder {
                     let (field, name, value) = self.table.get(number).ok_or(Malformed)?;
                     each(field, name + value + super::ENTRY_BYTES);
                 }
-                // A new size may only come first.
-                0x20..0x40 if is_first => {
+                // A new size must come first. Go also accepts it later while the table is empty.
+                0x20..0x40 if is_first || self.table.is_empty() => {
                     let size = input.number(5)?;
                     if size > self.size_max {
                         return Err(Malformed);
@@ -98,6 +98,10 @@ impl Decoder {
         }
         self.text.clear();
         huffman::decode(text, &mut self.text)?;
+        if self.text.len() > TABLE_BYTES {
+            // Do not retain a large buffer for the life of the connection.
+            return Ok(std::mem::take(&mut self.text).into());
+        }
         Ok(Bytes::copy_from_slice(&self.text))
     }
 }
@@ -114,19 +118,20 @@ impl<'a> Input<'a> {
         Ok(taken)
     }
 
-    /// An integer whose first `bits` stand at the end of this byte. No number of more than 28 bits
-    /// has a meaning.
+    /// An integer whose first `bits` stand at the end of this byte. As in Go, up to nine more bytes
+    /// may follow.
     fn number(&mut self, bits: u32) -> Result<usize, Malformed> {
         let mask = (1 << bits) - 1;
-        let mut number = usize::from(self.take(1)?[0]) & mask;
-        if number < mask {
-            return Ok(number);
+        let first = self.take(1)?[0] & mask;
+        if first < mask {
+            return Ok(usize::from(first));
         }
-        for shift in (0..28).step_by(7) {
-            let byte = usize::from(self.take(1)?[0]);
-            number += (byte & 0x7f) << shift;
+        let mut number = u64::from(first);
+        for shift in (0..63).step_by(7) {
+            let byte = self.take(1)?[0];
+            number += u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
-                return Ok(number);
+                return usize::try_from(number).map_err(|_| Malformed);
             }
         }
         Err(Malformed)
@@ -152,10 +157,11 @@ mod tests {
                 Field::Authority(value) => format!(":authority={value:?} {size}"),
                 Field::Method(value) => format!(":method={value:?} {size}"),
                 Field::Path(value) => format!(":path={value:?} {size}"),
+                Field::Protocol(value) => format!(":protocol={value:?} {size}"),
                 Field::Scheme(value) => format!(":scheme={value:?} {size}"),
                 Field::Status(value) => format!(":status={value:?} {size}"),
                 Field::Header(name, value) => format!("{name}={value:?} {size}"),
-                Field::Malformed => format!("malformed {size}"),
+                Field::InvalidValue(_) | Field::Malformed => format!("malformed {size}"),
             });
         })?;
         Ok(shown.join(", ").replace("b\"", "").replace('"', ""))
@@ -210,15 +216,15 @@ mod tests {
     #[test]
     fn what_is_no_list_is_refused() {
         for list in [
-            "80",               // number 0
-            "ff80808080808000", // a number without an end
-            "c6",               // no such entry
-            "8220",             // a new size behind a field
-            "3fe21f",           // a size above the limit: 4097
-            "4005616263",       // a name that is cut off
-            "410fff",           // a value that is cut off
-            "418400000000",     // padding with zeros
-            "5f",               // nothing behind a number
+            "80",                     // number 0
+            "ff80808080808080808000", // a number without an end
+            "c6",                     // no such entry
+            "400161016220",           // a new size behind a field
+            "3fe21f",                 // a size above the limit: 4097
+            "4005616263",             // a name that is cut off
+            "410fff",                 // a value that is cut off
+            "418400000000",           // padding with zeros
+            "5f",                     // nothing behind a number
         ] {
             assert_eq!(shown(&mut Decoder::default(), list), Err(Malformed), "{list}");
         }
@@ -235,5 +241,7 @@ mod tests {
             Ok("malformed 34, malformed 35, malformed 34")
         );
         assert_eq!(shown(&mut decoder, "c0").as_deref(), Ok("malformed 34"));
+        // The name of the field with the invalid value, with a valid one.
+        assert_eq!(shown(&mut decoder, "0f2f0162").as_deref(), Ok("a=b 34"));
     }
 }

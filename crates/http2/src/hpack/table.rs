@@ -18,13 +18,17 @@ pub enum Field {
     Method(Bytes),
     /// `:path`.
     Path(Bytes),
+    /// `:protocol`, of an extended CONNECT request.
+    Protocol(Bytes),
     /// `:scheme`.
     Scheme(Bytes),
     /// `:status`.
     Status(Bytes),
     /// Any other.
     Header(HeaderName, HeaderValue),
-    /// One that may not be sent: its name is no name, or its value no value.
+    /// A field with an invalid value. A later field may still refer to its name.
+    InvalidValue(HeaderName),
+    /// A field with an invalid name.
     Malformed,
 }
 
@@ -35,6 +39,7 @@ impl Field {
             b":authority" => Self::Authority(value),
             b":method" => Self::Method(value),
             b":path" => Self::Path(value),
+            b":protocol" => Self::Protocol(value),
             b":scheme" => Self::Scheme(value),
             b":status" => Self::Status(value),
             _ if name.iter().any(u8::is_ascii_uppercase) => Self::Malformed,
@@ -46,8 +51,10 @@ impl Field {
     }
 
     fn header(name: HeaderName, value: Bytes) -> Self {
-        HeaderValue::from_maybe_shared(value)
-            .map_or(Self::Malformed, |value| Self::Header(name, value))
+        match HeaderValue::from_maybe_shared(value) {
+            Ok(value) => Self::Header(name, value),
+            Err(_) => Self::InvalidValue(name),
+        }
     }
 
     /// A field with the same name.
@@ -56,9 +63,10 @@ impl Field {
             Self::Authority(_) => Self::Authority(value),
             Self::Method(_) => Self::Method(value),
             Self::Path(_) => Self::Path(value),
+            Self::Protocol(_) => Self::Protocol(value),
             Self::Scheme(_) => Self::Scheme(value),
             Self::Status(_) => Self::Status(value),
-            Self::Header(name, _) => Self::header(name.clone(), value),
+            Self::Header(name, _) | Self::InvalidValue(name) => Self::header(name.clone(), value),
             Self::Malformed => Self::Malformed,
         }
     }
@@ -156,9 +164,10 @@ fn lengths(field: &Field) -> (usize, usize) {
     match field {
         Field::Authority(value) => (10, value.len()),
         Field::Method(value) | Field::Scheme(value) | Field::Status(value) => (7, value.len()),
+        Field::Protocol(value) => (9, value.len()),
         Field::Path(value) => (5, value.len()),
         Field::Header(name, value) => (name.as_str().len(), value.len()),
-        Field::Malformed => (0, 0),
+        Field::InvalidValue(_) | Field::Malformed => (0, 0),
     }
 }
 
@@ -179,6 +188,10 @@ impl Table {
 
     pub(super) fn version(&self) -> u64 {
         self.version
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
     }
 
     /// The field with this number, the bytes of its name and of its value.

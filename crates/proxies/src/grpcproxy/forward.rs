@@ -25,6 +25,7 @@ pub(super) async fn passthrough(
     body: Source,
 ) -> Result<Response<Body>, Status> {
     headers.remove(header::HOST);
+    headers.remove(header::CONTENT_LENGTH);
     let response = proxy.upstream.call(method, headers, RequestBody::Client(body)).await?;
     Ok(response.map(Body::Member))
 }
@@ -118,7 +119,7 @@ pub(super) async fn namespaced_stream(
     if proxy.namespace.is_none() {
         return passthrough(proxy, method, headers, body).await;
     }
-    let message = messages(&mut headers, body)?.only().await?;
+    let message = messages(&mut headers, body)?.only_of_stream().await?;
     let asked = (translation.enter)(&message, &proxy.namespace)?;
     let mut responses = proxy.upstream.ask_framed(method, &headers, asked, false).await?;
     let (sender, queue) = sender::queue();

@@ -11,7 +11,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Instant;
 
-use grpc::connection::{self, Limits, Opened, http1, http2};
+use grpc::connection::{self, Dialect, Limits, Opened, http1, http2};
 use grpc::method::{self, Kind, Method};
 use grpc::{Source, Status, early, failure};
 use http::{HeaderMap, Response, header};
@@ -39,7 +39,7 @@ impl Service {
         let limits = Limits {
             streams_max: settings.max_concurrent_streams,
             keepalive: (settings.grpc_keepalive_interval, settings.grpc_keepalive_timeout),
-            ping_interval_min: Some(settings.grpc_keepalive_min_time),
+            dialect: Dialect::GrpcGo { ping_interval_min: settings.grpc_keepalive_min_time },
         };
         Self { proxy, limits, has_profiles: settings.enable_pprof }
     }
@@ -56,7 +56,9 @@ impl Service {
             Ok(Opened::Http1(stream)) => http1::serve(stream, plain, pending()).await,
             Ok(Opened::Http2(stream, first)) => {
                 let mut limits = self.limits.clone();
-                limits.ping_interval_min = limits.ping_interval_min.filter(|_| is_plain);
+                if !is_plain {
+                    limits.dialect = Dialect::NetHttp;
+                }
                 let service = |request: grpc::Request| {
                     let kind = request.head.headers.get(header::CONTENT_TYPE);
                     let is_grpc =
@@ -76,7 +78,7 @@ impl Service {
 
     /// Serves a connection to the port for metrics.
     pub(super) async fn serve_metrics(&self, stream: Stream) {
-        let limits = Limits { ping_interval_min: None, ..self.limits.clone() };
+        let limits = Limits { dialect: Dialect::NetHttp, ..self.limits.clone() };
         let service = |request| plain::serve(Arc::clone(&self.proxy), request, false);
         connection::serve_plain(stream, &limits, service, pending()).await;
     }

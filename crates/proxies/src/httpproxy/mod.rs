@@ -30,7 +30,7 @@ use std::time::Duration;
 use config::{Config, ProxyMode};
 use discovery::upstream::Timeouts;
 use grpc::Source;
-use grpc::connection::{self, Limits};
+use grpc::connection::{self, Dialect, Limits};
 use grpc::plain::response;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use net::{Accepted, Executors, Gate, Gates, Listener, RemoteAddress};
@@ -230,7 +230,7 @@ impl Proxy {
             metrics: ProxyMetrics::default(),
             access: Access::of(config),
             is_read_only: asked.mode == ProxyMode::ReadOnly,
-            limits: Limits { ping_interval_min: None, ..ports::connection_limits(config) },
+            limits: Limits { dialect: Dialect::NetHttp, ..ports::connection_limits(config) },
             stopping,
         })
     }

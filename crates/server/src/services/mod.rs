@@ -257,7 +257,7 @@ async fn streaming(
     }
     // A stream with one request is refused before it starts.
     let request = match method.info().kind {
-        Kind::ServerStream => match messages.only().await {
+        Kind::ServerStream => match messages.only_of_stream().await {
             Ok(message) => {
                 call.received(message.len());
                 message

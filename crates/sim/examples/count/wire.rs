@@ -1,12 +1,12 @@
 //! Messages, and a client's connection.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base::MemberId;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http2::frame::{Head, Kind, PREFACE, flag};
-use http2::{Connection, Event, Limits, Sent};
+use http2::{Connection, Dialect, Event, Limits, Sent};
 use peer::codec::{AppDecoder, AppEncoder};
 use prost::Message as _;
 use proto::etcdserverpb::{
@@ -128,7 +128,7 @@ pub(super) fn request(operations: u64) -> Operation {
         stream_window: 1 << 20,
         connection_window: 1 << 20,
         fields_bytes_max: 1 << 16,
-        ping_interval_min: None,
+        dialect: Dialect::GrpcGo { ping_interval_min: Duration::from_secs(5) },
     };
     let mut server = Connection::new(limits);
     // Nothing here lasts: the time is the same for all.

@@ -7,10 +7,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use http::Response;
-use http2::{Connection, Reason, Received, Sent};
+use http::{HeaderMap, Method, Response, StatusCode};
+use http2::{Connection, Dialect, Head, Reason, Sent, has_grpc_type};
 
+use super::blocked::Place;
 use super::inbox::{Feed, inbox};
+use super::plain;
 use super::woken::Slot;
 use crate::source::Source;
 
@@ -27,13 +29,16 @@ pub(super) enum Progress {
 pub(super) struct Exchange<F, B> {
     /// 0 when it is free.
     pub(super) stream: u32,
-    /// It has its place among those that wait for the connection.
-    pub(super) is_queued: bool,
+    /// Set while the response waits for room in the connection.
+    pub(super) place: Option<Place>,
+    /// The request's method is HEAD, so the response has no body.
+    is_head: bool,
     slot: Arc<Slot>,
     waker: Waker,
     /// Set when the body had not come to its end.
     feed: Option<Feed>,
-    future: Pin<Box<Option<F>>>,
+    /// The outer `Option` is the memory, the inner one the future in it.
+    future: Option<Pin<Box<Option<F>>>>,
     response: Option<Sending<B>>,
 }
 
@@ -54,29 +59,46 @@ where
         let waker = Waker::from(Arc::clone(&slot));
         Self {
             stream: 0,
-            is_queued: false,
+            place: None,
+            is_head: false,
             slot,
             waker,
             feed: None,
-            future: Box::pin(None),
+            future: None,
             response: None,
         }
     }
 
     /// Takes a request, and returns its body.
-    pub(super) fn begin(&mut self, stream: u32, received: Received) -> Source {
+    pub(super) fn begin(
+        &mut self,
+        stream: u32,
+        head: &Head,
+        connection: &mut Connection,
+    ) -> Source {
         self.stream = stream;
+        self.is_head = head.method == Method::HEAD;
+        let received = connection.take(stream);
         if received.is_last {
             return Source::Unary(received.data);
         }
-        let (feed, body) = inbox(self.waker.clone());
+        if connection.limits().dialect == Dialect::NetHttp && plain::expects_continue(&head.headers)
+        {
+            connection.respond(stream, StatusCode::CONTINUE, &HeaderMap::new(), false);
+        }
+        let (feed, body) = inbox(self.waker.clone(), connection.limits().stream_window);
         feed.push(received);
         self.feed = Some(feed);
         Source::Http2(body)
     }
 
     pub(super) fn set(&mut self, future: F) {
-        self.future.set(Some(future));
+        self.future.get_or_insert_with(|| Box::pin(None)).set(Some(future));
+    }
+
+    /// Frees the memory that is retained for the next future.
+    pub(super) fn shrink(&mut self) {
+        self.future = None;
     }
 
     /// Passes on what has come of the body.
@@ -94,7 +116,7 @@ where
     pub(super) fn release(&mut self) {
         self.stream = 0;
         self.feed = None;
-        self.future.set(None);
+        drop_in_place(&mut self.future);
         self.response = None;
     }
 
@@ -104,13 +126,16 @@ where
             connection.consumed(self.stream, feed.take_consumed());
         }
         let mut context = Context::from_waker(&self.waker);
-        if let Some(future) = self.future.as_mut().as_pin_mut() {
+        if let Some(future) = self.future.as_mut().and_then(|future| future.as_mut().as_pin_mut()) {
             let Poll::Ready(response) = future.poll(&mut context) else {
                 return Progress::Waiting;
             };
-            self.future.set(None);
-            let (head, body) = response.into_parts();
-            let is_last = body.is_end_stream();
+            drop_in_place(&mut self.future);
+            let (mut head, body) = response.into_parts();
+            if connection.limits().dialect == Dialect::NetHttp && !has_grpc_type(&head.headers) {
+                plain::complete(&mut head, body.size_hint().exact(), self.is_head);
+            }
+            let is_last = body.is_end_stream() || self.is_head;
             connection.respond(self.stream, head.status, &head.headers, is_last);
             if is_last {
                 return Progress::Done;
@@ -121,6 +146,13 @@ where
             Some(response) => response.advance(self.stream, connection, &mut context),
             None => Progress::Waiting,
         }
+    }
+}
+
+/// Drops a future and retains its memory.
+fn drop_in_place<F>(future: &mut Option<Pin<Box<Option<F>>>>) {
+    if let Some(future) = future {
+        future.set(None);
     }
 }
 

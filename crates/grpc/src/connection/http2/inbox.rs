@@ -13,9 +13,6 @@ use parking_lot::Mutex;
 
 use crate::source::Reset;
 
-/// Bytes after whose consumption the connection looks at the window.
-const CONSUMED_STEP: usize = super::STREAM_WINDOW as usize / 4;
-
 #[derive(Default)]
 struct State {
     data: VecDeque<Bytes>,
@@ -30,15 +27,17 @@ struct State {
 pub struct Inbox {
     state: Arc<Mutex<State>>,
     connection: Waker,
+    /// The connection is woken to enlarge the window whenever this many bytes were read.
+    step: usize,
 }
 
 /// The connection's end.
 pub(super) struct Feed(Arc<Mutex<State>>);
 
-/// A body, and who is woken when it was read.
-pub(super) fn inbox(connection: Waker) -> (Feed, Inbox) {
+/// The two ends of a body whose stream has a window of this size.
+pub(super) fn inbox(connection: Waker, window: u32) -> (Feed, Inbox) {
     let state = Arc::new(Mutex::new(State::default()));
-    (Feed(Arc::clone(&state)), Inbox { state, connection })
+    (Feed(Arc::clone(&state)), Inbox { state, connection, step: (window as usize / 4).max(1) })
 }
 
 impl Inbox {
@@ -49,9 +48,9 @@ impl Inbox {
     ) -> Poll<Option<Result<Bytes, Reset>>> {
         let mut state = self.state.lock();
         if let Some(data) = state.data.pop_front() {
-            let before = state.consumed / CONSUMED_STEP;
+            let before = state.consumed / self.step;
             state.consumed += data.len();
-            let is_due = state.consumed / CONSUMED_STEP > before;
+            let is_due = state.consumed / self.step > before;
             drop(state);
             if is_due {
                 self.connection.wake_by_ref();

@@ -9,16 +9,24 @@
 //! A request costs no task and, when its response is there at once, no wake-up; responses that are
 //! ready together are written with one system call.
 //!
-//! *Invariants.* While much output waits for the client, nothing is read. When the connection is
-//! full, short responses go first, and long ones take turns. No future outlives its stream.
+//! *Invariants.* A stream that waits for a window never stops the reading of the connection.
+//! Reading pauses only for a flood, or while the client does not read its socket. When the
+//! connection is full, short responses go first, and long ones take turns. No future outlives its
+//! stream.
 
+mod blocked;
 mod exchange;
 mod inbox;
+mod keepalive;
+#[cfg(test)]
+mod model;
+mod plain;
+#[cfg(test)]
+mod socket;
 #[cfg(test)]
 mod tests;
 mod woken;
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -27,12 +35,14 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::{Duration, Instant};
 
 use http::Response;
-use http2::{Connection, Event, Head, SHORT_BYTES_MAX};
+use http2::{Connection, Dialect, Event, Head};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::Sleep;
 
 use crate::request::Request;
+use blocked::Blocked;
 use exchange::{Exchange, Progress};
+use keepalive::Keepalive;
 use woken::{Slot, Woken};
 
 pub use inbox::Inbox;
@@ -41,23 +51,24 @@ pub use inbox::Inbox;
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// Bytes of the headers of a request.
-const FIELDS_BYTES_MAX: u32 = 1 << 20;
-
 /// Bytes that are read at once, into a buffer that the connections of a thread share.
 const READ_BYTES: usize = 64 * 1_024;
 
 /// Pieces of output that are written at once.
 const SLICES: usize = 32;
 
-/// Long responses that may wait for the client before no more requests are read.
-const LONG_WAITING_MAX: usize = 64;
+/// Requests that are started while the socket accepts no output. Then reading pauses, so that a
+/// client that never reads cannot accumulate responses. grpc-go pauses at about the same number.
+const STALLED_REQUESTS_MAX: usize = 128;
 
 /// Reads after which other connections of the thread have their turn.
 const ROUNDS_MAX: usize = 16;
 
 /// Exchanges without a request that are retained for the next ones.
 const IDLE_EXCHANGES_MAX: usize = 64;
+
+/// Free exchanges that retain the memory of their future while other requests are under way.
+const SPARE_FUTURES_MAX: usize = 1_024;
 
 /// How long the client has to close a connection that this end has ended.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -70,19 +81,15 @@ thread_local! {
     static READ_BUFFER: std::cell::RefCell<Vec<u8>> = std::cell::RefCell::new(vec![0; READ_BYTES]);
 }
 
-/// grpc-go's pings to clients, which etcd leaves in force where a flag is 0.
-const KEEPALIVE_DEFAULT: (Duration, Duration) =
-    (Duration::from_secs(2 * 60 * 60), Duration::from_secs(20));
-
 /// What flags set for connections.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Calls that may be open on one of them.
+    /// Calls that may be open on one connection; 0 means no limit.
     pub streams_max: u32,
     /// When a silent client is pinged, and how long it may take to respond.
     pub keepalive: (Duration, Duration),
-    /// How often a client may ping, where that has a policy.
-    pub ping_interval_min: Option<Duration>,
+    /// The Go server that etcd uses for such a connection.
+    pub dialect: Dialect,
 }
 
 /// Serves a connection to its end; `first` are the bytes that were read of it. When `stopping` is
@@ -98,13 +105,29 @@ pub async fn serve<I, F, B>(
     F: Future<Output = Response<B>>,
     B: http_body::Body<Data = bytes::Bytes> + Unpin,
 {
-    let mut connection = Connection::new(http2::Limits {
-        streams_max: limits.streams_max,
+    let connection = Connection::new(http2::Limits {
+        streams_max: if limits.streams_max == 0 { u32::MAX } else { limits.streams_max },
         stream_window: STREAM_WINDOW,
         connection_window: CONNECTION_WINDOW,
-        fields_bytes_max: FIELDS_BYTES_MAX,
-        ping_interval_min: limits.ping_interval_min,
+        fields_bytes_max: limits.dialect.fields_bytes_max(),
+        dialect: limits.dialect,
     });
+    drive(stream, first, connection, limits.keepalive, service, stopping).await;
+}
+
+/// Like [`serve`], with the protocol's state given: tests use one with tiny windows.
+async fn drive<I, F, B>(
+    stream: I,
+    first: &[u8],
+    mut connection: Connection,
+    keepalive: (Duration, Duration),
+    service: impl Fn(Request) -> F,
+    stopping: impl Future<Output = ()>,
+) where
+    I: AsyncRead + AsyncWrite + Unpin,
+    F: Future<Output = Response<B>>,
+    B: http_body::Body<Data = bytes::Bytes> + Unpin,
+{
     let now = Instant::now();
     connection.receive(first, now);
     let woken = Arc::new(Woken::default());
@@ -119,7 +142,10 @@ pub async fn serve<I, F, B>(
         blocked: Blocked::default(),
         woken,
         numbers: Vec::new(),
-        keepalive: Keepalive::new(limits.keepalive, now),
+        keepalive: Keepalive::new(keepalive, now),
+        throttle: None,
+        requests_since_write: 0,
+        is_stopping: false,
         needs_flush: false,
     };
     let mut stopping = std::pin::pin!(stopping);
@@ -145,12 +171,18 @@ struct Server<I, S, F, B> {
     service: S,
     /// By the tokens of their streams.
     exchanges: Vec<Exchange<F, B>>,
+    /// Tokens without a request. The last one is reused first.
     free: Vec<usize>,
     blocked: Blocked,
     woken: Arc<Woken>,
     /// Reused for those that were woken.
     numbers: Vec<usize>,
     keepalive: Keepalive,
+    /// Set while a flooding client is not read.
+    throttle: Option<Pin<Box<Sleep>>>,
+    /// Requests that were started since the socket last accepted output.
+    requests_since_write: usize,
+    is_stopping: bool,
     needs_flush: bool,
 }
 
@@ -171,7 +203,7 @@ where
         self.woken.register(context.waker());
         for _ in 0..ROUNDS_MAX {
             let is_congested = self.is_congested();
-            let has_read = match is_congested {
+            let has_read = match self.is_throttled(context) || is_congested {
                 true => false,
                 false => match self.poll_read(context) {
                     Poll::Ready(Ok(0)) => {
@@ -186,16 +218,23 @@ where
             self.woken.take(&mut numbers);
             for number in numbers.drain(..) {
                 match number {
+                    // A future must not be polled after it has completed.
+                    STOPPING if self.is_stopping => {}
                     STOPPING => {
                         slots[0].reset();
                         let waker = Waker::from(Arc::clone(&slots[0]));
                         if stopping.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+                            self.is_stopping = true;
                             self.connection.shut_down();
                         }
                     }
                     KEEPALIVE => {
                         slots[1].reset();
                         let waker = Waker::from(Arc::clone(&slots[1]));
+                        if self.throttle.is_some() {
+                            // The answer to a ping may be among the unread bytes.
+                            self.keepalive.alive_at = Instant::now();
+                        }
                         if !self.keepalive.poll(&mut self.connection, &waker) {
                             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
                         }
@@ -218,11 +257,18 @@ where
         Poll::Pending
     }
 
-    /// Whether so much waits for the socket that nothing should be read. What waits for the client
-    /// to enlarge a window does not count: that has to be read.
+    /// Whether the client must read its socket before more of its frames are read. Data that waits
+    /// for a window does not count, because the window update has to be read.
     fn is_congested(&self) -> bool {
-        let many_wait = self.blocked.long.len() >= LONG_WAITING_MAX;
-        self.connection.is_congested() || many_wait && !self.connection.output().is_empty()
+        let is_stalled = self.requests_since_write >= STALLED_REQUESTS_MAX
+            && !self.connection.output().is_empty();
+        is_stalled || self.connection.is_congested()
+    }
+
+    /// Whether a pause in reading is under way; the task is woken at its end.
+    fn is_throttled(&mut self, context: &mut Context<'_>) -> bool {
+        self.throttle.take_if(|pause| pause.as_mut().poll(context).is_ready());
+        self.throttle.is_some()
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
@@ -230,8 +276,11 @@ where
             let mut buffer = ReadBuf::new(buffer);
             ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer))?;
             let now = Instant::now();
-            self.keepalive.last_read = now;
+            self.keepalive.alive_at = now;
             self.connection.receive(buffer.filled(), now);
+            if let Some(end) = self.connection.throttled_until(now) {
+                self.throttle = Some(Box::pin(tokio::time::sleep_until(end.into())));
+            }
             Poll::Ready(Ok(buffer.filled().len()))
         })
     }
@@ -248,6 +297,11 @@ where
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
+            if self.is_congested() {
+                // The answer to a ping would not be read now, but the client does take output.
+                self.keepalive.alive_at = Instant::now();
+            }
+            self.requests_since_write = 0;
             self.connection.written(written);
             self.needs_flush = true;
         }
@@ -278,10 +332,9 @@ where
                 }
                 Event::Writable(token) => self.advance(token),
                 Event::AllWritable => {
-                    while let Some(token) = self.blocked.next(&mut self.connection) {
-                        if let Some(exchange) = self.exchanges.get_mut(token) {
-                            exchange.is_queued = false;
-                        }
+                    while let Some(token) = self.blocked.first(&mut self.connection) {
+                        // If it blocks again, it goes to the end of the queue.
+                        self.blocked.leave(&mut self.exchanges[token].place);
                         self.advance(token);
                     }
                 }
@@ -300,7 +353,8 @@ where
             return;
         }
         let exchange = &mut self.exchanges[token];
-        let body = exchange.begin(stream, self.connection.take(stream));
+        let body = exchange.begin(stream, &head, &mut self.connection);
+        self.requests_since_write += 1;
         exchange.set((self.service)(Request { head, body }));
         self.advance(token);
     }
@@ -312,89 +366,30 @@ where
             return;
         };
         match exchange.advance(&mut self.connection) {
-            Progress::Waiting => {}
+            Progress::Waiting => self.blocked.leave(&mut exchange.place),
             Progress::Blocked => {
-                if !std::mem::replace(&mut exchange.is_queued, true) {
-                    self.blocked.push(token, exchange.waiting());
-                }
+                let bytes = exchange.waiting();
+                self.blocked.enter(&mut exchange.place, token, bytes);
             }
             Progress::Done => self.release(token),
         }
     }
 
+    /// Frees the exchange of a request that was answered or cancelled.
     fn release(&mut self, token: usize) {
-        self.exchanges[token].release();
+        let exchange = &mut self.exchanges[token];
+        self.blocked.leave(&mut exchange.place);
+        exchange.release();
         self.free.push(token);
+        // A connection with a watch is never idle, but must give memory back after a burst, too.
+        if let Some(surplus) = self.free.iter().rev().nth(SPARE_FUTURES_MAX) {
+            self.exchanges[*surplus].shrink();
+        }
         if self.free.len() == self.exchanges.len() && self.free.len() > IDLE_EXCHANGES_MAX {
             // After a burst, once nothing is under way.
             self.exchanges.truncate(IDLE_EXCHANGES_MAX);
+            self.exchanges.shrink_to(SPARE_FUTURES_MAX);
             self.free = (0..IDLE_EXCHANGES_MAX).collect();
-            self.blocked = Blocked::default();
         }
-    }
-}
-
-/// Exchanges whose responses wait for room in the connection, by their tokens. Short ones go first,
-/// so that a write does not wait for the lists of others.
-#[derive(Debug, Default)]
-struct Blocked {
-    short: VecDeque<usize>,
-    long: VecDeque<usize>,
-}
-
-impl Blocked {
-    fn push(&mut self, token: usize, bytes: usize) {
-        let queue = if bytes > SHORT_BYTES_MAX { &mut self.long } else { &mut self.short };
-        queue.push_back(token);
-    }
-
-    /// The next one for which there is room.
-    fn next(&mut self, connection: &mut Connection) -> Option<usize> {
-        if !self.short.is_empty() && connection.has_room(0) {
-            return self.short.pop_front();
-        }
-        if !self.long.is_empty() && connection.has_room(SHORT_BYTES_MAX + 1) {
-            return self.long.pop_front();
-        }
-        None
-    }
-}
-
-/// Finds clients that are gone without a word.
-struct Keepalive {
-    interval: Duration,
-    timeout: Duration,
-    last_read: Instant,
-    pinged: Option<Instant>,
-    timer: Pin<Box<Sleep>>,
-}
-
-impl Keepalive {
-    fn new(asked: (Duration, Duration), now: Instant) -> Self {
-        let is_asked = !asked.0.is_zero() && !asked.1.is_zero();
-        let (interval, timeout) = if is_asked { asked } else { KEEPALIVE_DEFAULT };
-        let timer = Box::pin(tokio::time::sleep(interval));
-        Self { interval, timeout, last_read: now, pinged: None, timer }
-    }
-
-    /// False when the client has not responded in time.
-    fn poll(&mut self, connection: &mut Connection, waker: &Waker) -> bool {
-        let mut context = Context::from_waker(waker);
-        while self.timer.as_mut().poll(&mut context).is_ready() {
-            let now = Instant::now();
-            let next = match self.pinged.take() {
-                Some(pinged) if self.last_read < pinged => return false,
-                _ if now.saturating_duration_since(self.last_read) < self.interval => {
-                    self.last_read + self.interval
-                }
-                _ => {
-                    connection.ping();
-                    self.pinged = Some(now);
-                    now + self.timeout
-                }
-            };
-            self.timer.as_mut().reset(next.into());
-        }
-        true
     }
 }

@@ -9,17 +9,18 @@ use http2::frame::{self, Kind, flag, setting};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
+use super::socket::Socket;
 use super::*;
 
 const LIMITS: Limits = Limits {
-    streams_max: 1_000,
+    // As for grpc-go, this means no limit.
+    streams_max: 0,
     keepalive: (Duration::ZERO, Duration::ZERO),
-    ping_interval_min: None,
+    dialect: Dialect::NetHttp,
 };
 
 type Client = SendRequest<Full<Bytes>>;
@@ -107,96 +108,99 @@ fn bare_request(stream: u32) -> Vec<u8> {
     request
 }
 
-/// A socket whose client reads only when it is told to.
-#[derive(Clone, Default)]
-struct Valve(Arc<Mutex<ValveState>>);
-
-#[derive(Default)]
-struct ValveState {
-    to_read: Vec<u8>,
-    is_open: bool,
-    written: usize,
-    wakers: Vec<Waker>,
+/// Serves a hand-driven socket that holds `capacity` bytes; every response has `size` bytes.
+fn serve_socket(capacity: usize, size: usize, limits: Limits) -> (Socket, JoinHandle<()>) {
+    let socket = Socket::with_capacity(capacity);
+    let stream = socket.clone();
+    let body = Bytes::from(vec![1; size]);
+    let service = move |_| std::future::ready(Response::new(Full::new(body.clone())));
+    let server = tokio::spawn(async move {
+        serve(stream, PREFACE, &limits, service, std::future::pending()).await;
+    });
+    socket.send(|out| {
+        frame::write_settings(out, &[(setting::INITIAL_WINDOW_SIZE, 1 << 30)]);
+        frame::write_window_update(out, 0, 1 << 30);
+    });
+    (socket, server)
 }
 
-impl Valve {
-    fn change(&self, change: impl FnOnce(&mut ValveState)) {
-        let mut state = self.0.lock();
-        change(&mut state);
-        state.wakers.drain(..).for_each(Waker::wake);
+/// Lets the server's task run until it has to wait.
+async fn settle() {
+    for _ in 0..10 {
+        tokio::task::yield_now().await;
     }
 }
 
-impl AsyncRead for Valve {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let mut state = self.0.lock();
-        if state.to_read.is_empty() {
-            state.wakers.push(context.waker().clone());
-            return Poll::Pending;
+/// Sends requests until the server stops reading, and returns how many were sent.
+async fn congest(socket: &Socket) -> usize {
+    let mut streams = (1..).step_by(2);
+    for count in 1..=2 * STALLED_REQUESTS_MAX {
+        socket.send(|out| out.extend(bare_request(streams.next().expect("an id"))));
+        settle().await;
+        if socket.unread() > 0 {
+            return count;
         }
-        buffer.put_slice(&std::mem::take(&mut state.to_read));
-        Poll::Ready(Ok(()))
     }
-}
-
-impl AsyncWrite for Valve {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let mut state = self.0.lock();
-        if !state.is_open {
-            state.wakers.push(context.waker().clone());
-            return Poll::Pending;
-        }
-        state.written += bytes.len();
-        Poll::Ready(Ok(bytes.len()))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
+    panic!("the server reads requests without bound");
 }
 
 #[tokio::test]
 async fn a_request_that_comes_while_nothing_is_read_is_served() {
-    const SIZE: usize = 256 * 1_024;
-    // One of them is being written.
-    const REQUESTS: u32 = LONG_WAITING_MAX as u32 + 1;
-    let valve = Valve::default();
-    let service = |_| async { Response::new(Full::new(Bytes::from(vec![1; SIZE]))) };
-    let stream = valve.clone();
-    tokio::spawn(async move {
-        serve(stream, &[], &LIMITS, service, std::future::pending()).await;
+    const SIZE: usize = 64 * 1_024;
+    let (socket, _server) = serve_socket(SIZE, SIZE, LIMITS);
+    let requests = congest(&socket).await;
+    let mut received = 0;
+    while let count @ 1.. = socket.receive(usize::MAX).len() {
+        received += count;
+        settle().await;
+    }
+    assert!(received > requests * SIZE, "{received} bytes of responses");
+}
+
+#[tokio::test]
+async fn keepalive_spares_a_congested_client_that_takes_output() {
+    let pause = Duration::from_millis(2);
+    let (socket, server) = serve_socket(1, 0, Limits { keepalive: (pause, pause), ..LIMITS });
+    // Unread acknowledgements congest the connection. The client takes a byte whenever it runs,
+    // which is between any two polls of the server.
+    socket.send(|out| (0..200_000).for_each(|_| frame::write_ping(out, 0, &[0; 8])));
+    let began = Instant::now();
+    let mut congested_polls = 0;
+    while congested_polls < 100 || began.elapsed() < Duration::from_millis(600) {
+        congested_polls += socket.receive(1).len();
+        tokio::task::yield_now().await;
+        assert!(!server.is_finished());
+    }
+    assert!(socket.unread() > 0, "the server has not stopped reading");
+    server.await.expect("a client that takes nothing is dropped");
+}
+
+#[tokio::test]
+async fn reading_resumes_after_a_flood() {
+    let (socket, server) = serve_socket(1 << 20, 1_000, LIMITS);
+    socket.send(|out| {
+        (0..30_000).for_each(|_| frame::write_reset(out, 1, frame::Reason::CANCEL));
+        out.extend(bare_request(3));
     });
-    let settle = async || {
-        for _ in 0..10 {
-            tokio::task::yield_now().await;
-        }
-    };
-    let mut opening = PREFACE.to_vec();
-    frame::write_settings(&mut opening, &[(setting::INITIAL_WINDOW_SIZE, 1 << 30)]);
-    frame::write_window_update(&mut opening, 0, 1 << 30);
-    opening.extend((0..REQUESTS).flat_map(|number| bare_request(2 * number + 1)));
-    valve.change(|state| state.to_read = opening);
-    settle().await;
-    valve.change(|state| state.to_read = bare_request(2 * REQUESTS + 1));
-    settle().await;
-    assert!(!valve.0.lock().to_read.is_empty(), "read while much waits");
-    valve.change(|state| state.is_open = true);
-    settle().await;
-    let written = valve.0.lock().written;
-    let expected = (REQUESTS as usize + 1) * SIZE;
-    assert!(written > expected, "{written} bytes of responses");
+    let mut received = 0;
+    while received < 1_000 {
+        assert!(!server.is_finished());
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        received += socket.receive(usize::MAX).len();
+    }
+}
+
+#[tokio::test]
+async fn plain_responses_have_a_date_and_a_length_and_head_has_no_body() {
+    let service = |_| async { Response::new(Full::new(Bytes::from("hello"))) };
+    let (mut client, _server) = connect(service, std::future::pending()).await;
+    for (method, expected) in [(http::Method::GET, "hello"), (http::Method::HEAD, "")] {
+        let request = http::Request::builder().method(method).uri("/").body(Full::default());
+        let response = client.send_request(request.expect("a request")).await.expect("a response");
+        assert_eq!(response.headers()["content-length"], "5");
+        assert!(response.headers()["date"].as_bytes().ends_with(b" GMT"));
+        assert_eq!(read(response).await, expected);
+    }
 }
 
 #[tokio::test]

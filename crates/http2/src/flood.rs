@@ -1,6 +1,7 @@
-//! Frames that cost more than they are worth: how many a client may send.
+//! Limits the rate of frames that cause work without carrying a request.
 //!
-//! *Invariants.* A client that stays below [`BUDGET`] in a second is never cut off for them.
+//! *Invariants.* A client that exceeds [`BUDGET`] is throttled, never disconnected. Only grpc-go's
+//! own ping policy ends a connection.
 //!
 //! *Contract.* Pings: `handlePing` of `internal/transport/http2_server.go` of grpc-go v1.82, with
 //! the policy of `server/embed/etcd.go` of etcd v3.7: pings without an open stream are not
@@ -8,15 +9,18 @@
 
 use std::time::{Duration, Instant};
 
-/// What frames may cost in a second. A client whose deadline passes takes back everything that it
-/// has open at once, so that this is above what clients have open (CVE-2023-44487).
-const BUDGET: u32 = 20_000;
+/// The cost that a client's frames may have in one [`PERIOD`]. Beyond it, the connection is not
+/// read for the rest of the period.
+pub(crate) const BUDGET: u32 = 10_000;
 
-/// What changed settings cost: each may concern all streams.
-pub(crate) const SETTINGS_COST: u32 = 100;
+/// The period of the budget, and so the longest pause.
+pub(crate) const PERIOD: Duration = Duration::from_millis(100);
 
-/// What another frame costs that brings nothing.
+/// The cost of a frame that carries no part of a request.
 pub(crate) const FRAME_COST: u32 = 1;
+
+/// Visiting this many streams after a change of settings costs as much as one frame.
+pub(crate) const STREAMS_PER_COST: usize = 16;
 
 /// Strikes that a client may have.
 const STRIKES_MAX: u8 = 2;
@@ -27,7 +31,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 /// The interval when none is given: grpc-go's.
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(5 * 60);
 
-/// What is left of the budget of this second.
+/// The cost of the frames in the current period.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     spent: u32,
@@ -35,14 +39,18 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Pays for a frame; false when the client has spent too much.
-    pub(crate) fn pay(&mut self, cost: u32, now: Instant) -> bool {
-        let is_over = |since| now.saturating_duration_since(since) >= Duration::from_secs(1);
-        if self.since.is_none_or(is_over) {
+    /// Adds the cost of a frame.
+    pub(crate) fn charge(&mut self, cost: u32, now: Instant) {
+        if self.since.is_none_or(|since| now.saturating_duration_since(since) >= PERIOD) {
             *self = Self { spent: 0, since: Some(now) };
         }
         self.spent = self.spent.saturating_add(cost);
-        self.spent <= BUDGET
+    }
+
+    /// The end of the period, if its budget is exceeded and it has not ended yet.
+    pub(crate) fn exceeded_until(&self, now: Instant) -> Option<Instant> {
+        let since = self.since.filter(|_| self.spent > BUDGET)?;
+        Some(since + PERIOD).filter(|end| *end > now)
     }
 }
 
@@ -75,8 +83,8 @@ impl Pings {
         self.strikes <= STRIKES_MAX
     }
 
-    /// Notes that data or the end of a response was sent. The beginning of a response does not
-    /// count: grpc-go holds it back until there is data.
+    /// Notes that HEADERS or DATA were sent. Clients answer both with a ping to measure the round
+    /// trip time.
     pub(crate) fn forgive(&mut self) {
         self.are_forgiven = true;
     }
@@ -87,13 +95,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_budget_is_for_a_second() {
+    fn an_exceeded_budget_lasts_to_the_end_of_its_period() {
         let now = Instant::now();
         let mut budget = Budget::default();
-        assert!((0..BUDGET).all(|_| budget.pay(FRAME_COST, now)));
-        assert!(!budget.pay(FRAME_COST, now + Duration::from_millis(999)));
-        assert!(budget.pay(BUDGET, now + Duration::from_secs(1)));
-        assert!(!budget.pay(FRAME_COST, now + Duration::from_secs(1)));
+        budget.charge(BUDGET, now);
+        assert_eq!(budget.exceeded_until(now), None);
+        budget.charge(FRAME_COST, now + PERIOD / 2);
+        assert_eq!(budget.exceeded_until(now + PERIOD / 2), Some(now + PERIOD));
+        assert_eq!(budget.exceeded_until(now + PERIOD), None);
+        budget.charge(BUDGET, now + PERIOD);
+        assert_eq!(budget.exceeded_until(now + PERIOD), None);
     }
 
     #[test]
