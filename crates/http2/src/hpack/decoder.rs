@@ -242,6 +242,6 @@ mod tests {
         );
         assert_eq!(shown(&mut decoder, "c0").as_deref(), Ok("malformed 34"));
         // The name of the field with the invalid value, with a valid one.
-        assert_eq!(shown(&mut decoder, "0f2f0162").as_deref(), Ok("a=b 34"));
+        assert_eq!(shown(&mut decoder, "0f2f0163").as_deref(), Ok("a=c 34"));
     }
 }
