@@ -5,10 +5,11 @@
 //!                                    └─► http1: hyper
 //! ```
 
+mod half_close;
 pub mod http1;
 pub mod http2;
 mod opening;
-mod unflushed;
+mod tracked;
 
 use bytes::Bytes;
 use http::Response;

@@ -1,7 +1,9 @@
-//! Bounds the response data that hyper buffers for an HTTP/1 client that does not read.
+//! Wraps the stream and the response bodies of an HTTP/1 connection, so that each can depend on the
+//! other's progress.
 //!
 //! hyper has one limit for both the head of a request and its write buffer. The head may be as
-//! large as in Go, so the body holds back its data itself until the socket was flushed.
+//! large as in Go, so a body holds back its data itself until the stream was flushed. The stream in
+//! turn holds back its end while a response is under way: see `half_close`.
 
 use std::io;
 use std::pin::Pin;
@@ -13,6 +15,8 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::half_close::{Answering, EndDelay};
+
 /// Unflushed bytes at which no further piece of a body is taken.
 const UNFLUSHED_BYTES_MAX: usize = 128 * 1_024;
 
@@ -21,19 +25,30 @@ const UNFLUSHED_BYTES_MAX: usize = 128 * 1_024;
 pub(super) struct Unflushed(Arc<AtomicUsize>);
 
 impl Unflushed {
-    /// Wraps the connection's stream, or the body of one of its responses.
-    pub(super) fn track<T>(&self, inner: T) -> Tracked<T> {
-        Tracked { inner, unflushed: Arc::clone(&self.0) }
+    pub(super) fn stream<I>(&self, inner: I, end_delay: EndDelay) -> TrackedStream<I> {
+        TrackedStream { inner, unflushed: Arc::clone(&self.0), end_delay }
+    }
+
+    pub(super) fn body<B>(&self, inner: B, answering: Option<Answering>) -> TrackedBody<B> {
+        TrackedBody { inner, unflushed: Arc::clone(&self.0), _answering: answering }
     }
 }
 
-/// A stream that resets the count, or a body that adds to it. One task polls both.
-pub(super) struct Tracked<T> {
-    inner: T,
+/// A stream that resets the count. The task that polls it also polls the bodies.
+pub(super) struct TrackedStream<I> {
+    inner: I,
     unflushed: Arc<AtomicUsize>,
+    end_delay: EndDelay,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Tracked<B> {
+/// A body that adds to the count.
+pub(super) struct TrackedBody<B> {
+    inner: B,
+    unflushed: Arc<AtomicUsize>,
+    _answering: Option<Answering>,
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -61,17 +76,22 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Tracked<B> {
     }
 }
 
-impl<I: AsyncRead + Unpin> AsyncRead for Tracked<I> {
+impl<I: AsyncRead + Unpin> AsyncRead for TrackedStream<I> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(context, buffer)
+        let room = buffer.remaining();
+        ready!(Pin::new(&mut self.inner).poll_read(context, buffer))?;
+        if room > 0 && buffer.remaining() == room {
+            ready!(self.end_delay.poll(context));
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
-impl<I: AsyncWrite + Unpin> AsyncWrite for Tracked<I> {
+impl<I: AsyncWrite + Unpin> AsyncWrite for TrackedStream<I> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -112,14 +132,15 @@ mod tests {
     use http_body_util::Full;
 
     use super::*;
+    use crate::connection::half_close::Requests;
 
     #[test]
     fn a_body_waits_for_the_flush() {
         let mut context = Context::from_waker(Waker::noop());
         let unflushed = Unflushed::default();
-        let mut stream = unflushed.track(tokio::io::sink());
-        let [mut first, mut second] =
-            [(); 2].map(|()| unflushed.track(Full::new(Bytes::from(vec![0; UNFLUSHED_BYTES_MAX]))));
+        let mut stream = unflushed.stream(tokio::io::sink(), Requests::default().end_delay());
+        let [mut first, mut second] = [(); 2]
+            .map(|()| unflushed.body(Full::new(Bytes::from(vec![0; UNFLUSHED_BYTES_MAX])), None));
         assert!(Pin::new(&mut first).poll_frame(&mut context).is_ready());
         assert!(Pin::new(&mut second).poll_frame(&mut context).is_pending());
         assert!(Pin::new(&mut stream).poll_flush(&mut context).is_ready());

@@ -1,0 +1,52 @@
+//! Answers an HTTP/1 client that closes its sending side after the request, as `nc` does.
+//!
+//! Such a client cannot be distinguished from one that is gone. hyper drops the request at once.
+//! Go only cancels the request's context, so `/version`, `/metrics` and `/livez` are still
+//! answered. To get the same result, the end of the stream is hidden from hyper for a short time
+//! while a GET or HEAD request is being answered.
+
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http::Method;
+use tokio::time::Sleep;
+
+/// How long a response may take after the end of the stream. A longer one is cancelled.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// The requests of one connection.
+#[derive(Default)]
+pub(super) struct Requests(Arc<()>);
+
+/// Delays the end of the stream for as long as it exists.
+pub(super) struct Answering(#[expect(dead_code, reason = "only counted")] Arc<()>);
+
+/// The reading side's view of [`Requests`].
+pub(super) struct EndDelay {
+    requests: Weak<()>,
+    grace: Option<Pin<Box<Sleep>>>,
+}
+
+impl Requests {
+    /// Notes the start of a request. The result is to be dropped with the response's body.
+    pub(super) fn begin(&self, method: &Method) -> Option<Answering> {
+        matches!(*method, Method::GET | Method::HEAD).then(|| Answering(Arc::clone(&self.0)))
+    }
+
+    pub(super) fn end_delay(&self) -> EndDelay {
+        EndDelay { requests: Arc::downgrade(&self.0), grace: None }
+    }
+}
+
+impl EndDelay {
+    /// Ready when the end of the stream, which was just read, may be reported.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        // `Requests` itself holds one reference.
+        if self.requests.strong_count() <= 1 {
+            return Poll::Ready(());
+        }
+        self.grace.get_or_insert_with(|| Box::pin(tokio::time::sleep(GRACE))).as_mut().poll(context)
+    }
+}
