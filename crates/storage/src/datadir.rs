@@ -162,9 +162,8 @@ fn create_durably(disk: &dyn Disk, path: &Path, all: bool) -> io::Result<()> {
             None => Ok(()),
         };
         match synced {
-            // The parent may belong to another user, and be closed to us; then its names are theirs
-            // to sync.
-            Err(error) if was_there && error.kind() == io::ErrorKind::PermissionDenied => {}
+            // The name was there before, so whoever created it had to sync it.
+            Err(error) if was_there && crate::disk::cannot_sync(&error) => {}
             synced => synced?,
         }
     }

@@ -75,6 +75,13 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Whether a directory cannot be synced at all: it belongs to another user, or is on a read-only
+/// file system, such as the image of an operating system or a container.
+pub(crate) fn cannot_sync(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    matches!(error.kind(), InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported)
+}
+
 /// An open file. Positioned reads and writes only; clones of the `Arc` share the descriptor.
 pub trait File: Send + Sync {
     /// Length in bytes.

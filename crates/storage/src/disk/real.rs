@@ -3,7 +3,7 @@
 //! *Invariants.* New files have mode 0600, new directories 0700, both close on exec.
 //!
 //! *Contract.* `client/pkg/fileutil` of etcd v3.7: which lock guards which file, and what is
-//! done on a file system that cannot reserve space.
+//! done on a file system that cannot reserve space or has no open file description locks.
 
 use std::fs::{self, DirBuilder, OpenOptions, TryLockError};
 use std::io;
@@ -129,10 +129,10 @@ impl File for RealFile {
 
     fn try_lock(&self, lock: Lock) -> io::Result<()> {
         match lock {
-            Lock::Ofd => lock_description(&self.0, false),
-            Lock::OfdShared => lock_description(&self.0, true),
-            Lock::Flock => locked(self.0.try_lock()),
-            Lock::FlockShared => locked(self.0.try_lock_shared()),
+            Lock::Ofd => lock_or_flock(&self.0, false, lock_description),
+            Lock::OfdShared => lock_or_flock(&self.0, true, lock_description),
+            Lock::Flock => flock(&self.0, false),
+            Lock::FlockShared => flock(&self.0, true),
         }
     }
 }
@@ -140,21 +140,27 @@ impl File for RealFile {
 /// `fallocate` from the start to `len`, extending the file.
 #[cfg(target_os = "linux")]
 fn reserve(file: &fs::File, len: u64) -> io::Result<()> {
-    use nix::errno::Errno;
     use nix::fcntl::{FallocateFlags, fallocate};
 
     let len = i64::try_from(len).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
-    loop {
-        match fallocate(file, FallocateFlags::empty(), 0, len) {
-            Ok(()) => return Ok(()),
-            // A signal; the kernel retains what it has reserved, so that the loop makes progress.
+    reserve_by(|| fallocate(file, FallocateFlags::empty(), 0, len))
+}
+
+#[cfg(target_os = "linux")]
+fn reserve_by(mut fallocate: impl FnMut() -> nix::Result<()>) -> io::Result<()> {
+    use nix::errno::Errno;
+
+    /// Some file systems undo an interrupted call, so frequent signals could prevent all progress.
+    const ATTEMPTS_MAX: usize = 8;
+
+    for _ in 0..ATTEMPTS_MAX {
+        match fallocate() {
             Err(Errno::EINTR) => {}
-            Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => {
-                return Err(io::ErrorKind::Unsupported.into());
-            }
-            Err(errno) => return Err(errno.into()),
+            Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => break,
+            result => return Ok(result?),
         }
     }
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -184,7 +190,9 @@ fn seek(file: &fs::File, offset: u64, what: Seek) -> io::Result<Option<u64>> {
     // The file's own position moves, which is never used.
     match lseek64(file, start, whence) {
         Ok(at) => Ok(u64::try_from(at).ok()),
-        Err(Errno::ENXIO | Errno::EINVAL | Errno::EOPNOTSUPP | Errno::ENOSYS) => Ok(None),
+        Err(Errno::ENXIO | Errno::EINVAL | Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EPERM) => {
+            Ok(None)
+        }
         Err(errno) => Err(errno.into()),
     }
 }
@@ -194,8 +202,24 @@ fn seek(_: &fs::File, _: u64, _: Seek) -> io::Result<Option<u64>> {
     Ok(None)
 }
 
-fn locked(result: Result<(), TryLockError>) -> io::Result<()> {
-    match result {
+/// Takes a lock with `lock`, or with `flock` where the system lacks or forbids that kind of lock.
+fn lock_or_flock(
+    file: &fs::File,
+    shared: bool,
+    lock: impl FnOnce(&fs::File, bool) -> io::Result<()>,
+) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+
+    match lock(file, shared) {
+        Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported) => {
+            flock(file, shared)
+        }
+        result => result,
+    }
+}
+
+fn flock(file: &fs::File, shared: bool) -> io::Result<()> {
+    match if shared { file.try_lock_shared() } else { file.try_lock() } {
         Ok(()) => Ok(()),
         Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
         Err(TryLockError::Error(error)) => Err(error),
@@ -225,10 +249,9 @@ fn lock_description(file: &fs::File, shared: bool) -> io::Result<()> {
     }
 }
 
-/// Systems without such locks: etcd falls back to `flock` there too.
 #[cfg(not(target_os = "linux"))]
-fn lock_description(file: &fs::File, shared: bool) -> io::Result<()> {
-    locked(if shared { file.try_lock_shared() } else { file.try_lock() })
+fn lock_description(_: &fs::File, _: bool) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]
@@ -252,6 +275,35 @@ mod tests {
             drop(first);
             second.try_lock(lock).unwrap();
         }
+    }
+
+    #[test]
+    fn without_description_locks_flock_excludes_other_processes() {
+        use nix::errno::Errno;
+
+        let path = tempfile::NamedTempFile::new().unwrap();
+        let lock = |errno: Errno| {
+            let file = path.reopen().unwrap();
+            lock_or_flock(&file, false, |_, _| Err(errno.into())).map(|()| file)
+        };
+        for errno in [Errno::EINVAL, Errno::ENOSYS, Errno::EOPNOTSUPP, Errno::EPERM] {
+            let _held = lock(errno).unwrap();
+            assert_eq!(lock(errno).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        }
+        // A lock that another process holds is not bypassed with a lock of the other kind.
+        assert_eq!(lock(Errno::EAGAIN).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_reservation_that_is_always_interrupted_counts_as_unsupported() {
+        use nix::errno::Errno;
+
+        let kind = |errno| reserve_by(|| Err(errno)).unwrap_err().kind();
+        assert_eq!(kind(Errno::EINTR), io::ErrorKind::Unsupported);
+        assert_eq!(kind(Errno::ENOSPC), io::ErrorKind::StorageFull);
+        let mut results = [Err(Errno::EINTR), Ok(())].into_iter();
+        reserve_by(|| results.next().unwrap()).unwrap();
     }
 
     #[test]
