@@ -21,19 +21,34 @@ fn limit_below(root: &Path) -> Option<u64> {
 fn limit_of(root: &Path, line: &str) -> Option<u64> {
     let mut parts = line.splitn(3, ':');
     let (id, controllers, path) = (parts.next()?, parts.next()?, parts.next()?);
-    let (tree, file) = if id == "0" && controllers.is_empty() {
-        ("sys/fs/cgroup", "memory.max")
+    let (tree, limit_in): (_, fn(&Path) -> Option<u64>) = if id == "0" && controllers.is_empty() {
+        ("sys/fs/cgroup", version_2_limit)
     } else if controllers.split(',').any(|controller| controller == "memory") {
-        ("sys/fs/cgroup/memory", "memory.limit_in_bytes")
+        ("sys/fs/cgroup/memory", version_1_limit)
     } else {
         return None;
     };
-    let read = |group: &Path| {
-        let group = group.strip_prefix("/").unwrap_or(group);
-        let text = fs::read_to_string(root.join(tree).join(group).join(file)).ok()?;
-        text.trim().parse().ok().filter(|bytes| *bytes < ENDLESS_MIN)
-    };
-    Path::new(path).ancestors().filter_map(read).min()
+    let groups = Path::new(path).ancestors().map(|group| group.strip_prefix("/").unwrap_or(group));
+    groups.filter_map(|group| limit_in(&root.join(tree).join(group))).min()
+}
+
+/// Above `memory.max` the kernel kills the process. Above `memory.high` it throttles the process so
+/// much that a member misses its heartbeats.
+fn version_2_limit(group: &Path) -> Option<u64> {
+    let read = |file| parse(&fs::read_to_string(group.join(file)).ok()?);
+    ["memory.max", "memory.high"].into_iter().filter_map(read).min()
+}
+
+/// `memory.stat` includes the limits of the parent groups, which a container cannot see.
+fn version_1_limit(group: &Path) -> Option<u64> {
+    let read = |file| fs::read_to_string(group.join(file)).unwrap_or_default();
+    let (own, stat) = (read("memory.limit_in_bytes"), read("memory.stat"));
+    let inherited = stat.lines().filter_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+    inherited.chain([own.as_str()]).filter_map(parse).min()
+}
+
+fn parse(limit: &str) -> Option<u64> {
+    limit.trim().parse().ok().filter(|bytes| *bytes < ENDLESS_MIN)
 }
 
 #[cfg(test)]
@@ -61,6 +76,23 @@ mod tests {
         assert_eq!(limit("0::/a/b\n", &files), Some(1_000_000));
         assert_eq!(limit("0::/\n", &files), None);
         assert_eq!(limit("0::/\n", &[("memory.max", "5000\n")]), Some(5_000));
+    }
+
+    #[test]
+    fn the_limit_that_throttles_counts_too() {
+        let files = |max, high| [("a/memory.max", max), ("a/memory.high", high)];
+        assert_eq!(limit("0::/a/b\n", &files("max\n", "4000\n")), Some(4_000));
+        assert_eq!(limit("0::/a\n", &files("5000\n", "4000\n")), Some(4_000));
+        assert_eq!(limit("0::/a\n", &files("5000\n", "max\n")), Some(5_000));
+    }
+
+    #[test]
+    fn version_1_reports_the_limit_of_an_invisible_parent() {
+        let own = ("memory/memory.limit_in_bytes", "9223372036854771712\n");
+        let stat = "cache 1\nhierarchical_memory_limit 6000\nhierarchical_memsw_limit 2\n";
+        assert_eq!(limit("4:memory:/pod/1\n", &[own, ("memory/memory.stat", stat)]), Some(6_000));
+        let stat = "hierarchical_memory_limit 9223372036854771712\n";
+        assert_eq!(limit("4:memory:/pod/1\n", &[own, ("memory/memory.stat", stat)]), None);
     }
 
     #[test]
