@@ -65,9 +65,9 @@ pub fn cores() -> usize {
 }
 
 impl Executors {
-    /// Starts one a core.
+    /// Starts one for each core, as far as the limit of open files allows.
     pub fn start_per_core() -> io::Result<Self> {
-        Self::start(cores())
+        Self::start(crate::descriptors::executors())
     }
 
     /// Starts `count` of them, at least one.

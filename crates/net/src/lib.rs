@@ -13,6 +13,7 @@
 //! *Absent.* Requests and protocols on a connection: they are `server`'s and `peer`'s.
 
 pub mod contain;
+pub mod descriptors;
 mod dial;
 pub mod dns;
 mod executors;
@@ -23,9 +24,10 @@ pub mod tls;
 mod wakes;
 
 pub use base::url::{self, Scheme, Url, UrlError};
+pub use descriptors::{Gates, TooFewDescriptors};
 pub use dial::{Dialer, Dialled, Forwarder, Proxies, connect};
 pub use executors::{Executor, Executors, cores};
-pub use listener::{Accepted, BindError, BindOptions, Gate, Gates, Listener, TooFewDescriptors};
+pub use listener::{Accepted, BindError, BindOptions, Gate, Listener};
 pub use stream::{RemoteAddress, Stream};
 pub use tls::RemoteIdentity;
 pub use wakes::{TaskWaker, Wakes, is_on_executor};

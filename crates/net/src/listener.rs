@@ -8,7 +8,6 @@ use std::time::Duration;
 use base::go::error_text;
 use rustix::io::Errno;
 use rustix::net::sockopt::{set_ipv6_v6only, set_tcp_keepidle, set_tcp_keepintvl};
-use rustix::process::{Resource, getrlimit};
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -17,25 +16,9 @@ use crate::stream::{RemoteAddress, Stream, timed_out};
 use crate::tls::{self, Refused, RemoteIdentity};
 use crate::url::Url;
 
-/// Connections the kernel may hold for us before they are accepted.
-const BACKLOG: u32 = 4096;
-
-/// File descriptors that are never given to clients: two thirds of them are for the connections
-/// of other members, and the others for the member's own files and its way to other members.
-const RESERVED_DESCRIPTORS: u64 = 150;
-
-/// Connections to the peer ports, out of the reserve: clients cannot keep other members out.
-const PEER_CONNECTIONS_MIN: usize = 100;
-
-/// With so many descriptors the peer ports get more of them than the reserve has: a member of etcd
-/// opens a connection for every lease that it has renewed at once.
-const MANY_DESCRIPTORS: u64 = 16_384;
-
-/// Connections to the peer ports, where there is plenty.
-const PEER_CONNECTIONS_MAX: usize = 2_048;
-
-/// Connections to the peer ports that are reserved for raft: eight for each of eight other members.
-const RAFT_CONNECTIONS: usize = 64;
+/// Connections the kernel may hold for us before they are accepted. The kernel lowers this to
+/// `net.core.somaxconn`, which is the value that Go asks for.
+const BACKLOG: u32 = 65_535;
 
 /// The pause after an accept that failed for a reason which may pass.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -106,7 +89,7 @@ impl Listener {
                 socket
             };
             // Connections inherit it: those whose client has vanished end eventually.
-            keep_alive(&socket)?;
+            keep_alive(&socket);
             // As Go's library has it by itself, so that --socket-reuse-address adds nothing.
             socket.set_reuseaddr(true)?;
             if options.reuse_port {
@@ -185,7 +168,7 @@ impl Listener {
         loop {
             let accepted = match &self.socket {
                 Socket::Tcp(listener) => listener.accept().await.and_then(|(stream, peer)| {
-                    stream.set_nodelay(true)?;
+                    let _unsupported = stream.set_nodelay(true);
                     Ok((Raw::Tcp(stream.into_std()?), RemoteAddress::Tcp(peer)))
                 }),
                 Socket::Unix(listener) => listener.accept().await.and_then(|(stream, _)| {
@@ -205,12 +188,11 @@ impl Listener {
     }
 }
 
-/// Turns on TCP keepalive.
-pub(crate) fn keep_alive(socket: &TcpSocket) -> io::Result<()> {
-    socket.set_keepalive(true)?;
-    set_tcp_keepidle(socket, KEEPALIVE_INTERVAL)?;
-    set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;
-    Ok(())
+/// Turns on TCP keepalive. As in Go, the socket is used without it where the system lacks an option.
+pub(crate) fn keep_alive(socket: &TcpSocket) {
+    let _unsupported = socket.set_keepalive(true);
+    let _unsupported = set_tcp_keepidle(socket, KEEPALIVE_INTERVAL);
+    let _unsupported = set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL);
 }
 
 impl Drop for Listener {
@@ -267,7 +249,9 @@ async fn begins_tls(stream: &Stream) -> Result<bool, Refused> {
 /// The kernel knows no IPv6, or has it switched off.
 fn is_without_ipv6(error: &io::Error) -> bool {
     let code = error.raw_os_error();
-    [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL].iter().any(|errno| Some(errno.raw_os_error()) == code)
+    [Errno::AFNOSUPPORT, Errno::PROTONOSUPPORT, Errno::ADDRNOTAVAIL]
+        .iter()
+        .any(|errno| Some(errno.raw_os_error()) == code)
 }
 
 fn is_of_one_connection(error: &io::Error) -> bool {
@@ -300,15 +284,6 @@ fn is_passing(error: &io::Error) -> bool {
 #[derive(Debug, Clone)]
 pub struct Gate(Arc<Semaphore>);
 
-/// The process's limit of file descriptors is too low.
-#[derive(Debug, Error)]
-#[error(
-    "file descriptor limit[{limit}] of etcd process is too low, and should be set higher than {RESERVED_DESCRIPTORS} to ensure internal usage"
-)]
-pub struct TooFewDescriptors {
-    limit: u64,
-}
-
 impl Gate {
     /// A gate for so many connections.
     pub fn of(places: usize) -> Self {
@@ -334,37 +309,6 @@ impl Gate {
     }
 }
 
-/// How the connections that the limit of descriptors allows are shared.
-#[derive(Debug, Clone)]
-pub struct Gates {
-    /// Connections of clients.
-    pub clients: Gate,
-    /// Connections of other members.
-    pub peers: Gate,
-    /// Those of them that carry other requests than raft's, so that they cannot keep raft out.
-    pub questions: Gate,
-}
-
-impl Gates {
-    /// From the limit of the process.
-    pub fn from_descriptor_limit() -> Result<Self, TooFewDescriptors> {
-        Self::of_limit(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
-    }
-
-    fn of_limit(limit: u64) -> Result<Self, TooFewDescriptors> {
-        if limit <= RESERVED_DESCRIPTORS {
-            return Err(TooFewDescriptors { limit });
-        }
-        let clients = usize::try_from(limit - RESERVED_DESCRIPTORS).unwrap_or(usize::MAX);
-        let (clients, peers) = match limit < MANY_DESCRIPTORS {
-            true => (clients, PEER_CONNECTIONS_MIN),
-            false => (clients - PEER_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX),
-        };
-        let questions = Gate::of(peers - RAFT_CONNECTIONS);
-        Ok(Self { clients: Gate::of(clients), peers: Gate::of(peers), questions })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -380,17 +324,6 @@ mod tests {
         assert!(socket_keepalive(&stream).unwrap());
         assert_eq!(tcp_keepidle(&stream).unwrap(), KEEPALIVE_INTERVAL);
         assert_eq!(tcp_keepintvl(&stream).unwrap(), KEEPALIVE_INTERVAL);
-    }
-
-    #[test]
-    fn members_get_more_connections_under_a_high_limit() {
-        let places = |limit| {
-            let Gates { clients, peers, questions } = Gates::of_limit(limit).ok()?;
-            Some([clients.places(), peers.places(), questions.places()])
-        };
-        assert_eq!(places(150), None);
-        assert_eq!(places(1_024), Some([874, 100, 36]));
-        assert_eq!(places(65_536), Some([63_338, 2_048, 1_984]));
     }
 
     #[tokio::test]

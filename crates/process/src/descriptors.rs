@@ -16,8 +16,3 @@ pub fn raise_limit() {
         .field("to", &getrlimit(Resource::Nofile).current)
         .emit();
 }
-
-/// How many descriptors this process may have.
-pub fn limit() -> usize {
-    usize::try_from(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)).unwrap_or(usize::MAX)
-}

@@ -38,7 +38,7 @@ impl Default for Capacities {
     fn default() -> Self {
         let cores = net::cores();
         Self {
-            executors: cores,
+            executors: net::descriptors::executors(),
             read_threads: cores,
             // More than one for each core, so that a medium sort seldom waits for huge ones.
             scan_threads: (4 * cores).min(SCAN_THREADS_MAX),

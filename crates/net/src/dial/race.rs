@@ -43,7 +43,7 @@ pub(super) async fn connect(
         found.into_iter().partition(|address| address.is_ipv4() == first.is_ipv4());
     let attempt = |address, until| timed(one(address, local), until);
     let stream = race(&primary, &other, until, &attempt).await?;
-    stream.set_nodelay(true)?;
+    let _unsupported = stream.set_nodelay(true);
     Ok(Stream::Tcp(stream))
 }
 
@@ -53,7 +53,7 @@ async fn one(address: SocketAddr, local: Option<IpAddr>) -> io::Result<TcpStream
         socket.bind(SocketAddr::new(local, 0))?;
     }
     // So that a long wait for a response notices when the other machine is gone.
-    keep_alive(&socket)?;
+    keep_alive(&socket);
     socket.connect(address).await
 }
 

@@ -124,7 +124,7 @@ async fn start(settings: &Settings, secured: Option<Secured>) -> Result<String, 
     let metrics = metrics_listener(settings, secured.as_ref())?;
     log::info("started gRPC proxy").field("address", address).emit();
     notify::ready();
-    let gate = Gate::of(descriptors::limit().saturating_sub(DESCRIPTORS_RESERVED).max(1));
+    let gate = Gate::of(net::descriptors::available().saturating_sub(DESCRIPTORS_RESERVED).max(1));
     let executors = Executors::start_per_core().map_err(|error| error.to_string())?;
     let acceptor = Acceptor { service, gate, executors };
     let clients = acceptor.accept(listener, Port::Clients);

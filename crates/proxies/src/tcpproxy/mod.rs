@@ -117,6 +117,7 @@ async fn serve(settings: &Settings) -> Failure {
         Ok(listener) => listener,
         Err(line) => return Failure::Err(format!("{line}\n")),
     };
+    let limit = net::descriptors::available().saturating_sub(DESCRIPTORS_RESERVED);
     let executors = match Executors::start_per_core() {
         Ok(executors) => executors,
         Err(error) => return Failure::Err(format!("{error}\n")),
@@ -126,7 +127,6 @@ async fn serve(settings: &Settings) -> Failure {
     log::info("ready to proxy client requests").texts("endpoints", &addresses).emit();
     let remotes = Arc::new(Remotes::new(remotes, settings.retry_delay));
     tokio::spawn(Arc::clone(&remotes).reactivate());
-    let limit = descriptors::limit().saturating_sub(DESCRIPTORS_RESERVED);
     let gate = Gate::of((limit / DESCRIPTORS_EACH).clamp(1, tokio::sync::Semaphore::MAX_PERMITS));
     loop {
         let permit = gate.enter().await;

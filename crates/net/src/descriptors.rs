@@ -1,0 +1,144 @@
+//! Divides the limit of open files, so that connections cannot take the descriptors that the
+//! process needs for itself.
+//!
+//! ```text
+//!  limit = already open + executors + files and outgoing connections + peers + clients
+//! ```
+//!
+//! *Contract.* `reservedInternalFDNum` in `server/embed/etcd.go` of etcd v3.7. The Go runtime needs
+//! the same few descriptors on any machine; here each executor has its own.
+
+use rustix::process::{Resource, getrlimit};
+use thiserror::Error;
+
+use crate::executors::cores;
+use crate::listener::Gate;
+
+/// Descriptors of one runtime: its poller, a duplicate of it, a waker, and the pipe of signals.
+const PER_EXECUTOR: usize = 4;
+
+/// The limit allows one executor for this many descriptors, so executors take 1/64 of it at most.
+const LIMIT_PER_EXECUTOR: usize = 64 * PER_EXECUTOR;
+
+/// Descriptors that etcd never gives to clients. Two thirds of them are for incoming connections of
+/// other members; the rest is for files, listeners and outgoing connections.
+const RESERVED: usize = 150;
+
+/// Connections to the peer ports, out of the reserve, so that clients cannot keep members out.
+const PEER_CONNECTIONS_MIN: usize = 100;
+
+/// From this limit on, the peer ports and the member itself get more than the reserve.
+const HIGH_LIMIT: usize = 16_384;
+
+/// Connections to the peer ports under a high limit. An etcd member opens one for every lease
+/// renewal that it forwards at the same time.
+const PEER_CONNECTIONS_MAX: usize = 2_048;
+
+/// Further descriptors for files and outgoing connections under a high limit.
+const HEADROOM: usize = 512;
+
+/// Connections to the peer ports that are reserved for raft: eight for each of eight other members.
+const RAFT_CONNECTIONS: usize = 64;
+
+/// Connections of clients that the overhead never takes away.
+const CLIENTS_MIN: usize = 16;
+
+/// How many executors serve clients: one for each core, as far as the limit allows.
+pub fn executors() -> usize {
+    executors_within(limit(), cores())
+}
+
+/// How many descriptors remain for a process that has yet to start its executors.
+pub fn available() -> usize {
+    limit().saturating_sub(overhead())
+}
+
+fn executors_within(limit: usize, cores: usize) -> usize {
+    cores.min(limit / LIMIT_PER_EXECUTOR).max(1)
+}
+
+fn limit() -> usize {
+    let limit = getrlimit(Resource::Nofile).current;
+    limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
+}
+
+/// The descriptors that are open now, inherited ones included, and those of the executors for
+/// clients and for peers. Without `/proc`, the open ones come out of the reserve.
+fn overhead() -> usize {
+    let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
+    open + (executors() + 1) * PER_EXECUTOR
+}
+
+/// The process's limit of file descriptors is too low.
+#[derive(Debug, Error)]
+#[error(
+    "file descriptor limit[{limit}] of etcd process is too low, and should be set higher than {RESERVED} to ensure internal usage"
+)]
+pub struct TooFewDescriptors {
+    limit: usize,
+}
+
+/// How the connections that the limit of descriptors allows are shared.
+#[derive(Debug, Clone)]
+pub struct Gates {
+    /// Connections of clients.
+    pub clients: Gate,
+    /// Connections of other members.
+    pub peers: Gate,
+    /// Those of them that carry other requests than raft's, so that they cannot keep raft out.
+    pub questions: Gate,
+}
+
+impl Gates {
+    /// Divides the limit of a process that has yet to start its executors.
+    pub fn from_descriptor_limit() -> Result<Self, TooFewDescriptors> {
+        Self::of_limit(limit(), overhead())
+    }
+
+    fn of_limit(limit: usize, overhead: usize) -> Result<Self, TooFewDescriptors> {
+        if limit <= RESERVED {
+            return Err(TooFewDescriptors { limit });
+        }
+        let (clients, peers) = if limit < HIGH_LIMIT {
+            (limit - RESERVED, PEER_CONNECTIONS_MIN)
+        } else {
+            (limit - RESERVED - PEER_CONNECTIONS_MAX - HEADROOM, PEER_CONNECTIONS_MAX)
+        };
+        // etcd starts under any limit above the reserve, so a few clients are always admitted.
+        let clients = clients.saturating_sub(overhead).max(clients.min(CLIENTS_MIN));
+        let questions = Gate::of(peers - RAFT_CONNECTIONS);
+        Ok(Self { clients: Gate::of(clients), peers: Gate::of(peers), questions })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn places(limit: usize, overhead: usize) -> Option<[usize; 3]> {
+        let Gates { clients, peers, questions } = Gates::of_limit(limit, overhead).ok()?;
+        Some([clients.places(), peers.places(), questions.places()])
+    }
+
+    #[test]
+    fn members_get_more_connections_under_a_high_limit() {
+        assert_eq!(places(150, 0), None);
+        assert_eq!(places(1_024, 0), Some([874, 100, 36]));
+        assert_eq!(places(65_536, 0), Some([62_826, 2_048, 1_984]));
+    }
+
+    #[test]
+    fn clients_do_not_get_descriptors_that_are_in_use() {
+        assert_eq!(places(1_024, 300), Some([574, 100, 36]));
+        assert_eq!(places(170, 30), Some([CLIENTS_MIN, 100, 36]));
+        assert_eq!(places(151, 30), Some([1, 100, 36]));
+    }
+
+    #[test]
+    fn a_low_limit_caps_the_executors() {
+        assert_eq!(executors_within(151, 64), 1);
+        assert_eq!(executors_within(1_024, 64), 4);
+        assert_eq!(executors_within(1_024, 2), 2);
+        assert_eq!(executors_within(65_536, 192), 192);
+    }
+}
