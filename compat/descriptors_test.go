@@ -3,11 +3,14 @@ package compat
 import (
 	"encoding/json"
 	"fmt"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -72,5 +75,90 @@ func TestDescriptors(t *testing.T) {
 	t.Logf("%s", out[0])
 	if out[0] != out[1] {
 		t.Errorf("answers differ\n%s", sideBySide(out[0], out[1]))
+	}
+}
+
+// launchAfter starts Quorate from a shell that runs these commands first.
+func launchAfter(t *testing.T, commands string, flags ...string) *harness.Member {
+	tools, err := harness.LoadTools()
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := harness.Prepare(t, harness.Ours, flags...)
+	m.Bin = filepath.Join(t.TempDir(), "wrapped")
+	script := fmt.Sprintf("#!/usr/bin/env bash\nset -e\n%s\nexec %s \"$@\"\n", commands, tools.Ours)
+	if err := os.WriteFile(m.Bin, []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	harness.MustStart(t, m)
+	return m
+}
+
+// TestDescriptorsInUse: a member that already holds many descriptors gives fewer to clients, and can still open files.
+func TestDescriptorsInUse(t *testing.T) {
+	t.Parallel()
+	const limit, inherited, reserved = 600, 250, 150
+	m := launchAfter(t, fmt.Sprintf("ulimit -n %d; for _ in {1..%d}; do exec {fd}</dev/null; done", limit, inherited),
+		"--snapshot-count=20")
+	kv := caller(t, m).KV
+	put := func() {
+		if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: b("a")}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	open := func() int {
+		files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", m.Pid()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(files)
+	}
+	put()
+	for range limit - reserved {
+		conn, err := net.Dial("tcp", m.Endpoint())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+	}
+	for until := time.Now().Add(time.Minute); open() < limit-reserved-10; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(until) {
+			t.Fatalf("the member accepts no more connections with %d open descriptors", open())
+		}
+	}
+	// Each raft snapshot needs a descriptor.
+	for range 100 {
+		put()
+	}
+	if free := limit - open(); free < reserved-20 {
+		t.Errorf("%d descriptors are left for other members and for files", free)
+	}
+}
+
+// TestThreadPriorities: all threads have the niceness with which the process was started.
+func TestThreadPriorities(t *testing.T) {
+	t.Parallel()
+	m := harness.Launch(t, harness.Ours)
+	client := m.Client()
+	defer client.Close()
+	// These requests have run on the threads for passwords and for commits when they return.
+	if _, err := client.UserAdd(t.Context(), "user", "password"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := client.Defragment(t.Context(), m.Endpoint()); err != nil {
+		t.Fatal(err)
+	}
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", m.Pid()))
+	byNiceness := map[string][]string{}
+	for _, path := range threads {
+		// A thread may have exited meanwhile.
+		if stat, err := os.ReadFile(path); err == nil {
+			name, rest, _ := strings.Cut(string(stat), ") ")
+			niceness := strings.Fields(rest)[16]
+			byNiceness[niceness] = append(byNiceness[niceness], name)
+		}
+	}
+	if len(byNiceness) != 1 {
+		t.Errorf("threads by niceness: %v", byNiceness)
 	}
 }

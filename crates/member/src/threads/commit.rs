@@ -1,17 +1,13 @@
-//! The thread that commits the database, and looks for damage in it. No request waits for it, and
-//! it lets the others run first.
+//! The thread that commits the database and looks for damage in it.
+//!
+//! It runs at the priority of the process, because writes wait for it when it falls behind.
 
 use std::time::Duration;
 
 use base::limits;
 use worker::{CommitWorker, Fatal};
 
-use super::Context;
-
-/// The niceness of the thread, of 19: every request waits for the others. Not more, so that it
-/// keeps up where they saturate the processors.
-#[cfg(target_os = "linux")]
-const NICENESS: i32 = 5;
+use super::{Context, pause};
 
 /// How long after a commit its changes are freed, unless another one comes before: by then the new
 /// view is published.
@@ -19,7 +15,6 @@ const FREE_DELAY: Duration = Duration::from_millis(20);
 
 /// Works until the queue is closed and empty.
 pub(super) fn run(mut worker: CommitWorker, context: &Context) -> Result<(), Fatal> {
-    yield_to_others();
     let Context { links, queues, clock, observer } = context;
     let mut next_scrub = clock.now() + limits::SCRUB_PAUSE_MAX;
     loop {
@@ -30,6 +25,7 @@ pub(super) fn run(mut worker: CommitWorker, context: &Context) -> Result<(), Fat
             worker.free_committed();
         }
         for effect in effects {
+            pause::renew_budget();
             let begun = clock.now();
             links.committing.begin(begun);
             let receipt = worker.run(effect)?;
@@ -44,10 +40,4 @@ pub(super) fn run(mut worker: CommitWorker, context: &Context) -> Result<(), Fat
             next_scrub = clock.now() + pause;
         }
     }
-}
-
-/// Lets other threads run first. Where the system forbids it, commits may delay requests.
-fn yield_to_others() {
-    #[cfg(target_os = "linux")]
-    let _forbidden = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
 }

@@ -1,64 +1,68 @@
-//! How the commit thread lets others run between its steps.
+//! Lets requests run between the steps of a commit, within a budget of time.
 //!
-//! Requests give the processor back within microseconds. A process that computes keeps it for a
-//! time slice, many milliseconds: a commit that always yielded would wait so long for each page.
+//! A request gives the processor back within microseconds. A busy process keeps it for a whole time
+//! slice, so a commit that always yielded would wait milliseconds for each page. Writes wait for a
+//! commit that falls too far behind, so that delay must be bounded.
 //!
-//! *Invariant.* Yields take at most [`WAITS_MAX`] times as long as the time between them.
+//! *Invariants.* 1. A commit stops yielding once its yields have taken [`BUDGET`]. 2. Only the
+//! commit thread has a budget; other threads that write the database never yield.
 
 use std::cell::Cell;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-/// After a yield that took so many milliseconds there is none for one millisecond.
-const WAITS_MAX: u32 = 4;
+/// How long the yields of one commit may take: a quarter of the default interval between commits.
+const BUDGET: Duration = Duration::from_millis(25);
 
 thread_local! {
-    /// When this thread may yield again.
-    static NEXT: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// What remains of this thread's budget.
+    static REMAINING: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Yields the processor, unless that took long just before. For [`storage::bolt::Options::pause`].
+/// Gives the calling thread the budget for one commit.
+pub(super) fn renew_budget() {
+    REMAINING.set(BUDGET);
+}
+
+/// Yields the processor while the budget lasts. For [`storage::bolt::Options::pause`].
 pub fn pause() {
     pause_by(&Instant::now, &std::thread::yield_now);
 }
 
 fn pause_by(now: &impl Fn() -> Instant, yield_now: &impl Fn()) {
-    let begun = now();
-    if NEXT.get().is_none_or(|next| next <= begun) {
-        yield_now();
-        let back = now();
-        NEXT.set(Some(back + (back - begun) / WAITS_MAX));
+    if REMAINING.get().is_zero() {
+        return;
     }
+    let begun = now();
+    yield_now();
+    REMAINING.set(REMAINING.get().saturating_sub(now() - begun));
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
-    const STEP: Duration = Duration::from_micros(10);
-    const STEPS: u32 = 10_000;
+    const STEPS: u32 = 1_000;
 
-    /// How often a commit yields when others keep the processor that long.
+    /// How often a commit yields when others keep the processor that long each time.
     fn yields(others: Duration) -> u32 {
-        NEXT.set(None);
         let (clock, yields) = (Cell::new(Instant::now()), Cell::new(0));
         let yield_now = || {
             clock.set(clock.get() + others);
             yields.set(yields.get() + 1);
         };
         for _ in 0..STEPS {
-            clock.set(clock.get() + STEP);
             pause_by(&|| clock.get(), &yield_now);
         }
         yields.get()
     }
 
     #[test]
-    fn a_commit_yields_to_each_request_and_gets_on_beside_a_busy_process() {
-        assert_eq!(yields(Duration::ZERO), STEPS);
-        assert_eq!(yields(3 * STEP), STEPS);
-        let slice = Duration::from_millis(10);
-        assert_eq!(yields(slice) * slice, WAITS_MAX * STEPS * STEP);
+    fn a_commit_yields_to_every_request_but_not_for_long_to_a_busy_process() {
+        let request = Duration::from_micros(10);
+        assert_eq!(yields(request), 0, "this thread has no budget yet");
+        renew_budget();
+        assert_eq!(yields(request), STEPS);
+        renew_budget();
+        assert_eq!(yields(BUDGET / 5), 5);
     }
 }

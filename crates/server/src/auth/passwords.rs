@@ -1,7 +1,7 @@
 //! Hashes and checks passwords, which takes long by design, on threads of their own.
 //!
 //! ```text
-//!  requests ─► queue ─► threads that yield to all others ─► bcrypt
+//!  requests ─► queue ─► one thread for each core ─► bcrypt
 //!                └── checked before? ◄── digests, under a key of this process
 //! ```
 //!
@@ -10,12 +10,15 @@
 //! after a change of leaders do not wait.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read as _;
 use std::sync::{Arc, mpsc};
 use std::thread;
 
 use bytes::Bytes;
 use node::requests::Rejected;
 use parking_lot::Mutex;
+use rustix::io::Errno;
 use rustix::rand::{GetRandomFlags, getrandom};
 use sha2::{Digest as _, Sha256};
 use store::auth::password;
@@ -30,8 +33,9 @@ const WAITING_MAX: usize = 65_536;
 /// Passwords that are remembered, right ones and wrong ones.
 const REMEMBERED_MAX: usize = 65_536;
 
-/// Added to the threads' niceness.
-const NICENESS: i32 = 10;
+/// The fewest threads. A CPU quota of less than two cores is reported as one core, and Go runs two
+/// threads under it.
+const THREADS_MIN: usize = 2;
 
 /// The error of Go's library for a password that is too long.
 const TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
@@ -49,19 +53,17 @@ pub(super) struct Passwords {
 
 /// Random bytes.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    let mut filled = 0;
-    while filled < N {
-        // It fails only when a signal came between.
-        filled += getrandom(&mut bytes[filled..], GetRandomFlags::empty()).unwrap_or(0);
-    }
-    bytes
+    random_by(|bytes| getrandom(bytes, GetRandomFlags::empty()))
 }
 
-/// Lets other threads run first.
-fn yield_to_others() {
-    #[cfg(target_os = "linux")]
-    let _forbidden = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
+fn random_by<const N: usize>(getrandom: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> [u8; N] {
+    let mut bytes = [0; N];
+    // The call may be interrupted, missing from an old kernel, or forbidden by a sandbox.
+    if getrandom(&mut bytes) != Ok(N) {
+        let read = File::open("/dev/urandom").and_then(|mut device| device.read_exact(&mut bytes));
+        read.expect("the system provides random bytes through getrandom or /dev/urandom");
+    }
+    bytes
 }
 
 impl Passwords {
@@ -80,11 +82,9 @@ impl Passwords {
         };
         let (queue, jobs) = mpsc::sync_channel::<Job>(WAITING_MAX);
         let jobs = Arc::new(Mutex::new(jobs));
-        let threads = thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
-        for _ in 0..threads {
+        for _ in 0..net::cores().max(THREADS_MIN) {
             let jobs = Arc::clone(&jobs);
             let work = move || {
-                yield_to_others();
                 loop {
                     let job = jobs.lock().recv();
                     // Without a sender the process ends.
@@ -159,6 +159,12 @@ impl Passwords {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn random_bytes_do_not_need_the_system_call() {
+        let draw = || random_by::<16>(|_| Err(Errno::NOSYS));
+        assert_ne!(draw(), draw());
+    }
 
     #[tokio::test]
     async fn passwords_are_checked_once() {

@@ -17,7 +17,7 @@ mod producer;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use base::limits::{SNAPSHOT_BYTES_PER_SECOND, SNAPSHOT_PINNED_BYTES_MAX};
+use base::limits::SNAPSHOT_PINNED_BYTES_MAX;
 use bytes::Bytes;
 use grpc::{Status, wire};
 use node::requests::Code;
@@ -46,15 +46,12 @@ struct Bounds {
     check: Duration,
     /// The most bytes of pinned pages.
     pinned_bytes: u64,
-    /// The rate while others write, until half of that is pinned: then it is sent at full speed.
-    bytes_per_second: u64,
 }
 
 const BOUNDS: Bounds = Bounds {
     stall: Duration::from_secs(120),
     check: Duration::from_secs(1),
     pinned_bytes: SNAPSHOT_PINNED_BYTES_MAX,
-    bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
 };
 
 /// The receiver of the messages.
@@ -104,9 +101,7 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
     drop(view);
     let total = image.len();
     log::info("sending database snapshot to client").field("total-bytes", &total).emit();
-    let store = api.store.clone();
-    let writes = move || store.revision().0;
-    copy(Arc::new(image), version, BOUNDS, api.damage.clone(), writes, stream).await?;
+    copy(Arc::new(image), version, BOUNDS, api.damage.clone(), stream).await?;
     watched(&Weak::new(), &BOUNDS, stream.flush()).await?;
     api.metrics.snapshot_seconds.observe(began.elapsed());
     log::info("successfully sent database snapshot to client")
@@ -117,19 +112,17 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
 }
 
 /// Sends an image, which is released as soon as it is read or cannot be sent, and its digest.
-/// `writes`: a number that changes with every write.
 async fn copy(
     image: Arc<Image>,
     version: String,
     bounds: Bounds,
     damage: DamageReporter,
-    writes: impl Fn() -> i64 + Send + 'static,
     sink: &mut impl FrameSink,
 ) -> Result<(), Status> {
     let (sender, mut pieces) = mpsc::channel(PIECES_MAX);
     let (gone, image_gone) = oneshot::channel();
     let watch = Arc::downgrade(&image);
-    Producer { image, version, bounds, damage, writes, pieces: sender, gone }.start()?;
+    Producer { image, version, damage, pieces: sender, gone }.start()?;
     let sent = forward(&mut pieces, &watch, &bounds, sink).await;
     // Without a receiver the producer ends.
     drop(pieces);
@@ -188,7 +181,6 @@ async fn watched(
 #[cfg(test)]
 mod tests {
     use std::path::Path;
-    use std::sync::atomic::{AtomicI64, Ordering};
 
     use prost::Message as _;
     use proto::etcdserverpb::SnapshotResponse;
@@ -217,19 +209,13 @@ mod tests {
         }
     }
 
-    /// There are writes all the time.
-    fn writes() -> impl Fn() -> i64 + Send + 'static {
-        let writes = AtomicI64::new(0);
-        move || writes.fetch_add(1, Ordering::Relaxed)
-    }
-
     /// Copies an image to a receiver.
     async fn copied(
         image: Arc<Image>,
         bounds: Bounds,
         receiver: &mut Receiver,
     ) -> Result<(), Status> {
-        copy(image, "3.7.0".to_owned(), bounds, DamageReporter::new().0, writes(), receiver).await
+        copy(image, "3.7.0".to_owned(), bounds, DamageReporter::new().0, receiver).await
     }
 
     fn batch(value: u8) -> Batch {
@@ -252,7 +238,7 @@ mod tests {
     fn bounds() -> Bounds {
         let check = Duration::from_millis(1);
         let stall = Duration::from_millis(5);
-        Bounds { stall, check, pinned_bytes: 1 << 40, bytes_per_second: 1 << 40 }
+        Bounds { stall, check, pinned_bytes: 1 << 40 }
     }
 
     #[tokio::test]
@@ -341,18 +327,6 @@ mod tests {
         let ended = copied(second, bounds, &mut receiver).await.unwrap_err();
         assert_eq!(ended.code, Code::ResourceExhausted);
         assert_eq!(database.view().pinned_bytes(), 0);
-    }
-
-    #[tokio::test]
-    async fn a_snapshot_that_pins_much_is_not_slowed_down() {
-        let mut database = database();
-        let ([first, _second], pinned) = two_images(&mut database);
-        // A pace at which it would take days.
-        let bounds = Bounds { pinned_bytes: pinned * 3 / 2, bytes_per_second: 1, ..bounds() };
-        let bounds = Bounds { stall: Duration::MAX, ..bounds };
-        let mut receiver = Receiver { takes: usize::MAX, taken: Vec::new() };
-        let copied = copied(first, bounds, &mut receiver);
-        tokio::time::timeout(Duration::from_secs(60), copied).await.unwrap().unwrap();
     }
 
     #[tokio::test]
