@@ -3,15 +3,14 @@ package compat
 import (
 	"context"
 	"fmt"
-	"os"
-	"os/exec"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -20,66 +19,80 @@ import (
 
 const (
 	crowdConnections = 10
-	// With more etcd takes minutes: it looks at the complete history again for each thousand revisions.
-	crowdBehindReal = 50_000
-	// The address of the member whose history this process is to read, and nothing else.
-	historyOf = "COMPAT_HISTORY_OF"
-	// Nobody waits longer for the watcher that is far behind.
-	crowdBehindMax = 5 * time.Minute
-	// How often puts are measured beside it (full size only).
-	crowdRounds = 5
+	// Puts are sent at this interval whether or not earlier ones were answered, so that a stall counts for every
+	// put that it delays.
+	crowdPutInterval = 5 * time.Millisecond
 	// What watchers that do not read may take of a member's memory (full size only).
 	crowdGrowthMax = 1024 // MiB
 	// The number of WatchResponse.events.
 	eventsField = 11
 )
 
-// TestWatchCrowd measures what somebody who writes notices of a watcher that is far behind, and of many that do
-// not read. COMPAT_BEHIND is by how many revisions, COMPAT_STUCK how many do not read.
+// crowdHistory is a member with three kinds of history.
+type crowdHistory struct {
+	*harness.Member
+	// Every revision matches; the same for the last tenth of these revisions; few changes under a large prefix,
+	// after all other revisions; values of 100 kB.
+	dense, recent, sparse, large backlog
+}
+
+// backlog is what one watcher has to catch up on.
+type backlog struct {
+	prefix string
+	from   int64
+	events int
+}
+
+// TestWatchCrowd compares with etcd how fast watchers catch up and how long puts take meanwhile, and then measures
+// watchers that do not read. COMPAT_BEHIND is the length of the history, COMPAT_STUCK the size of a crowd. It fails
+// when a watcher misses events; times are only reported.
 func TestWatchCrowd(t *testing.T) {
-	if endpoint := os.Getenv(historyOf); endpoint != "" {
-		if err := readHistory(t.Context(), endpoint, harness.EnvInt(t, "COMPAT_BEHIND", 0)); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
 	harness.BesideOthers(t)
-	behind, stuck := harness.EnvInt(t, "COMPAT_BEHIND", 5000), harness.EnvInt(t, "COMPAT_STUCK", 50)
-	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
-		behind := behind
-		if kind == harness.Real {
-			behind = min(behind, crowdBehindReal)
+	behind, crowd := harness.EnvInt(t, "COMPAT_BEHIND", 2000), harness.EnvInt(t, "COMPAT_STUCK", 50)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
+	defer cancel()
+	members := [2]*crowdHistory{withHistory(ctx, t, harness.Real, behind), withHistory(ctx, t, harness.Ours, behind)}
+	// A short catch-up is repeated for this long, to meet enough puts.
+	var phase time.Duration
+	if harness.Full() {
+		phase = 2 * time.Second
+	}
+	dense := func(h *crowdHistory) backlog { return h.dense }
+	recent := func(h *crowdHistory) backlog { return h.recent }
+	sparse := func(h *crowdHistory) backlog { return h.sparse }
+	large := func(h *crowdHistory) backlog { return h.large }
+	for _, one := range []struct {
+		name               string
+		backlog            func(*crowdHistory) backlog
+		streams, perStream int
+	}{
+		{"dense", dense, 1, 1}, {"sparse", sparse, 1, 1}, {"large", large, 1, 1}, {"large", large, crowd / 50, 1},
+		{"dense", recent, crowd / 10, 1}, {"dense", recent, crowd, 1}, {"dense", recent, 1, crowd},
+		{"sparse", sparse, crowd / 10, 1}, {"sparse", sparse, crowd, 1}, {"sparse", sparse, 1, crowd},
+	} {
+		var alone, beside [2]time.Duration
+		var puts [2][]time.Duration
+		for i, m := range members {
+			run := func() { watchBacklog(ctx, t, m.Member, one.backlog(m), max(one.streams, 1), one.perStream) }
+			alone[i] = meanTime(0, run)
+			puts[i] = putsDuring(ctx, t, m.Member, func() { beside[i] = meanTime(phase, run) })
 		}
-		t.Run(kind.String(), func(t *testing.T) { watchCrowd(t, kind, behind, stuck) })
+		both := func(etcd, ours time.Duration) string {
+			return fmt.Sprintf("%.1f and %.1f ms (x%.2f)", etcd.Seconds()*1e3, ours.Seconds()*1e3, float64(ours)/float64(etcd))
+		}
+		t.Logf("evidence: %s history, %d streams of %d watchers, %d events each, etcd and Quorate: catch up in %s, "+
+			"beside puts in %s; puts meanwhile: p50 %s, p99 %s", one.name, one.streams, one.perStream,
+			one.backlog(members[0]).events, both(alone[0], alone[1]), both(beside[0], beside[1]),
+			both(permille(puts[0], 500), permille(puts[1], 500)), both(p99(puts[0]), p99(puts[1])))
+	}
+	for _, m := range members {
+		t.Run(m.Kind.String(), func(t *testing.T) { stuckCrowd(ctx, t, m.Member, crowd, phase) })
 	}
 }
 
-func watchCrowd(t *testing.T, kind harness.Kind, behind, stuck int) {
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
-	defer cancel()
-	m := withHistory(ctx, t, kind, behind)
-	c := caller(t, m)
-	c.Ctx = ctx
-	report := func(what string, took []time.Duration) {
-		slices.Sort(took)
-		t.Logf("evidence: %s: puts %s: p50 %v, p99 %v, p99.9 %v (%d)", kind, what, permille(took, 500),
-			p99(took), permille(took, 999), len(took))
-	}
-	phase, rounds := 3*time.Second, crowdRounds
-	if behind < 50_000 {
-		phase, rounds = phase/10, 1
-	}
-	client := m.Client()
-	defer client.Close()
-
-	var n noticed
-	for range rounds {
-		n.round(t, client, phase, func() <-chan time.Time { return readElsewhere(ctx, t, m, behind) })
-	}
-	report("in quiet", n.quiet)
-	report(fmt.Sprintf("while a watcher catches up on %d revisions", behind), n.during)
-	t.Logf("evidence: %s: p99 of puts beside that watcher, to that in quiet, by rounds: %.2f", kind, n.ratios)
-
+// stuckCrowd measures puts and memory beside watchers that do not read.
+func stuckCrowd(ctx context.Context, t *testing.T, m *harness.Member, stuck int, phase time.Duration) {
+	kind, c := m.Kind, caller(t, m)
 	if err := m.ForgetPeak(); err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +117,8 @@ func watchCrowd(t *testing.T, kind harness.Kind, behind, stuck int) {
 		_, err := c.KV.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "other%d", i%1000), Value: value})
 		return err
 	})
-	report(fmt.Sprintf("beside %d watchers that do not read", stuck), writes(t, client, time.After(phase)))
+	took := putsDuring(ctx, t, m, func() { time.Sleep(phase) })
+	t.Logf("evidence: %s: puts beside %d watchers that do not read: p50 %v, p99 %v", kind, stuck, permille(took, 500), p99(took))
 	_, peak, err := m.Memory()
 	if err != nil {
 		t.Fatal(err)
@@ -115,59 +129,133 @@ func watchCrowd(t *testing.T, kind harness.Kind, behind, stuck int) {
 	}
 }
 
-// withHistory starts a member that has so many revisions.
-func withHistory(ctx context.Context, t *testing.T, kind harness.Kind, revisions int) *harness.Member {
-	m := harness.LaunchMeasured(t, kind, "--quota-backend-bytes=8000000000", "--log-level=error")
-	kv := caller(t, m).KV
-	together(t, 64, revisions, func(i int) error {
-		_, err := kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "behind%d", i%10000), Value: make([]byte, 128)})
-		return err
-	})
-	return m
-}
-
-// readElsewhere reads the history in a process that others run before, as if it had a machine of its own: what is
-// measured is what the member does for it, not what the watcher's own work takes from who writes beside it.
-// It says when it has all of it.
-func readElsewhere(ctx context.Context, t *testing.T, m *harness.Member, events int) <-chan time.Time {
-	caughtUp, began := make(chan time.Time), time.Now()
-	go func() {
-		defer close(caughtUp)
-		ctx, cancel := context.WithTimeout(ctx, crowdBehindMax)
-		defer cancel()
-		reader := exec.CommandContext(ctx, "chrt", "--idle", "0", os.Args[0], "-test.run=^TestWatchCrowd$")
-		reader.Env = append(os.Environ(), historyOf+"="+m.Endpoint(), fmt.Sprint("COMPAT_BEHIND=", events))
-		if output, err := reader.CombinedOutput(); err != nil {
-			t.Errorf("%v: %s", err, output)
+// withHistory starts a member whose dense history has so many revisions.
+func withHistory(ctx context.Context, t *testing.T, kind harness.Kind, revisions int) *crowdHistory {
+	h := &crowdHistory{Member: harness.LaunchMeasured(t, kind, "--quota-backend-bytes=8000000000", "--log-level=error")}
+	client := h.Client()
+	defer client.Close()
+	// write puts keys under a prefix, every step-th of them, each in a revision of its own.
+	write := func(prefix string, count, step, size int) backlog {
+		before, err := client.Get(ctx, "none")
+		if err != nil {
+			t.Fatal(err)
 		}
-		t.Logf("evidence: %s: a watcher is up to date after %.1f s", m.Kind, time.Since(began).Seconds())
-	}()
-	return caughtUp
+		value := string(make([]byte, size))
+		together(t, 64, count, func(i int) error {
+			_, err := client.Put(ctx, fmt.Sprint(prefix, i*step), value)
+			return err
+		})
+		return backlog{prefix, before.Header.Revision + 1, count}
+	}
+	pods := revisions * 2 / 5
+	write("pods/", pods, 1, 1)
+	h.large = write("large/", revisions/100, 1, 100_000)
+	h.dense = write("dense/", revisions-revisions/10, 1, 128)
+	h.recent = write("dense/", revisions/10, 1, 128)
+	h.dense.events += h.recent.events
+	h.sparse = write("pods/", pods/50, 50, 1)
+	h.sparse.from = h.dense.from
+	return h
 }
 
-// readHistory watches everything from the first revision on until it has had so many events. It only counts
-// them: to decode them takes more of the machine than to send them.
-func readHistory(ctx context.Context, endpoint string, events int) error {
-	conn, err := grpc.NewClient(endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
+// meanTime repeats work for a while, at least once, and returns how long it takes on average.
+func meanTime(atLeast time.Duration, work func()) time.Duration {
+	began := time.Now()
+	for runs := time.Duration(1); ; runs++ {
+		work()
+		if took := time.Since(began); took >= atLeast {
+			return took / runs
+		}
+	}
+}
+
+// putsDuring returns the sorted latencies of the puts that were due while work ran, at least one.
+func putsDuring(ctx context.Context, t *testing.T, m *harness.Member, work func()) []time.Duration {
+	kv := caller(t, m).KV
+	var mu sync.Mutex
+	var took []time.Duration
+	var all sync.WaitGroup
+	done := make(chan struct{})
+	all.Go(func() {
+		for due := time.Now(); ; due = due.Add(crowdPutInterval) {
+			all.Go(func() {
+				if _, err := kv.Put(ctx, &pb.PutRequest{Key: b("beside")}); err != nil {
+					t.Errorf("%s: %v", m.Kind, err)
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				took = append(took, time.Since(due))
+			})
+			select {
+			case <-done:
+				return
+			case <-time.After(time.Until(due.Add(crowdPutInterval))):
+			}
+		}
+	})
+	work()
+	close(done)
+	all.Wait()
+	slices.Sort(took)
+	return took
+}
+
+// watchBacklog creates watchers and waits until each of them has received the backlog.
+func watchBacklog(ctx context.Context, t *testing.T, m *harness.Member, wanted backlog, streams, perStream int) {
+	var all sync.WaitGroup
+	conns := make([]*grpc.ClientConn, min(streams, crowdConnections))
+	for i := range conns {
+		conn, err := m.Dial()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		conns[i] = conn
+	}
+	for i := range streams {
+		all.Go(func() {
+			if err := readHistory(ctx, conns[i%len(conns)], wanted, perStream); err != nil {
+				t.Errorf("%s: %v", m.Kind, err)
+			}
+		})
+	}
+	all.Wait()
+}
+
+// readHistory creates watchers on one stream and receives their events. It only counts them, because decoding
+// them would cost more than sending them.
+func readHistory(ctx context.Context, conn *grpc.ClientConn, wanted backlog, watchers int) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := pb.NewWatchClient(conn).Watch(ctx)
 	if err != nil {
 		return err
 	}
-	defer conn.Close()
-	stream, err := watchFrom(ctx, conn, &pb.WatchCreateRequest{Key: zero, RangeEnd: zero, StartRevision: 1})
-	if err != nil {
-		return err
-	}
-	for events > 0 {
+	create := &pb.WatchCreateRequest{
+		Key: b(wanted.prefix), RangeEnd: b(clientv3.GetPrefixRangeEnd(wanted.prefix)), StartRevision: wanted.from}
+	go func() {
+		for range watchers {
+			// RecvMsg reports why a stream has ended.
+			if stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) != nil {
+				return
+			}
+		}
+	}()
+	missing := watchers * wanted.events
+	for missing > 0 {
 		var p emptypb.Empty
 		if err := stream.RecvMsg(&p); err != nil {
-			return err
+			return fmt.Errorf("%d events are missing: %w", missing, err)
 		}
 		for fields := p.ProtoReflect().GetUnknown(); len(fields) > 0; {
 			number, _, length := protowire.ConsumeField(fields)
 			if fields = fields[length:]; number == eventsField {
-				events--
+				missing--
 			}
 		}
+	}
+	if missing < 0 {
+		return fmt.Errorf("%d events too many", -missing)
 	}
 	return nil
 }

@@ -44,7 +44,7 @@ const DIST: Line = line(".", &[], &["cargo", "xtask", "dist"]);
 const CROWD: &[(&str, &str)] = &[
     ("TMPDIR", "/dev/shm"),
     ("QUORATE_BIN", "../target/dist/quorate"),
-    ("COMPAT_BEHIND", "500000/5000"),
+    ("COMPAT_BEHIND", "50000/2000"),
     ("COMPAT_STUCK", "1000/50"),
 ];
 
@@ -190,13 +190,14 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "watchers",
-        claim: "What a writer notices of a watcher that is far behind, and of many that do not \
-                read: beside real etcd, then once more with the data directory in memory, where the \
+        claim: "Watchers catch up at least as fast as on etcd, and puts meanwhile are no slower than \
+                on etcd: each ratio in the figures should be at most 1. Also the cost of watchers \
+                that do not read. The second run has the data directories in memory, so that the \
                 disk's own pauses are not among the slowest writes.",
         commands: &[
             DIST,
             compat!("^TestWatchCrowd$", CROWD.split_at(1).1),
-            compat!("^TestWatchCrowd$/quorate", CROWD),
+            compat!("^TestWatchCrowd$", CROWD),
         ],
     },
     Proof {

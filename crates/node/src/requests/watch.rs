@@ -40,14 +40,19 @@ use store::watch::{Batch, Drained, Filter, Lagging, Queue, SubscriptionId, Watch
 use store::{ReadError, Shared};
 
 mod history;
+mod reader;
 mod response;
 
 use history::Held;
+use reader::Reader;
 
 pub use response::{Event, Response};
 
 /// The id in responses that concern no watcher.
 const NO_WATCH: WatchId = WatchId(-1);
+
+/// A watcher that lags by no more revisions than this catches up with little work.
+const NEAR_REVISIONS_MAX: i64 = 64;
 
 const RANGE_EMPTY: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
@@ -67,6 +72,8 @@ struct Watcher {
     state: State,
     /// What it reads of history and is not sent yet.
     held: Held,
+    /// The stream's count of slices when this watcher last began to read history.
+    behind_since: u64,
     /// The first revision it asked for, 0 for whatever comes.
     start: Revision,
     progress_notify: bool,
@@ -93,12 +100,11 @@ pub struct WatchStream {
     watchers: BTreeMap<WatchId, Watcher>,
     /// Those that read history.
     catching_up: BTreeSet<WatchId>,
-    /// One slice was not enough for them.
-    is_far_behind: bool,
-    /// Slices that are scanned before the index is searched again.
-    scans_left: u32,
-    /// Revisions of history that the last slice has covered.
-    covered: u64,
+    /// The last slice was not enough for them.
+    needs_more_slices: bool,
+    /// How many slices of history the stream has read.
+    slices: u64,
+    reader: Reader,
     /// What events of history take that wait to be sent; those that watchers share count once.
     held_bytes: Arc<AtomicUsize>,
     next_id: i64,
@@ -119,9 +125,9 @@ impl WatchStream {
             queue,
             watchers: BTreeMap::new(),
             catching_up: BTreeSet::new(),
-            is_far_behind: false,
-            scans_left: 0,
-            covered: 0,
+            needs_more_slices: false,
+            slices: 0,
+            reader: Reader::default(),
             held_bytes: Arc::default(),
             next_id: 0,
             limits,
@@ -225,6 +231,7 @@ impl WatchStream {
             watched,
             state: State::CatchingUp(from),
             held: Held::default(),
+            behind_since: self.slices,
             start,
             progress_notify: request.progress_notify,
             fragment: request.fragment,
@@ -315,17 +322,13 @@ impl WatchStream {
     /// Takes what the hub has queued, and reads one slice of history for the watchers that lagged
     /// before. True when there is more to read at once; otherwise `waker` is called when there is.
     pub fn poll(&mut self, waker: &Waker) -> Result<bool, ReadError> {
-        self.poll_with(waker, usize::MAX)
-    }
-
-    fn poll_with(&mut self, waker: &Waker, revisions_max: usize) -> Result<bool, ReadError> {
-        let is_behind = self.is_behind();
+        let was_behind = self.is_behind();
         let drained = self.queue.drain(waker);
         self.deliver_all(drained);
-        if is_behind {
-            self.catch_up(revisions_max)?;
+        if was_behind {
+            self.catch_up()?;
         }
-        self.is_far_behind = is_behind && self.is_behind();
+        self.needs_more_slices = was_behind && self.is_behind();
         Ok(self.is_behind())
     }
 
@@ -335,21 +338,21 @@ impl WatchStream {
         !self.catching_up.is_empty()
     }
 
-    /// Whether watchers still lag after the last poll: the next ones are work for a while.
+    /// Whether the next poll may be long work, which must not run on a thread that serves others.
     pub fn is_far_behind(&self) -> bool {
-        self.is_far_behind
+        let near = self.shared.revision().0 - NEAR_REVISIONS_MAX;
+        self.needs_more_slices || self.lagging().any(|lagging| lagging.from.0 < near)
     }
 
-    /// Polls once, with a slice of no more than `revisions_max`, and takes the responses. No waker
-    /// is left: the next poll takes what has come meanwhile.
-    pub fn read_history(&mut self, revisions_max: usize) -> Result<Vec<Response>, ReadError> {
-        self.poll_with(Waker::noop(), revisions_max)?;
+    /// Reads slices of history until there are responses, but no more than `slices_max`, and takes
+    /// the responses. No waker is left: the next poll takes what has come meanwhile.
+    pub fn read_history(&mut self, slices_max: usize) -> Result<Vec<Response>, ReadError> {
+        for _ in 0..slices_max {
+            if !self.poll(Waker::noop())? || !self.out.is_empty() {
+                break;
+            }
+        }
         Ok(self.take_responses())
-    }
-
-    /// How many revisions the last slice of history has covered.
-    pub fn covered(&self) -> u64 {
-        self.covered
     }
 
     /// Polls as [`WatchStream::poll`] does until there are responses, or more to read at once, and
@@ -373,6 +376,7 @@ impl WatchStream {
                 && watcher.state == State::Subscribed(subscription)
             {
                 watcher.state = State::CatchingUp(from);
+                watcher.behind_since = self.slices;
                 self.catching_up.insert(watch);
             }
         }

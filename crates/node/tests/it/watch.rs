@@ -445,7 +445,7 @@ fn the_history_of_few_keys_is_found_without_a_scan() {
         let (mut slices, mut responses) = (0, Vec::new());
         while session.is_behind() {
             slices += 1;
-            responses.extend(session.read_history(100).unwrap());
+            responses.extend(session.read_history(1).unwrap());
         }
         let revisions = |response| events(response).iter().map(revision).collect::<Vec<_>>();
         (slices, responses[1..].iter().map(revisions).collect::<Vec<_>>())
@@ -453,5 +453,78 @@ fn the_history_of_few_keys_is_found_without_a_scan() {
     assert_eq!(read("rare/500", ""), (1, vec![vec![502, 3002]]));
     assert_eq!(read("rare/", "rare0"), (1, vec![vec![502, 1502, 2502, 3002]]));
     let all: Vec<_> = (2..=3002).collect();
-    assert_eq!(read("\0", "\0"), (31, all.chunks(1000).map(Vec::from).collect()));
+    assert_eq!(read("\0", "\0"), (4, all.chunks(1000).map(Vec::from).collect()));
+}
+
+fn watch_prefix(prefix: &str, start_revision: i64) -> WatchRequest {
+    let (key, range_end) = (format!("{prefix}/").into(), format!("{prefix}0").into());
+    create(WatchCreateRequest { key, range_end, start_revision, ..<_>::default() })
+}
+
+/// Puts `keys` keys under `pods/`, writes `revisions` other revisions with this value, and then
+/// changes every 50th pod. Returns how many slices a watcher needs for these changes.
+fn slices_for_sparse_history(keys: usize, revisions: usize, value: &str) -> usize {
+    let mut member = Member::new();
+    let pods: Vec<_> = (0..keys).map(|number| put(&format!("pods/{number:05}"), "v")).collect();
+    for pods in pods.chunks(100) {
+        member.txn(pods.to_vec());
+    }
+    let start = member.revision().next().0;
+    for number in 0..revisions {
+        member.txn(vec![put(&format!("other/{}", number % 20), value)]);
+    }
+    member.txn(pods.into_iter().step_by(50).collect());
+    let mut session = session(&member.shared());
+    session.handle(watch_prefix("pods", start));
+    assert!(session.is_far_behind());
+    let (mut slices, mut received) = (0, 0);
+    while session.is_behind() {
+        slices += 1;
+        let responses = session.read_history(1).unwrap();
+        received += responses.iter().map(|response| response.events.len()).sum::<usize>();
+    }
+    assert_eq!(received, keys / 50);
+    slices
+}
+
+#[test]
+fn a_large_prefix_with_few_changes_is_found_without_a_scan() {
+    assert_eq!(slices_for_sparse_history(20_000, 8_000, "v"), 1);
+}
+
+#[test]
+fn large_values_of_other_keys_make_a_search_worthwhile() {
+    // The first slice is scanned, which shows how large the rows are.
+    assert_eq!(slices_for_sparse_history(2_000, 100, &"v".repeat(100_000)), 2);
+}
+
+#[test]
+fn new_watchers_do_not_starve_one_that_catches_up() {
+    let mut member = Member::new();
+    for number in 0..4_000 {
+        member.txn(vec![put(&format!("all/{number}"), "v")]);
+    }
+    let mut session = session(&member.shared());
+    let mut received = 0;
+    // Five slices are its own, and it gets at least every other one.
+    for _ in 0..10 {
+        session.handle(watch_prefix("all", 1));
+        let responses = session.read_history(1).unwrap();
+        let own = responses.iter().filter(|response| response.watch.get() == 0);
+        received += own.map(|response| response.events.len()).sum::<usize>();
+    }
+    assert_eq!(received, 4_000);
+}
+
+#[test]
+fn a_watcher_that_lags_by_a_few_revisions_is_not_far_behind() {
+    let mut member = Member::new();
+    for number in 0..100 {
+        member.txn(vec![put(&format!("all/{number}"), "v")]);
+    }
+    let mut session = session(&member.shared());
+    session.handle(watch_prefix("all", 90));
+    assert!(session.is_behind() && !session.is_far_behind());
+    session.handle(watch_prefix("all", 1));
+    assert!(session.is_far_behind());
 }

@@ -21,7 +21,6 @@ pub(crate) mod lease;
 mod locks;
 mod long_read;
 mod maintenance;
-mod pace;
 mod range;
 mod snapshot;
 mod stats;

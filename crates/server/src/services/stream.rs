@@ -1,7 +1,6 @@
 //! The sending side of a streaming call.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use base::MemberId;
 use bytes::{Bytes, BytesMut};
@@ -11,7 +10,6 @@ use grpc::{Item, Status};
 use node::requests::{Code, Rejected};
 use prost::Message;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
 
 use super::call::Call;
 use crate::core::Phase;
@@ -89,14 +87,12 @@ impl Stream {
         self.gathered.extend_from_slice(bytes);
     }
 
-    /// Sends one message of `length` bytes whose parts are encoded while it is sent, evenly over
-    /// the time of `spread`. Returns how long it has rested for that.
+    /// Sends one message of `length` bytes whose parts are encoded while it is sent.
     pub(super) async fn push_parts(
         &mut self,
         length: usize,
         parts: impl Iterator<Item = Result<Bytes, Status>>,
-        spread: Duration,
-    ) -> Result<Duration, Status> {
+    ) -> Result<(), Status> {
         self.call.sent(length);
         self.flush().await?;
         wire::put_prefix(&mut self.gathered, 0, length);
@@ -106,21 +102,12 @@ impl Stream {
                 pieces.push_back(part?);
             }
             self.push_compressed(pieces).await?;
-            return self.flush().await.map(|()| Duration::ZERO);
+            return self.flush().await;
         }
-        let (begun, mut sent, mut rested) = (Instant::now(), 0, Duration::ZERO);
         for part in parts {
-            let part = part?;
-            let due = begun + spread.mul_f64(sent as f64 / length as f64);
-            let now = Instant::now();
-            if due > now {
-                sleep_until(due).await;
-                rested += now.elapsed();
-            }
-            sent += part.len();
-            self.push_bytes(part).await?;
+            self.push_bytes(part?).await?;
         }
-        self.flush().await.map(|()| rested)
+        self.flush().await
     }
 
     /// Sends what was added.

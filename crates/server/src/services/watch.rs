@@ -1,7 +1,8 @@
 //! The service Watch: passes requests to a session, and its responses to the connection.
 //!
-//! *Invariants.* An executor's thread reads one slice of history for a watcher at most; one that is
-//! far behind reads the others beside requests (`pool`), and rests between them (`pace`).
+//! *Invariants.* 1. An executor reads history only for watchers that lag by a few revisions; all
+//! other history is read in the pool. 2. History is read only when the client has taken the
+//! previous responses, and then without delay.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -21,10 +22,13 @@ use telemetry::metrics::{Broken, Metrics, WatchLoop};
 use tokio::time::{MissedTickBehavior, interval_at};
 
 use super::call::Call;
-use super::pace::Pace;
 use super::stream::{ITEM_BYTES, Stream};
 use crate::api::Api;
 use crate::auth::Caller;
+
+/// Slices of history that one job of the pool may scan without finding a response: a few
+/// milliseconds of work, after which other jobs and the stream's own requests get their turn.
+const SLICES_PER_JOB_MAX: usize = 16;
 
 /// Counts a stream and its watchers while they live.
 struct Gauge {
@@ -129,7 +133,6 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
     let (mut is_open, sender) = (true, stream.sender());
     let mut rights = api.rights.clone();
     let mut checked_at = api.store.auth().changes();
-    let mut pace = Pace::default();
     loop {
         let is_behind = session.is_behind();
         let responses = poll_fn(|context| match is_behind {
@@ -146,11 +149,11 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
             })?),
             _ = ticks.tick() => Next::Tick,
             Ok(()) = rights.changed() => Next::Rights,
-            () = pace.wait(sender.drained()), if is_behind => Next::Slice,
+            () = sender.drained(), if is_behind => Next::Slice,
         };
         if let Next::Slice = next {
             let responses;
-            (session, responses) = read_slice(&api, session, &mut pace).await?;
+            (session, responses) = read_history(&api, session).await?;
             next = Next::Responses(responses);
         }
         match next {
@@ -190,15 +193,7 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
                         .await;
                     checked_at = changes;
                 }
-                let mut begun = Instant::now();
-                for response in &responses {
-                    begun += send(stream, response, &mut pace).await.map_err(canceled)?;
-                }
-                stream.flush().await.map_err(canceled)?;
-                measure(&api.metrics.watch_loop, &responses, begun.elapsed());
-                if session.is_far_behind() {
-                    free(&api, responses).await?;
-                }
+                send_all(&api, stream, responses).await.map_err(canceled)?;
                 gauge.set(session.watchers());
                 // A watcher that catches up must not block the executor.
                 tokio::task::yield_now().await;
@@ -207,36 +202,36 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
     }
 }
 
-/// Reads the next slice of history: the first one here, further ones beside requests.
-async fn read_slice(
+/// Reads history until there are responses, or for a bounded time.
+async fn read_history(
     api: &Api,
     mut session: WatchStream,
-    pace: &mut Pace,
 ) -> Result<(WatchStream, Vec<Response>), Status> {
-    let (begun, is_far_behind) = (Instant::now(), session.is_far_behind());
-    let revisions_max = pace.begin(begun.into(), api.store.revision());
-    let read = move || (session.read_history(revisions_max), session);
-    let (responses, session) = if is_far_behind { api.pool.run(read).await? } else { read() };
-    if session.is_far_behind() {
-        pace.end(begun.into(), begun.elapsed(), session.covered());
+    let (responses, session) = if session.is_far_behind() {
+        api.pool.run(move || (session.read_history(SLICES_PER_JOB_MAX), session)).await?
     } else {
-        *pace = Pace::default();
-    }
+        (session.read_history(1), session)
+    };
     Ok((session, responses.map_err(|error| api.damage.status(error))?))
 }
 
-/// Frees the events of a slice of history where no request waits: it takes as long as to send them.
-async fn free(api: &Api, responses: Vec<Response>) -> Result<(), Status> {
-    if responses.is_empty() {
-        return Ok(());
+/// Sends responses together, and measures how long that takes.
+async fn send_all(api: &Api, stream: &mut Stream, responses: Vec<Response>) -> Result<(), Status> {
+    let (begun, mut sent) = (Instant::now(), Vec::with_capacity(responses.len()));
+    for mut response in responses {
+        send(stream, &response).await?;
+        // Freed one response at a time: all together could keep the executor busy for long.
+        let events = std::mem::take(&mut response.events).len();
+        sent.push((response, events as u32));
     }
-    api.pool.run(move || drop(responses)).await
+    stream.flush().await?;
+    measure(&api.metrics.watch_loop, &sent, begun.elapsed());
+    Ok(())
 }
 
-/// Measures how long responses took that were sent together.
-fn measure(to: &WatchLoop, responses: &[Response], took: Duration) {
-    for response in responses {
-        let events = response.events.len() as u32;
+/// Records the time for each response, which comes with the number of its events.
+fn measure(to: &WatchLoop, responses: &[(Response, u32)], took: Duration) {
+    for &(ref response, events) in responses {
         let is_asked_for = response.compact_revision == Revision(0);
         match (response.created, response.canceled && is_asked_for) {
             // etcd does not measure these.
@@ -250,12 +245,7 @@ fn measure(to: &WatchLoop, responses: &[Response], took: Duration) {
     }
 }
 
-/// Returns how long it has rested, which is no time that sending took.
-async fn send(
-    stream: &mut Stream,
-    response: &Response,
-    pace: &mut Pace,
-) -> Result<Duration, Status> {
+async fn send(stream: &mut Stream, response: &Response) -> Result<(), Status> {
     let api = Arc::clone(&stream.call.api);
     let header = (api.member.cluster_id(), stream.member(), api.member.status().term);
     let length = response.encoded_len(header);
@@ -266,12 +256,12 @@ async fn send(
             .parts(header, ITEM_BYTES)
             .map(|part| part.map_err(|error| api.damage.status(error)));
         // Boxed: this future is part of that of other calls.
-        return Box::pin(stream.push_parts(length, parts, pace.take_saved())).await;
+        return Box::pin(stream.push_parts(length, parts)).await;
     }
     let mut bytes = BytesMut::with_capacity(PREFIX + length);
     wire::put_prefix(&mut bytes, 0, length);
     response.encode(header, &mut bytes).map_err(|error| api.damage.status(error))?;
-    stream.push(bytes.freeze()).await.map(|()| Duration::ZERO)
+    stream.push(bytes.freeze()).await
 }
 
 /// Counts a broken stream; a disconnect is none.

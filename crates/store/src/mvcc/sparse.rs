@@ -25,8 +25,8 @@ use crate::error::{Damage, ReadError};
 /// Steps in the index, keys or their revisions, that cost about as much as a scan of one row.
 const STEPS_PER_ROW: usize = 4;
 
-/// Steps of one search: about a millisecond.
-const STEPS_MAX: usize = 16 * 1024;
+/// Steps of one search, which take some tens of milliseconds.
+const STEPS_MAX: usize = 1 << 20;
 
 /// Gathers the oldest changes from a revision on.
 struct Search {
@@ -37,13 +37,15 @@ struct Search {
     changes: BTreeMap<RevKey, bool>,
     changes_max: usize,
     steps: usize,
+    /// The cost of scanning one revision.
+    steps_per_revision: usize,
 }
 
 impl Search {
     /// Whether it is still cheaper than a scan.
     fn pays(&self) -> bool {
         let revisions = usize::try_from(self.end.0 - self.from.0).unwrap_or(0);
-        self.steps < revisions.saturating_mul(STEPS_PER_ROW).min(STEPS_MAX)
+        self.steps < revisions.saturating_mul(self.steps_per_revision).min(STEPS_MAX)
     }
 
     fn add(&mut self, key: &KeyIndex) {
@@ -67,17 +69,21 @@ impl Search {
 impl View {
     /// As [`View::changes`], for the keys of some intervals (key and `range_end`): up to
     /// `max_changes`, and no revision begun after `max_bytes`. `None`, and nothing is shown, when
-    /// the history is to be scanned instead.
+    /// the history is to be scanned instead. The scan of one revision is assumed to cost as much as
+    /// that of `rows_per_revision` small rows.
     pub fn changes_of(
         &self,
         intervals: &mut dyn Iterator<Item = (&[u8], &[u8])>,
         from: Revision,
         max_changes: usize,
         max_bytes: usize,
+        rows_per_revision: usize,
         show: &mut dyn FnMut(&Change),
     ) -> Result<Option<Revision>, ReadError> {
         let (end, changes) = (self.revision().next(), BTreeMap::new());
-        let mut search = Search { from, end, changes, changes_max: max_changes, steps: 0 };
+        let steps_per_revision = rows_per_revision.saturating_mul(STEPS_PER_ROW);
+        let mut search =
+            Search { from, end, changes, changes_max: max_changes, steps: 0, steps_per_revision };
         for (key, range_end) in intervals {
             if !self.search(&mut search, key, End::of(range_end)) {
                 return Ok(None);

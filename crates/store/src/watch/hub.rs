@@ -35,7 +35,7 @@ pub struct Watched {
 }
 
 impl Watched {
-    fn scope(&self) -> Scope {
+    pub(super) fn scope(&self) -> Scope {
         match &self.range_end[..] {
             [] => Scope::Key(self.key.clone()),
             [0] => Scope::Range(Interval { start: self.key.clone(), end: None }),
@@ -65,7 +65,7 @@ pub struct SubscriptionId(u64);
 pub struct Behind;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Scope {
+pub(super) enum Scope {
     Key(Bytes),
     Range(Interval),
 }

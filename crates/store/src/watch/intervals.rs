@@ -49,6 +49,13 @@ impl<V> Default for Intervals<V> {
 }
 
 impl<V: Copy> Intervals<V> {
+    /// A set that is sorted once. It may have equal intervals if none is removed later.
+    pub(super) fn of(intervals: Vec<(Interval, V)>) -> Self {
+        let mut all = Self { fresh: intervals, ..Self::default() };
+        all.rebuild();
+        all
+    }
+
     /// Adds an interval that is not there.
     pub(super) fn insert(&mut self, interval: Interval, value: V) {
         self.fresh.push((interval, value));

@@ -22,8 +22,10 @@
 mod event;
 mod hub;
 mod intervals;
+mod matcher;
 mod queue;
 
 pub use event::{Filter, encode_event};
 pub use hub::{Behind, Hub, SubscriptionId, Watched};
+pub use matcher::Matcher;
 pub use queue::{Batch, Drained, Lagging, Queue};

@@ -309,7 +309,8 @@ fn check_changes_of(view: &View, mut from: Revision, key: &[u8], other: &[u8]) {
     while from <= view.revision() {
         let (mut found, mut scanned) = (Vec::new(), Vec::new());
         let mut intervals = [(key, &b""[..]), (other, b"\0")].into_iter();
-        let next = view.changes_of(&mut intervals, from, 5, 50, &mut |one| found.push(one.clone()));
+        let next =
+            view.changes_of(&mut intervals, from, 5, 50, 1, &mut |one| found.push(one.clone()));
         let end = next.expect("readable").unwrap_or(from);
         let revisions = (end.0 - from.0) as usize;
         view.changes(from, revisions, usize::MAX, &mut |one| scanned.push(one.clone()))

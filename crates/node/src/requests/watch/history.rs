@@ -11,20 +11,15 @@ use std::sync::Arc;
 
 use base::mutant::{Mutant, is_on};
 use base::{Revision, WatchId};
-use store::watch::{Hub, Watched, encode_event};
+use store::watch::{Hub, Matcher, Watched, encode_event};
 use store::{Change, ReadError, View};
 
+use super::reader::Reader;
 use super::response::{Counted, Event, Response, Stored};
 use super::{State, WatchStream, Watcher, push};
 
 /// Revisions in one response of a watcher that catches up (`watchBatchMaxRevs` of etcd).
 const CATCH_UP_REVISIONS_MAX: usize = 1000;
-/// Revisions that one slice of history may hold.
-const SLICE_REVISIONS_MAX: usize = 1000;
-/// Bytes of rows that one slice of history may hold, full revisions apart.
-const SLICE_BYTES_MAX: usize = 1 << 20;
-/// Slices that are scanned after the index was of no use, before it is searched again.
-const SCANS_BETWEEN_SEARCHES: u32 = 64;
 
 /// The response that a watcher's slices of history fill.
 #[derive(Default)]
@@ -33,6 +28,15 @@ pub(super) struct Held {
     /// Revisions that concern its keys, filtered out or not; the last of them.
     revisions: usize,
     last: Revision,
+}
+
+/// How far a watcher has read the history.
+pub(super) struct Position {
+    id: WatchId,
+    /// The next revision that it needs.
+    pub(super) from: Revision,
+    /// Orders the watchers by when they began to lag.
+    since: u64,
 }
 
 /// A change that concerns the keys of a watcher; `None` when its filter leaves it out.
@@ -48,40 +52,40 @@ impl WatchStream {
         }
     }
 
-    /// Reads one slice of history for all watchers that lag behind its end.
-    pub(super) fn catch_up(&mut self, revisions_max: usize) -> Result<(), ReadError> {
+    /// The watchers that read history.
+    pub(super) fn lagging(&self) -> impl Iterator<Item = Position> {
+        self.catching_up.iter().filter_map(|id| {
+            let watcher = self.watchers.get(id)?;
+            let State::CatchingUp(from) = watcher.state else { return None };
+            Some(Position { id: *id, from, since: watcher.behind_since })
+        })
+    }
+
+    /// Reads one slice of history for all watchers whose next revision is in it.
+    pub(super) fn catch_up(&mut self) -> Result<(), ReadError> {
         let view = self.shared.view();
         let (current, compacted) = (view.revision(), view.compact_revision());
         if is_on(Mutant::WatchSkipsCompacted) {
             self.skip_to(compacted);
         }
-        let lagging: Vec<WatchId> = self.catching_up.iter().copied().collect();
-        let mut first = current.next();
-        for id in lagging {
-            let Some(Watcher { state: State::CatchingUp(from), .. }) = self.watchers.get(&id)
-            else {
-                continue;
-            };
-            let from = *from;
-            if from < compacted {
-                self.send_held(id, current);
-                self.cancel_compacted(id, compacted);
-            } else {
-                first = first.min(from);
-            }
+        let (lost, mut lagging): (Vec<_>, Vec<_>) =
+            self.lagging().partition(|lagging| lagging.from < compacted);
+        for Position { id, .. } in lost {
+            self.send_held(id, current);
+            self.cancel_compacted(id, compacted);
         }
+        let first = self.choose_slice(&lagging).map_or(current.next(), |at| at.min(current.next()));
+        lagging.retain(|lagging| lagging.from >= first);
         let mut next = first;
         if first <= current {
-            let (found, end) = self.read_slice(&view, first, revisions_max)?;
+            let (found, end) = self.read_slice(&view, &lagging, first)?;
             next = end;
             for found in found {
                 self.hold(found, current);
             }
         }
-        self.covered = next.0.abs_diff(first.0);
-        for id in self.catching_up.iter().copied().collect::<Vec<_>>() {
+        for Position { id, from, .. } in lagging {
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };
-            let State::CatchingUp(from) = watcher.state else { continue };
             let from = from.max(next);
             watcher.state = State::CatchingUp(from);
             if from > current {
@@ -89,50 +93,57 @@ impl WatchStream {
             }
             self.try_subscribe(id, from, current);
         }
+        if !self.is_behind() {
+            self.reader = Reader::default();
+        }
         Ok(())
     }
 
-    /// What the watchers that lag want of the slice that begins at `first`, in order, and where
-    /// the next one begins.
+    /// Where the next slice begins. Every other slice is for the watcher that is furthest behind,
+    /// which joins the others as it reaches them. The rest are for the watcher that has lagged for
+    /// the longest time, so that a steady flow of new watchers cannot starve it.
+    fn choose_slice(&mut self, lagging: &[Position]) -> Option<Revision> {
+        self.slices += 1;
+        let chosen = if self.slices % 2 == 1 {
+            lagging.iter().min_by_key(|lagging| lagging.from)
+        } else {
+            lagging.iter().min_by_key(|lagging| (lagging.since, lagging.from))
+        };
+        chosen.map(|lagging| lagging.from)
+    }
+
+    /// What these watchers want of the slice that begins at `first`, in order, and where the next
+    /// slice begins.
     fn read_slice(
         &mut self,
         view: &Arc<View>,
+        lagging: &[Position],
         first: Revision,
-        revisions_max: usize,
     ) -> Result<(Vec<Found>, Revision), ReadError> {
         let (mut found, mut failure) = (Vec::new(), None);
         let counted = Arc::new(Counted::new(&self.held_bytes));
-        let (watchers, catching_up) = (&self.watchers, &self.catching_up);
         let hub = self.shared.hub();
-        let mut show = |change: &Change| {
+        let watchers = lagging.iter().map(|at| (at, &self.watchers[&at.id].watched));
+        let matcher = Matcher::new(watchers.clone().map(|(at, watched)| (watched, (at, watched))));
+        let show = |change: &Change| {
             let mut encoded: [Option<Event>; 2] = [None, None];
-            for id in catching_up {
-                let watcher = &watchers[id];
-                let State::CatchingUp(from) = watcher.state else { continue };
-                if change.at.main < from || !watcher.watched.covers(&change.key) {
-                    continue;
+            let found_before = found.len();
+            matcher.find(&change.key, &mut |(at, &Watched { filter, prev_kv, .. })| {
+                if change.at.main < at.from {
+                    return;
                 }
-                let Watched { filter, prev_kv, .. } = watcher.watched;
                 let event = filter.lets_through(change.tombstone).then(|| {
                     let event = encoded[usize::from(prev_kv)].get_or_insert_with(|| {
                         event(view, change, prev_kv, (&counted, hub), &mut failure)
                     });
                     event.clone()
                 });
-                found.push((*id, change.at.main, event));
-            }
+                found.push((at.id, change.at.main, event));
+            });
+            found.len() > found_before
         };
-        let (revisions, bytes) = (revisions_max.min(SLICE_REVISIONS_MAX), SLICE_BYTES_MAX);
-        let mut end = None;
-        if self.is_far_behind && self.scans_left > 0 {
-            self.scans_left -= 1;
-        } else {
-            let watched = catching_up.iter().map(|id| &watchers[id].watched);
-            let mut keys = watched.map(|watched| (&watched.key[..], &watched.range_end[..]));
-            end = view.changes_of(&mut keys, first, revisions, bytes, &mut show)?;
-            self.scans_left = if end.is_some() { 0 } else { SCANS_BETWEEN_SEARCHES };
-        }
-        let end = match end.map_or_else(|| view.changes(first, revisions, bytes, &mut show), Ok) {
+        let intervals = watchers.map(|(_, watched)| (&watched.key[..], &watched.range_end[..]));
+        let end = match self.reader.read(view, intervals, first, show) {
             // A compaction began while we read: the next slice finds out whom it concerns.
             Err(ReadError::Compacted) => return Ok((Vec::new(), first)),
             end => end?,
