@@ -27,10 +27,11 @@ enum Outcome {
 
 type Step = (&'static str, fn(&Path) -> Result<Outcome>);
 
-const STEPS: [Step; 12] = [
+const STEPS: [Step; 13] = [
     ("build", build),
     ("test", test),
     ("fuzz", fuzz),
+    ("sockets", fuzz_sockets),
     ("sim", sim),
     ("count", count_instructions),
     ("fmt", fmt),
@@ -143,6 +144,14 @@ fn fuzz(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(job.run(root)?))
 }
 
+/// The targets of `cargo xtask fuzz`, without its instrumented build.
+fn fuzz_sockets(root: &Path) -> Result<Outcome> {
+    if !crate::fuzz::can_isolate(root) {
+        return Ok(Outcome::Skipped("fuzzing/isolated cannot create a network namespace"));
+    }
+    Ok(Outcome::Done(crate::fuzz::replay(root)?))
+}
+
 /// Drawn runs from fresh seeds, and deliberate bugs that must be found. One build serves both: the
 /// bugs are switched off in the first. The scenarios are tests. Then what the simulator, which is
 /// one thread, cannot see: others that meet, in many orders.
@@ -171,7 +180,7 @@ fn fmt(root: &Path) -> Result<Outcome> {
 }
 
 fn clippy(root: &Path) -> Result<Outcome> {
-    let features = ["--features", "xtask/codegen"];
+    let features = ["--features", "xtask/codegen,fuzzing/targets"];
     let words =
         [&["clippy", "--workspace", "--all-targets"], &features[..], &["--", "-D", "warnings"]];
     let words = words.concat();

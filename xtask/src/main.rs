@@ -9,6 +9,7 @@ mod cluster;
 mod codegen;
 mod count;
 mod dist;
+mod fuzz;
 mod job;
 #[cfg(feature = "codegen")]
 mod jsontable;
@@ -34,6 +35,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   bench memory         what a million keys take, beside real etcd
   bench snapshot       what writes feel while a member gets a snapshot, beside real etcd
   bench backup         how fast a client gets a snapshot, and what that costs, beside real etcd
+  fuzz SECONDS [TARGET ...]  coverage-guided fuzzing of the sockets: grpc, gateway, v2, peer
   upstream VERSION     what a release of etcd has that ours has not; needs Go and a release build
   prove [NAME [SEED]]  a check at full size, told in docs/evidence/NAME.md; --small for a trial";
 
@@ -77,6 +79,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["count"] => count::run(&root()),
         ["count", "--write"] => count::renew(&root()),
         ["bench", words @ ..] => bench::run(&root(), words),
+        ["fuzz", seconds, targets @ ..] => fuzz::run(&root(), seconds, targets),
         ["upstream", version] => upstream::run(&root(), version),
         ["prove", words @ ..] => prove::run(&root(), words),
         _ => bail!("{USAGE}"),

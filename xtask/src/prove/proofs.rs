@@ -508,6 +508,12 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[sim!("--features", "mutants", "--", "mutants", "-j", "2")],
     },
     Proof {
+        name: "fuzz-sockets",
+        claim: "libFuzzer, guided by coverage, finds no bytes for gRPC, the JSON gateway, the v2 API \
+                or the peer port that make a member panic, fail or stop answering.",
+        commands: &[line(".", &[("FUZZ_SEED", "SEED")], &["cargo", "xtask", "fuzz", "900/10"])],
+    },
+    Proof {
         name: "fuzz",
         claim: "Files, messages of other members, requests and answers that are almost right are \
                 refused or mean something, for every decoder: no panic, no hang, no memory that \
