@@ -46,6 +46,25 @@ struct State {
     is_stopped: bool,
 }
 
+impl State {
+    /// Counts a worker that has found the queue empty, and keeps its connection for the next one.
+    fn end_worker(&mut self, idle: IdleConnection) {
+        self.active -= 1;
+        if self.idle.len() < limits::PIPELINE_POSTS_MAX {
+            self.idle.push(idle);
+        }
+    }
+
+    fn stop(&mut self) {
+        for worker in &self.workers {
+            worker.abort();
+        }
+        // An abort takes effect at the next await, so a worker on another thread can still end by
+        // itself and count down.
+        *self = Self { is_stopped: true, active: self.active, ..Self::default() };
+    }
+}
+
 /// Why a member did not take a post.
 #[derive(Debug, Error)]
 pub(crate) enum PostError {
@@ -110,13 +129,7 @@ impl Pipeline {
                 let mut state = self.state.lock();
                 match state.queue.pop_front() {
                     Some(message) => message,
-                    None => {
-                        state.active -= 1;
-                        if state.idle.len() < limits::PIPELINE_POSTS_MAX {
-                            state.idle.push(idle);
-                        }
-                        return;
-                    }
+                    None => return state.end_worker(idle),
                 }
             };
             let bytes = Bytes::from(message.encode_to_vec());
@@ -176,12 +189,7 @@ impl Pipeline {
 
     /// Ends all posts; what waits is dropped.
     pub(crate) fn stop(&self) {
-        let mut state = self.state.lock();
-        for worker in &state.workers {
-            worker.abort();
-        }
-        *state = State { is_stopped: true, ..State::default() };
-        drop(state);
+        self.state.lock().stop();
         let event = Event::info("stopped HTTP pipelining with remote peer");
         self.core.event(self.describe(event));
     }
@@ -226,5 +234,18 @@ pub(crate) fn judge_post(
         }
         (403, _) => Err(PostError::Removed),
         (status, _) => Err(PostError::Status(status, text)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_running_worker_can_end_after_the_stop() {
+        let mut state = State { active: 1, ..State::default() };
+        state.stop();
+        state.end_worker(IdleConnection::default());
+        assert_eq!((state.active, state.is_stopped), (0, true));
     }
 }
