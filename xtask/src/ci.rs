@@ -210,7 +210,8 @@ fn deny(root: &Path) -> Result<Outcome> {
     if !Job::cargo(&["deny", "--version"]).is_possible(root) {
         return Ok(Outcome::Skipped("cargo-deny is not installed"));
     }
-    let words = ["deny", "check", "bans", "licenses", "sources"];
+    // Without the flag only the dependencies of the root package are checked.
+    let words = ["deny", "--workspace", "check", "bans", "licenses", "sources"];
     Ok(Outcome::Done(Job::cargo(&words).run(root)?))
 }
 
