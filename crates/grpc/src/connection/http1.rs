@@ -37,7 +37,10 @@ pub async fn serve<F, B>(
     let service = service_fn(|request: Request<Incoming>| {
         let answering = requests.begin(request.method());
         let response = service(request.map(Source::from));
-        async move { Ok::<_, Infallible>(response.await.map(|body| unflushed.body(body, answering))) }
+        async move {
+            let response = response.await.map(|body| unflushed.body(body, answering));
+            Ok::<_, Infallible>(response)
+        }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
