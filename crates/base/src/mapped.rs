@@ -5,8 +5,10 @@
 //! use at any time (docs/decisions/039). A mapping costs a fault for each page instead, so it is
 //! for what is long and rare.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use bytes::{BufMut, Bytes};
-use memmap2::MmapOptions;
+use memmap2::{MmapMut, MmapOptions};
 
 /// So many bytes of one request stay with the allocator.
 pub const HEAP_BYTES_MAX: usize = 1 << 20;
@@ -32,9 +34,71 @@ pub fn concat(parts: &[&[u8]]) -> Bytes {
     parts.concat().into()
 }
 
+/// Makes many short-lived copies of one size in mappings. A few freed mappings are reused, which
+/// saves their page faults; all others go back to the system.
+#[derive(Debug, Clone)]
+pub struct BlockCache {
+    spare: Arc<Mutex<Vec<MmapMut>>>,
+    spare_max: usize,
+    block_bytes: usize,
+}
+
+/// A mapping that returns to its cache.
+struct Block {
+    mapping: Option<MmapMut>,
+    cache: BlockCache,
+}
+
+impl BlockCache {
+    /// A cache that retains at most `spare_max` mappings of `block_bytes`.
+    pub fn new(block_bytes: usize, spare_max: usize) -> Self {
+        Self { spare: Arc::default(), spare_max, block_bytes }
+    }
+
+    /// A copy of `bytes`; with the allocator if they have another length than a block, or if the
+    /// system refuses a mapping.
+    pub fn copy(&self, bytes: &[u8]) -> Bytes {
+        if bytes.len() != self.block_bytes {
+            return Bytes::copy_from_slice(bytes);
+        }
+        let spare = self.spare.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let fresh = || MmapOptions::new().len(bytes.len()).populate().map_anon().ok();
+        let Some(mut mapping) = spare.or_else(fresh) else { return Bytes::copy_from_slice(bytes) };
+        mapping.copy_from_slice(bytes);
+        Bytes::from_owner(Block { mapping: Some(mapping), cache: self.clone() })
+    }
+}
+
+impl AsRef<[u8]> for Block {
+    fn as_ref(&self) -> &[u8] {
+        self.mapping.as_deref().unwrap_or_default()
+    }
+}
+
+impl Drop for Block {
+    fn drop(&mut self) {
+        let mut spare = self.cache.spare.lock().unwrap_or_else(PoisonError::into_inner);
+        if spare.len() < self.cache.spare_max {
+            spare.extend(self.mapping.take());
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cache_reuses_a_bounded_number_of_blocks() {
+        let cache = BlockCache::new(4, 2);
+        let spare = || cache.spare.lock().expect("no panic").len();
+        let blocks = [b"aaaa", b"bbbb", b"cccc"].map(|bytes| cache.copy(bytes));
+        assert_eq!(blocks.concat(), b"aaaabbbbcccc");
+        drop(blocks);
+        assert_eq!(spare(), 2);
+        let (reused, short) = (cache.copy(b"dddd"), cache.copy(b"e"));
+        assert_eq!((&reused[..], &short[..], spare()), (&b"dddd"[..], &b"e"[..], 1));
+    }
 
     #[test]
     fn a_copy_is_equal_at_any_length() {

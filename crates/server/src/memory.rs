@@ -25,8 +25,10 @@ use std::time::Duration;
 use base::limits::{
     MEMORY_BUDGET_BYTES_MIN, MEMORY_OWN_BYTES, MEMORY_OWN_BYTES_MIN, PAGE_CACHE_BYTES,
 };
+use base::mapped::BlockCache;
 use config::Config;
 use grpc::Status;
+use grpc::blocks::BLOCK_BYTES;
 use node::requests::Code;
 use parking_lot::Mutex;
 use process::cgroup;
@@ -38,6 +40,9 @@ use crate::Capacities;
 
 /// The bytes that one permit stands for.
 const UNIT_BYTES: usize = 1024;
+
+/// Freed blocks of buffers that are kept for reuse: 8 MiB.
+const SPARE_BLOCKS_MAX: usize = 512;
 
 /// How often a waiting request checks whether its share has shrunk below what it asks for.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -125,6 +130,8 @@ pub(crate) struct Memory {
     /// In the order of [`Purpose`].
     shares: [Share; 4],
     refused: Counter,
+    /// The memory of buffers. The allocator would keep it after a burst of lists.
+    pub(crate) blocks: BlockCache,
 }
 
 impl Memory {
@@ -137,6 +144,7 @@ impl Memory {
             store,
             shares: std::array::from_fn(|_| Share::new()),
             refused: Counter::default(),
+            blocks: BlockCache::new(BLOCK_BYTES, SPARE_BLOCKS_MAX),
         };
         memory.shares[Purpose::Buffer as usize].resize(memory.buffer_bytes_max);
         memory.resize();

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use base::mapped::BlockCache;
 use bytes::Bytes;
 use grpc::blocks::BLOCK_BYTES;
 use grpc::encoded::{self, framed_len};
@@ -139,12 +140,13 @@ impl Layout {
         from: Position,
         first: usize,
         bytes: usize,
+        cache: &BlockCache,
     ) -> Result<Piece, ReadError> {
         let mut writer = PieceWriter {
             piece: Piece { blocks: VecDeque::new(), start: from, end: from },
-            open: Vec::new(),
+            open: Vec::with_capacity(BLOCK_BYTES.min(self.len)),
             wanted: first..first + bytes,
-            response_bytes: self.len,
+            cache,
         };
         let mut frame = Vec::new();
         while !writer.is_full()
@@ -188,16 +190,16 @@ fn enclose(outer: &[u32], header: Option<&ResponseHeader>, rows: Selection) -> [
 }
 
 /// Cuts the wanted bytes of a response into blocks.
-struct PieceWriter {
+struct PieceWriter<'a> {
     piece: Piece,
     /// The block that is being filled.
     open: Vec<u8>,
     /// Offsets in the response. Bytes before them are skipped.
     wanted: std::ops::Range<usize>,
-    response_bytes: usize,
+    cache: &'a BlockCache,
 }
 
-impl PieceWriter {
+impl PieceWriter<'_> {
     fn is_full(&self) -> bool {
         self.piece.end.offset >= self.wanted.end
     }
@@ -208,15 +210,12 @@ impl PieceWriter {
         let mut rest = bytes.get(skipped..).unwrap_or_default();
         self.piece.end.offset += bytes.len();
         while !rest.is_empty() {
-            if self.open.is_empty() {
-                let left = self.response_bytes.saturating_sub(self.piece.end.offset) + rest.len();
-                self.open.reserve_exact(BLOCK_BYTES.min(left));
-            }
             let (now, later) = rest.split_at(rest.len().min(BLOCK_BYTES - self.open.len()));
             self.open.extend_from_slice(now);
             rest = later;
             if self.open.len() == BLOCK_BYTES {
-                self.piece.blocks.push_back(std::mem::take(&mut self.open).into());
+                self.piece.blocks.push_back(self.cache.copy(&self.open));
+                self.open.clear();
             }
         }
     }
@@ -231,7 +230,7 @@ impl PieceWriter {
 
     fn finish(mut self) -> Piece {
         if !self.open.is_empty() {
-            self.piece.blocks.push_back(self.open.into());
+            self.piece.blocks.push_back(self.cache.copy(&self.open));
         }
         self.piece
     }

@@ -167,7 +167,8 @@ impl Job {
         let mut selected = with_newest_view(&api, select)?;
         let layout = &selected.layout;
         if layout.is_complete() && layout.len() <= grpc::blocks::BLOCK_BYTES {
-            let blocks = layout.read(layout::Position::default(), 0, layout.len());
+            let blocks =
+                layout.read(layout::Position::default(), 0, layout.len(), &api.memory.blocks);
             let mut blocks = blocks.map_err(|error| api.damage.status(error))?.blocks;
             selected.complete = blocks.pop_front();
         }

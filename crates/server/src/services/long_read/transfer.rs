@@ -90,8 +90,9 @@ impl Transfer {
             self.wait_for_client(out).await?;
             let (bytes, mut buffer) = self.reserve_buffer(out, is_slow).await?;
             let (layout, position, sent) = (self.layout.clone(), self.position, self.sent);
+            let cache = self.api.memory.blocks.clone();
             let read = self.api.pool.run(move || {
-                let piece = layout.read(position, sent, bytes);
+                let piece = layout.read(position, sent, bytes, &cache);
                 buffer.shrink_to(piece.as_ref().map_or(0, |piece| piece.end.offset - sent));
                 (piece, buffer)
             });
@@ -220,7 +221,12 @@ impl Transfer {
         let (mut position, mut failure) = (Position::default(), None);
         let pieces = std::iter::from_fn(|| {
             report_progress();
-            let piece = self.layout.read(position, position.offset, PIECE_BYTES_MIN);
+            let piece = self.layout.read(
+                position,
+                position.offset,
+                PIECE_BYTES_MIN,
+                &self.api.memory.blocks,
+            );
             let piece = piece.map_err(|error| failure = Some(error)).ok()?;
             position = piece.end;
             (!piece.blocks.is_empty()).then_some(piece.blocks)
