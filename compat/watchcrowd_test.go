@@ -179,8 +179,9 @@ func putsDuring(ctx context.Context, t *testing.T, m *harness.Member, work func(
 	all.Go(func() {
 		for due := time.Now(); ; due = due.Add(crowdPutInterval) {
 			all.Go(func() {
-				if _, err := kv.Put(ctx, &pb.PutRequest{Key: b("beside")}); err != nil {
-					t.Errorf("%s: %v", m.Kind, err)
+				// Beside a large crowd, puts on etcd time out. They count with the time that they took.
+				if _, err := kv.Put(ctx, &pb.PutRequest{Key: b("beside")}); err != nil && m.Kind == harness.Ours {
+					t.Error(err)
 				}
 				mu.Lock()
 				defer mu.Unlock()
