@@ -188,7 +188,7 @@ impl Listener {
     }
 }
 
-/// Turns on TCP keepalive. As in Go, the socket is used without it where the system lacks an option.
+/// Turns on TCP keepalive. As in Go, an option that the system lacks is no error.
 pub(crate) fn keep_alive(socket: &TcpSocket) {
     let _unsupported = socket.set_keepalive(true);
     let _unsupported = set_tcp_keepidle(socket, KEEPALIVE_INTERVAL);

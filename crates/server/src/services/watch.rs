@@ -142,7 +142,9 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
         let mut next = tokio::select! {
             biased;
             status = stream.interrupted() => return Err(canceled(status)),
-            responses = responses => Next::Responses(responses.map_err(|error| api.damage.status(error))?),
+            responses = responses => {
+                Next::Responses(responses.map_err(|error| api.damage.status(error))?)
+            }
             request = requests.next(), if is_open => Next::Request(request.map_err(|status| {
                 count_broken(&api, &status);
                 canceled(status)
