@@ -8,7 +8,7 @@
 //! 1. A job waits for nothing but the disk and the store's short locks: not for memory, a client,
 //!    or another job. A caller acquires what the job needs before it submits the job. Therefore
 //!    every job finishes, and the pool cannot deadlock.
-//! 2. A job runs whether or not its caller is being polled, so a stalled connection holds no thread.
+//! 2. A job runs whether or not its caller is being polled, so a stalled client holds no thread.
 //! 3. A job whose caller is gone leaves the queue. The queue therefore has at most one job for
 //!    each open request.
 //! 4. Threads start on demand and exit after [`IDLE_MAX`] without work.

@@ -39,7 +39,8 @@ impl Client {
         Self(sender)
     }
 
-    /// Starts a call of a method of the KV service, or `Snapshot`. `encoding` is what the response may use.
+    /// Starts a call of a method of the KV service, or `Snapshot`. `encoding` is what the response
+    /// may use.
     pub(super) async fn begin(
         &self,
         method: &str,

@@ -1,7 +1,7 @@
 //! Reads in two steps, for responses that are too long to hold in memory.
 //!
 //! ```text
-//!  index ─► View::select ─► Selection (a few bytes a row) ─► RowSource::read ─► rows, piece by piece
+//!  index ─► View::select ─► Selection (a few bytes a row) ─► RowSource::read ─► rows
 //! ```
 //!
 //! The first step decides which rows a response has, in which order, and how long they are. The
