@@ -41,8 +41,7 @@ pub enum ServeError {
 /// Starts members in this process.
 ///
 /// ```text
-/// let mut config = server::Config::default();
-/// config.data_dir = "test.etcd".to_owned();
+/// let config = server::Config { data_dir: "test.etcd".to_owned(), ..Default::default() };
 /// let member = server::Server::start(config)?;
 /// member.wait_ready(std::time::Duration::from_secs(10))?;
 /// let address = &member.client_addresses()[0];

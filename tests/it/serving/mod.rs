@@ -20,11 +20,12 @@ const PATIENCE: Duration = Duration::from_secs(120);
 fn config(directory: &Path) -> Config {
     server::set_log_level(server::LogLevel::Error);
     let any_port = || vec![Url::parse("http://127.0.0.1:0").unwrap()];
-    let mut config = Config::default();
-    config.data_dir = directory.join("data").display().to_string();
-    config.listen_client_urls = any_port();
-    config.listen_peer_urls = any_port();
-    config
+    Config {
+        data_dir: directory.join("data").display().to_string(),
+        listen_client_urls: any_port(),
+        listen_peer_urls: any_port(),
+        ..Config::default()
+    }
 }
 
 /// A member that is ready, and its directory.
