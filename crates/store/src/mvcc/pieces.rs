@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
+use proto::etcdserverpb::range_request::SortTarget;
 
 use super::count;
 use super::index::{self, VISIT_MAX};
@@ -17,6 +18,12 @@ use crate::error::ReadError;
 
 /// About the length of a key of Kubernetes.
 const KEY_BYTES_USUAL: usize = 64;
+
+/// Reading this many bytes of a row costs about as much as selecting one key.
+const BYTES_PER_KEY_COST: usize = 256;
+
+/// What an estimate assumes for a row whose length the index does not know.
+const UNKNOWN_ROW_BYTES: usize = 16 * 1024;
 
 /// Where a chunked read goes on.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,15 +144,31 @@ impl View {
         Ok(count::skip(&self.core.index, &request.key, plan.end, plan.at, rows + 1)?.keys > rows)
     }
 
-    /// About how many keys a read has to look at, up to `max`. No row is read.
-    pub fn keys_to_visit(&self, request: &RangeRequest, max: usize) -> Result<usize, ReadError> {
+    /// Estimates the work of selecting the rows of a read, in keys that are visited. Rows that have
+    /// to be read count by their size. The estimate stops at about `max`, and reads no row.
+    pub fn selection_cost(&self, request: &RangeRequest, max: usize) -> Result<usize, ReadError> {
         let plan = Plan::new(request, self.read_at(request.revision)?);
         if request.count_only || request.range_end.is_empty() {
             return Ok(1);
         }
         let stops_at_limit = plan.order == Order::ByKey && !has_filters(request);
-        let max = plan.limit.filter(|_| stops_at_limit).map_or(max, |limit| limit.min(max));
-        Ok(count::skip(&self.core.index, &request.key, plan.end, plan.at, max)?.keys)
+        let keys_max = plan.limit.filter(|_| stops_at_limit).map_or(max, |limit| limit.min(max));
+        let keys = count::skip(&self.core.index, &request.key, plan.end, plan.at, keys_max)?.keys;
+        let by_value = request.sort_target == SortTarget::Value as i32;
+        let may_read_rows = by_value || plan.from_index || plan.at < self.revision();
+        if keys >= max || !may_read_rows {
+            return Ok(keys);
+        }
+        let (mut cost, mut left) = (keys, keys);
+        index::visit(&self.core.index, &request.key, plan.end, plan.at, |key, found| {
+            let bytes = found.row_bytes(key);
+            if by_value || if plan.from_index { found.is_leased } else { bytes.is_none() } {
+                cost += bytes.unwrap_or(UNKNOWN_ROW_BYTES) / BYTES_PER_KEY_COST;
+            }
+            left = left.saturating_sub(1);
+            left > 0 && cost < max
+        })?;
+        Ok(cost)
     }
 
     /// The bytes of the row that a read of a single key has, if the index knows them.

@@ -108,6 +108,23 @@ fn a_sort_of_megabytes_keeps_each_value_with_its_key() {
 }
 
 #[test]
+fn a_selection_costs_its_keys_and_the_rows_that_it_has_to_read() {
+    let mut member = Member::new(StoreOptions::default());
+    put_long(&mut member, 100, 50_000);
+    let before = member.view().revision().0;
+    put_long(&mut member, 100, 50_000);
+    let cost = |request| member.view().selection_cost(&request, 4_096).expect("readable");
+    let all = RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..<_>::default() };
+    assert_eq!(cost(all.clone()), 100);
+    assert_eq!(cost(RangeRequest { limit: 5, ..all.clone() }), 5);
+    assert_eq!(cost(RangeRequest { keys_only: true, ..all.clone() }), 100);
+    assert!(cost(RangeRequest { revision: before, ..all.clone() }) >= 4_096);
+    // It answers one row, but reads all.
+    let (sort_target, sort_order) = (SortTarget::Value as i32, SortOrder::Ascend as i32);
+    assert!(cost(RangeRequest { sort_target, sort_order, limit: 1, ..all }) >= 4_096);
+}
+
+#[test]
 fn the_length_of_a_single_row_is_known_without_it() {
     let mut member = Member::new(StoreOptions::default());
     put_long(&mut member, 2, 1_000);

@@ -20,6 +20,7 @@ use base::Revision;
 use bytes::Bytes;
 use grpc::wire::Encoding;
 use grpc::{EncodedResponse, Status};
+use proto::etcdserverpb::range_request::SortTarget;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use store::{Allowance, Counts, RangeSummary, TxnError, View, select_txn};
@@ -30,7 +31,7 @@ use crate::memory::{Purpose, Reserved};
 use crate::pool::Pool;
 use layout::Layout;
 
-/// A read that looks at more keys is a scan, and must not delay the short jobs.
+/// A read that costs more than visiting this many keys is a scan, and must not delay short jobs.
 const SHORT_JOB_KEYS_MAX: usize = 4096;
 
 /// The memory that a job may use for a selection, or for a sort, without a reservation. The number
@@ -193,20 +194,22 @@ impl Query {
         }
     }
 
-    /// Whether it looks at few keys and needs little memory.
+    /// Whether it looks at few keys and reads few bytes. A sort of those needs little memory.
     fn is_short(&self, view: &View) -> bool {
         let compares = if let Self::Txn(txn) = self { &txn.compare[..] } else { &[] };
+        // A comparison may read all rows of its range, as a sort by value does.
         let compared = compares.iter().map(|compare| RangeRequest {
             key: compare.key.clone(),
             range_end: compare.range_end.clone(),
+            sort_target: SortTarget::Value as i32,
             ..RangeRequest::default()
         });
         let mut ranges = self.ranges().cloned().chain(compared);
         let left = ranges.try_fold(SHORT_JOB_KEYS_MAX, |left, range| {
             // The read itself reports a range that cannot be read.
-            left.checked_sub(view.keys_to_visit(&range, left + 1).unwrap_or(0))
+            left.checked_sub(view.selection_cost(&range, left + 1).unwrap_or(0))
         });
-        left.is_some() && self.sort_bytes(view) <= UNRESERVED_BYTES_MAX
+        left.is_some()
     }
 
     /// The working memory of its largest sort.
