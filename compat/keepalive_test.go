@@ -199,7 +199,7 @@ func TestKeepalive(t *testing.T) {
 			})
 			t.Logf("%s", out[0])
 			if out[0] != out[1] {
-				t.Errorf("etcd:\n%s\nquorate:\n%s", out[0], out[1])
+				harness.Timing(t).Errorf("etcd:\n%s\nquorate:\n%s", out[0], out[1])
 			}
 		})
 	}
@@ -247,6 +247,6 @@ func TestKeepaliveClient(t *testing.T) {
 	})
 	t.Logf("%s", out[0])
 	if out[0] != out[1] {
-		t.Errorf("etcd:\n%s\nquorate:\n%s", out[0], out[1])
+		harness.Timing(t).Errorf("etcd:\n%s\nquorate:\n%s", out[0], out[1])
 	}
 }

@@ -42,7 +42,7 @@ func TestKeepaliveTLS(t *testing.T) {
 			})
 			t.Logf("%s", out[0])
 			if out[0] != out[1] {
-				t.Errorf("answers differ\n%s", sideBySide(out[0], out[1]))
+				harness.Timing(t).Errorf("answers differ\n%s", sideBySide(out[0], out[1]))
 			}
 		})
 	}

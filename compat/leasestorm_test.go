@@ -100,7 +100,7 @@ func grantMany(ctx context.Context, t *testing.T, m *harness.Member, leases int,
 		return err
 	})
 	if n := leasedKeys(ctx, t, c); n != int64(leases) {
-		t.Fatalf("%d of them are left %v before they end", n, time.Until(end))
+		harness.Timing(t).Fatalf("%d of them are left %v before they end", n, time.Until(end))
 	}
 	return end
 }

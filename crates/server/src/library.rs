@@ -2,7 +2,8 @@
 //!
 //! Several servers can run in one process. Signals, the logger, tracing and exit codes belong to
 //! the program: a server started here touches none of them. Members log to standard error;
-//! [`crate::set_log_level`] sets the level for all of them.
+//! [`crate::set_log_level`] sets the level for all of them. The program must ignore SIGPIPE, as
+//! Rust's `main` does.
 
 use std::convert::Infallible;
 use std::sync::Arc;
