@@ -84,6 +84,11 @@ impl BlockSender {
         wake(state.receiver.take());
     }
 
+    /// How many blocks the receiver has not taken yet.
+    pub fn queued_blocks(&self) -> usize {
+        self.0.lock().blocks.len()
+    }
+
     /// Drops the blocks that the receiver has not taken, and returns their length. If there were
     /// any, the status that followed them is dropped too.
     pub fn take_back(&self) -> usize {

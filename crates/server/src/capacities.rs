@@ -20,6 +20,9 @@ pub struct Capacities {
     pub buffer_bytes: usize,
     /// Caps the budget that a memory limit leaves for clients.
     pub budget_bytes_max: usize,
+    /// A selection of up to this size, which is some thousand rows, needs no reservation. So
+    /// ordinary lists never wait for slow readers of huge ones.
+    pub free_selection_bytes: usize,
     /// How long a client may take for one piece of a response while others wait for a buffer. The
     /// rest of the piece is then dropped, and read again later.
     pub buffer_hold: Duration,
@@ -45,6 +48,7 @@ impl Default for Capacities {
             stall_max: Duration::from_secs(60),
             buffer_bytes: 32 << 20,
             budget_bytes_max: usize::MAX,
+            free_selection_bytes: 16 * 1024,
             buffer_hold: Duration::from_millis(100),
             contended_stall_max: Duration::from_secs(10),
             compacted_stall_max: Duration::from_secs(600),

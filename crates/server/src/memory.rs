@@ -47,6 +47,13 @@ const SPARE_BLOCKS_MAX: usize = 512;
 /// How often a waiting request checks whether its share has shrunk below what it asks for.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The first and the longest pause between two attempts to reserve memory for a selection.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// A client keeps a buffer that nobody waits for this many times longer than a contended one.
+pub(crate) const UNCONTENDED_HOLD_FACTOR: u32 = 10;
+
 /// The limit of this process in bytes: the flag's, or a tenth less than its control group's, which
 /// kills a process that exceeds it.
 pub(crate) fn limit(config: &Config) -> Option<u64> {
@@ -126,6 +133,7 @@ pub(crate) struct Memory {
     limit_bytes: Option<usize>,
     buffer_bytes_max: usize,
     budget_bytes_max: usize,
+    buffer_hold: Duration,
     store: Arc<Shared>,
     /// In the order of [`Purpose`].
     shares: [Share; 4],
@@ -141,6 +149,7 @@ impl Memory {
             limit_bytes: limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)),
             buffer_bytes_max: capacities.buffer_bytes,
             budget_bytes_max: capacities.budget_bytes_max,
+            buffer_hold: capacities.buffer_hold,
             store,
             shares: std::array::from_fn(|_| Share::new()),
             refused: Counter::default(),
@@ -197,6 +206,12 @@ impl Memory {
         self.share(purpose).is_some_and(|share| share.waiting.get() > 0)
     }
 
+    /// Whether a buffer that a client has had for this long must be taken back.
+    pub(crate) fn is_buffer_overdue(&self, held: Duration) -> bool {
+        let factor = if self.is_awaited(Purpose::Buffer) { 1 } else { UNCONTENDED_HOLD_FACTOR };
+        held >= self.buffer_hold * factor
+    }
+
     /// Reserves memory if that needs no wait.
     pub(crate) fn try_reserve(&self, purpose: Purpose, bytes: usize) -> Option<Reserved> {
         let Some(share) = self.share(purpose) else { return Some(Reserved::default()) };
@@ -212,8 +227,7 @@ impl Memory {
         is_spare.then(|| self.try_reserve(purpose, bytes))?
     }
 
-    /// Waits for memory, first in, first out. Fails only if it would not fit the limit even with
-    /// an idle member.
+    /// Waits for memory. Fails only if it would not fit the limit even with an idle member.
     pub(crate) async fn reserve(&self, purpose: Purpose, bytes: usize) -> Result<Reserved, Status> {
         let Some(share) = self.share(purpose) else { return Ok(Reserved::default()) };
         if bytes > self.left_beside(MEMORY_OWN_BYTES_MIN) {
@@ -223,6 +237,19 @@ impl Memory {
             return Ok(reserved);
         }
         let _waiting = share.waiting.enter();
+        // Selections are held for as long as slow clients read. In a queue, one large request would
+        // hold up the smaller ones behind it for all that time.
+        if purpose == Purpose::Selection {
+            let mut pause = RETRY_PAUSE_MIN;
+            loop {
+                tokio::time::sleep(pause).await;
+                if let Some(reserved) = self.try_reserve(purpose, bytes) {
+                    return Ok(reserved);
+                }
+                pause = RETRY_PAUSE_MAX.min(2 * pause);
+            }
+        }
+        // The other shares are held briefly, and are served first in, first out.
         loop {
             let asked = share.permits_for(bytes);
             let share_has_shrunk = async {

@@ -39,8 +39,7 @@ impl Client {
         Self(sender)
     }
 
-    /// Starts a call of a method of the KV service, or `Snapshot`. `encoding` is what the response
-    /// may use.
+    /// Starts a call of a method. `encoding` is what the response may use.
     pub(super) async fn begin(
         &self,
         method: &str,
@@ -50,7 +49,11 @@ impl Client {
         let mut framed = vec![0];
         framed.put_u32(request.encoded_len() as u32);
         request.encode(&mut framed).unwrap();
-        let service = if method == "Snapshot" { "Maintenance" } else { "KV" };
+        let service = match method {
+            "Snapshot" => "Maintenance",
+            "Watch" => "Watch",
+            _ => "KV",
+        };
         let request = Request::post(format!("http://member/etcdserverpb.{service}/{method}"))
             .header("content-type", "application/grpc")
             .header("grpc-encoding", encoding)
@@ -85,6 +88,22 @@ impl Begun {
         let mut messages = self.finish_stream().await?;
         assert_eq!(messages.len(), 1);
         Ok(messages.remove(0))
+    }
+
+    /// Reads the first messages of a stream that does not end.
+    pub(super) async fn first<R: Message + Default>(self, count: usize) -> Vec<R> {
+        let (mut body, mut bytes) = (self.0.into_body(), bytes::BytesMut::new());
+        let mut messages = Vec::new();
+        while messages.len() < count {
+            let length = bytes.get(1..5).map(|mut length| length.get_u32() as usize);
+            match length.filter(|length| bytes.len() >= 5 + length) {
+                Some(length) => messages.push(R::decode(&bytes.split_to(5 + length)[5..]).unwrap()),
+                None => {
+                    bytes.put(finishes(body.frame()).await.unwrap().unwrap().into_data().unwrap())
+                }
+            }
+        }
+        messages
     }
 
     /// Reads all messages. Like grpc-go, it demands complete and valid messages before it looks

@@ -6,9 +6,11 @@ use base::Rng;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
+use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, RangeRequest, RangeResponse, RangeStreamResponse,
-    RequestOp, SnapshotRequest, SnapshotResponse, TxnRequest, TxnResponse,
+    CompactionRequest, CompactionResponse, PutRequest, RangeRequest, RangeResponse,
+    RangeStreamResponse, RequestOp, SnapshotRequest, SnapshotResponse, TxnRequest, TxnResponse,
+    WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use proto::mvccpb::KeyValue;
 use server::Capacities;
@@ -29,6 +31,7 @@ fn tiny() -> Capacities {
         read_threads: 1,
         scan_threads: 1,
         buffer_bytes: 200_000,
+        free_selection_bytes: 0,
         buffer_hold: Duration::from_millis(2),
         ..Capacities::default()
     }
@@ -55,6 +58,12 @@ async fn fill(client: &Client, keys: usize, value_bytes_max: u64, seed: u64) -> 
 
 fn all() -> RangeRequest {
     RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() }
+}
+
+/// A transaction that lists everything several times.
+fn repeated(times: usize) -> TxnRequest {
+    let op = RequestOp { request: Some(Request::RequestRange(all())) };
+    TxnRequest { success: vec![op; times], ..TxnRequest::default() }
 }
 
 /// The ways to list everything.
@@ -246,6 +255,81 @@ async fn a_stalled_client_loses_its_memory_only_when_others_wait_for_it() {
         codes.extend(Kind::Plain.finish(begun, &rows).await.err().map(|status| status.code()));
     }
     assert!(!codes.is_empty() && codes.iter().all(|code| *code == Code::ResourceExhausted));
+}
+
+#[tokio::test]
+async fn small_lists_pass_a_large_one_that_waits_for_memory() {
+    for free_selection_bytes in [0, 1024] {
+        // The share for selections has 4 KiB, and nobody is aborted.
+        let (budget_bytes_max, contended_stall_max) = (16 * 1024, Duration::MAX / 4);
+        let capacities =
+            Capacities { budget_bytes_max, contended_stall_max, free_selection_bytes, ..tiny() };
+        let member = Member::start(capacities, LIMIT);
+        let client = member.connect().await;
+        let rows = fill(&client, 40, 10_000, 8).await;
+        // These take 2 KiB, or all 4 where a small list needs no reservation.
+        let mut slow = vec![client.begin("Txn", "identity", &repeated(20)).await];
+        if free_selection_bytes > 0 {
+            slow.push(client.begin("Txn", "identity", &repeated(20)).await);
+        }
+        let waiting = client.clone();
+        let large =
+            tokio::spawn(async move { waiting.begin("Txn", "identity", &repeated(60)).await });
+        wait_for_metric(&member, "quorate_memory_waiting_requests", |count| count > 0.0).await;
+        Kind::Plain.list(&client, &rows).await;
+        assert!(!large.is_finished());
+        drop(slow);
+        assert_eq!(large.await.unwrap().finish::<TxnResponse>().await.unwrap().responses.len(), 60);
+    }
+}
+
+#[tokio::test]
+async fn a_stalled_compressed_response_is_aborted_when_others_wait() {
+    let contended_stall_max = Duration::from_millis(50);
+    let capacities = Capacities { budget_bytes_max: 512 * 1024, contended_stall_max, ..tiny() };
+    let member = Member::start(capacities, LIMIT);
+    let client = member.connect().await;
+    let mut rng = Rng::new(9);
+    client.put("noise", (0..60_000).map(|_| rng.next_u64() as u8).collect()).await;
+    let put = |number| {
+        let put = PutRequest { key: format!("k{number}").into(), ..PutRequest::default() };
+        RequestOp { request: Some(Request::RequestPut(put)) }
+    };
+    for first in (0..500).step_by(100) {
+        let txn = TxnRequest { success: (first..first + 100).map(put).collect(), ..<_>::default() };
+        client.call::<TxnResponse>("Txn", &txn).await.unwrap();
+    }
+    let sort_order = SortOrder::Descend as i32;
+    let noise = RangeRequest { key: "n".into(), range_end: "o".into(), sort_order, ..all() };
+    let stalled = client.begin("Range", "gzip", &noise).await;
+    wait_for_metric(&member, USED, |bytes| bytes > 50_000.0).await;
+    // Its selection needs the whole share.
+    client.call::<TxnResponse>("Txn", &repeated(128)).await.unwrap();
+    let aborted = stalled.finish::<RangeResponse>().await.unwrap_err();
+    assert_eq!(aborted.code(), Code::ResourceExhausted);
+}
+
+#[tokio::test]
+async fn watchers_that_pause_in_large_events_hold_no_buffer_and_resume() {
+    // No event fits the share for events, so each is read again when it is sent.
+    let member = Member::start(Capacities { budget_bytes_max: 1 << 20, ..tiny() }, LIMIT);
+    let client = member.connect().await;
+    let values = [1, 2, 3].map(|fill| vec![fill; 300_001]);
+    for value in &values {
+        client.put("k", value.clone()).await;
+    }
+    let create = WatchCreateRequest { key: "k".into(), start_revision: 1, ..<_>::default() };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut paused = Vec::new();
+    for _ in 0..5 {
+        paused.push(client.begin("Watch", "identity", &request).await);
+    }
+    // Each event needs all buffers, so none of these watchers may keep one.
+    while let Some(watcher) = paused.pop() {
+        let events = watcher.first::<WatchResponse>(2).await.remove(1).events;
+        assert!(events.into_iter().map(|event| event.kv.unwrap().value).eq(values.clone()));
+    }
+    wait_for_metric(&member, USED, |bytes| bytes == 0.0).await;
 }
 
 #[tokio::test]

@@ -46,7 +46,7 @@ mod response;
 use history::Held;
 use reader::Reader;
 
-pub use response::{Event, Response};
+pub use response::{Event, Part, Response};
 
 /// The id in responses that concern no watcher.
 const NO_WATCH: WatchId = WatchId(-1);

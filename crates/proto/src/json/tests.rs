@@ -221,6 +221,16 @@ fn every_kind_of_value_has_its_form() {
 }
 
 #[test]
+fn a_long_value_is_written_as_it_comes() {
+    let row = KeyValue { value: vec![7; 30_000].into(), ..Default::default() };
+    let range = RangeResponse { kvs: vec![row], ..Default::default() };
+    let mut out = Vec::new();
+    let mut writer = Writer::new(&ETCDSERVERPB_RANGERESPONSE, Form::Plain, &mut out);
+    assert_eq!(writer.push(&range.encode_to_vec()[..15_100], &mut out), Ok(()));
+    assert!(out.len() > 20_000);
+}
+
+#[test]
 fn what_is_no_message_is_refused() {
     for bytes in
         [&[0xff][..], &[0x0a], &[0x0a, 5, 1], &[0x12, 2, 0x0a, 9], &[0x18], &[0x0b], &[0x0d, 1]]

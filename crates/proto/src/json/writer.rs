@@ -1,8 +1,8 @@
 //! Writes the JSON of a message from its wire form, which may come in pieces.
 //!
 //! *Invariants.*
-//! 1. Beside what is written, it holds at most one string or bytes field, however deeply the
-//!    message is nested.
+//! 1. Beside what is written, it holds at most one string field, however deeply the message is
+//!    nested and however long its bytes fields are.
 //! 2. A list is written as it comes: its elements must stand together, as every encoder has them.
 
 use bytes::{Buf, BytesMut};
@@ -31,11 +31,13 @@ pub struct Writer {
     /// The messages that have begun, the outermost first.
     open: Vec<Open>,
     form: Form,
-    /// The bytes that have been converted or skipped. It is ahead of the input while an unknown
-    /// field is being skipped.
+    /// The bytes that have been converted or skipped. It is ahead of the input while a field
+    /// is being skipped or encoded.
     position: usize,
     /// The bytes of an unknown field that have not come yet.
     to_skip: usize,
+    /// The bytes of an open bytes field that have not been written yet.
+    to_encode: usize,
     /// The part of a field that has come.
     partial: BytesMut,
 }
@@ -86,7 +88,7 @@ impl Writer {
     pub fn new(message: &'static Message, form: Form, out: &mut Vec<u8>) -> Self {
         out.push(b'{');
         let open = vec![Open::new(message, usize::MAX)];
-        Self { open, form, position: 0, to_skip: 0, partial: BytesMut::new() }
+        Self { open, form, position: 0, to_skip: 0, to_encode: 0, partial: BytesMut::new() }
     }
 
     /// Writes the fields that are complete with these bytes.
@@ -106,7 +108,7 @@ impl Writer {
 
     /// Ends the message.
     pub fn end(mut self, out: &mut Vec<u8>) -> Result<(), Malformed> {
-        let is_complete = self.partial.is_empty() && self.to_skip == 0;
+        let is_complete = self.partial.is_empty() && self.to_skip == 0 && self.to_encode == 0;
         let ([outermost], true) = (&mut self.open[..], is_complete) else { return Err(Malformed) };
         outermost.end_list(out);
         out.push(b'}');
@@ -117,6 +119,18 @@ impl Writer {
     fn fields<'a>(&mut self, bytes: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], Malformed> {
         let mut rest = bytes;
         loop {
+            if self.to_encode > rest.len() {
+                // Base64 encodes groups of three bytes.
+                let (groups, left) = rest.split_at(rest.len() / 3 * 3);
+                base64::put(out, groups);
+                self.to_encode -= groups.len();
+                return Ok(left);
+            }
+            if self.to_encode > 0 {
+                base64::put(out, &rest[..self.to_encode]);
+                out.push(b'"');
+                rest.advance(std::mem::take(&mut self.to_encode));
+            }
             let skipped = self.to_skip.min(rest.len());
             rest.advance(skipped);
             self.to_skip -= skipped;
@@ -139,6 +153,15 @@ impl Writer {
                 self.open.push(Open::new(message, end));
                 rest.advance(head.len);
                 self.position += head.len;
+                continue;
+            }
+            if let (Kind::Bytes, WireType::LengthDelimited, 1..) =
+                (field.kind, head.wire, head.body_len)
+            {
+                top.lead(field, out);
+                out.push(b'"');
+                rest.advance(head.len);
+                (self.position, self.to_encode) = (end, head.body_len);
                 continue;
             }
             let Some(body) = rest.get(head.len..length) else { return Ok(rest) };
@@ -199,15 +222,10 @@ fn write_value(
     match (field.kind, wire) {
         (Kind::String | Kind::Bytes, WireType::LengthDelimited)
             if body.is_empty() && !shows_zero => {}
-        (Kind::String, WireType::LengthDelimited) => {
+        // A bytes field gets here only if it is empty.
+        (Kind::String | Kind::Bytes, WireType::LengthDelimited) => {
             message.lead(field, out);
             put_string(out, std::str::from_utf8(body).map_err(|_| Malformed)?, form);
-        }
-        (Kind::Bytes, WireType::LengthDelimited) => {
-            message.lead(field, out);
-            out.push(b'"');
-            base64::put(out, body);
-            out.push(b'"');
         }
         (Kind::Message(_) | Kind::String | Kind::Bytes, _) => return Err(Malformed),
         // One number, or a packed list of them.

@@ -122,16 +122,21 @@ async fn respond(api: &Arc<Api>, head: RequestHead, mut input: Input) -> Respons
         input.drain().await;
         method = other;
     }
-    let Some(route) = routes::find(&head.path) else {
-        return response::failure(&Failure::NOT_FOUND);
+    let (host, address) = (head.host.as_deref(), *head.origin.address());
+    let checked = match routes::find(&head.path) {
+        None => Err(Failure::NOT_FOUND),
+        Some(_) if method != Method::POST => Err(Failure::WRONG_METHOD),
+        Some(route) => headers::read(&head.headers, host, address).map(|call| (route, call)),
     };
-    if method != Method::POST {
-        return response::failure(&Failure::WRONG_METHOD);
-    }
-    let host = head.host.as_deref();
-    let call = match headers::read(&head.headers, host, *head.origin.address()) {
-        Ok(call) => call,
-        Err(failure) => return response::failure(&failure),
+    let (route, call) = match checked {
+        Ok(checked) => checked,
+        Err(failure) => {
+            // A response before the end of the request resets its stream, and curl then drops it.
+            if let Input::Connection(body @ Source::Http2(_)) = &mut input {
+                body.drain().await;
+            }
+            return response::failure(&failure);
+        }
     };
     match route.is_client_stream || route.is_server_stream {
         false => unary::serve(api, route, call, head.origin, input).await,

@@ -27,6 +27,7 @@ mod stats;
 mod stream;
 mod txn;
 mod watch;
+mod watch_response;
 
 use std::cell::Cell;
 use std::pin::pin;

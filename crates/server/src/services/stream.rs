@@ -64,7 +64,7 @@ impl Stream {
     }
 
     /// Adds few bytes to the next item; many are an item, and are not copied.
-    async fn push_bytes(&mut self, bytes: Bytes) -> Result<(), Status> {
+    pub(super) async fn push_bytes(&mut self, bytes: Bytes) -> Result<(), Status> {
         if bytes.len() < ITEM_BYTES / 2 {
             self.gather(&bytes);
             if self.gathered.len() < ITEM_BYTES {
@@ -87,27 +87,40 @@ impl Stream {
         self.gathered.extend_from_slice(bytes);
     }
 
-    /// Sends one message of `length` bytes whose parts are encoded while it is sent.
-    pub(super) async fn push_parts(
+    /// Compresses and sends a message of `length` bytes that has these parts.
+    pub(super) async fn push_whole(
         &mut self,
         length: usize,
         parts: impl Iterator<Item = Result<Bytes, Status>>,
     ) -> Result<(), Status> {
         self.call.sent(length);
+        let mut prefix = BytesMut::with_capacity(wire::PREFIX);
+        wire::put_prefix(&mut prefix, 0, length);
+        let pieces: Result<_, _> = std::iter::once(Ok(prefix.freeze())).chain(parts).collect();
+        self.push_compressed(pieces?).await?;
+        self.flush().await
+    }
+
+    /// Starts an uncompressed message of `length` bytes, which the caller then pushes in parts.
+    pub(super) async fn begin_message(&mut self, length: usize) -> Result<(), Status> {
+        self.call.sent(length);
         self.flush().await?;
         wire::put_prefix(&mut self.gathered, 0, length);
-        if self.encoding == Encoding::Gzip {
-            let mut pieces = VecDeque::from([self.gathered.split().freeze()]);
-            for part in parts {
-                pieces.push_back(part?);
-            }
-            self.push_compressed(pieces).await?;
-            return self.flush().await;
-        }
-        for part in parts {
-            self.push_bytes(part?).await?;
-        }
-        self.flush().await
+        self.is_in_message = true;
+        Ok(())
+    }
+
+    /// Sends the rest of a message whose parts have all been pushed.
+    pub(super) async fn end_message(&mut self) -> Result<(), Status> {
+        self.flush().await?;
+        self.is_in_message = false;
+        Ok(())
+    }
+
+    /// Sends a part of a message, after a flush. If this is dropped while it waits, the part has not
+    /// been sent.
+    pub(super) async fn send_block(&mut self, block: Bytes) -> Result<(), Status> {
+        self.send(Item::Message(block)).await
     }
 
     /// Sends what was added.
@@ -220,7 +233,16 @@ pub(super) struct StreamSender(mpsc::Sender<Item>);
 impl StreamSender {
     /// Waits until nothing is left that was sent; forever if the connection is gone.
     pub(super) async fn drained(&self) {
-        if self.0.reserve_many(ITEMS_MAX).await.is_err() {
+        self.wait_for_room(ITEMS_MAX).await;
+    }
+
+    /// Waits until an item can be sent at once; forever if the connection is gone.
+    pub(super) async fn has_room(&self) {
+        self.wait_for_room(1).await;
+    }
+
+    async fn wait_for_room(&self, items: usize) {
+        if self.0.reserve_many(items).await.is_err() {
             std::future::pending::<()>().await;
         }
     }

@@ -10,9 +10,9 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use base::Revision;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use grpc::Status;
-use grpc::wire::{self, Messages, PREFIX};
+use grpc::wire::{self, Messages};
 use node::requests::Rejected;
 use node::requests::plan::WatchedKeys;
 use node::requests::watch::{Limits, Response, WatchStream};
@@ -22,7 +22,8 @@ use telemetry::metrics::{Broken, Metrics, WatchLoop};
 use tokio::time::{MissedTickBehavior, interval_at};
 
 use super::call::Call;
-use super::stream::{ITEM_BYTES, Stream};
+use super::stream::Stream;
+use super::watch_response;
 use crate::api::Api;
 use crate::auth::Caller;
 
@@ -221,7 +222,7 @@ async fn read_history(
 async fn send_all(api: &Api, stream: &mut Stream, responses: Vec<Response>) -> Result<(), Status> {
     let (begun, mut sent) = (Instant::now(), Vec::with_capacity(responses.len()));
     for mut response in responses {
-        send(stream, &response).await?;
+        watch_response::send(stream, &response).await?;
         // Freed one response at a time: all together could keep the executor busy for long.
         let events = std::mem::take(&mut response.events).len();
         sent.push((response, events as u32));
@@ -245,25 +246,6 @@ fn measure(to: &WatchLoop, responses: &[(Response, u32)], took: Duration) {
             to.per_event.observe(took / events);
         }
     }
-}
-
-async fn send(stream: &mut Stream, response: &Response) -> Result<(), Status> {
-    let api = Arc::clone(&stream.call.api);
-    let header = (api.member.cluster_id(), stream.member(), api.member.status().term);
-    let length = response.encoded_len(header);
-    // A longer one is encoded while it is sent: a thousand revisions may take a gigabyte, and what
-    // is not copied is shared by all watchers.
-    if length > ITEM_BYTES {
-        let parts = response
-            .parts(header, ITEM_BYTES)
-            .map(|part| part.map_err(|error| api.damage.status(error)));
-        // Boxed: this future is part of that of other calls.
-        return Box::pin(stream.push_parts(length, parts)).await;
-    }
-    let mut bytes = BytesMut::with_capacity(PREFIX + length);
-    wire::put_prefix(&mut bytes, 0, length);
-    response.encode(header, &mut bytes).map_err(|error| api.damage.status(error))?;
-    stream.push(bytes.freeze()).await
 }
 
 /// Counts a broken stream; a disconnect is none.

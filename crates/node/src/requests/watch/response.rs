@@ -124,8 +124,35 @@ impl Drop for Counted {
     }
 }
 
+/// A part of an encoded response, which is made when it is loaded.
+#[derive(Debug)]
+pub enum Part<'a> {
+    /// The response's own fields, or what precedes a long event.
+    Encoded(Bytes),
+    /// Short events, with what precedes each.
+    Short(&'a [Event]),
+    /// One long event.
+    Long(&'a Event),
+}
+
+impl Part<'_> {
+    /// Its bytes. A long event is not copied.
+    pub fn load(self) -> Result<Bytes, ReadError> {
+        match self {
+            Self::Encoded(bytes) => Ok(bytes),
+            Self::Short(events) => {
+                let mut part = Vec::with_capacity(events.iter().map(Event::encoded_len).sum());
+                put_events(events, &mut part).map(|()| part.into())
+            }
+            Self::Long(event) => event.load(),
+        }
+    }
+}
+
 impl Event {
-    fn len(&self) -> usize {
+    /// The length of the encoded `mvccpb.Event`.
+    #[expect(clippy::len_without_is_empty, reason = "an event always has a key")]
+    pub fn len(&self) -> usize {
         match self {
             Self::Here(bytes, _) => bytes.len(),
             Self::Stored(stored) => stored.len,
@@ -192,18 +219,18 @@ impl Response {
         self.events.iter().map(Event::encoded_len).sum()
     }
 
-    /// The encoded `WatchResponse` in parts, each made when it is asked for. Short events are put
-    /// together up to `part_bytes`; a long one is a part, and is not copied.
+    /// The encoded `WatchResponse` in parts. Short events are put together up to `part_bytes`; a
+    /// long one is a part of its own.
     pub fn parts(
         &self,
         header: (ClusterId, MemberId, Term),
         part_bytes: usize,
-    ) -> impl Iterator<Item = Result<Bytes, ReadError>> + '_ {
+    ) -> impl Iterator<Item = Part<'_>> {
         let head = Bytes::from(self.without_events(header).encode_to_vec());
         let (mut rest, mut long) = (&self.events[..], None::<&Event>);
-        iter::once(Ok(head)).chain(iter::from_fn(move || {
+        iter::once(Part::Encoded(head)).chain(iter::from_fn(move || {
             if let Some(long) = long.take() {
-                return Some(long.load());
+                return Some(Part::Long(long));
             }
             let (mut count, mut bytes) = (0, 0);
             for len in rest.iter().map(Event::encoded_len) {
@@ -212,12 +239,12 @@ impl Response {
                 }
                 (count, bytes) = (count + 1, bytes + len);
             }
-            let mut part = Vec::with_capacity(bytes.max(FRAME_BYTES));
-            let short = rest.split_off(..count)?;
-            if short.is_empty() {
-                long.insert(rest.split_off_first()?).put_frame(&mut part);
+            if count > 0 {
+                return rest.split_off(..count).map(Part::Short);
             }
-            Some(put_events(short, &mut part).map(|()| part.into()))
+            let mut frame = Vec::with_capacity(FRAME_BYTES);
+            long.insert(rest.split_off_first()?).put_frame(&mut frame);
+            Some(Part::Encoded(frame.into()))
         }))
     }
 
@@ -273,7 +300,8 @@ mod tests {
         let mut bytes = Vec::new();
         response.encode(header, &mut bytes).unwrap();
         for part_bytes in 0..600 {
-            let parts: Vec<_> = response.parts(header, part_bytes).map(Result::unwrap).collect();
+            let parts: Vec<_> =
+                response.parts(header, part_bytes).map(|it| it.load().unwrap()).collect();
             assert_eq!(parts.concat(), bytes);
             assert!(parts.iter().all(|part| part.len() <= part_bytes.max(200)));
         }

@@ -30,6 +30,7 @@ use crate::api::Api;
 use crate::memory::{Purpose, Reserved};
 use crate::pool::Pool;
 use layout::Layout;
+pub(super) use transfer::lengths_differ;
 
 /// A read that costs more than visiting this many keys is a scan, and must not delay short jobs.
 const SHORT_JOB_KEYS_MAX: usize = 4096;
@@ -104,10 +105,15 @@ pub(super) async fn read(
         let (selected, held) = job.run().await?;
         let Selected { layout, revision, continues_after, counts, complete } = selected;
         let (rows, needed) = (layout.row_counts(), layout.memory_bytes());
+        let is_free = needed <= api.options.capacities.free_selection_bytes;
+        let reserve = || match is_free {
+            true => Some(Reserved::default()),
+            false => memory.try_reserve(Purpose::Selection, needed),
+        };
         let response = if let Some(framed) = complete {
             EncodedResponse::Single(framed)
         } else if layout.is_complete()
-            && let Some(mut held) = held.or_else(|| memory.try_reserve(Purpose::Selection, needed))
+            && let Some(mut held) = held.or_else(reserve)
         {
             held.shrink_to(needed);
             transfer::start(api, layout, held, encoding)

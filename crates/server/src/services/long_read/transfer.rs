@@ -24,17 +24,13 @@ use tokio::time::{Instant, timeout};
 
 use super::layout::{Layout, Position};
 use crate::api::Api;
-use crate::memory::{Purpose, Reserved};
+use crate::memory::{Purpose, Reserved, UNCONTENDED_HOLD_FACTOR};
 
 /// The size of a piece while buffers are plentiful. Each piece wakes two threads.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
 /// The size of a piece when buffers are scarce or the client is slow.
 const PIECE_BYTES_MIN: usize = 4 * BLOCK_BYTES;
-
-/// For how many intervals of `Capacities::buffer_hold` a client keeps a piece that no other
-/// response is waiting for.
-const HOLD_INTERVALS_MAX: u32 = 10;
 
 /// Starts to send a response. `reserved` is the memory of its selections.
 pub(super) fn start(
@@ -73,14 +69,19 @@ impl Transfer {
         // memory, because its length comes first.
         let for_compression = (encoding == Encoding::Gzip)
             .then(|| self.api.memory.try_reserve_spare(Purpose::Selection, self.layout.len()));
+        let bytes = self.layout.len();
         let sent = match for_compression.flatten() {
-            Some(reserved) => return self.send_compressed(&out, reserved).await,
+            Some(reserved) => self.send_compressed(&out, reserved).await,
             None => self.send(&out).await,
         };
         if let Err(status) = sent
             && !out.is_closed()
         {
-            self.abort(&out, status);
+            log::warn("aborted a long response")
+                .field("response-bytes", &bytes)
+                .field("error", &*status.message)
+                .emit();
+            out.push(VecDeque::new(), Some(Err(status)));
         }
     }
 
@@ -100,10 +101,7 @@ impl Transfer {
             let piece = piece.map_err(|error| self.api.damage.status(error))?;
             let (end, len) = (piece.end.offset, self.layout.len());
             if end <= sent || end > len {
-                return Err(Status::new(
-                    Code::DataLoss,
-                    "rows differ from the lengths in the index",
-                ));
+                return Err(lengths_differ());
             }
             out.push(piece.blocks, (end == len).then_some(Ok(())));
             self.wait_until_taken(out).await;
@@ -121,7 +119,8 @@ impl Transfer {
         let (capacities, since) = (&api.options.capacities, Instant::now());
         loop {
             let is_compacted = self.follow_store()?;
-            if timeout(capacities.buffer_hold * HOLD_INTERVALS_MAX, out.wanted()).await.is_ok() {
+            if timeout(capacities.buffer_hold * UNCONTENDED_HOLD_FACTOR, out.wanted()).await.is_ok()
+            {
                 return if out.is_closed() { Err(Rejected::Canceled.into()) } else { Ok(()) };
             }
             let stalled = since.elapsed();
@@ -131,7 +130,7 @@ impl Transfer {
             }
             if stalled > capacities.contended_stall_max && api.memory.is_awaited(Purpose::Selection)
             {
-                return Err(api.memory.refuse("a response that its client is not reading"));
+                return Err(not_reading(&api));
             }
         }
     }
@@ -175,45 +174,45 @@ impl Transfer {
 
     /// Waits until the connection has taken the queued piece, or has had it for long enough.
     async fn wait_until_taken(&self, out: &BlockSender) {
-        let interval = self.api.options.capacities.buffer_hold;
-        for _ in 0..HOLD_INTERVALS_MAX {
-            let is_taken = timeout(interval, out.wanted()).await.is_ok();
-            if is_taken || self.api.memory.is_awaited(Purpose::Buffer) {
+        let (interval, since) = (self.api.options.capacities.buffer_hold, Instant::now());
+        while timeout(interval, out.wanted()).await.is_err() {
+            if self.api.memory.is_buffer_overdue(since.elapsed()) {
                 return;
             }
         }
     }
 
-    /// Ends the call with an error.
-    fn abort(&self, out: &BlockSender, status: Status) {
-        log::warn("aborted a long response")
-            .field("sent-bytes", &self.sent)
-            .field("total-bytes", &self.layout.len())
-            .field("error", &*status.message)
-            .emit();
-        out.push(VecDeque::new(), Some(Err(status)));
-    }
-
     /// Compresses the whole response, and holds the result until the client has taken it.
-    async fn send_compressed(self, out: &BlockSender, mut reserved: Reserved) {
+    async fn send_compressed(
+        self,
+        out: &BlockSender,
+        mut reserved: Reserved,
+    ) -> Result<(), Status> {
         let api = Arc::clone(&self.api);
         let pool = if self.layout.len() <= PIECE_BYTES_MAX { &api.pool } else { &api.scans };
         let reporting = pool.clone();
         let compress = pool.run(move || {
             let compressed = self.compress(|| reporting.report_progress())?;
             reserved.shrink_to(compressed.iter().map(Bytes::len).sum());
-            Ok((compressed, reserved))
+            Ok::<_, Status>((compressed, reserved))
         });
-        let compressed = tokio::select! {
-            compressed = compress => compressed,
-            () = out.closed() => return,
+        let (blocks, _reserved) = tokio::select! {
+            compressed = compress => compressed??,
+            () = out.closed() => return Ok(()),
         };
-        match compressed.flatten() {
-            Ok((blocks, _reserved)) => {
-                out.push(blocks, Some(Ok(())));
-                out.closed().await;
+        // Small blocks show the client's progress. Copies keep no larger allocation alive.
+        let blocks = blocks.into_iter().flat_map(|piece| {
+            piece.chunks(BLOCK_BYTES).map(|block| api.memory.blocks.copy(block)).collect::<Vec<_>>()
+        });
+        out.push(blocks.collect(), Some(Ok(())));
+        loop {
+            let queued = out.queued_blocks();
+            if timeout(api.options.capacities.contended_stall_max, out.closed()).await.is_ok() {
+                return Ok(());
             }
-            Err(status) => out.push(VecDeque::new(), Some(Err(status))),
+            if out.queued_blocks() == queued && api.memory.is_awaited(Purpose::Selection) {
+                return if out.take_back() == 0 { Ok(()) } else { Err(not_reading(&api)) };
+            }
         }
     }
 
@@ -234,6 +233,16 @@ impl Transfer {
         let compressed = wire::compress(pieces.flatten());
         failure.map_or(Ok(compressed), |error| Err(self.api.damage.status(error)))
     }
+}
+
+/// The status of a response that is aborted because others need its memory.
+fn not_reading(api: &Api) -> Status {
+    api.memory.refuse("a response that its client is not reading")
+}
+
+/// The status of a response whose rows are not as long as announced. That is a bug or damage.
+pub(in crate::services) fn lengths_differ() -> Status {
+    Status::new(Code::DataLoss, "etcdserver: stored rows differ from their announced lengths")
 }
 
 /// The status of a response whose compacted revision is not kept any longer. etcd's clients
