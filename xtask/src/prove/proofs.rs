@@ -244,8 +244,8 @@ pub(super) const PROOFS: &[Proof] = &[
     Proof {
         name: "backup",
         claim: "In quiet a client downloads a database of 1 GiB at 200 MB/s or more, the member \
-                takes less than 64 MiB of memory for it; while others write it is slower, so that \
-                they feel little of it; real etcd is measured beside. Directories and files are in \
+                takes less than 64 MiB of memory for it, and neither the download nor the writes \
+                beside it are slower than on real etcd. Directories and files are in \
                 memory: on one disk for all, that disk would be measured.",
         commands: &[
             DIST,

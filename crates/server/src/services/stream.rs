@@ -88,7 +88,7 @@ impl Stream {
     }
 
     /// Compresses and sends a message of `length` bytes that has these parts.
-    pub(super) async fn push_whole(
+    pub(super) async fn push_compressed_parts(
         &mut self,
         length: usize,
         parts: impl Iterator<Item = Result<Bytes, Status>>,
@@ -117,8 +117,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Sends a part of a message, after a flush. If this is dropped while it waits, the part has not
-    /// been sent.
+    /// Sends a part of a message, after a flush. If this is dropped while it waits, the part has
+    /// not been sent.
     pub(super) async fn send_block(&mut self, block: Bytes) -> Result<(), Status> {
         self.send(Item::Message(block)).await
     }

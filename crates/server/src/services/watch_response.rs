@@ -1,7 +1,7 @@
 //! Sends one response of a watch stream.
 //!
-//! A long response is encoded while it is sent: a thousand revisions may take a gigabyte, and events
-//! that are not copied are shared by all watchers.
+//! A long response is encoded while it is sent: a thousand revisions may take a gigabyte, and
+//! events that are not copied are shared by all watchers.
 //!
 //! *Invariants.* Under a memory limit, a large event that has to be read from the database counts
 //! as a buffer, and a client that stops reading gives that buffer back.
@@ -44,7 +44,7 @@ async fn send_long(
     let is_limited = api.memory.is_limited();
     // A compressed message has to be complete in memory, so a limit rules out long ones.
     if stream.encoding() == Encoding::Gzip && (!is_limited || length <= short_bytes_max(api)) {
-        return stream.push_whole(length, parts.map(load)).await;
+        return stream.push_compressed_parts(length, parts.map(load)).await;
     }
     stream.begin_message(length).await?;
     for part in parts {
