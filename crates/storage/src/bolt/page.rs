@@ -261,8 +261,8 @@ impl<'a> Elements<'a> {
         (start, start + u32_at(element, 4) as usize)
     }
 
-    /// The key of an element.
-    #[inline]
+    /// The key of an element. A search calls this for each comparison.
+    #[inline(always)]
     pub(super) fn key(&self, index: usize) -> &'a [u8] {
         let (start, end) = match self.kind {
             Kind::Leaf => {
