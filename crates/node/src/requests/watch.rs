@@ -36,7 +36,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use store::watch::{Batch, Drained, Filter, Lagging, Queue, SubscriptionId, Watched};
+use store::watch::{BATCHES_MAX, Batch, Drained, Filter, Lagging, Queue, SubscriptionId, Watched};
 use store::{ReadError, Shared};
 
 mod history;
@@ -72,6 +72,8 @@ struct Watcher {
     state: State,
     /// What it reads of history and is not sent yet.
     held: Held,
+    /// How many more responses from history have one revision each, as live ones do.
+    unbatched: usize,
     /// The stream's count of slices when this watcher last began to read history.
     behind_since: u64,
     /// The first revision it asked for, 0 for whatever comes.
@@ -231,6 +233,7 @@ impl WatchStream {
             watched,
             state: State::CatchingUp(from),
             held: Held::default(),
+            unbatched: 0,
             behind_since: self.slices,
             start,
             progress_notify: request.progress_notify,
@@ -368,6 +371,9 @@ impl WatchStream {
     }
 
     fn deliver_all(&mut self, drained: Drained) {
+        // etcd queues a fixed number of responses, whatever their size, before it merges revisions.
+        // A client with a limit on the size of messages must not get a merged one any earlier.
+        let unbatched = BATCHES_MAX.saturating_sub(drained.batches.len());
         for batch in drained.batches {
             self.deliver(batch);
         }
@@ -377,6 +383,7 @@ impl WatchStream {
             {
                 watcher.state = State::CatchingUp(from);
                 watcher.behind_since = self.slices;
+                watcher.unbatched = unbatched;
                 self.catching_up.insert(watch);
             }
         }

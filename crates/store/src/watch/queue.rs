@@ -15,7 +15,7 @@ use super::hub::SubscriptionId;
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, gap};
 
 /// Batches that may wait for a stream (`chanBufLen` of etcd).
-const BATCHES_MAX: usize = 128;
+pub const BATCHES_MAX: usize = 128;
 
 /// Bytes of events that may wait for a stream. Events are shared between streams; each counts
 /// them as its own.

@@ -156,8 +156,9 @@ impl WatchStream {
 
     /// Keeps a change for the watcher's next response, which goes out when it is full.
     fn hold(&mut self, (id, revision, event): Found, current: Revision) {
-        let Some(Watcher { held, .. }) = self.watchers.get(&id) else { return };
-        if revision > held.last && held.revisions >= CATCH_UP_REVISIONS_MAX {
+        let Some(Watcher { held, unbatched, .. }) = self.watchers.get(&id) else { return };
+        let revisions_max = if *unbatched > 0 { 1 } else { CATCH_UP_REVISIONS_MAX };
+        if revision > held.last && held.revisions >= revisions_max {
             self.send_held(id, current);
         }
         let Some(Watcher { held, .. }) = self.watchers.get_mut(&id) else { return };
@@ -173,6 +174,7 @@ impl WatchStream {
         let Held { events, .. } = std::mem::take(&mut watcher.held);
         if !events.is_empty() {
             watcher.was_busy = true;
+            watcher.unbatched = watcher.unbatched.saturating_sub(1);
             let response = Response { events, ..Response::new(id, current) };
             push(&mut self.out, response, watcher.fragment, &self.limits);
         }
