@@ -20,7 +20,7 @@
 //! *Absent.* The index, which every request needs.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base::limits::{
     MEMORY_BUDGET_BYTES_MIN, MEMORY_OWN_BYTES, MEMORY_OWN_BYTES_MIN, PAGE_CACHE_BYTES,
@@ -121,10 +121,11 @@ impl Share {
         self.permits.lock().saturating_sub(self.free.available_permits()) * UNIT_BYTES
     }
 
-    /// The permits for `bytes`. A request that is larger than the share takes all of it, and so
-    /// runs alone.
+    /// The permits for `bytes`. A huge request takes just over half of the share: it excludes other
+    /// huge ones, but need not wait until every small one has gone.
     fn permits_for(&self, bytes: usize) -> u32 {
-        u32::try_from(bytes.div_ceil(UNIT_BYTES).min(*self.permits.lock())).unwrap_or(u32::MAX)
+        let most = *self.permits.lock() / 2 + 1;
+        u32::try_from(bytes.div_ceil(UNIT_BYTES).min(most)).unwrap_or(u32::MAX)
     }
 }
 
@@ -134,6 +135,8 @@ pub(crate) struct Memory {
     buffer_bytes_max: usize,
     budget_bytes_max: usize,
     buffer_hold: Duration,
+    /// How long other selections may pass one that waits.
+    passing_max: Duration,
     store: Arc<Shared>,
     /// In the order of [`Purpose`].
     shares: [Share; 4],
@@ -150,6 +153,7 @@ impl Memory {
             buffer_bytes_max: capacities.buffer_bytes,
             budget_bytes_max: capacities.budget_bytes_max,
             buffer_hold: capacities.buffer_hold,
+            passing_max: capacities.contended_stall_max,
             store,
             shares: std::array::from_fn(|_| Share::new()),
             refused: Counter::default(),
@@ -238,10 +242,10 @@ impl Memory {
         }
         let _waiting = share.waiting.enter();
         // Selections are held for as long as slow clients read. In a queue, one large request would
-        // hold up the smaller ones behind it for all that time.
+        // hold up the smaller ones behind it, so it joins the queue only if it keeps being passed.
         if purpose == Purpose::Selection {
-            let mut pause = RETRY_PAUSE_MIN;
-            loop {
+            let (since, mut pause) = (Instant::now(), RETRY_PAUSE_MIN);
+            while since.elapsed() < self.passing_max {
                 tokio::time::sleep(pause).await;
                 if let Some(reserved) = self.try_reserve(purpose, bytes) {
                     return Ok(reserved);
@@ -249,7 +253,6 @@ impl Memory {
                 pause = RETRY_PAUSE_MAX.min(2 * pause);
             }
         }
-        // The other shares are held briefly, and are served first in, first out.
         loop {
             let asked = share.permits_for(bytes);
             let share_has_shrunk = async {

@@ -286,7 +286,9 @@ async fn small_lists_pass_a_large_one_that_waits_for_memory() {
 #[tokio::test]
 async fn a_stalled_compressed_response_is_aborted_when_others_wait() {
     let contended_stall_max = Duration::from_millis(50);
-    let capacities = Capacities { budget_bytes_max: 512 * 1024, contended_stall_max, ..tiny() };
+    // Responses that are not compressed check for a stall so seldom that none is aborted.
+    let (budget_bytes_max, buffer_hold) = (512 * 1024, Duration::from_secs(600));
+    let capacities = Capacities { budget_bytes_max, contended_stall_max, buffer_hold, ..tiny() };
     let member = Member::start(capacities, LIMIT);
     let client = member.connect().await;
     let mut rng = Rng::new(9);
@@ -303,8 +305,9 @@ async fn a_stalled_compressed_response_is_aborted_when_others_wait() {
     let noise = RangeRequest { key: "n".into(), range_end: "o".into(), sort_order, ..all() };
     let stalled = client.begin("Range", "gzip", &noise).await;
     wait_for_metric(&member, USED, |bytes| bytes > 50_000.0).await;
-    // Its selection needs the whole share.
-    client.call::<TxnResponse>("Txn", &repeated(128)).await.unwrap();
+    // The share has 128 KiB. The first selection takes 65, and the second does not fit beside it.
+    let _first = client.begin("Txn", "identity", &repeated(128)).await;
+    let _second = client.begin("Txn", "identity", &repeated(30)).await;
     let aborted = stalled.finish::<RangeResponse>().await.unwrap_err();
     assert_eq!(aborted.code(), Code::ResourceExhausted);
 }
@@ -324,12 +327,27 @@ async fn watchers_that_pause_in_large_events_hold_no_buffer_and_resume() {
     for _ in 0..5 {
         paused.push(client.begin("Watch", "identity", &request).await);
     }
-    // Each event needs all buffers, so none of these watchers may keep one.
+    // Only one such event fits the buffers at a time, so none of these watchers may keep one.
     while let Some(watcher) = paused.pop() {
         let events = watcher.first::<WatchResponse>(2).await.remove(1).events;
         assert!(events.into_iter().map(|event| event.kv.unwrap().value).eq(values.clone()));
     }
     wait_for_metric(&member, USED, |bytes| bytes == 0.0).await;
+}
+
+#[tokio::test]
+async fn a_live_watcher_that_lags_by_megabytes_still_gets_single_revisions() {
+    let member = Member::start(Capacities::default(), 0);
+    let client = member.connect().await;
+    let create = WatchCreateRequest { key: "k".into(), start_revision: 2, ..<_>::default() };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let paused = client.begin("Watch", "identity", &request).await;
+    wait_for_metric(&member, "etcd_debugging_mvcc_watcher_total", |count| count == 1.0).await;
+    for _ in 0..30 {
+        client.put("k", vec![0; 1_000_000]).await;
+    }
+    let responses = paused.first::<WatchResponse>(31).await;
+    assert!(responses[1..].iter().all(|response| response.events.len() == 1));
 }
 
 #[tokio::test]

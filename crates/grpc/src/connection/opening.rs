@@ -17,6 +17,10 @@ use super::HEAD_TIMEOUT;
 /// Bytes that are read before the protocol is known.
 const FIRST_BYTES: usize = 1_024;
 
+/// Bytes of one read of HTTP/1. hyper doubles a connection's buffer whenever a read fills it, up to
+/// the megabyte that a request's head may have.
+const READ_BYTES_MAX: usize = 32 * 1_024;
+
 /// A connection whose protocol is known.
 pub enum Opened {
     /// Anything else than HTTP/2.
@@ -74,7 +78,12 @@ impl AsyncRead for Rewound {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.first.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
+            let length = buffer.remaining().min(READ_BYTES_MAX);
+            let mut part = ReadBuf::new(buffer.initialize_unfilled_to(length));
+            std::task::ready!(Pin::new(&mut self.stream).poll_read(context, &mut part))?;
+            let count = part.filled().len();
+            buffer.advance(count);
+            return Poll::Ready(Ok(()));
         }
         let count = self.first.len().min(buffer.remaining());
         buffer.put_slice(&self.first[..count]);

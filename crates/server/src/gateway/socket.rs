@@ -174,6 +174,11 @@ fn forwarded(given: &HeaderMap) -> HeaderMap {
     headers
 }
 
+/// The size of the frames of a long message, without and with a memory limit. Some clients copy
+/// the whole message so far for each frame, so frames must be few.
+const FRAME_BYTES: usize = 4 << 20;
+const FRAME_BYTES_LIMITED: usize = 512 << 10;
+
 /// The buffers that frames are read from and written to.
 #[derive(Default)]
 struct Pipe {
@@ -209,17 +214,21 @@ struct Frames {
     pipe: Pipe,
     /// Whether a message to the client has begun and not ended.
     is_begun: bool,
+    /// The start of the next frame.
+    unsent: Vec<u8>,
+    /// A long message is cut into frames of at least this size.
+    frame_bytes: usize,
 }
 
 impl Frames {
-    fn new(message_bytes_max: usize) -> Self {
+    fn new(message_bytes_max: usize, frame_bytes: usize) -> Self {
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BYTES)
             .write_buffer_size(0)
             .max_message_size(Some(message_bytes_max))
             .max_frame_size(Some(message_bytes_max));
         let context = WebSocketContext::new(Role::Server, Some(config));
-        Self { context, pipe: Pipe::default(), is_begun: false }
+        Self { context, pipe: Pipe::default(), is_begun: false, unsent: Vec::new(), frame_bytes }
     }
 
     /// Reads the complete messages; false when no more are to come.
@@ -244,8 +253,12 @@ impl Frames {
             if end.is_some() {
                 part.advance(1);
             }
-            let is_empty_line = text.is_empty() && !self.is_begun;
-            if !is_empty_line && !self.frame(text, end.is_some()) {
+            self.unsent.extend_from_slice(&text);
+            let is_written = match end {
+                Some(_) => self.finish(),
+                None => self.unsent.len() < self.frame_bytes || self.frame(false),
+            };
+            if !is_written {
                 return false;
             }
         }
@@ -254,10 +267,11 @@ impl Frames {
 
     /// Ends the message that is begun.
     fn finish(&mut self) -> bool {
-        !self.is_begun || self.frame(Bytes::new(), true)
+        !self.is_begun && self.unsent.is_empty() || self.frame(true)
     }
 
-    fn frame(&mut self, text: Bytes, is_last: bool) -> bool {
+    fn frame(&mut self, is_last: bool) -> bool {
+        let text = Bytes::from(std::mem::take(&mut self.unsent));
         let data = if self.is_begun { Data::Continue } else { Data::Text };
         self.is_begun = !is_last;
         let frame = Frame::message(text, OpCode::Data(data), is_last);
@@ -280,7 +294,8 @@ fn line(message: &[u8]) -> Bytes {
 async fn run(api: Arc<Api>, head: RequestHead, upgraded: OnUpgrade) {
     let Ok(upgraded) = upgraded.await else { return };
     let mut phase = api.phase.clone();
-    let frames = Frames::new(input::bytes_max(&api));
+    let frame_bytes = if api.memory.is_limited() { FRAME_BYTES_LIMITED } else { FRAME_BYTES };
+    let frames = Frames::new(input::bytes_max(&api), frame_bytes);
     let (sender, messages) = mpsc::channel(1);
     let (parts, lines) = mpsc::channel(PIECES_AHEAD);
     let responding = async move {
@@ -394,8 +409,17 @@ mod tests {
     }
 
     #[test]
+    fn small_parts_of_a_line_are_gathered_into_few_frames() {
+        let mut frames = Frames::new(1 << 20, 100);
+        (0..250).for_each(|_| assert!(frames.send(Bytes::from("x"))));
+        assert!(frames.send(Bytes::from("\n")));
+        // Each frame has a header of two bytes.
+        assert_eq!(frames.outgoing().len(), 250 + 3 * 2);
+    }
+
+    #[test]
     fn lines_are_messages_whatever_they_come_in() {
-        let mut frames = Frames::new(1 << 20);
+        let mut frames = Frames::new(1 << 20, 4);
         for part in ["{\"a\":", "1}\n{}", "\n\n\n[", "]"] {
             assert!(frames.send(Bytes::from(part)));
         }
