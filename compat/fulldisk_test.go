@@ -81,7 +81,8 @@ func fullDisk(t *testing.T, kind harness.Kind) {
 	}
 	file.Close()
 	var refused error
-	for i := 20; i < 2000 && refused == nil && m.Running(); i++ {
+	// The member may also exit between two puts, when a commit of its database fails. The next put fails then.
+	for i := 20; i < 2000 && refused == nil; i++ {
 		refused = put(i)
 	}
 	if refused == nil {
