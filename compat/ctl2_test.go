@@ -281,7 +281,11 @@ func TestCtlAPI2Cluster(t *testing.T) {
 		c.WaitLeader(c.Members[:2]...) // it may have been the one that died
 	}
 	run("cluster-health", "get -q /a", "member remove $ID3", "member remove $ID3", "cluster-health", "set /a 2",
-		"member add m4 http://127.0.0.1:1", "member add m5 http://127.0.0.1:1")
+		"member add m4 http://127.0.0.1:1")
+	// A new member's id is made of its URL and the current second. Within the same second etcd reports a duplicate id
+	// instead of a duplicate URL.
+	time.Sleep(time.Second)
+	run("member add m5 http://127.0.0.1:1")
 	for _, c := range clusters {
 		c.Members[1].Kill()
 	}
