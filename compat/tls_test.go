@@ -285,7 +285,9 @@ func fetchTLS(url string, config *tls.Config) string {
 	if err != nil || strings.HasSuffix(url, "/metrics") {
 		body = nil
 	}
-	return fmt.Sprintf("%s %d %s %q", p.Proto, p.StatusCode, p.Header.Get("Content-Type"), body)
+	// etcd serves /version before it has decided the versions of its cluster and its storage.
+	shown, _, _ := strings.Cut(string(body), `,"etcdcluster"`)
+	return fmt.Sprintf("%s %d %s %q", p.Proto, p.StatusCode, p.Header.Get("Content-Type"), shown)
 }
 
 // etcdctl runs the real one and tells what it printed, or that it failed.
