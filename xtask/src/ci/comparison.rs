@@ -30,6 +30,9 @@ const ALONE_TIMES: usize = 2;
 /// How many last lines are shown of each failed test's output.
 const OUTPUT_LINES_MAX: usize = 100;
 
+/// How many first lines of that output are repeated at the end of the report.
+const SUMMARY_LINES_MAX: usize = 8;
+
 /// Precedes the test's name in the line that `harness.Timing` logs.
 const TIMING_MARK: &str = ": timing failure in ";
 
@@ -114,7 +117,8 @@ fn top_level(name: &str) -> &str {
 }
 
 /// The output of the tests that failed or missed a timing expectation. If the run broke off, also
-/// the start of Go's explanation.
+/// the start of Go's explanation. The messages of failed tests are repeated at the end, because a
+/// reader of the last lines would otherwise see only the logs of their members.
 fn report(log: &str) -> String {
     let mut report = String::new();
     for name in with_result(log, "FAIL").union(&missed_timing(log)) {
@@ -124,6 +128,11 @@ fn report(log: &str) -> String {
     }
     let crash = log.lines().skip_while(|line| !line.starts_with("panic: "));
     report.extend(crash.take(OUTPUT_LINES_MAX).flat_map(|line| [line, "\n"]));
+    for name in with_result(log, "FAIL") {
+        let mut head = output_of(log, name);
+        head.truncate(SUMMARY_LINES_MAX);
+        report += &format!("-- {name} failed; its output begins:\n{}\n", head.join("\n"));
+    }
     report
 }
 
@@ -209,6 +218,14 @@ mod tests {
         let expected = "-- output of TestA/sub\n    a_test.go:3: timing failure in TestA/sub: \
                         stopped after 6s\n    a_test.go:5: more\n        and more\npanic: x\n";
         assert_eq!(report(&format!("{LATE}--- PASS: TestA (1s)\npanic: x\n")), expected);
+    }
+
+    #[test]
+    fn the_report_ends_with_the_message_of_a_failed_test() {
+        let logs = "        a line of a member's log\n".repeat(OUTPUT_LINES_MAX);
+        let log = format!("=== RUN   TestA\n    a_test.go:3: wrong\n{logs}--- FAIL: TestA (1s)\n");
+        let report = report(&log);
+        assert!(report.lines().rev().take(SUMMARY_LINES_MAX).any(|line| line.ends_with(": wrong")));
     }
 
     #[test]
