@@ -23,6 +23,9 @@ const CATCHUP_BYTES_MAX: usize = 64 << 20;
 /// Applied entries between two compactions of the log in memory.
 const COMPACT_EVERY: u64 = 100;
 
+/// Data of applied entries at which the log is compacted earlier. A hundred entries can be 150 MB.
+const COMPACT_BYTES: usize = CATCHUP_BYTES_MAX + (4 << 20);
+
 /// Data of entries in the log beyond which it is cut although a snapshot is on its way, whose
 /// receiver needs what follows it. Then that one gets another snapshot.
 const SENDING_BYTES_MAX: usize = 256 << 20;
@@ -121,10 +124,10 @@ impl Node {
 
     /// Cuts the log in memory behind the applied index, as far as lagging followers allow.
     pub(super) fn compact_log(&mut self, applied: LogIndex) {
-        if applied.0.saturating_sub(self.compacted_at.0) <= COMPACT_EVERY {
+        let held = self.raft.log().bytes().saturating_sub(self.unapplied.0 + self.proposed_bytes);
+        if applied.0.saturating_sub(self.compacted_at.0) <= COMPACT_EVERY && held <= COMPACT_BYTES {
             return;
         }
-        let held = self.raft.log().bytes().saturating_sub(self.unapplied.0 + self.proposed_bytes);
         if !self.sending.is_empty() && held <= SENDING_BYTES_MAX {
             // The receiver of a snapshot needs what follows it.
             return;
