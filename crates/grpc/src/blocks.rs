@@ -13,7 +13,7 @@ use bytes::Bytes;
 use node::requests::Code;
 use parking_lot::Mutex;
 
-use crate::body::Item;
+use crate::item::Item;
 use crate::status::Status;
 
 /// The unit in which a connection takes a long message: the usual size of an HTTP/2 frame.

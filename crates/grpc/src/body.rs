@@ -10,8 +10,9 @@ use http::HeaderMap;
 use http_body::{Frame, SizeHint};
 use tokio::sync::mpsc;
 
-use super::status::{Status, ok_trailers};
+use super::status::ok_trailers;
 use crate::blocks::BlockReceiver;
+use crate::item::Item;
 use crate::text::Text;
 
 /// A response body.
@@ -34,30 +35,6 @@ pub enum Body {
     Trailers,
     /// Messages as they come.
     Stream(mpsc::Receiver<Item>),
-}
-
-/// What a stream sends.
-#[derive(Debug)]
-pub enum Item {
-    /// A gRPC message with its prefix, or a piece of one.
-    Message(Bytes),
-    /// The end.
-    End(Result<(), Status>),
-    /// The call has failed in the middle of a message.
-    Cut(Status),
-}
-
-impl Item {
-    fn into_frame(self) -> Frame<Bytes> {
-        let mut trailers = HeaderMap::new();
-        match self {
-            Self::Message(bytes) => return Frame::data(bytes),
-            Self::End(Ok(())) => trailers = ok_trailers(),
-            Self::End(Err(status)) => status.put(&mut trailers),
-            Self::Cut(status) => status.put_as_reset(&mut trailers),
-        }
-        Frame::trailers(trailers)
-    }
 }
 
 impl http_body::Body for Body {

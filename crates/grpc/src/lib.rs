@@ -22,6 +22,7 @@ pub mod early;
 pub mod encoded;
 #[cfg(test)]
 mod fuzz;
+mod item;
 pub mod method;
 pub mod percent;
 pub mod plain;
@@ -32,9 +33,10 @@ mod status;
 pub mod text;
 pub mod wire;
 
-pub use body::{Body, Item};
+pub use body::Body;
 pub use encoded::EncodedResponse;
 pub use http2::Head;
+pub use item::Item;
 pub use request::Request;
 pub use response::{CONTENT_TYPE, GRPC_ENCODING, blocking, failure, success};
 pub use source::Source;

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Buf;
 
-use super::receive::{Fault, broken};
+use super::fault::{Fault, broken};
 use super::{Connection, Event, SENT_PAYLOAD_BYTES_MAX, SHUTDOWN_PING, Shutdown};
 use crate::flood::STREAMS_PER_COST;
 use crate::frame::{self, Head, Kind, MAX_31, PAYLOAD_BYTES, Reason, flag, setting};

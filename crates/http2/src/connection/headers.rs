@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use http::{HeaderMap, StatusCode, header};
 
-use super::receive::{Fault, broken};
+use super::fault::{Fault, broken};
 use super::{Connection, Event, RECENT_MAX, Shutdown};
 use crate::Dialect;
 use crate::flood::FRAME_COST;

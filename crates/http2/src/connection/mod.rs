@@ -14,6 +14,7 @@
 //! controlled can make the connection congested. After a connection error GOAWAY is the last frame.
 
 mod control;
+mod fault;
 mod headers;
 mod receive;
 mod send;

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use bytes::{Buf, BytesMut};
 
+use super::fault::{Fault, broken};
 use super::headers::List;
 use super::{Connection, Event};
 use crate::Dialect;
@@ -12,17 +13,6 @@ use crate::frame::{self, HEAD_BYTES, Head, Kind, PREFACE, Reason, flag};
 
 /// What an empty buffer may occupy.
 const IDLE_BYTES: usize = 1_024;
-
-/// What was broken, and what ends with it.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Fault {
-    Connection(Reason, &'static [u8]),
-    Stream(u32, Reason),
-}
-
-pub(super) fn broken(reason: Reason) -> Fault {
-    Fault::Connection(reason, b"")
-}
 
 /// What was read of a frame.
 #[derive(Debug, Default)]
