@@ -100,6 +100,39 @@ async fn full_ranges_stay_within_the_limit_and_small_reads_go_on() {
     assert!(peak < LIMIT_BYTES, "{peak} bytes");
 }
 
+/// A nested transaction goes through the log like a write, and so is answered in one piece.
+#[tokio::test]
+async fn writes_that_return_all_rows_stay_within_the_limit() {
+    let (_directory, server, _client) = filled("256mib").await;
+    let mut writers = JoinSet::new();
+    for _ in 0..READERS {
+        let client = connected(&server.client).await;
+        writers.spawn(async move {
+            let nested = Request::RequestTxn(txn(all(SortOrder::None), 1));
+            let success = vec![RequestOp { request: Some(nested) }];
+            let request = TxnRequest { success, ..TxnRequest::default() };
+            let response = client.unary(&TXN, &request).await.unwrap();
+            assert!(prost::Message::encoded_len(&response) > VALUES * 500_000);
+        });
+    }
+    writers.join_all().await;
+    let peak = server.peak_memory();
+    assert!(peak < LIMIT_BYTES, "{peak} bytes");
+}
+
+/// The log in memory is cut by its bytes, too, and not only after a number of entries.
+#[tokio::test]
+async fn large_puts_stay_within_the_limit() {
+    let (_directory, server, client) = filled("256mib").await;
+    let (key, value) = (b"large".to_vec().into(), vec![b'x'; 1_500_000].into());
+    let put = PutRequest { key, value, ..PutRequest::default() };
+    for _ in 0..200 {
+        client.unary(&PUT, &put).await.unwrap();
+    }
+    let peak = server.peak_memory();
+    assert!(peak < LIMIT_BYTES, "{peak} bytes");
+}
+
 /// The read goes on for a while, and takes its memory.
 #[tokio::test]
 async fn the_limit_holds_beside_clients_that_give_up() {

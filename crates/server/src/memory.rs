@@ -4,13 +4,13 @@
 //!  limit (--memory-limit, control group) − the member itself, cached pages, index = budget
 //!   ├─ 2/8 selections: which rows an unfinished response has
 //!   ├─ 2/8 buffers:    rows that were read and wait for their client
-//!   ├─ 2/8 sorts:      working memory while a sort runs
+//!   ├─ 2/8 sorts:      working memory of a sort, or of a write that returns many rows
 //!   ├─ 1/8 snapshots
 //!   └─ 1/8 events that wait for watchers; beyond it a watcher reads history
 //! ```
 //!
 //! *Invariants.*
-//! 1. Writes, leases and short reads never wait here.
+//! 1. Leases, short reads and writes with a short response never wait here.
 //! 2. A request acquires resources in this order: selection, then sort or buffer, then a thread of
 //!    a pool. It never waits for one while it holds a later one.
 //! 3. Every queue moves, so no wait needs a timeout. A sort ends by itself, a buffer is taken back
@@ -127,6 +127,25 @@ impl Share {
         let most = *self.permits.lock() / 2 + 1;
         u32::try_from(bytes.div_ceil(UNIT_BYTES).min(most)).unwrap_or(u32::MAX)
     }
+
+    /// Waits in the queue. Asks again for less if the share shrinks meanwhile.
+    async fn acquire(&self, bytes: usize) -> Reserved {
+        loop {
+            let asked = self.permits_for(bytes);
+            let has_shrunk = async {
+                while self.permits_for(bytes) >= asked {
+                    tokio::time::sleep(RECHECK_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                // The semaphore is never closed.
+                permit = Arc::clone(&self.free).acquire_many_owned(asked) => {
+                    return Reserved(permit.ok());
+                }
+                () = has_shrunk => {}
+            }
+        }
+    }
 }
 
 /// The budget of a member.
@@ -233,41 +252,40 @@ impl Memory {
 
     /// Waits for memory. Fails only if it would not fit the limit even with an idle member.
     pub(crate) async fn reserve(&self, purpose: Purpose, bytes: usize) -> Result<Reserved, Status> {
-        let Some(share) = self.share(purpose) else { return Ok(Reserved::default()) };
         if bytes > self.left_beside(MEMORY_OWN_BYTES_MIN) {
             return Err(self.refuse(&format!("a response that takes {bytes} bytes of memory")));
         }
+        Ok(self.wait_for(purpose, bytes).await)
+    }
+
+    /// Waits for memory, for a request that must not be refused.
+    pub(crate) async fn wait_for(&self, purpose: Purpose, bytes: usize) -> Reserved {
+        let Some(share) = self.share(purpose) else { return Reserved::default() };
         if let Some(reserved) = self.try_reserve(purpose, bytes) {
-            return Ok(reserved);
+            return reserved;
         }
         let _waiting = share.waiting.enter();
         // Selections are held for as long as slow clients read. In a queue, one large request would
         // hold up the smaller ones behind it, so it joins the queue only if it keeps being passed.
-        if purpose == Purpose::Selection {
-            let (since, mut pause) = (Instant::now(), RETRY_PAUSE_MIN);
-            while since.elapsed() < self.passing_max {
-                tokio::time::sleep(pause).await;
-                if let Some(reserved) = self.try_reserve(purpose, bytes) {
-                    return Ok(reserved);
-                }
-                pause = RETRY_PAUSE_MAX.min(2 * pause);
-            }
+        if purpose == Purpose::Selection
+            && let Some(reserved) = self.retry_outside_queue(purpose, bytes).await
+        {
+            return reserved;
         }
-        loop {
-            let asked = share.permits_for(bytes);
-            let share_has_shrunk = async {
-                while share.permits_for(bytes) >= asked {
-                    tokio::time::sleep(RECHECK_INTERVAL).await;
-                }
-            };
-            tokio::select! {
-                // The semaphore is never closed.
-                permit = Arc::clone(&share.free).acquire_many_owned(asked) => {
-                    return Ok(Reserved(permit.ok()));
-                }
-                () = share_has_shrunk => {}
+        share.acquire(bytes).await
+    }
+
+    /// Tries to reserve memory for as long as other requests may pass this one.
+    async fn retry_outside_queue(&self, purpose: Purpose, bytes: usize) -> Option<Reserved> {
+        let (since, mut pause) = (Instant::now(), RETRY_PAUSE_MIN);
+        while since.elapsed() < self.passing_max {
+            tokio::time::sleep(pause).await;
+            if let Some(reserved) = self.try_reserve(purpose, bytes) {
+                return Some(reserved);
             }
+            pause = RETRY_PAUSE_MAX.min(2 * pause);
         }
+        None
     }
 
     /// Counts a refusal, and returns its status.
@@ -293,7 +311,7 @@ impl Memory {
                 self.budget_bytes() as f64,
             ),
             ("quorate_memory_budget_used_bytes", "What is in use of that.", used as f64),
-            ("quorate_memory_waiting_requests", "Reads that wait for memory.", waiting),
+            ("quorate_memory_waiting_requests", "Requests that wait for memory.", waiting),
         ] {
             page.gauge(name, help, value);
         }

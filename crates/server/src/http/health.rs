@@ -82,7 +82,7 @@ async fn read(api: &Arc<Api>) -> Result<(), String> {
             ..RangeRequest::default()
         };
         let view = reading.store.view();
-        view.range_chunk(&request, None, 1, 1, &mut |_| {}).map(drop)
+        view.short_range(&request, 1, 1, &mut |_| {}).map(drop)
     });
     match tokio::time::timeout(api.options.request_timeout, read).await {
         Err(_) => Err(Rejected::Timeout.to_string()),

@@ -22,6 +22,7 @@ mod locks;
 mod long_read;
 mod maintenance;
 mod range;
+mod returned_rows;
 mod snapshot;
 mod stats;
 mod stream;
@@ -152,7 +153,12 @@ async fn dispatch(
             range::range(&call.api, &call.caller, &request, encoding).await
         }
         Method::Put => call.write::<PutRequest>(message).await,
-        Method::DeleteRange => call.write::<DeleteRangeRequest>(message).await,
+        Method::DeleteRange => {
+            let request: DeleteRangeRequest = call.open(message).await?;
+            let reserved = returned_rows::reserve(&call.api, &request).await;
+            let response = call.api.write(&call.caller, request).await?;
+            Ok(returned_rows::encode(&call.api, response, reserved))
+        }
         Method::Txn => {
             wire::check_depth(&message)?;
             let request = call.open(message).await?;

@@ -162,18 +162,9 @@ fn first_slice(
         return Ok(None);
     }
     let mut rows = Rows::new();
-    let chunk =
-        view.range_chunk(request, None, SLICE_ROWS, SLICE_BYTES, &mut |row| rows.push(row))?;
-    // At an old revision thousands of keys may have to be counted one by one.
-    if chunk.resume.is_some() || (chunk.more && request.revision > 0) {
-        return Ok(None);
-    }
-    let count = match chunk.more {
-        true => view.count_page(request, &chunk)?,
-        false => i64::try_from(rows.count()).unwrap_or(i64::MAX),
-    };
+    let summary = view.short_range(request, SLICE_ROWS, SLICE_BYTES, &mut |row| rows.push(row))?;
     let header = api.member.header(view.revision());
-    Ok(Some(rows.finish(Some(&header), chunk.more, count)))
+    Ok(summary.map(|RangeSummary { count, more }| rows.finish(Some(&header), more, count)))
 }
 
 /// Serves a range with a stream.

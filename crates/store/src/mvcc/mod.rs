@@ -42,7 +42,6 @@ pub(crate) mod write;
 pub use compact::Swept;
 pub use hash::{HashCache, HashKv};
 pub use index::IndexSize;
-pub use pieces::{RangeChunk, Resume};
 pub use range::RangeSummary;
 pub use revision::RevKey;
 pub use row::Parts;

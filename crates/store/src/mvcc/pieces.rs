@@ -1,8 +1,6 @@
 //! Reads in key order that stop after a bounded amount of work, and estimates of that work.
 //!
-//! *Invariants.* All chunks of a read are read at one revision: ask for it, or use the same view.
-//!
-//! *Absent.* Order, filters and `count_only` in chunks. Long responses use `selection`.
+//! *Absent.* Order, filters and `count_only` in such reads. Long responses use `selection`.
 
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
@@ -11,7 +9,7 @@ use proto::etcdserverpb::range_request::SortTarget;
 use super::count;
 use super::index::{self, VISIT_MAX};
 use super::key_index::Found;
-use super::range::{Order, Plan, has_filters, make_or_strip, stored};
+use super::range::{Order, Plan, RangeSummary, has_filters, make_or_strip, stored};
 use super::view::View;
 use crate::backend::Reader;
 use crate::error::ReadError;
@@ -25,40 +23,8 @@ const BYTES_PER_KEY_COST: usize = 256;
 /// What an estimate assumes for a row whose length the index does not know.
 const UNKNOWN_ROW_BYTES: usize = 16 * 1024;
 
-/// Where a chunked read goes on.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Resume {
-    /// The first key that may be next.
-    key: Box<[u8]>,
-    /// Rows answered so far.
-    rows: i64,
-    /// The first of them, if there is a limit.
-    first: Box<[u8]>,
-}
-
-/// One chunk of a long read.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RangeChunk {
-    /// Rows given to the sink.
-    pub rows: usize,
-    /// Their bytes.
-    pub bytes: usize,
-    /// Where to go on; `None` at the end.
-    pub resume: Option<Resume>,
-    /// At the end: the limit cut rows off.
-    pub more: bool,
-    /// Then it was a page.
-    page: Option<Page>,
-}
-
-/// The keys of a read that its limit cut off.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Page {
-    first: Box<[u8]>,
-    rows: i64,
-    /// The first key behind them.
-    next: Box<[u8]>,
-}
+/// How many keys an estimate of a response's size looks at.
+const SAMPLE_KEYS: usize = 128;
 
 /// What one visit of the index brought: keys, one behind the other, and what is known of each.
 #[derive(Default)]
@@ -185,31 +151,53 @@ impl View {
         visited.ok().and(bytes)
     }
 
-    /// Answers the next piece of a read: at most `max_rows` rows, and none begun after `max_bytes`.
-    pub fn range_chunk(
+    /// Estimates the bytes of a read's rows at the newest revision, from the number of its keys and
+    /// the size of the first ones. It ignores filters, and reads no row.
+    pub fn estimate_bytes(&self, request: &RangeRequest) -> usize {
+        if request.count_only {
+            return 0;
+        }
+        let (plan, index) = (Plan::new(request, self.revision()), &self.core.index);
+        let rows_max = plan.limit.unwrap_or(usize::MAX);
+        let (mut sampled, mut bytes) = (0, 0);
+        // This fails only if a compaction has overtaken the view; the sample so far is used then.
+        let _complete = index::visit(index, &request.key, plan.end, plan.at, |key, found| {
+            bytes += match request.keys_only {
+                true => found.known_bytes(key),
+                false => found.row_bytes(key).unwrap_or(UNKNOWN_ROW_BYTES),
+            };
+            sampled += 1;
+            sampled < SAMPLE_KEYS.min(rows_max)
+        });
+        if sampled < SAMPLE_KEYS {
+            return bytes;
+        }
+        let skipped = count::skip(index, &request.key, plan.end, plan.at, rows_max);
+        (bytes / sampled).saturating_mul(skipped.map_or(sampled, |skipped| skipped.keys))
+    }
+
+    /// Answers a read in key order if it is short: at most `max_rows` rows, and none begun after
+    /// `max_bytes`. Otherwise returns `None`, and the rows given to `sink` are to be discarded.
+    pub fn short_range(
         &self,
         request: &RangeRequest,
-        resume: Option<&Resume>,
         max_rows: usize,
         max_bytes: usize,
         sink: &mut dyn FnMut(&[u8]),
-    ) -> Result<RangeChunk, ReadError> {
+    ) -> Result<Option<RangeSummary>, ReadError> {
         let plan = Plan::new(request, self.read_at(request.revision)?);
-        let answered = resume.map_or(0, |resume| resume.rows);
-        let left = plan.limit.map(|limit| limit.saturating_sub(answered as usize));
-        let wanted = max_rows.max(1).min(left.unwrap_or(usize::MAX));
-        let mut chunk = RangeChunk::default();
+        let wanted = max_rows.max(1).min(plan.limit.unwrap_or(usize::MAX));
+        let (mut sent, mut sent_bytes) = (0, 0);
         let mut rows = self.rows(&plan);
-        let mut from: Option<Box<[u8]>> = resume.map(|resume| resume.key.clone());
-        let mut first = resume.map_or_else(Box::default, |resume| resume.first.clone());
+        let mut from: Option<Box<[u8]>> = None;
         loop {
             let start = from.as_deref().unwrap_or(&request.key);
             // One key more than is wanted tells whether there are more.
-            let room = wanted.saturating_sub(chunk.rows).saturating_add(1).min(VISIT_MAX);
+            let room = wanted.saturating_sub(sent).saturating_add(1).min(VISIT_MAX);
             let mut visited = Visited::with_capacity(room);
-            let (mut bytes, mut next) = (chunk.bytes, None);
+            let (mut bytes, mut next) = (sent_bytes, None);
             index::visit(&self.core.index, start, plan.end, plan.at, |key, found| {
-                if visited.found.len() == room || (bytes >= max_bytes && bytes > chunk.bytes) {
+                if visited.found.len() == room || (bytes >= max_bytes && bytes > sent_bytes) {
                     next = Some(Box::from(key));
                     return false;
                 }
@@ -221,52 +209,24 @@ impl View {
                 rows.reader.expect(visited.found.iter().map(|(_, found)| found.modified));
             }
             for (key, found) in visited.iter() {
-                if plan.limit.is_some() && answered == 0 && chunk.rows == 0 {
-                    first = key.into();
+                // At an old revision thousands of keys may have to be counted one by one.
+                if plan.limit == Some(sent) && request.revision <= 0 {
+                    let count = sent as i64 + self.count_from(key, plan.end, plan.at)?;
+                    return Ok(Some(RangeSummary { count, more: true }));
                 }
-                let is_full = chunk.rows >= wanted || (chunk.rows > 0 && chunk.bytes >= max_bytes);
-                if is_full {
-                    return Ok(chunk.stop(first, key.into(), answered, left));
+                if sent >= wanted || (sent > 0 && sent_bytes >= max_bytes) {
+                    return Ok(None);
                 }
-                chunk.rows += 1;
-                chunk.bytes += rows.read(key, found, |row| {
+                sent += 1;
+                sent_bytes += rows.read(key, found, |row| {
                     sink(row);
                     row.len()
                 })?;
             }
             match next {
                 Some(key) => from = Some(key),
-                None => return Ok(chunk),
+                None => return Ok(Some(RangeSummary { count: sent as i64, more: false })),
             }
         }
-    }
-
-    /// How many keys the interval of a read holds whose last chunk was cut off by the limit.
-    pub fn count_page(&self, request: &RangeRequest, chunk: &RangeChunk) -> Result<i64, ReadError> {
-        let plan = Plan::new(request, self.read_at(request.revision)?);
-        match &chunk.page {
-            Some(Page { first, rows, next }) => self.count_behind(&plan, first, *rows, next),
-            None => self.count(&request.key, &request.range_end, plan.at),
-        }
-    }
-}
-
-impl RangeChunk {
-    /// The chunk is full and `key` is the next: either the limit is reached, or it goes on there.
-    fn stop(
-        mut self,
-        first: Box<[u8]>,
-        key: Box<[u8]>,
-        answered: i64,
-        left: Option<usize>,
-    ) -> Self {
-        let rows = answered + self.rows as i64;
-        if left.is_some_and(|left| self.rows >= left) {
-            self.more = true;
-            self.page = Some(Page { first, rows, next: key });
-        } else {
-            self.resume = Some(Resume { key, rows, first });
-        }
-        self
     }
 }

@@ -374,7 +374,7 @@ fn a_crash_anywhere_loses_nothing_of_the_log() {
 }
 
 #[test]
-fn chunks_of_a_read_put_together_are_the_read() {
+fn a_short_range_is_complete_or_declined() {
     arbtest(|u| {
         let mut member = Member::new(StoreOptions::default());
         let mut model = Model::new();
@@ -393,18 +393,18 @@ fn chunks_of_a_read_put_together_are_the_read() {
         let complete = ask(&view, &request).expect("readable");
         let has_more = view.has_more_rows(&request, max_rows).expect("readable");
         assert_eq!(has_more, complete.kvs.len() > max_rows);
-        let (mut kvs, mut resume) = (vec![], None);
-        let more = loop {
-            let chunk = view
-                .range_chunk(&request, resume.as_ref(), max_rows, max_bytes, &mut |row| {
-                    kvs.push(KeyValue::decode(row).expect("a row"));
-                })
-                .expect("readable");
-            assert!(chunk.rows <= max_rows);
-            let Some(next) = chunk.resume else { break chunk.more };
-            resume = Some(next);
-        };
-        assert_eq!((kvs, more), (complete.kvs, complete.more));
+        let (mut kvs, mut sizes) = (vec![], vec![]);
+        let summary = view.short_range(&request, max_rows, max_bytes, &mut |row| {
+            kvs.push(KeyValue::decode(row).expect("a row"));
+            sizes.push(row.len());
+        });
+        assert!(kvs.len() <= max_rows);
+        match summary.expect("readable") {
+            Some(RangeSummary { count, more }) => {
+                assert_eq!((kvs, count, more), (complete.kvs, complete.count, complete.more));
+            }
+            None => assert!(has_more || sizes.iter().sum::<usize>() >= max_bytes),
+        }
         Ok(())
     })
     .size_min(2_000)

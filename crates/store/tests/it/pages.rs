@@ -156,7 +156,7 @@ fn each_page_of_a_list_counts_what_was_left_at_its_revision() {
             let page = if u.arbitrary()? {
                 ask(&view, &request).expect("readable")
             } else {
-                by_chunks(&view, &request, u.int_in_range(1..=2000)?)
+                as_short_range(&view, &request)
             };
             assert_eq!((page.count, page.more), (left as i64, left > limit));
             let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(()) };
@@ -195,20 +195,14 @@ fn a_transaction_counts_what_it_has_put_between_two_pages() {
     assert_eq!(counts, [KEYS as i64 + 1, KEYS as i64 + 1]);
 }
 
-fn by_chunks(view: &View, request: &RangeRequest, rows: usize) -> RangeResponse {
-    let (mut kvs, mut resume) = (vec![], None);
-    loop {
-        let mut push = |row: &[u8]| kvs.push(KeyValue::decode(row).expect("a row"));
-        let chunk = view
-            .range_chunk(request, resume.as_ref(), rows, usize::MAX, &mut push)
-            .expect("readable");
-        if chunk.resume.is_none() {
-            let count = match chunk.more {
-                true => view.count_page(request, &chunk).expect("readable"),
-                false => kvs.len() as i64,
-            };
-            return RangeResponse { kvs, more: chunk.more, count, ..RangeResponse::default() };
+/// Reads as the server does: as a short range if the store accepts that.
+fn as_short_range(view: &View, request: &RangeRequest) -> RangeResponse {
+    let mut kvs = vec![];
+    let mut push = |row: &[u8]| kvs.push(KeyValue::decode(row).expect("a row"));
+    match view.short_range(request, usize::MAX, usize::MAX, &mut push).expect("readable") {
+        Some(store::RangeSummary { count, more }) => {
+            RangeResponse { kvs, more, count, ..RangeResponse::default() }
         }
-        resume = chunk.resume;
+        None => ask(view, request).expect("readable"),
     }
 }
