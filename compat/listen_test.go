@@ -67,7 +67,14 @@ func fetched(url string) string {
 	if err != nil || strings.HasSuffix(url, "/metrics") {
 		body = nil
 	}
-	return fmt.Sprintf("%d %s %q", p.StatusCode, p.Header.Get("Content-Type"), body)
+	return fmt.Sprintf("%d %s %q", p.StatusCode, p.Header.Get("Content-Type"), withoutDecidedVersions(body))
+}
+
+// withoutDecidedVersions cuts the versions of cluster and storage from a response to /version,
+// because etcd begins to serve before it has decided them.
+func withoutDecidedVersions(body []byte) string {
+	kept, _, _ := strings.Cut(string(body), `,"etcdcluster"`)
+	return kept
 }
 
 func asked(target string) string {

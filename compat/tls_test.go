@@ -285,9 +285,7 @@ func fetchTLS(url string, config *tls.Config) string {
 	if err != nil || strings.HasSuffix(url, "/metrics") {
 		body = nil
 	}
-	// etcd serves /version before it has decided the versions of its cluster and its storage.
-	shown, _, _ := strings.Cut(string(body), `,"etcdcluster"`)
-	return fmt.Sprintf("%s %d %s %q", p.Proto, p.StatusCode, p.Header.Get("Content-Type"), shown)
+	return fmt.Sprintf("%s %d %s %q", p.Proto, p.StatusCode, p.Header.Get("Content-Type"), withoutDecidedVersions(body))
 }
 
 // etcdctl runs the real one and tells what it printed, or that it failed.
