@@ -24,20 +24,14 @@ pub fn copy(bytes: &[u8]) -> Bytes {
 /// The same of several, one behind the other.
 pub fn concat(parts: &[&[u8]]) -> Bytes {
     let length = parts.iter().map(|part| part.len()).sum();
-    filled(length, |mut room| parts.iter().for_each(|part| room.put_slice(part)))
-}
-
-/// A buffer of `length` bytes that `fill` writes, allocated like that of [`copy`].
-pub fn filled(length: usize, fill: impl FnOnce(&mut [u8])) -> Bytes {
     if length >= BYTES_MIN
         && let Ok(mut mapping) = MmapOptions::new().len(length).populate().map_anon()
     {
-        fill(&mut mapping);
+        let mut room = &mut mapping[..];
+        parts.iter().for_each(|part| room.put_slice(part));
         return Bytes::from_owner(mapping);
     }
-    let mut bytes = vec![0; length];
-    fill(&mut bytes);
-    bytes.into()
+    parts.concat().into()
 }
 
 /// Makes many short-lived copies of one size in mappings. A few freed mappings are reused, which

@@ -36,7 +36,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use store::watch::{BATCHES_MAX, Batch, Drained, Filter, Lagging, Queue, SubscriptionId, Watched};
+use store::watch::{Batch, Drained, Filter, Lagging, Queue, SubscriptionId, Watched};
 use store::{ReadError, Shared};
 
 mod history;
@@ -72,8 +72,8 @@ struct Watcher {
     state: State,
     /// What it reads of history and is not sent yet.
     held: Held,
-    /// How many more responses from history have one revision each, as live ones do.
-    unbatched: usize,
+    /// It started at the present or has been subscribed, so its client expects small responses.
+    was_live: bool,
     /// The stream's count of slices when this watcher last began to read history.
     behind_since: u64,
     /// The first revision it asked for, 0 for whatever comes.
@@ -184,17 +184,21 @@ impl WatchStream {
 
     /// Handles one request of the client.
     pub fn handle(&mut self, request: WatchRequest) {
+        self.handle_since(request, self.shared.revision());
+    }
+
+    /// Handles a request that has waited since the store had this revision. A watcher that it
+    /// creates gets the changes made meanwhile.
+    pub fn handle_since(&mut self, request: WatchRequest, arrived: Revision) {
         match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => self.create(create),
+            Some(RequestUnion::CreateRequest(create)) => self.create(create, arrived),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(WatchId(cancel.watch_id)),
             Some(RequestUnion::ProgressRequest(_)) => self.progress(),
             None => {}
         }
     }
 
-    fn create(&mut self, request: WatchCreateRequest) {
-        let view = self.shared.view();
-        let current = view.revision();
+    fn create(&mut self, request: WatchCreateRequest, current: Revision) {
         // Copied: a watcher lives long, and its key may be a slice of a large buffer.
         let key = if request.key.is_empty() { &[0] } else { &request.key[..] };
         let key = Bytes::copy_from_slice(key);
@@ -233,7 +237,7 @@ impl WatchStream {
             watched,
             state: State::CatchingUp(from),
             held: Held::default(),
-            unbatched: 0,
+            was_live: start == Revision(0),
             behind_since: self.slices,
             start,
             progress_notify: request.progress_notify,
@@ -371,9 +375,6 @@ impl WatchStream {
     }
 
     fn deliver_all(&mut self, drained: Drained) {
-        // etcd queues a fixed number of responses, whatever their size, before it merges revisions.
-        // A client with a limit on the size of messages must not get a merged one any earlier.
-        let unbatched = BATCHES_MAX.saturating_sub(drained.batches.len());
         for batch in drained.batches {
             self.deliver(batch);
         }
@@ -383,7 +384,7 @@ impl WatchStream {
             {
                 watcher.state = State::CatchingUp(from);
                 watcher.behind_since = self.slices;
-                watcher.unbatched = unbatched;
+                watcher.was_live = true;
                 self.catching_up.insert(watch);
             }
         }

@@ -285,6 +285,46 @@ fn a_full_queue_sends_the_watcher_back_to_history() {
 }
 
 #[test]
+fn queued_events_of_any_size_survive_a_compaction() {
+    let mut member = Member::new();
+    let mut session = session(&member.shared());
+    session.handle(create(WatchCreateRequest { key: "k".into(), ..<_>::default() }));
+    for _ in 0..20 {
+        member.txn(vec![put("k", &"x".repeat(1_000_000))]);
+    }
+    member.compact(21);
+    let sizes: Vec<usize> = drain(&mut session).iter().map(|it| it.events.len()).collect();
+    assert_eq!(sizes[1..], [1; 20]);
+}
+
+#[test]
+fn a_live_watcher_that_stays_behind_gets_no_large_response() {
+    let mut member = Member::new();
+    member.shared().hub().set_event_bytes_max(0);
+    let mut session = session(&member.shared());
+    session.handle(create(WatchCreateRequest { key: "k".into(), ..<_>::default() }));
+    for _ in 0..200 {
+        member.txn(vec![put("k", &"x".repeat(100_000))]);
+    }
+    let responses = drain(&mut session);
+    assert!(responses.iter().all(|response| response.events.len() <= 10));
+    let received = responses.iter().flat_map(events).map(|event| revision(&event));
+    assert!(received.eq(2..=201));
+}
+
+#[test]
+fn a_watcher_starts_when_its_request_arrived() {
+    let mut member = Member::new();
+    let mut session = session(&member.shared());
+    let arrived = member.revision();
+    member.txn(vec![put("k", "1")]);
+    session.handle_since(create(WatchCreateRequest { key: "k".into(), ..<_>::default() }), arrived);
+    let responses = drain(&mut session);
+    assert_eq!(responses[0].revision, arrived);
+    assert_eq!(events(&responses[1]).iter().map(revision).collect::<Vec<_>>(), [2]);
+}
+
+#[test]
 fn each_of_many_watchers_receives_only_its_events() {
     const WATCHERS: usize = 10_000;
     let mut member = Member::new();

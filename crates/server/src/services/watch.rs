@@ -23,6 +23,7 @@ use tokio::time::{MissedTickBehavior, interval_at};
 
 use super::call::Call;
 use super::stream::Stream;
+use super::watch_requests::Requests;
 use super::watch_response;
 use crate::api::Api;
 use crate::auth::Caller;
@@ -112,7 +113,7 @@ async fn recheck_permissions(
 
 /// What the stream waits for.
 enum Next {
-    Request(Option<Bytes>),
+    Request(Option<Bytes>, Revision),
     Responses(Vec<Response>),
     /// There is history to read.
     Slice,
@@ -121,7 +122,7 @@ enum Next {
     Rights,
 }
 
-pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(), Status> {
+pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), Status> {
     let api = Arc::clone(&stream.call.api);
     let status = api.member.status();
     let header = (api.member.cluster_id(), api.member.id(), status.term);
@@ -131,11 +132,12 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
     let mut ticks = interval_at(tokio::time::Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut gauge = Gauge::new(&api.metrics);
-    let (mut is_open, sender) = (true, stream.sender());
+    let mut requests = Requests::new(messages);
+    let sender = stream.sender();
     let mut rights = api.rights.clone();
     let mut checked_at = api.store.auth().changes();
     loop {
-        let is_behind = session.is_behind();
+        let (is_behind, has_early) = (session.is_behind(), requests.has_early());
         let responses = poll_fn(|context| match is_behind {
             false => session.poll_responses(context.waker()),
             true => Poll::Pending,
@@ -143,13 +145,13 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
         let mut next = tokio::select! {
             biased;
             status = stream.interrupted() => return Err(canceled(status)),
-            responses = responses => {
+            responses = responses, if !has_early => {
                 Next::Responses(responses.map_err(|error| api.damage.status(error))?)
             }
-            request = requests.next(), if is_open => Next::Request(request.map_err(|status| {
-                count_broken(&api, &status);
-                canceled(status)
-            })?),
+            (request, arrived) = requests.next(&api) => {
+                let request = request.inspect_err(|status| count_broken(&api, status));
+                Next::Request(request.map_err(canceled)?, arrived)
+            }
             _ = ticks.tick() => Next::Tick,
             Ok(()) = rights.changed() => Next::Rights,
             () = sender.drained(), if is_behind => Next::Slice,
@@ -161,11 +163,8 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
         }
         match next {
             Next::Slice => {}
-            Next::Request(None) => {
-                stream.call.received_end();
-                is_open = false;
-            }
-            Next::Request(Some(message)) => {
+            Next::Request(None, _) => stream.call.received_end(),
+            Next::Request(Some(message), arrived) => {
                 stream.call.received(message.len());
                 let request: Result<WatchRequest, _> =
                     wire::decode_streamed(&message).inspect_err(|status| {
@@ -175,7 +174,7 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
                 let request = request?;
                 let call = &mut stream.call;
                 if may_create(&api, call, &request, &message, &mut session).await? {
-                    session.handle(request);
+                    session.handle_since(request, arrived);
                 }
                 gauge.set(session.watchers());
             }
@@ -196,7 +195,11 @@ pub(super) async fn run(stream: &mut Stream, mut requests: Messages) -> Result<(
                         .await;
                     checked_at = changes;
                 }
-                send_all(&api, stream, responses).await.map_err(canceled)?;
+                tokio::select! {
+                    biased;
+                    sent = send_all(&api, stream, responses) => sent.map_err(canceled)?,
+                    never = requests.receive_early(&api) => match never {},
+                }
                 gauge.set(session.watchers());
                 // A watcher that catches up must not block the executor.
                 tokio::task::yield_now().await;

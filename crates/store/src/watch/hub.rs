@@ -94,8 +94,7 @@ impl Subscription {
 
     /// Hands a batch to its stream. Without room there the watcher lags behind.
     fn offer(&self, batch: Batch, memory: &EventMemory) -> bool {
-        let has_memory = !memory.is_full() || self.queue.is_empty();
-        (has_memory && self.queue.push(batch)) || is_on(Mutant::WatchDropsWhenFull)
+        self.queue.push(batch, memory.queue_bytes_max()) || is_on(Mutant::WatchDropsWhenFull)
     }
 }
 
@@ -124,7 +123,11 @@ pub struct Hub {
 
 /// What events may take that were not sent to all of their streams, unless
 /// [`Hub::set_event_bytes_max`] says less. Streams whose clients do not read keep theirs.
-const EVENT_BYTES_MAX: usize = 256 << 20;
+const EVENT_BYTES_MAX: usize = 512 << 20;
+
+/// What one stream may queue once half of that memory is in use. Events are shared between streams;
+/// each counts them as its own.
+const SCARCE_QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// The memory of events until the last stream has sent them.
 struct EventMemory {
@@ -157,8 +160,15 @@ impl EventMemory {
         Bytes::from_owner(CountedEvent { event, memory: Arc::clone(self) })
     }
 
-    fn is_full(&self) -> bool {
-        self.is_fuller_than(1)
+    /// The bytes that one stream may queue now. As in etcd, they are usually not limited.
+    fn queue_bytes_max(&self) -> usize {
+        if !self.is_fuller_than(2) {
+            usize::MAX
+        } else if !self.is_fuller_than(1) {
+            SCARCE_QUEUE_BYTES_MAX
+        } else {
+            0
+        }
     }
 
     /// Whether more than one part of so many is in use.

@@ -28,4 +28,4 @@ mod queue;
 pub use event::{Filter, encode_event};
 pub use hub::{Behind, Hub, SubscriptionId, Watched};
 pub use matcher::Matcher;
-pub use queue::{BATCHES_MAX, Batch, Drained, Lagging, Queue};
+pub use queue::{Batch, Drained, Lagging, Queue};

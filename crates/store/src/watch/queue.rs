@@ -1,7 +1,7 @@
 //! The queue of one stream: batches that the hub has matched, and watchers that lag.
 //!
-//! *Invariants.* `batches <= BATCHES_MAX` and `bytes <= BYTES_MAX`, but a single batch always
-//! fits. `lagging` holds a watcher once at most, for the hub forgets the ones it puts there.
+//! *Invariants.* `batches <= BATCHES_MAX`, and a single batch always fits. `lagging` holds a watcher
+//! once at most, because the hub forgets the ones it puts there.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,11 +15,7 @@ use super::hub::SubscriptionId;
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, gap};
 
 /// Batches that may wait for a stream (`chanBufLen` of etcd).
-pub const BATCHES_MAX: usize = 128;
-
-/// Bytes of events that may wait for a stream. Events are shared between streams; each counts
-/// them as its own.
-const BYTES_MAX: usize = 4 << 20;
+const BATCHES_MAX: usize = 128;
 
 /// The events of one revision for one watcher.
 #[derive(Debug, Clone)]
@@ -104,16 +100,12 @@ impl Queue {
         self.state.lock().take(&self.waiting)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.state.lock().drained.batches.is_empty()
-    }
-
-    /// Adds a batch, or returns false when it is full.
-    pub(super) fn push(&self, batch: Batch) -> bool {
+    /// Adds a batch, or returns false when the queue is full or would exceed `bytes_max`.
+    pub(super) fn push(&self, batch: Batch, bytes_max: usize) -> bool {
         let bytes: usize = batch.events.iter().map(Bytes::len).sum();
         let mut state = self.state.lock();
         let waiting = state.drained.batches.len();
-        if waiting > 0 && (waiting >= BATCHES_MAX || state.bytes + bytes > BYTES_MAX) {
+        if waiting > 0 && (waiting >= BATCHES_MAX || state.bytes + bytes > bytes_max) {
             return false;
         }
         state.bytes += bytes;
@@ -154,6 +146,8 @@ mod tests {
     use super::*;
     use crate::watch::{Filter, Hub, Watched};
 
+    const BYTES_MAX: usize = 1_000;
+
     #[derive(Default)]
     struct Calls(AtomicUsize);
 
@@ -188,11 +182,11 @@ mod tests {
         let waker = Waker::from(Arc::clone(&calls));
         let called = || calls.0.load(Ordering::Relaxed);
         queue.drain(&waker);
-        assert!(queue.push(batch(1)) && queue.push(batch(1)));
+        assert!(queue.push(batch(1), BYTES_MAX) && queue.push(batch(1), BYTES_MAX));
         assert_eq!(called(), 1);
         assert_eq!(queue.drain(&waker).batches.len(), 2);
         assert_eq!(queue.take().batches.len(), 0);
-        queue.push(batch(1));
+        queue.push(batch(1), BYTES_MAX);
         assert_eq!(called(), 2, "also after a drain that found something");
     }
 
@@ -201,7 +195,11 @@ mod tests {
         let waiting = Waiting::default();
         let waits = || waiting.load(Ordering::Relaxed);
         let (one, other) = (Queue::new(Arc::clone(&waiting)), Queue::new(Arc::clone(&waiting)));
-        assert!(one.push(batch(1)) && one.push(batch(1)) && other.push(batch(1)));
+        assert!(
+            one.push(batch(1), BYTES_MAX)
+                && one.push(batch(1), BYTES_MAX)
+                && other.push(batch(1), BYTES_MAX)
+        );
         assert_eq!(waits(), 3);
         one.take();
         assert_eq!(waits(), 1);
@@ -212,10 +210,10 @@ mod tests {
     #[test]
     fn number_and_bytes_are_bounded_but_one_always_fits() {
         let queue = Queue::default();
-        assert!(queue.push(batch(2 * BYTES_MAX)));
-        assert!(!queue.push(batch(0)));
+        assert!(queue.push(batch(2 * BYTES_MAX), BYTES_MAX));
+        assert!(!queue.push(batch(0), BYTES_MAX));
         queue.take();
-        assert!((0..BATCHES_MAX).all(|_| queue.push(batch(1))));
-        assert!(!queue.push(batch(1)));
+        assert!((0..BATCHES_MAX).all(|_| queue.push(batch(1), BYTES_MAX)));
+        assert!(!queue.push(batch(1), BYTES_MAX));
     }
 }

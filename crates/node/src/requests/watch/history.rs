@@ -5,7 +5,8 @@
 //!  otherwise:  a scan of all revisions ─────┴─► events, held ─► a response, when it is full
 //! ```
 //!
-//! *Invariants.* Responses are cut as etcd cuts them, however the slices were read.
+//! *Invariants.* Responses are cut as etcd cuts them, however the slices were read. Only a watcher
+//! that was live gets smaller ones.
 
 use std::sync::Arc;
 
@@ -21,6 +22,10 @@ use super::{State, WatchStream, Watcher, push};
 /// Revisions in one response of a watcher that catches up (`watchBatchMaxRevs` of etcd).
 const CATCH_UP_REVISIONS_MAX: usize = 1000;
 
+/// A watcher that was live gets several revisions in one response only up to this size. etcd might
+/// have sent them one by one, and clients refuse messages of more than 4 MiB by default.
+const WAS_LIVE_BYTES_MAX: usize = 1 << 20;
+
 /// The response that a watcher's slices of history fill.
 #[derive(Default)]
 pub(super) struct Held {
@@ -28,6 +33,9 @@ pub(super) struct Held {
     /// Revisions that concern its keys, filtered out or not; the last of them.
     revisions: usize,
     last: Revision,
+    /// The bytes of the events, and the position of the first event of the last revision.
+    bytes: usize,
+    last_start: usize,
 }
 
 /// How far a watcher has read the history.
@@ -156,17 +164,25 @@ impl WatchStream {
 
     /// Keeps a change for the watcher's next response, which goes out when it is full.
     fn hold(&mut self, (id, revision, event): Found, current: Revision) {
-        let Some(Watcher { held, unbatched, .. }) = self.watchers.get(&id) else { return };
-        let revisions_max = if *unbatched > 0 { 1 } else { CATCH_UP_REVISIONS_MAX };
-        if revision > held.last && held.revisions >= revisions_max {
+        let Some(Watcher { held, .. }) = self.watchers.get(&id) else { return };
+        if revision > held.last && held.revisions >= CATCH_UP_REVISIONS_MAX {
             self.send_held(id, current);
         }
-        let Some(Watcher { held, .. }) = self.watchers.get_mut(&id) else { return };
+        let Some(Watcher { held, was_live, .. }) = self.watchers.get_mut(&id) else { return };
         if revision > held.last {
             held.revisions += 1;
-            held.last = revision;
+            (held.last, held.last_start) = (revision, held.events.len());
         }
+        held.bytes += event.as_ref().map_or(0, Event::len);
         held.events.extend(event);
+        if *was_live && held.bytes > WAS_LIVE_BYTES_MAX && held.last_start > 0 {
+            // The revisions before this one go out without it.
+            let events = held.events.split_off(held.last_start);
+            self.send_held(id, current);
+            let Some(Watcher { held, .. }) = self.watchers.get_mut(&id) else { return };
+            let bytes = events.iter().map(Event::len).sum();
+            *held = Held { events, revisions: 1, last: revision, bytes, last_start: 0 };
+        }
     }
 
     fn send_held(&mut self, id: WatchId, current: Revision) {
@@ -174,7 +190,6 @@ impl WatchStream {
         let Held { events, .. } = std::mem::take(&mut watcher.held);
         if !events.is_empty() {
             watcher.was_busy = true;
-            watcher.unbatched = watcher.unbatched.saturating_sub(1);
             let response = Response { events, ..Response::new(id, current) };
             push(&mut self.out, response, watcher.fragment, &self.limits);
         }
