@@ -100,7 +100,7 @@ async fn full_ranges_stay_within_the_limit_and_small_reads_go_on() {
     assert!(peak < LIMIT_BYTES, "{peak} bytes");
 }
 
-/// A nested transaction goes through the log like a write, and so is answered in one piece.
+/// A nested transaction goes through the log like a write.
 #[tokio::test]
 async fn writes_that_return_all_rows_stay_within_the_limit() {
     let (_directory, server, _client) = filled("256mib").await;

@@ -118,6 +118,7 @@ impl MemberConfig {
             server_version: SERVER_VERSION,
             token_ttl: self.token_ttl,
             omits_foreign_ranges: true,
+            defers_long_rows: true,
             serves_v2: self.serves_v2,
             join: restore::at_once,
         };

@@ -4,13 +4,13 @@
 //!  limit (--memory-limit, control group) − the member itself, cached pages, index = budget
 //!   ├─ 2/8 selections: which rows an unfinished response has
 //!   ├─ 2/8 buffers:    rows that were read and wait for their client
-//!   ├─ 2/8 sorts:      working memory of a sort, or of a write that returns many rows
+//!   ├─ 2/8 sorts:      working memory while a sort runs
 //!   ├─ 1/8 snapshots
 //!   └─ 1/8 events that wait for watchers; beyond it a watcher reads history
 //! ```
 //!
 //! *Invariants.*
-//! 1. Leases, short reads and writes with a short response never wait here.
+//! 1. Writes, leases and short reads never wait for a selection or a sort.
 //! 2. A request acquires resources in this order: selection, then sort or buffer, then a thread of
 //!    a pool. It never waits for one while it holds a later one.
 //! 3. Every queue moves, so no wait needs a timeout. A sort ends by itself, a buffer is taken back
@@ -255,14 +255,9 @@ impl Memory {
         if bytes > self.left_beside(MEMORY_OWN_BYTES_MIN) {
             return Err(self.refuse(&format!("a response that takes {bytes} bytes of memory")));
         }
-        Ok(self.wait_for(purpose, bytes).await)
-    }
-
-    /// Waits for memory, for a request that must not be refused.
-    pub(crate) async fn wait_for(&self, purpose: Purpose, bytes: usize) -> Reserved {
-        let Some(share) = self.share(purpose) else { return Reserved::default() };
+        let Some(share) = self.share(purpose) else { return Ok(Reserved::default()) };
         if let Some(reserved) = self.try_reserve(purpose, bytes) {
-            return reserved;
+            return Ok(reserved);
         }
         let _waiting = share.waiting.enter();
         // Selections are held for as long as slow clients read. In a queue, one large request would
@@ -270,9 +265,9 @@ impl Memory {
         if purpose == Purpose::Selection
             && let Some(reserved) = self.retry_outside_queue(purpose, bytes).await
         {
-            return reserved;
+            return Ok(reserved);
         }
-        share.acquire(bytes).await
+        Ok(share.acquire(bytes).await)
     }
 
     /// Tries to reserve memory for as long as other requests may pass this one.
@@ -311,7 +306,7 @@ impl Memory {
                 self.budget_bytes() as f64,
             ),
             ("quorate_memory_budget_used_bytes", "What is in use of that.", used as f64),
-            ("quorate_memory_waiting_requests", "Requests that wait for memory.", waiting),
+            ("quorate_memory_waiting_requests", "Reads that wait for memory.", waiting),
         ] {
             page.gauge(name, help, value);
         }

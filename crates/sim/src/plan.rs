@@ -67,6 +67,7 @@ impl Settings {
             learners_max: 1,
             // All answers are computed everywhere, so that they can be compared.
             omits_foreign_ranges: false,
+            defers_long_rows: false,
             serves_v2: false,
             ..StoreOptions::default()
         }

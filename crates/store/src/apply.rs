@@ -16,6 +16,7 @@
 //! *Contract.* `server/etcdserver/apply` and `apply` of `server/etcdserver/server.go` of etcd
 //! v3.7.
 
+use std::convert::identity;
 use std::sync::Arc;
 
 use base::mutant::{Mutant, is_on};
@@ -39,6 +40,7 @@ use crate::error::{ApplyError, ConfChangeError, Fatal};
 use crate::lease::LeaseError;
 use crate::legacy;
 use crate::membership::{Downgrade, InvalidEntry, Member};
+use crate::mvcc::deferred::{DeferredRows, Deferring};
 use crate::mvcc::row::bodies;
 use crate::mvcc::txn::TxnError;
 use crate::mvcc::write::Writer;
@@ -105,6 +107,8 @@ pub enum Response {
     DeleteRange(DeleteRangeResponse),
     /// To a transaction.
     Txn(TxnResponse),
+    /// To a delete or a transaction, without the rows that are read when it is sent.
+    Deferred(Box<(Self, DeferredRows)>),
     /// To a compaction.
     Compaction(CompactionResponse),
     /// To a lease's grant.
@@ -131,6 +135,7 @@ impl Response {
             Self::Range(_) => "range",
             Self::DeleteRange(_) => "delete range",
             Self::Txn(_) => "transaction",
+            Self::Deferred(_) => "write that returns many rows",
             Self::Compaction(_) => "compaction",
             Self::LeaseGrant(_) => "lease grant",
             Self::LeaseRevoke(_) => "lease revocation",
@@ -404,12 +409,14 @@ impl Store {
             return outcome(index, self.write(|writer| writer.put(put)), Response::Put);
         }
         if let Some(delete) = &request.delete_range {
-            let result = self.write(|writer| writer.delete_range(delete));
-            return outcome(index, result, Response::DeleteRange);
+            let run =
+                |writer: &mut Writer<'_>| writer.delete_range(delete).map(Response::DeleteRange);
+            return outcome(index, self.write_with_rows(run), identity);
         }
         if let Some(txn) = &request.txn {
             let has_caller = self.has_caller(applied.request);
-            return outcome(index, self.write(|writer| writer.txn(txn, has_caller)), Response::Txn);
+            let run = |writer: &mut Writer<'_>| writer.txn(txn, has_caller).map(Response::Txn);
+            return outcome(index, self.write_with_rows(run), identity);
         }
         if let Some(compaction) = &request.compaction {
             return Ok(self.compact(compaction, applied));
@@ -454,6 +461,25 @@ impl Store {
         let changes = writer.into_changes();
         self.publish_changes(&changes);
         Ok(answer)
+    }
+
+    /// Runs a transaction that may return many rows.
+    fn write_with_rows(
+        &mut self,
+        run: impl FnOnce(&mut Writer<'_>) -> Result<Response, TxnError>,
+    ) -> Result<Response, TxnError> {
+        let (before, mut deferring) = (self.view.revision(), None);
+        let defers = self.options.defers_long_rows;
+        let response = self.write(|writer| {
+            writer.deferring = defers.then(Deferring::default);
+            let response = run(writer);
+            deferring = writer.deferring.take();
+            response
+        })?;
+        Ok(match deferring.and_then(|deferring| deferring.finish(before, &self.view)) {
+            Some(rows) => Response::Deferred(Box::new((response, rows))),
+            None => response,
+        })
     }
 
     fn header(&self) -> Option<ResponseHeader> {

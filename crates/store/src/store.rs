@@ -60,6 +60,8 @@ pub struct StoreOptions {
     /// Whether transactions that another member proposed leave out what their ranges find: no
     /// caller waits for it here.
     pub omits_foreign_ranges: bool,
+    /// Whether a write that returns many rows is answered with [`crate::Response::Deferred`].
+    pub defers_long_rows: bool,
     /// Whether the v2 API is served: then the keys that an older etcd has for it are migrated.
     pub serves_v2: bool,
     /// Reads a database and builds the index of its keys, at the same time where there are threads.
@@ -77,6 +79,7 @@ impl Default for StoreOptions {
             server_version: base::etcd::LINE,
             token_ttl: base::limits::TOKEN_TTL_DEFAULT,
             omits_foreign_ranges: false,
+            defers_long_rows: false,
             serves_v2: false,
             join: in_turn,
         }

@@ -22,10 +22,10 @@ use tonic::{Code, Status};
 use super::client::Begun;
 use super::{Client, Member, finishes};
 
-const LIMIT: u64 = 256 << 20;
+pub(super) const LIMIT: u64 = 256 << 20;
 
 /// One thread for each pool, and buffers for about two pieces.
-fn tiny() -> Capacities {
+pub(super) fn tiny() -> Capacities {
     Capacities {
         executors: 1,
         read_threads: 1,
@@ -39,7 +39,12 @@ fn tiny() -> Capacities {
 
 /// Writes keys in a shuffled order, with values of up to `value_bytes_max`. Returns them in the
 /// order of their keys.
-async fn fill(client: &Client, keys: usize, value_bytes_max: u64, seed: u64) -> Vec<KeyValue> {
+pub(super) async fn fill(
+    client: &Client,
+    keys: usize,
+    value_bytes_max: u64,
+    seed: u64,
+) -> Vec<KeyValue> {
     let (mut rng, mut rows) = (Rng::new(seed), Vec::new());
     for number in 0..keys {
         let key = format!("k{:05}", number * 7919 % keys);

@@ -3,6 +3,7 @@
 mod client;
 mod library;
 mod long_reads;
+mod long_writes;
 
 use std::path::Path;
 use std::time::Duration;

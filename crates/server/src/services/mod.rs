@@ -22,12 +22,12 @@ mod locks;
 mod long_read;
 mod maintenance;
 mod range;
-mod returned_rows;
 mod snapshot;
 mod stats;
 mod stream;
 mod txn;
 mod watch;
+mod watch_requests;
 mod watch_response;
 
 use std::cell::Cell;
@@ -155,9 +155,8 @@ async fn dispatch(
         Method::Put => call.write::<PutRequest>(message).await,
         Method::DeleteRange => {
             let request: DeleteRangeRequest = call.open(message).await?;
-            let reserved = returned_rows::reserve(&call.api, &request).await;
-            let response = call.api.write(&call.caller, request).await?;
-            Ok(returned_rows::encode(&call.api, response, reserved))
+            let response = call.api.carry_out(&call.caller, Box::new(request)).await?;
+            long_read::written::encode::<DeleteRangeRequest>(&call.api, response, encoding)
         }
         Method::Txn => {
             wire::check_depth(&message)?;

@@ -16,7 +16,6 @@ use telemetry::trace::slow;
 
 use super::long_read::{self, Query, txn_ranges};
 use super::range::{short_bytes_max, with_newest_view};
-use super::returned_rows;
 use super::stats::ResponseCounts;
 use crate::api::Api;
 use crate::auth::Caller;
@@ -30,9 +29,8 @@ pub(super) async fn txn(
 ) -> Result<EncodedResponse, Status> {
     let way = api.plan(&request).await?;
     if way == Way::Propose {
-        let reserved = returned_rows::reserve(api, &request).await;
         let response = api.carry_out_planned(caller, Box::new(request)).await?;
-        return Ok(returned_rows::encode(api, api.answer::<TxnRequest>(response)?, reserved));
+        return long_read::written::encode::<TxnRequest>(api, response, encoding);
     }
     let asked = Instant::now();
     let result = read_planned(api, caller, &request, way, encoding).await;

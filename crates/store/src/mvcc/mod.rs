@@ -20,6 +20,7 @@ pub mod revision;
 mod chunk;
 pub(crate) mod compact;
 mod count;
+pub(crate) mod deferred;
 mod groups;
 mod hash;
 pub(crate) mod index;
@@ -40,6 +41,7 @@ mod view;
 pub(crate) mod write;
 
 pub use compact::Swept;
+pub use deferred::DeferredRows;
 pub use hash::{HashCache, HashKv};
 pub use index::IndexSize;
 pub use range::RangeSummary;

@@ -23,9 +23,6 @@ const BYTES_PER_KEY_COST: usize = 256;
 /// What an estimate assumes for a row whose length the index does not know.
 const UNKNOWN_ROW_BYTES: usize = 16 * 1024;
 
-/// How many keys an estimate of a response's size looks at.
-const SAMPLE_KEYS: usize = 128;
-
 /// What one visit of the index brought: keys, one behind the other, and what is known of each.
 #[derive(Default)]
 struct Visited {
@@ -149,31 +146,6 @@ impl View {
             true
         });
         visited.ok().and(bytes)
-    }
-
-    /// Estimates the bytes of a read's rows at the newest revision, from the number of its keys and
-    /// the size of the first ones. It ignores filters, and reads no row.
-    pub fn estimate_bytes(&self, request: &RangeRequest) -> usize {
-        if request.count_only {
-            return 0;
-        }
-        let (plan, index) = (Plan::new(request, self.revision()), &self.core.index);
-        let rows_max = plan.limit.unwrap_or(usize::MAX);
-        let (mut sampled, mut bytes) = (0, 0);
-        // This fails only if a compaction has overtaken the view; the sample so far is used then.
-        let _complete = index::visit(index, &request.key, plan.end, plan.at, |key, found| {
-            bytes += match request.keys_only {
-                true => found.known_bytes(key),
-                false => found.row_bytes(key).unwrap_or(UNKNOWN_ROW_BYTES),
-            };
-            sampled += 1;
-            sampled < SAMPLE_KEYS.min(rows_max)
-        });
-        if sampled < SAMPLE_KEYS {
-            return bytes;
-        }
-        let skipped = count::skip(index, &request.key, plan.end, plan.at, rows_max);
-        (bytes / sampled).saturating_mul(skipped.map_or(sampled, |skipped| skipped.keys))
     }
 
     /// Answers a read in key order if it is short: at most `max_rows` rows, and none begun after

@@ -44,7 +44,7 @@ pub struct Allowance {
 }
 
 /// The rows of a response to a range, in their order.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Selection {
     /// For each row either its revision, as the difference from the previous row's, or the row.
     entries: Vec<u8>,
@@ -192,6 +192,11 @@ pub struct RowSource {
 }
 
 impl RowSource {
+    /// Also keeps the rows that exist at this revision.
+    pub(super) fn needing(self, revision: Revision) -> Self {
+        Self { oldest: self.oldest.min(revision), ..self }
+    }
+
     /// Switches to a newer view, which releases the pages and the memory of the older one. Returns
     /// false if a compaction has removed rows from the newer view; the source then stays as it is.
     pub fn follow(&mut self, view: &View) -> bool {

@@ -12,11 +12,12 @@ use base::{LeaseId, Revision};
 use bytes::Bytes;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
-    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeResponse, TxnRequest,
-    TxnResponse, response_op::Response,
+    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    TxnRequest, TxnResponse, response_op::Response,
 };
 use proto::mvccpb::KeyValue;
 
+use super::deferred::Deferring;
 use super::index::{self, End};
 use super::key_index::{Found, Payload};
 use super::revision::RevKey;
@@ -35,6 +36,8 @@ pub(crate) struct Writer<'a> {
     table: &'a Memtable,
     changes: Vec<Change>,
     has_caller: bool,
+    /// Set if long lists of rows are left out of the response.
+    pub(crate) deferring: Option<Deferring>,
     /// What is done in the pass under way, and in those before it.
     pass: Counts,
     counts: Counts,
@@ -44,7 +47,16 @@ impl<'a> Writer<'a> {
     /// A transaction on top of `before`; its rows go to `table`.
     pub(crate) fn new(before: &'a View, lessor: &'a Lessor, table: &'a Memtable) -> Self {
         let (pass, counts) = (Counts::default(), Counts::default());
-        Self { before, lessor, table, changes: Vec::new(), has_caller: true, pass, counts }
+        Self {
+            before,
+            lessor,
+            table,
+            changes: Vec::new(),
+            has_caller: true,
+            deferring: None,
+            pass,
+            counts,
+        }
     }
 
     /// The changes, in order. Empty when there is no new revision.
@@ -177,7 +189,7 @@ impl<'a> Writer<'a> {
         })
         .map_err(ReadError::from)?;
         let mut prev_kvs = Vec::new();
-        if request.prev_kv {
+        if !self.defers_previous(request)? && request.prev_kv {
             let mut reader = self.before.tables.reader();
             prev_kvs.reserve_exact(doomed.len());
             for &(_, at) in &doomed {
@@ -191,6 +203,34 @@ impl<'a> Writer<'a> {
         }
         let header = Some(header(self.revision()));
         Ok(DeleteRangeResponse { header, deleted: doomed.len() as i64, prev_kvs })
+    }
+
+    /// Counts a deletion, and returns whether its previous values are left out of the response.
+    fn defers_previous(&mut self, request: &DeleteRangeRequest) -> Result<bool, ReadError> {
+        let view = self.view();
+        let Some(deferring) = &mut self.deferring else { return Ok(false) };
+        let rows = request.prev_kv.then(|| RangeRequest {
+            key: request.key.clone(),
+            range_end: request.range_end.clone(),
+            ..RangeRequest::default()
+        });
+        Ok(deferring.operation(&view, rows.as_ref())?.is_some())
+    }
+
+    /// A range inside a transaction.
+    fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
+        if !self.has_caller {
+            return Ok(RangeResponse::default());
+        }
+        let view = self.view();
+        if let Some(deferring) = &mut self.deferring
+            && let Some(rows) = deferring.operation(&view, Some(request))?
+        {
+            let (header, summary) = (Some(header(view.revision())), rows.summary);
+            let (more, count) = (summary.more, summary.count);
+            return Ok(RangeResponse { header, kvs: Vec::new(), more, count });
+        }
+        txn::range_response(&view, request)
     }
 
     /// Deletes a key that is attached to a lease, if it exists.
@@ -236,10 +276,7 @@ impl<'a> Writer<'a> {
             responses.push(match &op.request {
                 Some(Request::RequestRange(range)) => {
                     self.pass.ranges += 1;
-                    response(Response::ResponseRange(match self.has_caller {
-                        true => txn::range_response(&self.view(), range)?,
-                        false => RangeResponse::default(),
-                    }))
+                    response(Response::ResponseRange(self.range(range)?))
                 }
                 Some(Request::RequestPut(put)) => {
                     self.pass.ranges += u64::from(txn::wants_previous(put));

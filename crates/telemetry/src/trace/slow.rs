@@ -75,6 +75,9 @@ pub fn log_apply(applied: &Applied, entry: &Entry, took: Duration, expected: Dur
         Ok(Response::LeaseGrant(response)) => size(&|| response.encoded_len()),
         Ok(Response::LeaseRevoke(response)) => size(&|| response.encoded_len()),
         Ok(Response::Alarm(response)) => size(&|| response.encoded_len()),
+        Ok(Response::Deferred(deferred)) => {
+            size(&|| deferred.1.selections.iter().map(|(_, rows)| rows.delimited_bytes).sum())
+        }
         Ok(Response::LeaseCheckpoint | Response::Auth(_) | Response::V2(_) | Response::Empty)
         | Err(_) => String::new(),
     };

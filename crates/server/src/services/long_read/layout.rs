@@ -16,19 +16,24 @@ use grpc::blocks::BLOCK_BYTES;
 use grpc::encoded::{self, framed_len};
 use grpc::{PREFIX, wire};
 use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::etcdserverpb::{ResponseHeader, TxnResponse};
 use store::{Cursor, ReadError, RowSource, Selection, View};
 
-enum Part {
+/// The number of the field `RangeResponse.kvs`.
+const KVS: u32 = 2;
+
+pub(in crate::services) enum Part {
     Literal(Bytes),
-    Rows(Selection),
+    /// The elements of the field with this number.
+    Rows(u32, Arc<Selection>),
 }
 
 impl Part {
-    fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         match self {
             Self::Literal(bytes) => bytes.len(),
-            Self::Rows(selection) => rows_len(selection),
+            Self::Rows(_, selection) => rows_len(selection),
         }
     }
 }
@@ -73,15 +78,15 @@ impl Layout {
         let parts = enclose(&[], Some(header), rows);
         let literals = parts.iter().filter_map(|part| match part {
             Part::Literal(bytes) => Some(&bytes[..]),
-            Part::Rows(_) => None,
+            Part::Rows(..) => None,
         });
         let outline = literals.collect::<Vec<_>>().concat().into();
-        Self::framed(view, outline, parts.into())
+        Self::in_view(view, outline, parts.into())
     }
 
     /// A `RangeStreamResponse`.
     pub(super) fn chunk(view: &View, header: Option<&ResponseHeader>, rows: Selection) -> Self {
-        Self::framed(view, Bytes::new(), enclose(&encoded::IN_STREAM, header, rows).into())
+        Self::in_view(view, Bytes::new(), enclose(&encoded::IN_STREAM, header, rows).into())
     }
 
     /// A `TxnResponse` with a range response for each selection.
@@ -96,15 +101,20 @@ impl Layout {
         let inner = ResponseHeader { revision: header.revision, ..ResponseHeader::default() };
         let mut parts = vec![Part::Literal(outline.clone())];
         parts.extend(ranges.into_iter().flat_map(|it| enclose(&encoded::IN_TXN, Some(&inner), it)));
-        Self::framed(view, outline, parts)
+        Self::in_view(view, outline, parts)
     }
 
-    fn framed(view: &View, outline: Bytes, mut parts: Vec<Part>) -> Self {
+    fn in_view(view: &View, outline: Bytes, parts: Vec<Part>) -> Self {
+        let source = view.row_source(selections(&parts));
+        Self::framed(outline, parts, source)
+    }
+
+    /// Any message that consists of these parts.
+    pub(super) fn framed(outline: Bytes, mut parts: Vec<Part>, source: RowSource) -> Self {
         let message_bytes = parts.iter().map(Part::len).sum();
         let mut prefix = Vec::with_capacity(PREFIX);
         wire::put_prefix(&mut prefix, 0, message_bytes);
         parts.insert(0, Part::Literal(prefix.into()));
-        let source = view.row_source(selections(&parts));
         Self { parts: parts.into(), len: PREFIX + message_bytes, outline, source }
     }
 
@@ -155,10 +165,11 @@ impl Layout {
         {
             match content {
                 Part::Literal(literal) => writer.write(literal),
-                Part::Rows(selection) => {
+                Part::Rows(field, selection) => {
                     self.source.read(selection, cursor, &mut |row, behind| {
                         frame.clear();
-                        encoded::put_row_frame(&mut frame, row.len());
+                        encode_key(*field, WireType::LengthDelimited, &mut frame);
+                        encode_varint(row.len() as u64, &mut frame);
                         writer.write(&frame);
                         writer.write(row);
                         writer.reach(part, behind);
@@ -178,15 +189,20 @@ impl Layout {
 fn selections(parts: &[Part]) -> impl Iterator<Item = &Selection> {
     parts.iter().filter_map(|part| match part {
         Part::Literal(_) => None,
-        Part::Rows(selection) => Some(selection),
+        Part::Rows(_, selection) => Some(&**selection),
     })
 }
 
 /// The parts of a `RangeResponse` inside the fields `outer`.
-fn enclose(outer: &[u32], header: Option<&ResponseHeader>, rows: Selection) -> [Part; 3] {
+pub(super) fn enclose(
+    outer: &[u32],
+    header: Option<&ResponseHeader>,
+    rows: impl Into<Arc<Selection>>,
+) -> [Part; 3] {
+    let rows: Arc<Selection> = rows.into();
     let tail = encoded::range_tail(rows.summary.more, rows.summary.count);
     let (head, _) = encoded::range_head(outer, header, rows_len(&rows) + tail.len());
-    [Part::Literal(head.into()), Part::Rows(rows), Part::Literal(tail)]
+    [Part::Literal(head.into()), Part::Rows(KVS, rows), Part::Literal(tail)]
 }
 
 /// Cuts the wanted bytes of a response into blocks.

@@ -13,6 +13,7 @@
 
 mod layout;
 mod transfer;
+pub(super) mod written;
 
 use std::sync::Arc;
 

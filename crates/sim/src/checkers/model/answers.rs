@@ -36,6 +36,7 @@ pub fn header_revision(response: &Response) -> Option<Revision> {
         Response::LeaseRevoke(response) => response.header,
         Response::Alarm(_)
         | Response::LeaseCheckpoint
+        | Response::Deferred(_)
         | Response::Auth(_)
         | Response::V2(_)
         | Response::Empty => None,

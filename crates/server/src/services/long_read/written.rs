@@ -1,0 +1,120 @@
+//! Responses to writes that return many rows: ranges in a transaction that goes through the log,
+//! and the previous values of deleted keys.
+//!
+//! *Invariants.* A write never waits for memory here, and is never refused: it has taken effect.
+
+use std::iter::Peekable;
+use std::sync::Arc;
+
+use grpc::wire::Encoding;
+use grpc::{EncodedResponse, Status, encoded};
+use node::requests::plan::Entry;
+use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
+use proto::etcdserverpb::response_op::Response as Op;
+use proto::etcdserverpb::{DeleteRangeResponse, ResponseOp, TxnResponse};
+use store::{DeferredRows, Response, Selection};
+
+use super::layout::{self, Layout, Part};
+use super::transfer;
+use crate::api::Api;
+use crate::memory::Purpose;
+
+/// Field numbers: `TxnResponse.responses`, the cases of `ResponseOp`, and
+/// `DeleteRangeResponse.prev_kvs`.
+const RESPONSES: u32 = 3;
+const RESPONSE_DELETE_RANGE: u32 = 3;
+const RESPONSE_TXN: u32 = 4;
+const PREV_KVS: u32 = 3;
+
+/// A response that may lack rows.
+pub(in crate::services) trait WithRows: Message {
+    /// Its encoding, with the rows that `missing` has for it.
+    fn parts(self, missing: &mut Missing) -> Vec<Part>;
+}
+
+/// The selections that have not been placed yet.
+pub(in crate::services) struct Missing {
+    selections: Peekable<std::vec::IntoIter<(usize, Arc<Selection>)>>,
+    /// The number of the next range or deletion.
+    operation: usize,
+}
+
+impl Missing {
+    /// The rows of the next range or deletion, if they were left out.
+    fn next_operation(&mut self) -> Option<Arc<Selection>> {
+        self.operation += 1;
+        let found = self.selections.next_if(|(operation, _)| operation + 1 == self.operation);
+        found.map(|(_, selection)| selection)
+    }
+}
+
+/// Encodes the response to a write of kind `E`.
+pub(in crate::services) fn encode<E>(
+    api: &Arc<Api>,
+    response: Response,
+    encoding: Encoding,
+) -> Result<EncodedResponse, Status>
+where
+    E: Entry<Response: WithRows>,
+{
+    let Response::Deferred(deferred) = response else {
+        return api.answer::<E>(response).map(|response| EncodedResponse::of(&response));
+    };
+    let (response, DeferredRows { selections, source }) = *deferred;
+    let response = api.answer::<E>(response)?;
+    let outline = response.encode_to_vec().into();
+    let mut missing = Missing { selections: selections.into_iter().peekable(), operation: 0 };
+    let layout = Layout::framed(outline, response.parts(&mut missing), source);
+    let reserved = api.memory.try_reserve(Purpose::Selection, layout.memory_bytes());
+    Ok(transfer::start(api, layout, reserved.unwrap_or_default(), encoding))
+}
+
+impl WithRows for DeleteRangeResponse {
+    fn parts(self, missing: &mut Missing) -> Vec<Part> {
+        let rows = missing.next_operation().map(|rows| Part::Rows(PREV_KVS, rows));
+        [literal(&self)].into_iter().chain(rows).collect()
+    }
+}
+
+impl WithRows for TxnResponse {
+    fn parts(mut self, missing: &mut Missing) -> Vec<Part> {
+        let responses = std::mem::take(&mut self.responses);
+        let mut parts = vec![literal(&self)];
+        for op in responses {
+            let content = match op.response {
+                Some(Op::ResponseRange(range)) => match missing.next_operation() {
+                    Some(rows) => {
+                        parts.extend(layout::enclose(
+                            &encoded::IN_TXN,
+                            range.header.as_ref(),
+                            rows,
+                        ));
+                        continue;
+                    }
+                    None => vec![literal(&ResponseOp { response: Some(Op::ResponseRange(range)) })],
+                },
+                Some(Op::ResponseDeleteRange(delete)) => {
+                    field(RESPONSE_DELETE_RANGE, delete.parts(missing))
+                }
+                Some(Op::ResponseTxn(nested)) => field(RESPONSE_TXN, nested.parts(missing)),
+                response => vec![literal(&ResponseOp { response })],
+            };
+            parts.extend(field(RESPONSES, content));
+        }
+        parts
+    }
+}
+
+fn literal(message: &impl Message) -> Part {
+    Part::Literal(message.encode_to_vec().into())
+}
+
+/// Makes the parts of a message a field of another message.
+fn field(number: u32, mut parts: Vec<Part>) -> Vec<Part> {
+    let mut head = Vec::new();
+    encode_key(number, WireType::LengthDelimited, &mut head);
+    encode_varint(parts.iter().map(Part::len).sum::<usize>() as u64, &mut head);
+    parts.insert(0, Part::Literal(head.into()));
+    parts
+}

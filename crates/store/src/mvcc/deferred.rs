@@ -1,0 +1,80 @@
+//! Rows that a write returns, but that are read only when its response is sent.
+//!
+//! A range in a transaction, or a deletion that asks for the previous values, may return gigabytes.
+//! The apply thread then only selects the rows, and leaves them out of the response message.
+//!
+//! *Invariants.* A single key is never deferred, so locks and the usual compare-and-swap get a
+//! complete message.
+
+use std::fmt;
+use std::sync::Arc;
+
+use base::Revision;
+use proto::etcdserverpb::RangeRequest;
+
+use super::selection::{Allowance, RowSource, Selection};
+use super::view::View;
+use crate::error::ReadError;
+
+/// Rows of up to this size are put into the response at once.
+const IMMEDIATE_BYTES_MAX: usize = 32 * 1024;
+
+/// The rows that a write has left out so far.
+#[derive(Debug, Default)]
+pub(crate) struct Deferring {
+    /// The ranges and deletions that have been executed.
+    operations: usize,
+    selections: Vec<(usize, Arc<Selection>)>,
+}
+
+impl Deferring {
+    /// Counts a range or a deletion. Returns the selection of `rows` if they are left out.
+    pub(super) fn operation(
+        &mut self,
+        view: &View,
+        rows: Option<&RangeRequest>,
+    ) -> Result<Option<&Selection>, ReadError> {
+        self.operations += 1;
+        let is_multiple = |rows: &&RangeRequest| !rows.range_end.is_empty() && !rows.count_only;
+        let Some(rows) = rows.filter(is_multiple) else { return Ok(None) };
+        let selection = view.select(rows, &mut Allowance { bytes: usize::MAX, inline_bytes: 0 })?;
+        if selection.delimited_bytes <= IMMEDIATE_BYTES_MAX {
+            return Ok(None);
+        }
+        self.selections.push((self.operations - 1, Arc::new(selection)));
+        Ok(self.selections.last().map(|(_, selection)| &**selection))
+    }
+
+    /// Pins the rows. The write has led from revision `before` to `view`.
+    pub(crate) fn finish(self, before: Revision, view: &View) -> Option<DeferredRows> {
+        if self.selections.is_empty() {
+            return None;
+        }
+        let selected = self.selections.iter().map(|(_, selection)| &**selection);
+        // A compaction at the write's own revision removes the rows that it has replaced.
+        let source = view.row_source(selected).needing(before);
+        Some(DeferredRows { selections: self.selections, source })
+    }
+}
+
+/// The rows that are missing from the response to a write.
+#[derive(Clone)]
+pub struct DeferredRows {
+    /// Each with the number of its operation. Ranges and deletions are counted from 0 in the order
+    /// of the response, including those in nested transactions.
+    pub selections: Vec<(usize, Arc<Selection>)>,
+    /// Where the rows are read.
+    pub source: RowSource,
+}
+
+impl fmt::Debug for DeferredRows {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.selections.fmt(formatter)
+    }
+}
+
+impl PartialEq for DeferredRows {
+    fn eq(&self, other: &Self) -> bool {
+        self.selections == other.selections
+    }
+}
