@@ -233,7 +233,7 @@ fn show(applied: Applied) -> Done {
         }
         Ok(Response::Auth(answer)) => out.push(format!("{answer:?}")),
         Ok(Response::V2(outcome)) => out.push(format!("{outcome:?}")),
-        Ok(Response::LeaseCheckpoint | Response::Empty) => {}
+        Ok(Response::LeaseCheckpoint | Response::Deferred(_) | Response::Empty) => {}
     }
     if let Some(changed) = applied.conf_change {
         if let Some(error) = changed.refused {
