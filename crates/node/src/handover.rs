@@ -1,15 +1,10 @@
-//! Leadership transfers: on request, when the member stops, when its own disk does not respond, or
-//! when its database is damaged.
-//!
-//! A leader whose disk stalls still sends heartbeats, so no other member campaigns; but it applies
-//! nothing and answers no client. So it hands over to the member that has most of its log. Time is
-//! counted in ticks that this member saw pass: a process that was suspended is not a stalled disk.
+//! Leadership transfers: on request, when the member stops, or when its database is damaged.
 //!
 //! *Invariants.* One transfer at a time; each is bounded by an election timeout, after which raft
 //! gives it up.
 //!
 //! *Contract.* `MoveLeader`, `TryTransferLeadershipOnShutdown` of `server/etcdserver/server.go` of
-//! etcd v3.7. The stalled disk is ours.
+//! etcd v3.7.
 
 use std::time::Duration;
 
@@ -22,10 +17,6 @@ use crate::requests::Rejected;
 
 /// Callers that may wait for a transfer.
 const TRANSFERS_MAX: usize = 64;
-
-/// Election timeouts without a report of the log worker, while one is due, after which a leader
-/// takes its disk for stalled.
-const STALLED_ELECTIONS: u32 = 1;
 
 struct Transfer {
     ticket: Ticket,
@@ -99,40 +90,6 @@ pub(crate) fn hand_over(raft: &mut Raft, connected: &[MemberId]) -> bool {
     let Some(to) = others.next().copied() else { return false };
     raft.transfer_leader(to);
     true
-}
-
-/// Detects a log worker that does not respond.
-#[derive(Default)]
-pub(crate) struct Stall {
-    /// Ticks without a report while one was due.
-    ticks: u32,
-    /// Reports so far, at the last tick.
-    reports: u64,
-    /// How often this member handed over because of it.
-    pub(crate) handed_over: u64,
-}
-
-impl Stall {
-    /// A tick has passed. When the disk of a leader does not answer, hands over.
-    pub(crate) fn tick(
-        &mut self,
-        raft: &mut Raft,
-        reports: u64,
-        is_due: bool,
-        election_ticks: u32,
-    ) {
-        if !is_due || reports != self.reports {
-            (self.ticks, self.reports) = (0, reports);
-            return;
-        }
-        self.ticks = self.ticks.saturating_add(1);
-        if self.ticks < STALLED_ELECTIONS * election_ticks {
-            return;
-        }
-        // When nothing comes of it, the next attempt is an election timeout later.
-        self.ticks = 0;
-        self.handed_over += u64::from(hand_over_to_best(raft));
-    }
 }
 
 /// Begins to hand over to the member that has most of the log, of those that respond. False when

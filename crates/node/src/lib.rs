@@ -27,6 +27,7 @@ pub mod node;
 mod placement;
 mod reads;
 pub mod requests;
+mod stall;
 mod state;
 
 pub use commits::CommitPace;

@@ -36,13 +36,14 @@ use raft::{Raft, Role};
 
 use crate::commits::{CommitPace, Commits};
 use crate::effect::{Completion, Effects, LogEffect};
-use crate::handover::{Stall, Transfers};
+use crate::handover::Transfers;
 use crate::held::{Held, Proposal};
 use crate::input::{CommitReceipt, Finder, Input, Ticket};
 use crate::leader::{Own, OwnProposals};
 use crate::placement::Placement;
 use crate::reads::{Reads, Rounds};
 use crate::requests::Rejected;
+use crate::stall::Stall;
 use crate::state::State;
 use ending::Ending;
 use proposals::Postponed;
@@ -227,7 +228,7 @@ impl Node {
             next_purge: now + PURGE_INTERVAL,
             logging: VecDeque::new(),
             logged: 0,
-            stall: Stall::default(),
+            stall: Stall::new(config.heartbeat, config.election_ticks),
             placement: Placement::new(election, now),
             written_commit: synced_commit,
             synced_commit,
@@ -359,9 +360,8 @@ impl Node {
         if matches!(self.ending, Ending::Draining | Ending::Stopped) {
             return;
         }
-        let ticks = self.config.election_ticks;
         let is_due = self.config.hands_over && !self.logging.is_empty();
-        self.stall.tick(&mut self.raft, self.logged, is_due, ticks);
+        self.stall.tick(&mut self.raft, &self.placement, (self.logged, is_due), self.now);
         self.raft.tick();
     }
 
@@ -407,7 +407,10 @@ impl Node {
                     let (from, index) = (MemberId(message.from()), LogIndex(message.index()));
                     self.placement.acknowledged(from, index, self.now);
                 }
-                MessageType::MsgTimeoutNow => self.placement.rest(self.now),
+                MessageType::MsgTimeoutNow => {
+                    self.placement.rest(self.now);
+                    self.stall.back_off(self.now);
+                }
                 _ => {}
             }
             // A message that is refused is dropped, as if the network had lost it.

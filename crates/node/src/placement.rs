@@ -12,6 +12,8 @@
 //! 1. Only a voter that reports round trips of its own is chosen: no member of etcd does.
 //! 2. No member hands over for this reason within [`REST`] of having done so, or of having been
 //!    handed leadership.
+//! 3. A leader that was handed leadership, perhaps by an operator, keeps it until its delay has
+//!    become [`TIMES_SHORTER`] times what it was then.
 //!
 //! *Absent.* Measuring: round trips come as an input. Only how long a follower needs for an append
 //! is measured here.
@@ -89,6 +91,8 @@ pub(crate) struct Placement {
     committed: LogIndex,
     /// Until when leadership is not given away.
     rests_until: Moment,
+    /// The first delay that this leader measured, if it was handed leadership.
+    accepted_delay: Option<Duration>,
     /// What was done, until that is taken.
     pub(crate) relocated: Option<Relocation>,
 }
@@ -101,6 +105,7 @@ impl Placement {
             better: BTreeMap::new(),
             committed: LogIndex(0),
             rests_until: now,
+            accepted_delay: None,
             relocated: None,
         }
     }
@@ -110,6 +115,7 @@ impl Placement {
         self.followers.clear();
         self.better.clear();
         self.committed = LogIndex(0);
+        self.accepted_delay = None;
     }
 
     /// Leadership moves, by whoever's wish.
@@ -135,6 +141,14 @@ impl Placement {
         }
     }
 
+    /// How long a follower has taken lately to acknowledge an append, or is taking now.
+    pub(crate) fn ack_time(&self, id: MemberId, now: Moment) -> Duration {
+        self.followers.get(&id).map_or(Duration::ZERO, |follower| {
+            let waits = follower.waiting.map_or(Duration::ZERO, |(_, left)| now - left);
+            follower.took.unwrap_or_default().max(waits)
+        })
+    }
+
     /// Judges the round trips of all members, this one included, and hands over when another one
     /// has been better placed for long enough.
     pub(crate) fn judge(&mut self, raft: &mut Raft, reports: &[RoundTrips], now: Moment) {
@@ -156,7 +170,13 @@ impl Placement {
         for one in &found {
             self.better.entry(one.to).or_insert(Better { since: now, reports: 0 }).reports += 1;
         }
-        if now < self.rests_until || raft.transferee().is_some() {
+        if now < self.rests_until {
+            self.accepted_delay = self.accepted_delay.or(delay);
+            return;
+        }
+        let is_accepted =
+            self.accepted_delay.zip(delay).is_some_and(|(then, here)| here < then * TIMES_SHORTER);
+        if is_accepted || raft.transferee().is_some() {
             return;
         }
         let is_lasting = |one: &&Relocation| {
@@ -188,13 +208,9 @@ impl Placement {
         if !raft.tracker().progress(report.from).is_some_and(has_all) {
             return None;
         }
-        let took = self.followers.get(&report.from).map_or(Duration::ZERO, |follower| {
-            let waits = follower.waiting.map_or(Duration::ZERO, |(_, left)| now - left);
-            follower.took.unwrap_or_default().max(waits)
-        });
         let way = own?.to.get(&report.from)?;
         // What is not the way is its disk, or its processor.
-        let itself = took.saturating_sub(*way);
+        let itself = self.ack_time(report.from, now).saturating_sub(*way);
         Some(quorum_delay(raft, report)? + itself)
     }
 }

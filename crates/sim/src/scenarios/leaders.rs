@@ -26,6 +26,19 @@ pub(super) const ALL: &[Scenario] = &[
         run: stalled_leader,
     },
     Scenario {
+        name: "a leader stays when all disks are slow",
+        about: "With slow shared storage each leader handed over to the next, and almost no \
+                request was served.",
+        issue: None,
+        run: all_disks_slow,
+    },
+    Scenario {
+        name: "a leader that an operator chose stays although its disk is slow",
+        about: "A member with a slow disk gave leadership back right after `move-leader`.",
+        issue: None,
+        run: chosen_leader_is_slow,
+    },
+    Scenario {
         name: "a member that hands leadership over or drains does not spin",
         about: "A member that was told to stop while its disk was slow took all the time of a \
                 core until it had ended, because what was due lay in the past and was not done.",
@@ -77,6 +90,49 @@ fn stalled_leader(seed: u64) -> Report {
         let given = world.coverage.count(Mark::HandedOver);
         ensure(given == 1, || format!("it gave leadership away {given} times"))?;
         world.finish()
+    })
+}
+
+/// Writes one key after another, each while the disks of `slow` take `delay`. Every write must
+/// succeed, and `leader` must keep its leadership.
+fn write_slowly(
+    world: &mut World,
+    leader: MemberId,
+    slow: &[MemberId],
+    delay: Duration,
+) -> Result<(), Failure> {
+    for round in 0..20 {
+        slow.iter().for_each(|id| world.stall(*id, delay));
+        let put = world.send_call(leader, crate::clients::steps::put("slow", &round.to_string()));
+        World::revision_of(&world.outcome_of(put)?)?;
+    }
+    let (given, leads) = (world.coverage.count(Mark::HandedOver), world.leader());
+    ensure(given == 0 && leads == Some(leader), || format!("{given} transfers; {leads:?} leads"))?;
+    world.finish()
+}
+
+fn all_disks_slow(seed: u64) -> Report {
+    each(
+        seed,
+        [(3, 1_200), (3, 4_000), (5, 2_000)],
+        |(founders, _)| Plan::quiet(seed, *founders),
+        |world, (_, millis)| {
+            let (leader, all) = (world.until_led()?, world.ids());
+            world.rest()?;
+            write_slowly(world, leader, &all, Duration::from_millis(*millis))
+        },
+    )
+}
+
+fn chosen_leader_is_slow(seed: u64) -> Report {
+    super::once(seed, 3, |world| {
+        let former = world.until_led()?;
+        world.rest()?;
+        let chosen = world.follower()?;
+        world.transfer(chosen)?;
+        another_serves(world, former)?;
+        world.rest()?;
+        write_slowly(world, chosen, &[chosen], Duration::from_millis(1_500))
     })
 }
 

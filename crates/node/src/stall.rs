@@ -1,0 +1,115 @@
+//! Transfers leadership away from a leader whose disk has stalled while the others' disks work.
+//!
+//! Such a leader still sends heartbeats, so no other member campaigns, but it applies nothing and
+//! answers no client. Time is counted in ticks that this member saw pass, so that a suspended
+//! process is not mistaken for a stalled disk.
+//!
+//! *Invariants.*
+//! 1. A transfer needs evidence that it helps: a quorum without this member has stored entries
+//!    that this member has not, and did so [`TIMES_FASTER`] times faster.
+//! 2. Each recent transfer from or to this member doubles the stall that it tolerates.
+//!
+//! *Contract.* None; see decision 007.
+
+use std::time::Duration;
+
+use base::{MemberId, Moment};
+use raft::Raft;
+use raft::quorum::Majority;
+
+use crate::handover::hand_over;
+use crate::placement::Placement;
+
+/// Equal disks can differ by a factor of two, when a write has to wait for the previous one.
+const TIMES_FASTER: u32 = 3;
+
+/// The tolerated stall is one election timeout, doubled at most this often.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// How long after the last transfer the tolerated stall is one election timeout again.
+const BACKOFF_RESET: Duration = Duration::from_secs(300);
+
+/// Detects a log worker that does not respond.
+pub(crate) struct Stall {
+    heartbeat: Duration,
+    election_ticks: u32,
+    /// Ticks without a report while one was due.
+    ticks: u32,
+    /// Reports so far, at the last tick.
+    reports: u64,
+    /// Recent transfers, and when they are forgotten.
+    doublings: u32,
+    reset_at: Moment,
+    /// How often this member handed over because of a stall.
+    pub(crate) handed_over: u64,
+}
+
+impl Stall {
+    pub(crate) fn new(heartbeat: Duration, election_ticks: u32) -> Self {
+        Self {
+            heartbeat,
+            election_ticks,
+            ticks: 0,
+            reports: 0,
+            doublings: 0,
+            reset_at: Moment::default(),
+            handed_over: 0,
+        }
+    }
+
+    /// Notes that leadership is transferred from or to this member.
+    pub(crate) fn back_off(&mut self, now: Moment) {
+        self.doublings = DOUBLINGS_MAX.min(self.doublings_at(now) + 1);
+        (self.ticks, self.reset_at) = (0, now + BACKOFF_RESET);
+    }
+
+    fn doublings_at(&self, now: Moment) -> u32 {
+        if now < self.reset_at { self.doublings } else { 0 }
+    }
+
+    /// Counts a tick. The log worker has made `reports` reports, and may owe another one.
+    pub(crate) fn tick(
+        &mut self,
+        raft: &mut Raft,
+        placement: &Placement,
+        (reports, is_due): (u64, bool),
+        now: Moment,
+    ) {
+        if !is_due || reports != self.reports {
+            (self.ticks, self.reports) = (0, reports);
+            return;
+        }
+        self.ticks = self.ticks.saturating_add(1);
+        if self.ticks < self.election_ticks << self.doublings_at(now) {
+            return;
+        }
+        let ack_time_max = self.heartbeat * self.ticks / TIMES_FASTER;
+        let faster = faster_members(raft, |id| placement.ack_time(id, now) <= ack_time_max);
+        if is_quorum(raft, &faster) && hand_over(raft, &faster) {
+            self.handed_over += 1;
+            self.back_off(now);
+        }
+    }
+}
+
+/// The members that have stored more of the log than this one and are fast; longest log first.
+fn faster_members(raft: &Raft, is_fast: impl Fn(MemberId) -> bool) -> Vec<MemberId> {
+    let Some(own) = raft.tracker().progress(raft.id()) else { return Vec::new() };
+    let mut ahead: Vec<_> = raft
+        .tracker()
+        .members()
+        .filter(|(id, other)| other.matched > own.matched && other.recent_active && is_fast(*id))
+        .map(|(id, other)| (other.matched, id))
+        .collect();
+    ahead.sort_unstable_by(|one, two| two.cmp(one));
+    ahead.into_iter().map(|(_, id)| id).collect()
+}
+
+fn is_quorum(raft: &Raft, members: &[MemberId]) -> bool {
+    let is_majority = |voters: &Majority| {
+        let present = voters.0.iter().filter(|id| members.contains(id)).count();
+        voters.0.is_empty() || present > voters.0.len() / 2
+    };
+    let voters = &raft.tracker().configuration().voters;
+    is_majority(&voters.incoming) && is_majority(&voters.outgoing)
+}
