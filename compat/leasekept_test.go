@@ -15,17 +15,18 @@ import (
 )
 
 const (
-	keptTTL = 60 // seconds
-	// What a new leader may add to a lease: half a second for slow answers, and the election timeout if it
-	// restarts it; and the second that a time to live is rounded by.
-	keptExtra = 3 * time.Second
+	checkpointGate = "--feature-gates=LeaseCheckpoint=true"
+	keptTTL        = 60 // seconds
+	// What a new leader may add to a lease: the time since the last checkpoint (a tenth of the TTL), an election
+	// timeout for each of the two changes, and rounding.
+	keptExtra = 12 * time.Second
 )
 
-// TestLeaseKept changes the leader twice, the second time with a kill: a lease that nobody renews keeps what is
-// left of it, one that was renewed gets all of its time again.
+// TestLeaseKept changes the leader twice, the second time with a kill. With lease checkpoints, a lease that nobody
+// renews keeps what is left of it, and one that was renewed gets all of its time again.
 func TestLeaseKept(t *testing.T) {
 	t.Parallel()
-	c := harness.LaunchCluster(t, false, mix("QQQ").kinds())
+	c := harness.LaunchCluster(t, false, mix("QQQ").kinds(), checkpointGate)
 	client := c.Client()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -39,7 +40,7 @@ func TestLeaseKept(t *testing.T) {
 	}
 	renewed, _, _ := grant()
 	left, asked, told := grant()
-	time.Sleep(7 * time.Second)
+	time.Sleep(19 * time.Second)
 	next := c.Others(c.WaitLeader())[0]
 	c.MoveLeader(next)
 	time.Sleep(3 * time.Second)
@@ -67,12 +68,38 @@ func TestLeaseKept(t *testing.T) {
 	}
 }
 
-// TestLeaseBesideEtcd has an etcd renew a lease, of which it tells no other member: the next leader must not end it
-// early. And what our leader tells of a late client must not shorten a lease that an etcd renews.
+// TestLeaseRestarts compares the default: a new leader gives every lease its full time.
+func TestLeaseRestarts(t *testing.T) {
+	t.Parallel()
+	for _, products := range []mix{"EEE", "QQQ"} {
+		t.Run(string(products), func(t *testing.T) {
+			t.Parallel()
+			c := harness.LaunchCluster(t, false, products.kinds())
+			client := c.Client()
+			granted, err := client.Grant(t.Context(), keptTTL)
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(8 * time.Second)
+			moved := time.Now()
+			c.MoveLeader(c.Others(c.WaitLeader())[0])
+			left, err := client.TimeToLive(t.Context(), granted.ID)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if least := keptTTL - time.Since(moved).Seconds() - 1; float64(left.TTL) < least {
+				t.Errorf("%d s are left, less than %.0f", left.TTL, least)
+			}
+		})
+	}
+}
+
+// TestLeaseBesideEtcd moves leadership between the products while a client renews late. No checkpoint of Quorate may
+// shorten a lease that etcd has renewed since.
 func TestLeaseBesideEtcd(t *testing.T) {
 	t.Parallel()
 	const ttl = 9
-	c := harness.LaunchCluster(t, false, mix("QQE").kinds())
+	c := harness.LaunchCluster(t, false, mix("QQE").kinds(), checkpointGate)
 	ours, etcd := c.Members[0], c.Members[2]
 	client := c.Client()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -94,9 +94,9 @@ mutants! {
     GrantOverLease => "grant-over-lease",
     /// Leases are revoked a second before they expire.
     ExpireEarly => "expire-early",
-    /// Other members count the time of a lease although it was renewed.
-    CountRenewedLease => "count-renewed-lease",
-    /// A new leader restarts every lease, whatever is left of it.
+    /// A renewal is answered although its lease has a checkpoint.
+    RenewalKeepsCheckpoint => "renewal-keeps-checkpoint",
+    /// A leader writes no checkpoints, so the next one restarts every lease.
     RestartLeases => "restart-leases",
     /// A key that is deleted stays attached to its lease.
     DeleteKeepsLease => "delete-keeps-lease",

@@ -305,9 +305,9 @@ impl Member {
         self.0.transport.as_ref().map(Transport::client)
     }
 
-    /// Passes the versions of other members to the node, and whether one of them is an etcd.
-    pub fn report_versions(&self, versions: Vec<(MemberId, Option<String>)>, includes_etcd: bool) {
-        self.0.links.inbox.push(Input::MemberVersions { versions, includes_etcd });
+    /// Passes the versions of other members to the node.
+    pub fn report_versions(&self, versions: Vec<(MemberId, Option<String>)>) {
+        self.0.links.inbox.push(Input::MemberVersions { versions });
     }
 
     /// Notifies the node that renewals of leases wait for the log.

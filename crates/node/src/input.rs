@@ -101,10 +101,8 @@ pub enum Input {
         /// `major.minor.patch` each; `None` for a member that did not respond. This member need not
         /// be there.
         versions: Vec<(MemberId, Option<String>)>,
-        /// One that responded is an etcd, not a Quorate.
-        includes_etcd: bool,
     },
-    /// Renewals wait for the log to tell of them: [`store::lease::RenewError::Unrecorded`].
+    /// Renewals wait for the log: [`store::lease::RenewError::Checkpointed`].
     LeasesRenewed,
     /// The round trips that this member and others have measured. Wanted while this member leads,
     /// as the versions are.

@@ -1,15 +1,15 @@
 //! What a member proposes by itself: its name and addresses when it has started; as leader the
-//! version of the cluster, the revocation of expired leases, and what others are to know of them.
+//! version of the cluster, the revocation of expired leases, and checkpoints of leases.
 //!
 //! *Invariants.*
 //! 1. At most one proposal of the attributes and one of the version is under way, and at most
 //!    [`REVOKES_MAX`] revocations; each is given up after the request timeout and may be proposed
 //!    again, because proposing twice does no harm.
-//! 2. At most one entry with records of leases is under way: the next one may contradict it. It is
+//! 2. At most one entry with lease checkpoints is under way: the next one may contradict it. It is
 //!    never given up while this member leads, since its own log has it.
 //!
-//! *Absent.* Asking other members for their versions: they come as an input. What records mean:
-//! `store::lease`.
+//! *Absent.* Asking other members for their versions: they come as an input. Which checkpoints are
+//! due: `store::lease`.
 //!
 //! *Contract.* `publishV3`, `monitorClusterVersions`, `monitorDowngrade`, `revokeExpiredLeases` of
 //! `server/etcdserver/server.go`, etcd v3.7.
@@ -51,8 +51,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The same while more are due than one look brings.
 const EXPIRY_INTERVAL_BUSY: Duration = Duration::from_millis(1);
 
-/// Leases in one entry of records: it is applied in less than a millisecond.
-const RECORDS_MAX: usize = 1_000;
+/// Leases in one entry of checkpoints: it is applied in less than a millisecond.
+const CHECKPOINTS_MAX: usize = 1_000;
 
 /// How often a leader decides whether the cluster's version changes. It needs the versions of all
 /// members before.
@@ -101,10 +101,8 @@ pub(crate) struct OwnProposals {
     next_expiry: Moment,
     /// When revocations were proposed last.
     revoked: Moment,
-    /// The entry with records of leases that is under way.
-    recording: Option<RequestId>,
-    /// Whether others make use of such records, until the lessor is told.
-    has_readers: Option<bool>,
+    /// The entry with lease checkpoints that is under way.
+    checkpointing: Option<RequestId>,
     is_primary: bool,
     /// Own requests that are applied, and how long each took; not taken yet.
     done: Vec<(Operation, Duration)>,
@@ -126,8 +124,7 @@ impl OwnProposals {
             expired: VecDeque::new(),
             next_expiry: Moment::default(),
             revoked: Moment::default(),
-            recording: None,
-            has_readers: None,
+            checkpointing: None,
             is_primary: false,
             done: Vec::new(),
         }
@@ -157,14 +154,8 @@ impl OwnProposals {
         self.is_primary.then(|| next_lease.min(self.next_version))
     }
 
-    /// Notes the members' versions, and whether one of them is an etcd, for the next decisions if
-    /// this member leads.
-    pub(crate) fn note_versions(
-        &mut self,
-        versions: Vec<(MemberId, Option<String>)>,
-        includes_etcd: bool,
-    ) {
-        self.has_readers = Some(!includes_etcd && !versions.is_empty());
+    /// Notes the members' versions, for the next decision if this member leads.
+    pub(crate) fn note_versions(&mut self, versions: Vec<(MemberId, Option<String>)>) {
         let parse = |version: Option<String>| version.as_deref().and_then(Version::parse);
         self.member_versions =
             Some(versions.into_iter().map(|(id, version)| (id, parse(version))).collect());
@@ -175,7 +166,7 @@ impl OwnProposals {
         if let Some(until) = self.revokes.remove(&id) {
             self.note(Operation::LeaseRevoke, until, now);
         }
-        self.recording.take_if(|recording| *recording == id);
+        self.checkpointing.take_if(|checkpointing| *checkpointing == id);
         if let Some(version) = self.version.take_if(|asked| asked.id == id) {
             self.note(version.operation, version.until, now);
         }
@@ -189,7 +180,7 @@ impl OwnProposals {
 
     /// A proposal did not get into the log.
     pub(crate) fn dropped(&mut self, id: RequestId) {
-        self.recording.take_if(|recording| *recording == id);
+        self.checkpointing.take_if(|checkpointing| *checkpointing == id);
     }
 
     /// Appends what is to be proposed now. `beside_others`: clients' proposals go to the log at the
@@ -217,7 +208,6 @@ impl OwnProposals {
             self.next_version = now + VERSIONS_INTERVAL;
             if members() == [self.own.member] {
                 self.member_versions = Some(BTreeMap::new());
-                self.has_readers = Some(false);
             }
         }
         if let Some(member_versions) = self.member_versions.take()
@@ -225,17 +215,12 @@ impl OwnProposals {
         {
             self.decide_version(now, &members(), member_versions, state, proposals);
         }
-        let mut is_due = now >= self.next_expiry;
-        if let Some(has_readers) = self.has_readers.take() {
-            state.track_leases(has_readers);
-            is_due = true;
-        }
         self.look_for_expired(now, state);
         if beside_others || now >= self.revoked + REVOKE_WAIT {
             self.revoke_expired(now, state, proposals);
         }
-        if self.recording.is_none() && (is_due || state.has_lease_records()) {
-            self.record_leases(now, state, proposals);
+        if self.checkpointing.is_none() && state.has_lease_checkpoints(now) {
+            self.checkpoint_leases(now, state, proposals);
         }
     }
 
@@ -246,7 +231,7 @@ impl OwnProposals {
         self.is_primary = leads;
         self.expired.clear();
         self.revokes.clear();
-        (self.version, self.recording) = (None, None);
+        (self.version, self.checkpointing) = (None, None);
         if leads {
             // Earlier versions were requested before this member led.
             state.promote(now, self.own.extend);
@@ -340,18 +325,18 @@ impl OwnProposals {
         }
     }
 
-    fn record_leases(
+    fn checkpoint_leases(
         &mut self,
         now: Moment,
         state: &dyn State,
         proposals: &mut Vec<(RequestId, Bytes)>,
     ) {
-        let records = state.lease_records(now, RECORDS_MAX);
-        if !records.is_empty() {
+        let due = state.lease_checkpoints(now, CHECKPOINTS_MAX);
+        if !due.is_empty() {
             let (id, data) = self.request(|request| {
-                request.lease_checkpoint = Some(lease::records(records));
+                request.lease_checkpoint = Some(lease::checkpoints(due));
             });
-            self.recording = Some(id);
+            self.checkpointing = Some(id);
             proposals.push((id, data));
         }
     }

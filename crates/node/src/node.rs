@@ -304,9 +304,7 @@ impl Node {
             Input::Unreachable { member } => self.raft.report_unreachable(member),
             Input::SnapshotSent { member, ok } => self.snapshot_sent(member, ok),
             Input::SnapshotReceived { message } => self.snapshot_received(*message),
-            Input::MemberVersions { versions, includes_etcd } => {
-                self.own_proposals.note_versions(versions, includes_etcd);
-            }
+            Input::MemberVersions { versions } => self.own_proposals.note_versions(versions),
             // What is due is proposed with the next effects.
             Input::LeasesRenewed => {}
             Input::RoundTrips(reports) => {

@@ -15,13 +15,10 @@ pub trait State: Send {
     fn downgrade(&self) -> store::Downgrade;
     /// Leases whose time is over, at most `max` of them. Each is named again only after a while.
     fn expired_leases(&self, now: Moment, max: usize) -> Expired;
-    /// Whether a lease waits for the log to tell of its time.
-    fn has_lease_records(&self) -> bool;
-    /// What the log is to tell of leases, at most `max` of them: ids and times. It is named again
-    /// until it is applied.
-    fn lease_records(&self, now: Moment, max: usize) -> Vec<(LeaseId, i64)>;
-    /// Whether other members make use of such records.
-    fn track_leases(&self, is_useful: bool);
+    /// Whether a renewal waits for the log, or checkpoints of leases are due.
+    fn has_lease_checkpoints(&self, now: Moment) -> bool;
+    /// The checkpoints to propose, at most `max` of them: ids and remaining seconds.
+    fn lease_checkpoints(&self, now: Moment, max: usize) -> Vec<(LeaseId, i64)>;
     /// The revision of users and roles, while authentication is on.
     fn auth_revision(&self) -> Option<u64>;
     /// This member leads: it watches over leases, all of which live at least `extend` more.
@@ -43,16 +40,12 @@ impl State for Arc<store::Shared> {
         self.lessor().expired(now, max)
     }
 
-    fn has_lease_records(&self) -> bool {
-        self.lessor().has_records()
+    fn has_lease_checkpoints(&self, now: Moment) -> bool {
+        self.lessor().has_due_checkpoints(now)
     }
 
-    fn lease_records(&self, now: Moment, max: usize) -> Vec<(LeaseId, i64)> {
-        self.lessor().records(now, max)
-    }
-
-    fn track_leases(&self, is_useful: bool) {
-        self.lessor().track(is_useful);
+    fn lease_checkpoints(&self, now: Moment, max: usize) -> Vec<(LeaseId, i64)> {
+        self.lessor().due_checkpoints(now, max)
     }
 
     fn auth_revision(&self) -> Option<u64> {

@@ -82,12 +82,11 @@ pub(crate) async fn ask_versions(member: Member) {
         let others = others(&member);
         let reported = peers::versions(&client, &others, member.request_timeout()).await;
         let responses = || reported.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
-        let includes_etcd = responses().any(|(_, it)| it.quorate == 0);
         member.report_round_trips(responses().map(|(id, it)| (id, it.round_trips())));
         let versions = reported
             .into_iter()
             .map(|(id, versions)| (id, versions.map(|versions| versions.server)));
-        member.report_versions(versions.collect(), includes_etcd);
+        member.report_versions(versions.collect());
     }
 }
 

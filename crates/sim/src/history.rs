@@ -157,11 +157,6 @@ pub struct History {
     pub streams: Vec<Stream>,
     /// Keepalives, in the order of their answers.
     pub keep_alives: Vec<KeepAlive>,
-    /// When a primary was last asked to renew a lease, whether or not the answer arrived.
-    pub renewed: BTreeMap<LeaseId, Moment>,
-    /// When something went wrong, or a member started or installed a snapshot: all but a change of
-    /// the leader. Ascending.
-    pub disturbances: Vec<Moment>,
     /// The observer's part.
     pub log: Log,
     /// The bounds of clock errors.

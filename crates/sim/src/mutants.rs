@@ -51,7 +51,7 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::RenewWithoutTime, 20),
     (Mutant::GrantOverLease, 20),
     (Mutant::ExpireEarly, 20),
-    (Mutant::CountRenewedLease, 20),
+    (Mutant::RenewalKeepsCheckpoint, 20),
     (Mutant::RestartLeases, 20),
     (Mutant::DeleteKeepsLease, 20),
     (Mutant::RevokeLeavesRow, 20),
@@ -86,8 +86,8 @@ const SCENARIOS: &[(Mutant, &str)] = &[
     (Mutant::ChangeAfterSnapshot, "a snapshot's members count, not older changes"),
     (Mutant::AloneBeforeApplied, "a member left alone has what the removed one answered"),
     (Mutant::StopAwaitsElection, "a member alone ends at once when it is told to"),
-    (Mutant::CountRenewedLease, "leases keep their time when the leader changes"),
-    (Mutant::RestartLeases, "leases keep their time when the leader changes"),
+    (Mutant::RenewalKeepsCheckpoint, "a lease outlives a long loss of the quorum"),
+    (Mutant::RestartLeases, "with checkpoints, leases keep their time when the leader changes"),
 ];
 
 /// The result of a hunt.
@@ -150,7 +150,8 @@ mod tests {
         assert_eq!(run::run(FIRST_SEED, false).failure, None);
         let seeds = FIRST_SEED..FIRST_SEED + 3;
         let drawn = [Mutant::ForgetVote, Mutant::ForwardTwice, Mutant::RevokeLeavesRow];
-        let hunted = [Mutant::AloneBeforeApplied, Mutant::CountRenewedLease, Mutant::RestartLeases];
+        let hunted =
+            [Mutant::AloneBeforeApplied, Mutant::RenewalKeepsCheckpoint, Mutant::RestartLeases];
         for mutant in drawn.into_iter().chain(hunted) {
             let found = hunt(mutant, seeds.clone());
             assert!(matches!(found, Some((_, Failure::Safety(_)))), "{mutant:?}: {found:?}");

@@ -196,10 +196,7 @@ impl Store {
             return Err(fatal(index, format!("does not follow entry {}", self.applied.0)));
         }
         match EntryType::try_from(entry.r#type.unwrap_or_default()) {
-            Ok(EntryType::EntryNormal) if data.is_empty() => {
-                applied.is_empty = true;
-                self.shared.lessor.begin_term(term, now);
-            }
+            Ok(EntryType::EntryNormal) if data.is_empty() => applied.is_empty = true,
             Ok(EntryType::EntryNormal) => match legacy {
                 Some(request) => self.apply_cluster(&request, &mut applied).unwrap_or(Ok(()))?,
                 None => self.apply_normal(data, &mut applied, now)?,
@@ -431,7 +428,7 @@ impl Store {
             return Ok(self.alarm(*alarm));
         }
         if let Some(checkpoint) = &request.lease_checkpoint {
-            self.checkpoint(checkpoint, now);
+            self.checkpoint(checkpoint);
             return Ok(Ok(Response::LeaseCheckpoint));
         }
         if let Some(request) = &request.v2 {
@@ -551,13 +548,13 @@ impl Store {
         self.table().delete(schema::LEASE, schema::lease(id));
     }
 
-    fn checkpoint(&mut self, request: &LeaseCheckpointRequest, now: Moment) {
+    fn checkpoint(&mut self, request: &LeaseCheckpointRequest) {
         let version = self.shared.membership.read().version().map(Version::pair);
         let persist = version.is_some_and(|version| version >= FIRST_STORED_VERSION)
             || self.shared.lessor.keeps_checkpoints();
         for checkpoint in &request.checkpoints {
             let id = LeaseId(checkpoint.id);
-            let row = self.shared.lessor.record(id, checkpoint.remaining_ttl, now);
+            let row = self.shared.lessor.apply_checkpoint(id, checkpoint.remaining_ttl);
             if let Some(row) = row.filter(|_| persist) {
                 let row = Bytes::from(row.encode_to_vec());
                 self.table().put(schema::LEASE, schema::lease(id), row);

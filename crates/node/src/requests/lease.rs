@@ -25,8 +25,8 @@ pub enum KeepAlive {
     /// The lease has expired and is being revoked: ask again once [`Lessor::when_removed`] calls
     /// (it is gone, or another member leads).
     Expiring,
-    /// The log must tell of the renewal first: ask again once [`Lessor::when_recorded`] calls.
-    Unrecorded {
+    /// The log must clear a checkpoint first: ask again once [`Lessor::when_cleared`] calls.
+    Checkpointed {
         /// The node is to be told by [`crate::Input::LeasesRenewed`].
         is_first: bool,
     },
@@ -41,8 +41,8 @@ pub fn choose_id(request: &mut LeaseGrantRequest, ids: &RequestIds) {
     }
 }
 
-/// The request with records of leases (see [`store::lease`]).
-pub fn records(leases: impl IntoIterator<Item = (LeaseId, i64)>) -> LeaseCheckpointRequest {
+/// The request with checkpoints of leases (see [`store::lease`]).
+pub fn checkpoints(leases: impl IntoIterator<Item = (LeaseId, i64)>) -> LeaseCheckpointRequest {
     let one = |(id, remaining_ttl): (LeaseId, i64)| LeaseCheckpoint { id: id.get(), remaining_ttl };
     LeaseCheckpointRequest { checkpoints: leases.into_iter().map(one).collect() }
 }
@@ -58,7 +58,7 @@ pub fn keep_alive(lessor: &Lessor, id: LeaseId, now: Moment) -> KeepAlive {
         Ok(ttl) => KeepAlive::Response(renewed(id, ttl)),
         Err(RenewError::NotFound) => KeepAlive::Response(renewed(id, 0)),
         Err(RenewError::Expiring) => KeepAlive::Expiring,
-        Err(RenewError::Unrecorded { is_first }) => KeepAlive::Unrecorded { is_first },
+        Err(RenewError::Checkpointed { is_first }) => KeepAlive::Checkpointed { is_first },
         Err(RenewError::NotPrimary) => KeepAlive::NotPrimary,
     }
 }

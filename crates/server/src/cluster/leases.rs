@@ -38,7 +38,7 @@ pub(crate) fn renew_at_once(core: &Core, id: LeaseId) -> Option<i64> {
 /// Renews a lease at this member's own lessor.
 fn keep_alive(core: &Core, id: LeaseId) -> KeepAlive {
     let renewed = lease::keep_alive(core.store.lessor(), id, core.now());
-    if renewed == (KeepAlive::Unrecorded { is_first: true }) {
+    if renewed == (KeepAlive::Checkpointed { is_first: true }) {
         core.member.report_renewals();
     }
     renewed
@@ -96,8 +96,8 @@ pub(crate) async fn renew_here(core: &Core, id: LeaseId) -> Result<Renewed, Reje
                 return Ok(Renewed::Seconds(response.ttl));
             }
             KeepAlive::NotPrimary => return Ok(Renewed::NotPrimary),
-            KeepAlive::Unrecorded { .. } => {
-                wait(until, |waiter| lessor.when_recorded(id, waiter)).await?;
+            KeepAlive::Checkpointed { .. } => {
+                wait(until, |waiter| lessor.when_cleared(id, waiter)).await?;
             }
             KeepAlive::Expiring => wait(until, |waiter| lessor.when_removed(id, waiter)).await?,
         }

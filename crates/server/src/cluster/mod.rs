@@ -40,7 +40,7 @@ const APPLY_POLL: Duration = Duration::from_millis(1);
 /// After so many lengths of a tick without one, leadership is to be confirmed.
 const SILENT_TICKS: u32 = 3;
 
-/// Enables the checkpoints of leases for members of etcd, if they are wanted.
+/// Enables the checkpoints of leases, if they are wanted.
 pub(crate) fn start(core: &Core, config: &Config) {
     if config.gate(config::Gate::LeaseCheckpoint) {
         let checkpoints = match config.gate(config::Gate::LeaseCheckpointPersist) {

@@ -12,7 +12,6 @@ use proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
     ResponseHeader,
 };
-use store::lease::ANSWER_TIME;
 use telemetry::metrics::Broken;
 use tokio::task::JoinHandle;
 
@@ -28,17 +27,7 @@ pub(crate) async fn grant(
     mut request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Status> {
     lease::choose_id(&mut request, &api.lease_ids);
-    let begun = api.now();
-    let response = api.write::<LeaseGrantRequest>(caller, request).await?;
-    // Other members have counted its time since they applied it: were one of them to lead, the
-    // client would lose it earlier than it is told here.
-    if api.now() - begun > ANSWER_TIME && api.store.members().len() > 1 {
-        let seconds = Box::pin(leases::renew(api, LeaseId(response.id))).await?;
-        if seconds == 0 {
-            return Err(Rejected::Timeout.into());
-        }
-    }
-    Ok(response)
+    api.write::<LeaseGrantRequest>(caller, request).await
 }
 
 pub(super) async fn time_to_live(

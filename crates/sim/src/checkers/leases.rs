@@ -2,7 +2,7 @@
 //!
 //! The rules follow from who answers. Only a leader that has applied an entry of its own term
 //! renews and expires leases; when it becomes primary, every lease restarts, with more than its
-//! time to live, unless the log tells what is left of it. From this:
+//! time to live, unless the log has a checkpoint of what is left of it. From this:
 //!
 //! 1. *Early expiry.* The leader that proposes a revocation has had the lease since its grant, or
 //!    since it leads, and no client has renewed it for a full time to live, by the leader's clock.
@@ -23,9 +23,6 @@
 //!    answer, exists.
 //! 4. *Expiry.* In a time with one leader and without failures a lease ends not much later than
 //!    its time.
-//! 5. *Late expiry.* A change of the leader alone does not prolong a lease: one that nobody renewed
-//!    ends after its time, and one that was renewed restarts once, with the next leader. Members
-//!    that start or install a snapshot know less, and may restart it ([`WORD_TIME`]).
 //!
 //! A leader that is replaced may not know it yet, and answer from its old state: clients of etcd
 //! see that, too. Such an answer is excused from 1 to 3: by a member that had applied no entry of
@@ -57,13 +54,6 @@ pub const LAG_ENTRIES_MAX: u64 = 256;
 /// How much later than its time a lease may end: leases are scanned every half second, a revocation
 /// is proposed again after seven, and a new leader adds an election timeout.
 pub const EXPIRY_GRACE: Duration = Duration::from_secs(15);
-
-/// How much later than its time a lease may end when only the leader changes: a revocation that was
-/// lost with a transfer is proposed again after seven seconds.
-pub const CHANGE_GRACE: Duration = Duration::from_secs(10);
-
-/// How long it takes at most until a member that has started can rely on what it reads in the log.
-pub const WORD_TIME: Duration = Duration::from_secs(12);
 
 /// Checks all but [`check_expired`].
 ///
@@ -190,7 +180,6 @@ impl<'a> Known<'a> {
         for (id, lives) in &self.lives {
             for at in 0..lives.len() {
                 self.not_early(*id, lives, at)?;
-                self.not_late(*id, lives, at)?;
             }
         }
         for keep_alive in &self.history.keep_alives {
@@ -246,38 +235,6 @@ impl<'a> Known<'a> {
         Err(format!(
             "lease {id} of {seconds} s, {why} sent at {since:?}, was revoked by entry {index} \
              at {ended:?} already, without a client"
-        ))
-    }
-
-    /// Rule 5, for one life.
-    fn not_late(&self, id: LeaseId, lives: &[Life], at: usize) -> Result<(), String> {
-        let life = &lives[at];
-        let Some(end) = life.ended.as_ref().filter(|end| end.by_itself) else { return Ok(()) };
-        let Some(&ended) = self.first.get(&end.index) else { return Ok(()) };
-        let is_disturbed = |at: &Moment| *at + WORD_TIME >= life.asked && *at <= ended;
-        if at + 1 < lives.len() || self.history.disturbances.iter().any(is_disturbed) {
-            return Ok(());
-        }
-        let led_since = |least: Moment| self.terms.iter().find(|(_, begun)| *begun >= least);
-        let granted = self.first.get(&life.granted).copied().unwrap_or_default();
-        let begun = match self.history.renewed.get(&id).filter(|renewed| **renewed >= granted) {
-            None => granted,
-            // The next leader, if there is one before the lease ends, does not know when that was.
-            Some(&renewed) => match led_since(renewed) {
-                Some((_, led)) if *led < renewed + most(life.seconds, self.history.clocks) => *led,
-                _ => renewed,
-            },
-        };
-        let revoker = self.terms.iter().find(|(term, _)| *term == end.term);
-        let time = most(life.seconds, self.history.clocks);
-        let due = (begun + time).max(revoker.map_or(begun, |(_, led)| *led));
-        if ended <= due + CHANGE_GRACE {
-            return Ok(());
-        }
-        let (index, seconds) = (end.index, life.seconds);
-        Err(format!(
-            "lease {id} of {seconds} s, begun at {begun:?}, was revoked by entry {index} as late as \
-             {ended:?}, though nothing but the leader has changed"
         ))
     }
 

@@ -203,11 +203,8 @@ impl World {
         }
         let now = member.now();
         let answer = lease::keep_alive(member.shared().lessor(), renewal.lease, now);
-        if answer == (KeepAlive::Unrecorded { is_first: true }) {
+        if answer == (KeepAlive::Checkpointed { is_first: true }) {
             member.inbox.push_back(Input::LeasesRenewed);
-        }
-        if answer != KeepAlive::NotPrimary {
-            self.history.renewed.insert(renewal.lease, self.time.now());
         }
         match answer {
             KeepAlive::Response(answer) => {
@@ -216,7 +213,7 @@ impl World {
             }
             // It is being revoked: the answer would come when it is gone.
             KeepAlive::Expiring => {}
-            KeepAlive::Unrecorded { .. } => {
+            KeepAlive::Checkpointed { .. } => {
                 self.plan_renewal(renewal, APPLY_POLL);
                 return self.after(at);
             }

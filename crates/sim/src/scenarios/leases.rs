@@ -6,7 +6,6 @@ use base::{LeaseId, MemberId};
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
 
 use super::{Scenario, each, ensure, few_or, quick_or};
-use crate::checkers::leases::WORD_TIME;
 use crate::history::Call;
 use crate::plan::Plan;
 use crate::run::Report;
@@ -27,11 +26,17 @@ pub(super) const ALL: &[Scenario] = &[
         run: renewed_while_revoked,
     },
     Scenario {
-        name: "leases keep their time when the leader changes",
+        name: "with checkpoints, leases keep their time when the leader changes",
         about: "Each new leader restarted all leases, so that keys of dead clients stayed for good \
                 where the leader changed often.",
         issue: None,
         run: changing_leaders,
+    },
+    Scenario {
+        name: "a lease outlives a long loss of the quorum",
+        about: "Time without a leader was charged to leases, although nobody could renew them.",
+        issue: None,
+        run: lost_quorum,
     },
 ];
 
@@ -157,19 +162,18 @@ enum Change {
 }
 
 /// Leases of a minute: nobody renews the first; the client of the second dies after a renewal; the
-/// third is renewed. The leader changes every eight seconds.
+/// third is renewed. The leader changes every twelve seconds.
 fn changing_leaders(seed: u64) -> Report {
     const TTL: i64 = 60;
-    const INTERVAL: Duration = Duration::from_secs(8);
-    /// Rounds until a lease must have ended that the last leader but one restarted.
-    const ROUNDS: u64 = 12;
+    const INTERVAL: Duration = Duration::from_secs(12);
+    /// Each term takes at least four seconds from a lease: one checkpoint, less the extension.
+    const ROUNDS: u64 = 16;
     each(
         seed,
         [Change::Transfer, Change::CutOff],
-        |_| Plan::quiet(seed, 3),
+        |_| with_checkpoints(seed, true),
         |world, how| {
             world.until_led()?;
-            world.run_for(WORD_TIME)?;
             for id in [7, 8, 9] {
                 let lease = LeaseGrantRequest { ttl: TTL, id };
                 World::revision_of(&world.insist(&Call::LeaseGrant(lease))?)?;
@@ -194,6 +198,40 @@ fn changing_leaders(seed: u64) -> Report {
             let left = world.member(leader).map(|leader| leader.shared().lessor().leases());
             let only_renewed = left.as_deref() == Some([LeaseId(9)].as_slice());
             ensure(only_renewed, || format!("leases of dead clients are there: {left:?}"))?;
+            world.finish()
+        },
+    )
+}
+
+fn with_checkpoints(seed: u64, is_on: bool) -> Plan {
+    let mut plan = Plan::quiet(seed, 3);
+    plan.settings.iter_mut().for_each(|settings| settings.checkpoints = is_on);
+    plan
+}
+
+/// A client renews late, and then all members are cut off from each other for several times the
+/// TTL. Afterwards the client must still have the time that it was told.
+fn lost_quorum(seed: u64) -> Report {
+    const TTL: i64 = 20;
+    const LATE: Duration = Duration::from_secs(15);
+    each(
+        seed,
+        [false, true],
+        |has_checkpoints| with_checkpoints(seed, *has_checkpoints),
+        |world, _| {
+            grant(world, 7, TTL)?;
+            for outage in [Duration::ZERO, 4 * LATE] {
+                if !outage.is_zero() {
+                    world.ids().into_iter().for_each(|id| world.isolate(id));
+                    world.run_for(outage)?;
+                    world.mend();
+                    world.until_led()?;
+                }
+                world.run_for(LATE)?;
+                let leader = world.until_led()?;
+                let renewed = world.keep_alive(leader, 7)?;
+                ensure(renewed == Some(TTL), || format!("after {outage:?}: {renewed:?}"))?;
+            }
             world.finish()
         },
     )

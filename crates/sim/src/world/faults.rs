@@ -110,7 +110,6 @@ impl World {
         if let Fault::Desert(id) = fault {
             if self.faults.cut.is_some() {
                 self.coverage.add(Mark::LeaderDeserted);
-                self.disturb();
                 self.isolate(id);
             }
             return Ok(());
@@ -127,9 +126,6 @@ impl World {
         let id = *self.rng.pick(&ids);
         self.digest.add(id.get() ^ 0xfa);
         self.trace(|| format!("{fault:?} {id}"));
-        if fault != Fault::Transfer {
-            self.disturb();
-        }
         match fault {
             Fault::Crash if self.member(id).is_some() => {
                 let operations = self.rng.below(CRASH_OPERATIONS_MAX);
@@ -158,12 +154,6 @@ impl World {
             Fault::Crash | Fault::Room(_) | Fault::Desert(_) => {}
         }
         Ok(())
-    }
-
-    /// Notes that something else happens than a change of the leader.
-    pub(super) fn disturb(&mut self) {
-        let now = self.now();
-        self.history.disturbances.push(now);
     }
 
     /// Cuts off a leader that is about to transfer leadership, so that it does not learn the

@@ -97,7 +97,6 @@ impl World {
             Err(error) => return self.refused_to_start(id, &error),
         }
         self.coverage.add(Mark::Started);
-        self.disturb();
         self.trace(|| format!("{id} starts"));
         self.follow(id)
     }

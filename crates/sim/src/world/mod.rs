@@ -399,7 +399,6 @@ impl World {
             }
             Shown::Installed(index) => {
                 self.coverage.add(Mark::SnapshotInstalled);
-                self.history.disturbances.push(now);
                 slot.rot = None;
                 self.observer.begins(id);
                 if let Some(member) = &slot.member {
@@ -458,7 +457,7 @@ impl World {
                 .collect();
             if member.leads() {
                 let versions = others.iter().map(|other| (*other, version(other))).collect();
-                member.inbox.push_back(Input::MemberVersions { versions, includes_etcd: false });
+                member.inbox.push_back(Input::MemberVersions { versions });
                 member.inbox.push_back(Input::RoundTrips(round_trips));
             }
             if connected.len() > 1 && member.status().leader == MemberId::NONE {

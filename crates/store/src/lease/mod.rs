@@ -1,9 +1,9 @@
 //! Leases: their expiry, and the keys attached to them.
 //!
 //! ```text
-//!  apply thread ── grant, attach, record, remove ──►┐          ┌─ expired ─► revokes ─┐
+//!  apply thread ── grant, attach, remove ──────────►┐          ┌─ expired ─► revokes ─┐
 //!                                                   ├─ Lessor ─┤                      ├─ proposed
-//!  serving threads ── renew, time_to_live, leases ─►┘          └─ records ─► [`record`] ┘
+//!  serving threads ── renew, time_to_live, leases ─►┘          └─ checkpoints ────────┘
 //! ```
 //!
 //! *Invariants.*
@@ -16,7 +16,7 @@
 //!
 //! *Contract.* `server/lease/lessor.go` of etcd v3.7.
 
-mod record;
+mod checkpoint;
 mod state;
 
 use std::time::Duration;
@@ -29,7 +29,6 @@ use proto::leasepb;
 use thiserror::Error;
 
 use crate::sync::{Mutex, gap};
-use record::Tracking;
 use state::{Lease, State};
 
 /// How long an expired lease is left alone after it was handed out to be revoked: the time that
@@ -43,12 +42,8 @@ pub const WAITERS_PER_LEASE_MAX: usize = 10_000;
 /// holds the lock that renewals need.
 const LOOKS_MAX: usize = 1_000;
 
-/// How long the answer to a grant may take until its client counts from its own answer, not from
-/// the lease's beginning: members that count the time of a lease give it that much more.
-pub const ANSWER_TIME: Duration = Duration::from_millis(500);
-
-/// How often the remaining time of a long lease is checkpointed, while checkpoints are on.
-pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
+/// The longest time between two checkpoints of a lease, while checkpoints are on; etcd's interval.
+const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 /// The remaining time of a lease that does not expire here.
 pub const REMAINING_FOREVER: i64 = i64::MAX;
@@ -79,11 +74,10 @@ pub enum RenewError {
     /// It has expired, and its revocation is under way (see [`Lessor::when_removed`]).
     #[error("the lease has expired")]
     Expiring,
-    /// Other members may count its time: the log must tell them first (see
-    /// [`Lessor::when_recorded`]).
-    #[error("the renewal is not recorded yet")]
-    Unrecorded {
-        /// No other lease waits for that: whoever proposes records is to be told.
+    /// The log must clear its checkpoint first (see [`Lessor::when_cleared`]).
+    #[error("the lease has a checkpoint")]
+    Checkpointed {
+        /// No other renewal waits for that, so the node has to be notified.
         is_first: bool,
     },
 }
@@ -108,7 +102,7 @@ pub struct Expired {
     pub has_more: bool,
 }
 
-/// Whether the remaining time of leases is checkpointed in the log for members of etcd.
+/// Whether the remaining time of leases is checkpointed in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Checkpoints {
     /// It is not: a new leader restarts every lease.
@@ -148,7 +142,7 @@ impl Lessor {
         let mut state = self.state.lock();
         for row in rows {
             let granted = row.ttl.max(self.min_ttl_seconds);
-            // etcd stores the times of our records, too, which count for nothing.
+            // etcd may have stored a negative time that an earlier build of Quorate proposed.
             let lease = Lease::new(granted, row.remaining_ttl.max(0));
             state.insert(LeaseId(row.id), lease, now);
         }
@@ -172,10 +166,7 @@ impl Lessor {
             return Err(LeaseError::Exists);
         }
         let granted = ttl_seconds.max(self.min_ttl_seconds);
-        let mut lease = Lease::new(granted, 0);
-        lease.ends = Some(now + lease.lifetime());
-        state.insert(id, lease, now);
-        state.has_granted = true;
+        state.insert(id, Lease::new(granted, 0), now);
         Ok(leasepb::Lease { id: id.0, ttl: granted, remaining_ttl: 0 })
     }
 
@@ -197,8 +188,8 @@ impl Lessor {
             let waiters = state.waiting.remove(&id);
             let mut state = gap(Mutant::RemoveInTwoSteps, &self.state, state);
             state.schedule(id, None);
-            state.drop_checkpoint(id);
-            state.records.remove(&id);
+            state.queue_checkpoint(id, None);
+            state.to_clear.remove(&id);
             let Some(lease) = state.leases.remove(&id) else { return false };
             for key in &lease.keys {
                 state.attached.remove(key);
@@ -213,7 +204,6 @@ impl Lessor {
 
     /// Removes all leases, before those of another state are read.
     pub(crate) fn clear(&self) {
-        self.forget();
         if is_on(Mutant::InstallKeepsLeases) {
             return;
         }
@@ -267,13 +257,15 @@ impl Lessor {
         if lease.expiry.is_some_and(|expiry| expiry <= now) || is_expired {
             return Err(RenewError::Expiring);
         }
-        let (granted, must_record) = (lease.granted, state.must_record(lease));
-        // Also before it is recorded: who came in time does not lose the lease by waiting for that.
+        let (granted, has_checkpoint) = (lease.granted, lease.has_checkpoint());
+        // The time restarts at once, so that the lease cannot expire while the renewal waits.
         if !is_on(Mutant::RenewWithoutTime) {
             state.restart(id, now);
         }
-        if must_record {
-            return Err(RenewError::Unrecorded { is_first: state.record_renewal(id) });
+        if has_checkpoint {
+            let is_first = state.to_clear.is_empty();
+            state.to_clear.insert(id);
+            return Err(RenewError::Checkpointed { is_first });
         }
         Ok(granted)
     }
@@ -331,8 +323,7 @@ impl Lessor {
         self.len() == 0
     }
 
-    /// The member leads now: every lease goes on with what is left of it as far as the log tells,
-    /// and with `extend` at least; or it restarts, with `extend` added.
+    /// The member leads now: every lease starts with its TTL or its checkpoint, and `extend` more.
     pub fn promote(&self, now: Moment, extend: Duration) {
         self.state.lock().promote(now, extend);
     }
@@ -343,13 +334,13 @@ impl Lessor {
             let mut state = self.state.lock();
             let waiting = std::mem::take(&mut state.waiting);
             let mut state = gap(Mutant::DemoteInTwoSteps, &self.state, state);
-            (state.is_primary, state.tracking) = (false, Tracking::Off);
+            state.is_primary = false;
             state.queue.clear();
             state.checkpoint_queue.clear();
-            state.records.clear();
+            state.to_clear.clear();
             for lease in state.leases.values_mut() {
-                (lease.expiry, lease.due, lease.checkpoint) = (None, None, None);
-                lease.is_expired = false;
+                (lease.expiry, lease.due, lease.checkpoint_due) = (None, None, None);
+                (lease.is_expired, lease.is_checkpoint_proposed) = (false, false);
             }
             waiting
         };

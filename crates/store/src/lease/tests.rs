@@ -5,8 +5,6 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use base::Term;
-
 use super::*;
 
 /// Runs a script of commands with a clock that only `sleep` (seconds) moves.
@@ -51,14 +49,12 @@ impl goldenscript::Runner for Runner {
             "remove" => writeln!(out, "{}", lessor.remove(lease))?,
             "told" => writeln!(out, "{:?}", std::mem::take(&mut *self.notified.lock()))?,
             "renew" => writeln!(out, "{:?}", lessor.renew(lease, self.now))?,
-            "record" => writeln!(out, "{:?}", lessor.record(lease, number()?, self.now))?,
-            "term" => lessor.begin_term(Term(id.unsigned_abs()), self.now),
-            "track" => lessor.track(id > 0),
+            "apply" => writeln!(out, "{:?}", lessor.apply_checkpoint(lease, number()?))?,
             "checkpoints" => lessor.set_checkpoints(match id {
                 0 => Checkpoints::Off,
                 _ => Checkpoints::On,
             }),
-            "records" => writeln!(out, "{:?}", lessor.records(self.now, 2))?,
+            "due" => writeln!(out, "{:?}", lessor.due_checkpoints(self.now, 9))?,
             "clear" => lessor.leases().into_iter().for_each(|id| assert!(lessor.remove(id))),
             "ttl" => writeln!(out, "{:?}", lessor.time_to_live(lease, self.now))?,
             "leases" => writeln!(out, "{:?}", lessor.leases())?,
@@ -77,7 +73,6 @@ fn a_lease_that_is_being_revoked_is_not_renewed_by_an_older_look_at_the_clock() 
     let lessor = Lessor::new(2);
     let now = Moment::default();
     lessor.promote(now, Duration::ZERO);
-    lessor.track(false);
     lessor.grant(LeaseId(1), 10, now).unwrap();
     let expiry = now + Duration::from_secs(10);
     let before = now + Duration::from_millis(9_999);
@@ -108,7 +103,6 @@ fn renewals_move_a_lease_in_the_queue_once_for_many() {
     let lessor = Lessor::new(2);
     let begun = Moment::default();
     lessor.promote(begun, Duration::ZERO);
-    lessor.track(false);
     lessor.grant(LeaseId(1), 10, begun).unwrap();
     let mut now = begun;
     for _ in 0..100 {

@@ -192,7 +192,6 @@ fn lessor() -> Arc<Lessor> {
     let lessor = Lessor::new(1);
     lessor.grant(LEASE, 5, Moment::default()).expect("the first one");
     lessor.promote(Moment::default(), Duration::ZERO);
-    lessor.track(false);
     Arc::new(lessor)
 }
 

@@ -75,17 +75,12 @@ impl State for ScriptedState {
         Expired { leases, has_more: !facts.expired.is_empty() }
     }
 
-    fn has_lease_records(&self) -> bool {
+    fn has_lease_checkpoints(&self, _: Moment) -> bool {
         !self.0.lock().records.is_empty()
     }
 
-    fn lease_records(&self, _: Moment, max: usize) -> Vec<(LeaseId, i64)> {
+    fn lease_checkpoints(&self, _: Moment, max: usize) -> Vec<(LeaseId, i64)> {
         self.0.lock().records.iter().take(max).copied().collect()
-    }
-
-    fn track_leases(&self, is_useful: bool) {
-        let whether = if is_useful { "are" } else { "are not" };
-        self.0.lock().events.push(format!("leases {whether} recorded for others"));
     }
 
     fn promote(&self, _: Moment, extend: Duration) {
@@ -586,8 +581,7 @@ impl Runner {
                     _ => None,
                 };
                 let versions = args.0.iter().filter_map(parse).collect();
-                let includes_etcd = args.plain().any(|word| word == "etcd");
-                self.node()?.handle(Input::MemberVersions { versions, includes_etcd });
+                self.node()?.handle(Input::MemberVersions { versions });
             }
             "round-trips" => self.round_trips(args)?,
             "remove" => {

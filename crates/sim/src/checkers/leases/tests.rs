@@ -261,37 +261,6 @@ fn a_lease_does_not_outlive_its_time_by_much() {
     judge(&history, after, start, &[7]).unwrap();
 }
 
-#[test]
-fn a_new_leader_prolongs_a_lease_once() {
-    let at = |seconds: u64| ms(20_000 + 1_000 * seconds);
-    // Granted in the first term, revoked in the fourth.
-    let ended = |seconds: u64| {
-        let mut builder = Builder::new();
-        builder.call(1, 20_000, 20_100, grant(7, 60));
-        for (term, begun) in [(2, 10), (3, 40), (4, 55)] {
-            builder.term = term;
-            // Nothing but the first entry of the term.
-            builder.commit(at(begun), &revoke(99));
-        }
-        builder.commit(at(seconds), &revoke(7));
-        builder.finish()
-    };
-    check(&ended(70)).unwrap();
-    assert!(found(&ended(72)).contains("as late as"));
-    // The second leader does not know when the first one has renewed it.
-    let mut renewed = ended(79);
-    renewed.renewed.insert(LeaseId(7), at(1));
-    check(&renewed).unwrap();
-    let mut renewed = ended(90);
-    renewed.renewed.insert(LeaseId(7), at(1));
-    found(&renewed);
-    // A member that starts knows less.
-    renewed.disturbances.push(at(5));
-    check(&renewed).unwrap();
-    renewed.disturbances[0] = ms(7_000);
-    found(&renewed);
-}
-
 /// Leases that are kept alive for a while and then expire, with a leader that scans now and then.
 fn random_leases(seed: u64) -> History {
     let mut rng = Rng::new(seed);
@@ -311,11 +280,7 @@ fn random_leases(seed: u64) -> History {
         let keep_alive = KeepAlive { lease: LeaseId(id), ..renewal(end + 10, end + 20, 0) };
         builder.history.keep_alives.push(keep_alive);
     }
-    let mut history = builder.finish();
-    for keep_alive in history.keep_alives.iter().filter(|keep_alive| keep_alive.ttl > 0) {
-        history.renewed.insert(keep_alive.lease, keep_alive.invoked);
-    }
-    history
+    builder.finish()
 }
 
 #[test]

@@ -1,0 +1,150 @@
+//! Checkpoints: log entries with the seconds that remain of a lease, for the next leader.
+//!
+//! ```text
+//!  time passes ─► checkpoint n > 0 ─► the next leader starts the lease with n seconds
+//!  renewal ─────► checkpoint 0 ─────► answer; the next leader starts it with its full TTL
+//! ```
+//!
+//! A checkpoint is a duration and not a deadline, so time without a leader never counts, and every
+//! member derives the same time from the log or from its database. Leaders write checkpoints only
+//! under the feature gate `LeaseCheckpoint`.
+//!
+//! *Invariants.*
+//! 1. A renewal is answered only when its lease has no checkpoint, applied or proposed.
+//! 2. At most one entry of checkpoints is in flight, so they are applied in the order in which
+//!    they were decided.
+//! 3. Negative times, which earlier builds of Quorate wrote, have no effect.
+
+use std::time::Duration;
+
+use base::mutant::{Mutant, is_on};
+use base::{LeaseId, Moment};
+use proto::leasepb;
+
+use super::state::{Lease, State};
+use super::{CHECKPOINT_INTERVAL_MAX, Checkpoints, Lessor, WAITERS_PER_LEASE_MAX};
+
+/// A lease that is not renewed gets about this many checkpoints, unless it is very short or long.
+const CHECKPOINTS_PER_TTL: u32 = 10;
+
+/// Checkpoints count in seconds, so more frequent ones would say nothing new.
+const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+impl Lease {
+    /// The time between two checkpoints.
+    fn checkpoint_interval(&self) -> Duration {
+        (self.granted() / CHECKPOINTS_PER_TTL)
+            .clamp(CHECKPOINT_INTERVAL_MIN, CHECKPOINT_INTERVAL_MAX)
+    }
+
+    /// When a renewed lease needs its first checkpoint. Clients renew after a third of the TTL,
+    /// and those that do so cause no log entry.
+    pub(super) fn first_checkpoint_after(&self, renewed: Moment) -> Moment {
+        renewed + (self.granted() / 2).min(CHECKPOINT_INTERVAL_MAX)
+    }
+
+    /// Whether a renewal must wait for the log to clear a checkpoint.
+    pub(super) fn has_checkpoint(&self) -> bool {
+        (self.remaining > 0 || self.is_checkpoint_proposed)
+            && !is_on(Mutant::RenewalKeepsCheckpoint)
+    }
+}
+
+impl Lessor {
+    /// The checkpoints to propose now, at most `max`: ids and remaining seconds. Those that clear
+    /// a checkpoint are returned again until they are applied.
+    pub fn due_checkpoints(&self, now: Moment, max: usize) -> Vec<(LeaseId, i64)> {
+        let mut state = self.state.lock();
+        let mut due: Vec<_> = state.to_clear.iter().take(max).map(|id| (*id, 0)).collect();
+        // Each lease that is looked at counts, because renewals wait for this lock.
+        for _ in due.len()..max {
+            let first = state.checkpoint_queue.first().filter(|(at, _)| *at <= now);
+            let Some(&(_, id)) = first else { break };
+            due.extend(state.take_checkpoint(id, now).map(|seconds| (id, seconds)));
+        }
+        due
+    }
+
+    /// Whether a renewal waits for the log, or a lease is due to be considered for a checkpoint.
+    pub fn has_due_checkpoints(&self, now: Moment) -> bool {
+        let state = self.state.lock();
+        !state.to_clear.is_empty()
+            || state.checkpoint_queue.first().is_some_and(|(at, _)| *at <= now)
+    }
+
+    /// Applies a checkpoint. Returns the row to store, if it changes.
+    pub fn apply_checkpoint(&self, id: LeaseId, seconds: i64) -> Option<leasepb::Lease> {
+        let mut state = self.state.lock();
+        let is_awaited = seconds == 0 && state.to_clear.remove(&id);
+        let lease = state.leases.get_mut(&id).filter(|_| seconds >= 0)?;
+        let is_changed = std::mem::replace(&mut lease.remaining, seconds) != seconds;
+        let row = is_changed.then(|| lease.row(id));
+        if is_awaited {
+            lease.is_checkpoint_proposed = false;
+            let waiting = state.waiting.remove(&id);
+            drop(state);
+            waiting.into_iter().flatten().for_each(|waiter| waiter());
+        }
+        row
+    }
+
+    /// Calls back once a renewal can be answered, at once when it need not wait, or once this
+    /// member is no longer primary: the caller asks again. Returns false, and does not call back,
+    /// if too many wait already.
+    pub fn when_cleared(&self, id: LeaseId, waiter: impl FnOnce() + Send + 'static) -> bool {
+        let mut state = self.state.lock();
+        if !state.to_clear.contains(&id) {
+            drop(state);
+            waiter();
+            return true;
+        }
+        let waiting = state.waiting.entry(id).or_default();
+        let has_room = waiting.len() < WAITERS_PER_LEASE_MAX;
+        if has_room {
+            waiting.push(Box::new(waiter));
+        }
+        has_room
+    }
+}
+
+impl State {
+    /// Plans the first checkpoint of a lease whose time starts now.
+    pub(super) fn start_checkpoints(&mut self, id: LeaseId, now: Moment) {
+        let Some(lease) = self.leases.get_mut(&id) else { return };
+        lease.renewed = None;
+        let is_on = self.is_primary && self.checkpoints != Checkpoints::Off;
+        let due = now + lease.checkpoint_interval();
+        self.queue_checkpoint(id, is_on.then_some(due));
+    }
+
+    /// Moves a lease in the queue of checkpoints, or removes it from there.
+    pub(super) fn queue_checkpoint(&mut self, id: LeaseId, due: Option<Moment>) {
+        let Some(lease) = self.leases.get_mut(&id) else { return };
+        if let Some(before) = std::mem::replace(&mut lease.checkpoint_due, due) {
+            self.checkpoint_queue.remove(&(before, id));
+        }
+        if let Some(due) = due {
+            self.checkpoint_queue.insert((due, id));
+        }
+    }
+
+    /// Plans the next checkpoint of a lease that is due, and returns the seconds to propose now.
+    fn take_checkpoint(&mut self, id: LeaseId, now: Moment) -> Option<i64> {
+        let lease = self.leases.get_mut(&id)?;
+        let first = lease.renewed.map(|renewed| lease.first_checkpoint_after(renewed));
+        if first.is_some_and(|first| first > now) {
+            self.queue_checkpoint(id, first);
+            return None;
+        }
+        let left = lease.expiry.map_or(Duration::ZERO, |expiry| expiry - now);
+        let seconds = i64::try_from(left.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX);
+        let is_needed = seconds > 0
+            && Duration::from_secs(seconds.unsigned_abs()) < lease.lifetime()
+            && !self.to_clear.contains(&id)
+            && !is_on(Mutant::RestartLeases);
+        lease.is_checkpoint_proposed |= is_needed;
+        let next = now + lease.checkpoint_interval();
+        self.queue_checkpoint(id, Some(next));
+        is_needed.then_some(seconds)
+    }
+}
