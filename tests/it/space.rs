@@ -4,8 +4,10 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
-    AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest,
+    AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, LeaseGrantRequest,
+    LeaseRevokeRequest, PutRequest, RangeRequest, StatusRequest,
 };
+use rustix::process::Signal;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -18,26 +20,36 @@ const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
 const STAYS: Duration = Duration::from_secs(2);
 
 struct Full {
-    _directory: TempDir,
-    _server: Server,
+    directory: TempDir,
+    server: Server,
     client: rpc::Client,
 }
 
 impl Full {
-    /// A member that has refused a put.
-    async fn start(flags: &[&str]) -> Self {
-        let directory = tempfile::tempdir().unwrap();
+    async fn open(directory: TempDir, flags: &[&str]) -> Self {
         let flags = [&["--quota-backend-bytes=4000000"], flags].concat();
         let server = Server::start(directory.path(), &flags);
         let url = format!("http://{}", server.client);
         let channel = Channel::from_shared(url).unwrap().connect().await.unwrap();
-        let client = rpc::Client::new(channel);
-        let full = Self { _directory: directory, _server: server, client };
+        Self { directory, server, client: rpc::Client::new(channel) }
+    }
+
+    async fn restart(self) -> Self {
+        self.server.end(Signal::TERM);
+        Self::open(self.directory, &[]).await
+    }
+
+    /// A member that has refused a put.
+    async fn start(flags: &[&str]) -> Self {
+        Self::open(tempfile::tempdir().unwrap(), flags).await.fill().await
+    }
+
+    async fn fill(self) -> Self {
         for number in 0..40 {
-            if let Err(refused) = full.put(&format!("k{number}"), 200_000).await {
+            if let Err(refused) = self.put(&format!("k{number:02}"), 200_000).await {
                 assert_eq!(refused.code(), Code::ResourceExhausted);
                 assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
-                return full;
+                return self;
             }
         }
         panic!("8 MB fit a quota of 4 MB");
@@ -54,14 +66,23 @@ impl Full {
     }
 
     async fn delete_all(&self) -> i64 {
-        let request = DeleteRangeRequest {
-            key: b"k".to_vec().into(),
-            range_end: b"l".to_vec().into(),
-            ..DeleteRangeRequest::default()
-        };
+        self.delete("k", "l").await
+    }
+
+    async fn delete(&self, key: &'static str, range_end: &'static str) -> i64 {
+        let (key, range_end) = (key.into(), range_end.into());
+        let request = DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() };
         let response = self.client.unary(&rpc::kv::DELETE_RANGE, &request).await.unwrap();
-        assert!(response.deleted > 10);
+        assert!(response.deleted > 0);
         response.header.unwrap().revision
+    }
+
+    /// Waits for long enough, and checks that the member still has its alarm and all history.
+    async fn stays_full(&self) {
+        tokio::time::sleep(STAYS).await;
+        self.put("small", 1).await.unwrap_err();
+        let first = RangeRequest { key: "k00".into(), revision: 1, ..RangeRequest::default() };
+        self.client.unary(&rpc::kv::RANGE, &first).await.unwrap();
     }
 
     async fn alarm(&self, action: AlarmAction, member_id: u64) -> Vec<u64> {
@@ -117,4 +138,57 @@ async fn etcds_manual_way() {
     full.put("small", 1).await.unwrap_err();
     full.alarm(AlarmAction::Deactivate, own).await;
     full.put("small", 1).await.unwrap();
+}
+
+#[tokio::test]
+async fn deletions_from_before_the_alarm_and_small_ones_remove_no_history() {
+    let member = Full::open(tempfile::tempdir().unwrap(), &[]).await;
+    member.put("old", 1_000_000).await.unwrap();
+    member.delete("old", "").await;
+    let full = member.fill().await;
+    full.delete("k00", "").await;
+    full.stays_full().await;
+}
+
+#[tokio::test]
+async fn keys_that_end_with_their_lease_remove_no_history() {
+    let member = Full::open(tempfile::tempdir().unwrap(), &[]).await;
+    member
+        .client
+        .unary(&rpc::lease::LEASE_GRANT, &LeaseGrantRequest { id: 7, ttl: 600 })
+        .await
+        .unwrap();
+    let (key, value) = ("leased".into(), vec![b'x'; 1_000_000].into());
+    let put = PutRequest { key, value, lease: 7, ..PutRequest::default() };
+    member.client.unary(&rpc::kv::PUT, &put).await.unwrap();
+    let full = member.fill().await;
+    full.client.unary(&rpc::lease::LEASE_REVOKE, &LeaseRevokeRequest { id: 7 }).await.unwrap();
+    full.stays_full().await;
+}
+
+#[tokio::test]
+async fn an_explicit_retention_of_zero_keeps_all_history() {
+    let full = Full::start(&["--auto-compaction-retention=0"]).await;
+    full.delete_all().await;
+    full.stays_full().await;
+}
+
+#[tokio::test]
+async fn deletions_before_and_after_a_restart_add_up() {
+    let full = Full::start(&[]).await;
+    full.delete("k00", "").await;
+    full.stays_full().await;
+    assert!(full.directory.path().join("m.etcd/member/quota-alarm").exists());
+    let full = full.restart().await;
+    full.stays_full().await;
+    full.delete("k01", "k04").await;
+    full.accepts_soon().await;
+}
+
+#[tokio::test]
+async fn an_alarm_that_a_client_raised_stays_after_a_restart() {
+    let member = Full::open(tempfile::tempdir().unwrap(), &[]).await;
+    let status = member.client.unary(&rpc::maintenance::STATUS, &StatusRequest {}).await.unwrap();
+    member.alarm(AlarmAction::Activate, status.header.unwrap().member_id).await;
+    member.restart().await.stays_full().await;
 }

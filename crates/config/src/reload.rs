@@ -77,6 +77,7 @@ impl Config {
     pub fn adopt(&mut self, reloaded: &Self) {
         self.auto_compaction_mode.clone_from(&reloaded.auto_compaction_mode);
         self.auto_compaction_retention.clone_from(&reloaded.auto_compaction_retention);
+        self.is_retention_given = reloaded.is_retention_given;
         self.log.level.clone_from(&reloaded.log.level);
         self.quota_backend_bytes = reloaded.quota_backend_bytes;
         self.warning_apply_duration = reloaded.warning_apply_duration;

@@ -12,7 +12,7 @@
 //! *Absent.* Certificates and keys: those are reloaded automatically when their files change.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use config::{Config, Reloaded};
@@ -35,6 +35,7 @@ pub(crate) struct Live {
     pub(crate) thresholds: Arc<Thresholds>,
     quota_backend_bytes: AtomicI64,
     retention: watch::Sender<Option<Retention>>,
+    is_retention_given: AtomicBool,
 }
 
 impl Live {
@@ -44,6 +45,7 @@ impl Live {
             thresholds: Arc::default(),
             quota_backend_bytes: AtomicI64::new(0),
             retention: watch::Sender::new(None),
+            is_retention_given: AtomicBool::new(false),
         };
         live.set(config)?;
         Ok(live)
@@ -57,6 +59,7 @@ impl Live {
         };
         self.thresholds.set(config.warning_apply_duration, slow_request);
         self.quota_backend_bytes.store(config.quota_backend_bytes, Ordering::Relaxed);
+        self.is_retention_given.store(config.is_retention_given, Ordering::Relaxed);
         self.retention.send_if_modified(|now| {
             let is_other = *now != retention;
             *now = retention;
@@ -68,6 +71,11 @@ impl Live {
     /// The space quota as it was given: 0 is the default.
     pub(crate) fn quota_backend_bytes(&self) -> i64 {
         self.quota_backend_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether the operator has decided how much history to keep, even if that is all of it.
+    pub(crate) fn is_retention_given(&self) -> bool {
+        self.is_retention_given.load(Ordering::Relaxed)
     }
 
     /// The retention of the history, now and after each change.

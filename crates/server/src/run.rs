@@ -236,7 +236,8 @@ impl Prepared {
         tokio::spawn(background::ask_versions(member.clone()));
         cluster::start(&core, config);
         if config.auto_disarm_nospace {
-            tokio::spawn(reclaim::run(Arc::clone(&core)));
+            let file = DataDir::new(&config.data_dir).quota_alarm();
+            tokio::spawn(reclaim::run(Arc::clone(&core), file));
         }
         corruption::start(&core, config);
         if let Some(limits) = &api.limits {

@@ -61,6 +61,11 @@ impl DataDir {
         &self.wal
     }
 
+    /// The revision at which the member's quota raised its `NOSPACE` alarm, while that is active.
+    pub fn quota_alarm(&self) -> PathBuf {
+        self.member().join("quota-alarm")
+    }
+
     /// The database and the snapshots.
     pub fn snap(&self) -> PathBuf {
         self.member().join("snap")

@@ -18,6 +18,7 @@
 
 use std::convert::identity;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::mutant::{Mutant, is_on};
 use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, Term};
@@ -566,7 +567,8 @@ impl Store {
         let mut alarms = self.shared.alarms.write();
         let table = &self.tables.active;
         let (member, alarm) = (MemberId(request.member_id), request.alarm);
-        let alarms = match AlarmAction::try_from(request.action) {
+        let had_alarm = alarms.has(self.options.member, AlarmType::Nospace);
+        let listed = match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => alarms.list(alarm),
             Ok(AlarmAction::Activate) if alarm == AlarmType::None as i32 => Vec::new(),
             Ok(AlarmAction::Activate) => vec![alarms.activate(member, alarm, table)],
@@ -575,7 +577,13 @@ impl Store {
             }
             Err(_) => return Err(ApplyError::InvalidAlarmAction),
         };
-        Ok(Response::Alarm(AlarmResponse { header: None, alarms }))
+        let has_alarm = alarms.has(self.options.member, AlarmType::Nospace);
+        if has_alarm != had_alarm {
+            let ran_short = self.shared.ran_short.swap(false, Ordering::Relaxed);
+            *self.shared.quota_alarm.write() =
+                (has_alarm && ran_short).then(|| self.view.revision());
+        }
+        Ok(Response::Alarm(AlarmResponse { header: None, alarms: listed }))
     }
 }
 

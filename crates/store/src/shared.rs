@@ -40,6 +40,8 @@ pub struct Shared {
     pub(crate) quota_bytes: AtomicU64,
     /// Whether something did not fit the quota, or the state was loaded with a `NOSPACE` alarm.
     pub(crate) ran_short: AtomicBool,
+    /// The revision at which this member's quota raised its alarm, while that is active.
+    pub(crate) quota_alarm: RwLock<Option<Revision>>,
 }
 
 impl Shared {
@@ -154,10 +156,15 @@ impl Shared {
         fits
     }
 
-    /// Whether `member`, whose state this is, has a `NOSPACE` alarm because of its quota, and not
-    /// by a client's request for the alarm.
-    pub fn is_short_of_space(&self, member: MemberId) -> bool {
-        self.alarms.read().has(member, AlarmType::Nospace) && self.ran_short.load(Ordering::Relaxed)
+    /// Whether `member` has a `NOSPACE` alarm, whoever raised it.
+    pub fn has_space_alarm(&self, member: MemberId) -> bool {
+        self.alarms.read().has(member, AlarmType::Nospace)
+    }
+
+    /// The revision at which this member's quota raised its `NOSPACE` alarm. `None` if there is no
+    /// alarm, if a client raised it, or if it is older than this process.
+    pub fn quota_alarm(&self) -> Option<Revision> {
+        *self.quota_alarm.read()
     }
 
     /// What counts against the quota: [`Self::db_size_in_use`], and what is on its way there.

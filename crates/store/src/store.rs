@@ -22,7 +22,6 @@ use std::time::Duration;
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Moment, Revision, Term};
 use bytes::Bytes;
-use proto::etcdserverpb::AlarmType;
 use storage::bolt;
 
 use crate::auth::{AuthState, Tokens};
@@ -171,7 +170,6 @@ impl Store {
         let first = Arc::new(loaded.first_view());
         let lessor = Lessor::new(options.min_lease_ttl);
         loaded.fill(&lessor, now);
-        let ran_short = loaded.alarms.is_raised(AlarmType::Nospace);
         let shared = Arc::new(Shared {
             view: RwLock::new(Arc::clone(&first)),
             lessor,
@@ -183,7 +181,8 @@ impl Store {
             storage_version: RwLock::new(loaded.storage_version),
             v2: Arc::new(loaded.v2),
             quota_bytes: AtomicU64::new(options.quota_bytes.unwrap_or(NO_QUOTA)),
-            ran_short: AtomicBool::new(ran_short),
+            ran_short: AtomicBool::new(false),
+            quota_alarm: RwLock::new(None),
         });
         let mut store = Self {
             options,

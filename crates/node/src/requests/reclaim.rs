@@ -7,8 +7,8 @@
 //! 1. An alarm is disarmed at most once in `DISARM_INTERVAL`, and only below
 //!    `ROOM_PERCENT` of the quota: members of etcd, which count the file's length, raise theirs
 //!    at other times, and must not be fought.
-//! 2. History is compacted only where nobody has said how much of it to retain, and only when keys
-//!    were deleted: what was merely overwritten is never removed unasked.
+//! 2. History is compacted only if no retention is configured, and only if the keys that clients
+//!    have deleted since the alarm are enough to make room.
 //!
 //! *Absent.* Alarms of other members, and those that a client has raised.
 
@@ -34,13 +34,15 @@ pub struct Space {
     pub quota_bytes: Option<u64>,
     /// The newest revision.
     pub revision: Revision,
-    /// Whether history has keys that exist no longer, and no retention is configured.
-    pub is_compactable: bool,
+    /// The history of keys that clients have deleted since the alarm and the last compaction; 0 if
+    /// a retention is configured.
+    pub deleted_bytes: u64,
 }
 
 impl Space {
-    fn has_room(&self) -> bool {
-        self.quota_bytes.is_none_or(|quota| self.used_bytes < quota / 100 * ROOM_PERCENT)
+    fn has_room_without(&self, bytes: u64) -> bool {
+        let used = self.used_bytes.saturating_sub(bytes);
+        self.quota_bytes.is_none_or(|quota| used < quota / 100 * ROOM_PERCENT)
     }
 }
 
@@ -68,7 +70,7 @@ impl Reclaimer {
     pub fn tick(&mut self, now: Moment, space: Option<Space>) -> Option<Step> {
         let had_room = std::mem::take(&mut self.had_room);
         let space = space?;
-        if space.has_room() {
+        if space.has_room_without(0) {
             self.had_room = true;
             let is_due = self.disarmed.is_none_or(|at| now.since(at) >= DISARM_INTERVAL);
             return (had_room && is_due).then(|| {
@@ -79,7 +81,7 @@ impl Reclaimer {
         let is_due = self.compacted.is_none_or(|(at, revision)| {
             now.since(at) >= COMPACT_INTERVAL && revision < space.revision
         });
-        (space.is_compactable && is_due).then(|| {
+        (space.has_room_without(space.deleted_bytes) && is_due).then(|| {
             self.compacted = Some((now, space.revision));
             Step::Compact(space.revision)
         })
@@ -94,7 +96,7 @@ mod tests {
         used_bytes: 1_000,
         quota_bytes: Some(1_000),
         revision: Revision(5),
-        is_compactable: false,
+        deleted_bytes: 0,
     };
     const ROOMY: Space = Space { used_bytes: 899, ..FULL };
 
@@ -129,9 +131,10 @@ mod tests {
     #[test]
     fn deleted_keys_are_compacted_once_a_revision() {
         let at =
-            |revision| Some(Space { revision: Revision(revision), is_compactable: true, ..FULL });
+            |revision| Some(Space { revision: Revision(revision), deleted_bytes: 101, ..FULL });
         let found = steps([at(5), at(5), at(6), at(7), at(8), at(8), at(8), at(8), at(8), at(8)]);
         assert_eq!(found, [(0, Step::Compact(Revision(5))), (4, Step::Compact(Revision(8)))]);
         assert_eq!(steps([Some(FULL); 9]), [], "history that must stay");
+        assert_eq!(steps([Some(Space { deleted_bytes: 100, ..FULL }); 9]), [], "too few deletions");
     }
 }

@@ -21,6 +21,7 @@ mod chunk;
 pub(crate) mod compact;
 mod count;
 pub(crate) mod deferred;
+mod deleted;
 mod groups;
 mod hash;
 pub(crate) mod index;

@@ -2,24 +2,38 @@
 //!
 //! *Invariants.* Nothing here decides: that is [`node::requests::reclaim`].
 
+mod alarm;
+
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use node::requests::Rejected;
-use node::requests::reclaim::{INTERVAL, Reclaimer, Space, Step};
+use node::requests::reclaim::{INTERVAL, Reclaimer, Step};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, InternalRaftRequest};
 use telemetry::log;
 
 use crate::core::Core;
 use crate::ticker::Ticker;
+use alarm::QuotaAlarm;
 
-/// Watches the alarm until the process ends.
-pub(crate) async fn run(core: Arc<Core>) {
+/// Watches the alarm until the process ends. `file` remembers it for the next start.
+pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
     let mut reclaimer = Reclaimer::default();
+    // The alarm may be in the part of the log that is applied again after the start.
+    core.member.published().await;
+    let mut alarm = QuotaAlarm::load(Arc::clone(&core), file);
     let ticker = Ticker::every(INTERVAL);
     loop {
         ticker.tick().await;
-        let Some(step) = reclaimer.tick(core.now(), space(&core)) else { continue };
+        let mut space = None;
+        if alarm.needs_update() {
+            // It reads history and writes a file.
+            let updated = tokio::task::spawn_blocking(move || (alarm.update(), alarm));
+            let Ok(updated) = updated.await else { return };
+            (space, alarm) = updated;
+        }
+        let Some(step) = reclaimer.tick(core.now(), space) else { continue };
         match core.propose(request(&core, step)).await {
             Ok(_) => log_done(&core, step),
             // Another member whose alarm is active was first.
@@ -32,21 +46,6 @@ pub(crate) async fn run(core: Arc<Core>) {
             }
         }
     }
-}
-
-fn space(core: &Core) -> Option<Space> {
-    let store = &core.store;
-    if !store.is_short_of_space(core.member.id()) {
-        return None;
-    }
-    let index = store.index_size();
-    let is_retained = core.options.live.retention().borrow().is_some();
-    Some(Space {
-        used_bytes: store.used_bytes(),
-        quota_bytes: store.quota(),
-        revision: store.revision(),
-        is_compactable: index.keys > index.live && !is_retained,
-    })
 }
 
 fn request(core: &Core, step: Step) -> InternalRaftRequest {

@@ -1,0 +1,51 @@
+//! Measures how much history belongs to keys that clients have deleted.
+
+use base::{LeaseId, Revision};
+
+use super::revision::RevKey;
+use super::row::Parts;
+use super::view::View;
+use crate::error::{Damage, ReadError};
+use crate::lease::Lessor;
+
+/// What the database needs for a row beside its value: an element header and a revision.
+const ROW_OVERHEAD_BYTES: u64 = 16 + 17;
+
+/// How much history is scanned for deletions at a time.
+const SLICE_REVISIONS_MAX: usize = 1_000;
+const SLICE_BYTES_MAX: usize = 1 << 20;
+
+impl View {
+    /// The bytes of all versions of the keys that were deleted from revision `from` on. Keys that
+    /// ended with their lease do not count. It reads each of these rows.
+    pub fn deleted_bytes(&self, mut from: Revision, lessor: &Lessor) -> Result<u64, ReadError> {
+        let mut bytes = 0;
+        while from <= self.revision() {
+            let mut deleted = Vec::new();
+            from = self.changes(from, SLICE_REVISIONS_MAX, SLICE_BYTES_MAX, &mut |change| {
+                if change.tombstone {
+                    deleted.push((change.key.clone(), change.at));
+                }
+            })?;
+            for (key, at) in deleted {
+                bytes += self.history_bytes(&key, at, lessor)?;
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// The bytes of a key's versions from its creation until its deletion at `end`.
+    fn history_bytes(&self, key: &[u8], end: RevKey, lessor: &Lessor) -> Result<u64, ReadError> {
+        let (mut bytes, mut after) = (0, end.main);
+        while let Some(at) = self.put_before(key, after) {
+            let row = self.existing_row(at)?;
+            let lease = Parts::read(&row).ok_or(Damage::RowMalformed(at))?.lease;
+            if after == end.main && lease != LeaseId(0) && !lessor.exists(lease) {
+                return Ok(0);
+            }
+            bytes += row.len() as u64 + ROW_OVERHEAD_BYTES;
+            after = at.main;
+        }
+        Ok(bytes)
+    }
+}
