@@ -324,6 +324,44 @@ func TestV2Mixed(t *testing.T) {
 	}
 }
 
+// TestV2UnusedKeepsTheWayBack enables the v2 API and only reads from it: etcd still opens the directory.
+func TestV2UnusedKeepsTheWayBack(t *testing.T) {
+	t.Parallel()
+	m := harness.Launch(t, harness.Ours, "--enable-v2")
+	if got := (v2Call{method: "GET", path: "/v2/keys/"}).answer(m.ClientURL()); !strings.HasPrefix(got, "200") {
+		t.Errorf("a read: %s", got)
+	}
+	harness.MustStop(t, m)
+	m.Kind, m.Flags = harness.Real, nil
+	harness.MustStart(t, m)
+}
+
+// TestV2MemberReturnsToEtcd replaces one member of a marked cluster by etcd: the very next write is refused.
+func TestV2MemberReturnsToEtcd(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, false, mix("QQQ").kinds(), "--enable-v2")
+	stays, leaves := c.Members[0], c.Members[2]
+	c.MoveLeader(stays)
+	put := v2Call{method: "PUT", path: "/v2/keys/a", form: "value=1"}
+	eventually(t, "the first write", func() bool { return strings.HasPrefix(put.answer(stays.ClientURL()), "20") })
+	if !strings.Contains(stays.Log(), "native-exit") {
+		t.Errorf("the log does not warn of the mark:\n%s", stays.LogTail(10))
+	}
+	if got := (v2Call{method: "GET", path: "/v2/keys/a?quorum=true"}).answer(leaves.ClientURL()); !strings.HasPrefix(got, "200") {
+		t.Fatalf("a read at the third member: %s", got)
+	}
+	harness.MustStop(t, leaves)
+	oursUtl(t, true, exitArgs(leaves.Dir)...)
+	leaves.Kind, leaves.Flags = harness.Real, nil
+	harness.MustStart(t, leaves)
+	if got := put.answer(stays.ClientURL()); !strings.Contains(got, "is an etcd 3.7") {
+		t.Errorf("a write beside etcd: %s", got)
+	}
+	if _, err := leaves.Etcdctl("put", "k", "v"); err != nil {
+		t.Errorf("etcd does not serve: %v", err)
+	}
+}
+
 // TestV2Snapshot restores a snapshot of a member with both kinds of keys.
 func TestV2Snapshot(t *testing.T) {
 	t.Parallel()

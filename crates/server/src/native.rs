@@ -2,7 +2,8 @@
 //! log.
 //!
 //! ```text
-//!  ask the members ─► all support them? ─► a mark in the log ─► in every data directory ─► ready
+//!  ask the members ─► all support them? ─► reads are served
+//!                       │       └─ first write ─► a mark in the log ─► in every data directory
 //!                       └─ no: the reason
 //! ```
 //!
@@ -10,16 +11,20 @@
 //! an etcd that is started there refuses the directory with a clear error, instead of a panic on
 //! the log.
 //! 2. An etcd among the members makes the requests unavailable, and is named.
+//! 3. Only a client's write marks the directories, because that closes the way back to etcd.
+//! 4. A member's answer holds for writes only as long as its connection does: it may have been
+//!    restarted as another program.
 //!
 //! *Absent.* The way back: `quorate utl native-exit`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base::MemberId;
-use discovery::peers;
+use discovery::peers::{self, Address};
 use node::requests::{Code, Rejected};
+use parking_lot::Mutex;
 use peer::client::{KNOWS_V2, MARKED, Versions};
 use proto::etcdserverpb::{DowngradeVersionTestRequest, InternalRaftRequest};
 use telemetry::log;
@@ -33,6 +38,9 @@ use crate::ticker::Ticker;
 const START_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a member may take to say what it is.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long requests wait for members that start together.
 const START_MAX: Duration = Duration::from_secs(5);
@@ -52,19 +60,37 @@ enum Readiness {
     Unavailable(String),
 }
 
+/// What a member has answered.
+#[derive(Debug, Clone, Copy)]
+struct Answer {
+    /// Since when this member had been connected to it when it was asked.
+    connected_since: Option<Instant>,
+    is_marked: bool,
+}
+
 /// Whether such requests are accepted now.
-pub(crate) struct Native(watch::Sender<Readiness>);
+pub(crate) struct Native {
+    readiness: watch::Sender<Readiness>,
+    /// The last answers of the members that support the requests.
+    answers: Mutex<BTreeMap<MemberId, Answer>>,
+    /// Held by the one write that prepares the cluster.
+    preparing: tokio::sync::Mutex<()>,
+}
 
 impl Default for Native {
     fn default() -> Self {
-        Self(watch::Sender::new(Readiness::Pending))
+        Self {
+            readiness: watch::Sender::new(Readiness::Pending),
+            answers: Mutex::default(),
+            preparing: tokio::sync::Mutex::default(),
+        }
     }
 }
 
 impl Native {
     /// Waits until it is known, and refuses where it is not possible.
     pub(crate) async fn ready(&self) -> Result<(), Rejected> {
-        let mut readiness = self.0.subscribe();
+        let mut readiness = self.readiness.subscribe();
         let known = readiness.wait_for(|readiness| *readiness != Readiness::Pending).await;
         match known.as_deref() {
             Ok(Readiness::Ready) => Ok(()),
@@ -73,8 +99,91 @@ impl Native {
         }
     }
 
+    /// Waits until a write may be proposed. The first one marks the directories of all members.
+    pub(crate) async fn prepare_write(&self, core: &Core) -> Result<(), Rejected> {
+        if core.store.is_native() && self.unconfirmed(core).is_empty() {
+            return Ok(());
+        }
+        let mut why = "the members have not answered yet".to_owned();
+        let prepare = async {
+            let _alone = self.preparing.lock().await;
+            loop {
+                match self.prepare(core).await {
+                    Ok(()) => return true,
+                    Err(NotReady::Temporary(reason)) => why = reason,
+                    Err(NotReady::Permanent(reason)) => {
+                        why = reason;
+                        return false;
+                    }
+                }
+                tokio::time::sleep(START_INTERVAL).await;
+            }
+        };
+        match tokio::time::timeout(core.options.request_timeout, prepare).await {
+            Ok(true) => Ok(()),
+            _ => Err(Rejected::Other(Code::Unavailable, why)),
+        }
+    }
+
+    /// The members that have to be asked before a write. In a marked cluster one that is down does
+    /// not hold up writes: etcd would not start on its directory.
+    fn unconfirmed(&self, core: &Core) -> Vec<Address> {
+        let (mut others, is_marked) = (background::others(&core.member), core.store.is_native());
+        let answers = self.answers.lock();
+        others.retain(|(id, _)| {
+            let since = connected_since(core, *id);
+            let is_current = |answer: &Answer| answer.is_marked && answer.connected_since == since;
+            !is_marked || (since.is_some() && !answers.get(id).is_some_and(is_current))
+        });
+        others
+    }
+
+    /// Performs the steps that are missing before a write.
+    async fn prepare(&self, core: &Core) -> Result<(), NotReady> {
+        self.ask(core, &self.unconfirmed(core)).await?;
+        if core.store.is_native() && self.unconfirmed(core).is_empty() {
+            return Ok(());
+        }
+        mark(core).await.map_err(NotReady::Temporary)?;
+        for _ in 0..VIEWS_MAX {
+            self.ask(core, &self.unconfirmed(core)).await?;
+            if self.unconfirmed(core).is_empty() {
+                return Ok(());
+            }
+            tokio::time::sleep(START_INTERVAL).await;
+        }
+        Err(NotReady::Temporary("a member has not marked its directory yet".to_owned()))
+    }
+
+    /// Asks these members whether they support the requests, and notes their answers.
+    async fn ask(&self, core: &Core, members: &[Address]) -> Result<(), NotReady> {
+        let Some(client) = core.member.peers() else { return Ok(()) };
+        let connections: BTreeMap<_, _> =
+            members.iter().map(|(id, _)| (*id, connected_since(core, *id))).collect();
+        let reported = peers::versions(&client, members, ASK_TIMEOUT).await;
+        let (mut answers, mut result) = (self.answers.lock(), Ok(()));
+        for (id, versions) in reported {
+            match (check_versions(id, versions.as_ref()), versions) {
+                (Ok(()), Some(versions)) => {
+                    let connected_since = connections.get(&id).copied().flatten();
+                    answers.insert(
+                        id,
+                        Answer { connected_since, is_marked: versions.quorate >= MARKED },
+                    );
+                }
+                (Err(NotReady::Permanent(why)), _) => {
+                    answers.remove(&id);
+                    self.set(Readiness::Unavailable(why.clone()));
+                    return Err(NotReady::Permanent(why));
+                }
+                (silent, _) => result = silent,
+            }
+        }
+        result
+    }
+
     fn set(&self, readiness: Readiness) {
-        self.0.send_if_modified(|old| {
+        self.readiness.send_if_modified(|old| {
             if *old == readiness {
                 return false;
             }
@@ -105,61 +214,32 @@ enum NotReady {
     Permanent(String),
 }
 
+fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
+    core.member.transport()?.active_since(id)
+}
+
+/// Keeps asking the members. One that does not respond is no reason to refuse reads.
 async fn maintain(native: Arc<Native>, core: Arc<Core>) {
-    let (mut known, begun) = (BTreeSet::new(), core.now());
+    let begun = core.now();
     loop {
-        let (readiness, interval) = match prepare(&core, &mut known).await {
-            Ok(()) => (Readiness::Ready, CHECK_INTERVAL),
-            Err(NotReady::Temporary(_)) if core.now() - begun < START_MAX => {
-                (Readiness::Pending, START_INTERVAL)
-            }
-            Err(NotReady::Temporary(why) | NotReady::Permanent(why)) => {
-                (Readiness::Unavailable(why), RETRY_INTERVAL)
+        let others = background::others(&core.member);
+        let asked = native.ask(&core, &others).await;
+        native.answers.lock().retain(|id, _| others.iter().any(|(other, _)| other == id));
+        let is_starting = core.now() - begun < START_MAX && !core.store.is_native();
+        let interval = match asked {
+            Err(NotReady::Permanent(_)) => RETRY_INTERVAL,
+            Err(NotReady::Temporary(_)) if is_starting => START_INTERVAL,
+            Ok(()) | Err(NotReady::Temporary(_)) => {
+                native.set(Readiness::Ready);
+                CHECK_INTERVAL
             }
         };
-        native.set(readiness);
         tokio::time::sleep(interval).await;
     }
 }
 
-/// Performs the missing steps. `known` are the members that need not be asked again.
-async fn prepare(core: &Core, known: &mut BTreeSet<MemberId>) -> Result<(), NotReady> {
-    let is_marked = core.store.is_native();
-    let others: Vec<_> = background::others(&core.member)
-        .into_iter()
-        .filter(|(id, _)| !known.contains(id))
-        .collect();
-    let reported = match core.member.peers() {
-        Some(client) if !others.is_empty() => {
-            peers::versions(&client, &others, core.member.request_timeout()).await
-        }
-        _ => Vec::new(),
-    };
-    for (id, versions) in &reported {
-        check_versions(*id, versions.as_ref(), is_marked)?;
-    }
-    if !is_marked {
-        mark(core).await.map_err(NotReady::Temporary)?;
-    }
-    for (id, versions) in &reported {
-        // A member of a marked cluster that does not respond has the mark, or gets it with its next
-        // entries.
-        if versions.as_ref().is_some_and(|versions| versions.quorate < MARKED) {
-            return Err(NotReady::Temporary(format!(
-                "member {id} has not marked its directory yet"
-            )));
-        }
-    }
-    known.extend(reported.iter().map(|(id, _)| *id));
-    Ok(())
-}
-
 /// Checks that a member supports the requests.
-fn check_versions(
-    id: MemberId,
-    versions: Option<&Versions>,
-    is_marked: bool,
-) -> Result<(), NotReady> {
+fn check_versions(id: MemberId, versions: Option<&Versions>) -> Result<(), NotReady> {
     match versions {
         Some(versions) if versions.quorate >= KNOWS_V2 => Ok(()),
         Some(versions) if versions.quorate > 0 => {
@@ -171,16 +251,19 @@ fn check_versions(
              members are Quorate",
             versions.server
         ))),
-        // No etcd can be a member of a cluster whose log has such requests.
-        None if is_marked => Ok(()),
         None => Err(NotReady::Temporary(format!(
-            "member {id} does not say whether it knows the v2 API"
+            "member {id} does not say whether it knows the v2 API: start it, or remove it"
         ))),
     }
 }
 
 /// Marks the directories of all members, so that etcd does not open them.
 async fn mark(core: &Core) -> Result<(), String> {
+    log::warn(
+        "marking the data directories of all members for the first write to the v2 API: etcd will \
+         not open them, or their snapshots, until `quorate utl native-exit` has been run",
+    )
+    .emit();
     let mark = DowngradeVersionTestRequest { ver: store::NATIVE_MARK.to_owned() };
     let request = InternalRaftRequest {
         downgrade_version_test: Some(mark),
@@ -232,17 +315,14 @@ mod tests {
             quorate,
             ..Versions::default()
         };
-        let judged = |versions: Option<Versions>, is_marked| {
-            check_versions(MemberId(10), versions.as_ref(), is_marked)
-        };
+        let judged = |versions: Option<Versions>| check_versions(MemberId(10), versions.as_ref());
         let names = |judged, what: &str| match judged {
             Err(NotReady::Permanent(why)) => why.contains(what),
             _ => false,
         };
-        assert_eq!(judged(Some(versions(KNOWS_V2)), false), Ok(()));
-        assert!(names(judged(Some(versions(0)), true), "member a is an etcd 3."));
-        assert!(names(judged(Some(versions(1)), false), "update it"));
-        assert!(matches!(judged(None, false), Err(NotReady::Temporary(_))));
-        assert_eq!(judged(None, true), Ok(()));
+        assert_eq!(judged(Some(versions(KNOWS_V2))), Ok(()));
+        assert!(names(judged(Some(versions(0))), "member a is an etcd 3."));
+        assert!(names(judged(Some(versions(1))), "update it"));
+        assert!(matches!(judged(None), Err(NotReady::Temporary(_))));
     }
 }

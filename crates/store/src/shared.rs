@@ -120,6 +120,12 @@ impl Shared {
         &self.v2
     }
 
+    /// Lets reads of the v2 API see the index that its first write will continue from.
+    pub fn preview_v2_index(&self) {
+        let members = self.membership.read().members().count();
+        self.v2.preview_index(members);
+    }
+
     /// Whether no etcd would open this member's directory, as it is on disk now.
     pub fn is_native(&self) -> bool {
         let stored = self.view().database().get(schema::META, schema::STORAGE_VERSION);

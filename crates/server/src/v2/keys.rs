@@ -47,6 +47,7 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
     let parsed = read(&form.map_err(wrong)?, call.request.method(), &path, api.unix_ns());
     let parsed = parsed.map_err(wrong)?;
     api.native.ready().await?;
+    api.store.preview_v2_index();
     if !access::may_key(call, name, parsed.watched.is_recursive).await {
         return Err(Failure::wrong(Code::Unauthorized, "Insufficient credentials"));
     }
@@ -66,6 +67,7 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
 /// Proposes a change, and waits for its result.
 pub(super) async fn change(api: &Api, change: Change) -> Result<Arc<Event>, Failure> {
     api.plan(&change).await?;
+    api.native.prepare_write(api).await?;
     let entry = InternalRaftRequest { v2: Some(change), ..InternalRaftRequest::default() };
     match api.propose(entry).await? {
         store::Response::V2(outcome) => outcome?.ok_or(Failure::Rejected(Rejected::Stopped)),

@@ -141,7 +141,15 @@ impl V2 {
     /// Starts the index where a cluster with that many members does in etcd, whose members publish
     /// their names and the cluster's version by changes of this store.
     pub(crate) fn begin(&self, members: usize, table: &Memtable) {
-        self.state.lock().tree.begin(2 * members as u64 + 1, table);
+        self.state.lock().tree.begin(first_index(members), table);
+    }
+
+    /// Sets that index in memory only, if the tree has not begun.
+    pub(crate) fn preview_index(&self, members: usize) {
+        let tree = &mut self.state.lock().tree;
+        if tree.index() == 0 {
+            tree.set_index(first_index(members));
+        }
     }
 
     /// Replaces the state by another one. Watches end.
@@ -155,4 +163,8 @@ impl V2 {
     fn forget(&self, path: &Bytes, id: u64) {
         self.state.lock().watchers.remove(path, id);
     }
+}
+
+fn first_index(members: usize) -> u64 {
+    2 * members as u64 + 1
 }
