@@ -52,7 +52,46 @@ func (c *Cluster) Agree(n int) int64 {
 				c.Running()[0].Kind, m.Kind, revision, firstDifference(first, text))
 		}
 	}
+	c.agreeOnRest()
 	return revision
+}
+
+// restAttemptsMax bounds how often leases, members and alarms are compared. They have no revision at which
+// to read them, so a lease may expire between the requests to two members.
+const restAttemptsMax = 5
+
+// agreeOnRest demands that all running voters have the same leases, members and alarms.
+func (c *Cluster) agreeOnRest() {
+	c.t.Helper()
+	difference := c.restDifference()
+	for attempt := 1; difference != "" && attempt < restAttemptsMax; attempt++ {
+		c.Settle()
+		difference = c.restDifference()
+	}
+	if difference != "" {
+		c.t.Error(difference)
+	}
+}
+
+func (c *Cluster) restDifference() string {
+	var first *Member
+	var expected string
+	for _, m := range c.Running() {
+		if status, err := m.Status(); err == nil && status.IsLearner {
+			continue
+		}
+		var text strings.Builder
+		if err := m.describeRest(&text); err != nil {
+			return fmt.Sprintf("%s %s: %v\n%s", m.Name, m.Kind, err, m.LogTail(12))
+		}
+		if first == nil {
+			first, expected = m, text.String()
+		} else if text.String() != expected {
+			return fmt.Sprintf("%s and %s (%s and %s) differ:\n%s", first.Name, m.Name, first.Kind, m.Kind,
+				firstDifference(expected, text.String()))
+		}
+	}
+	return ""
 }
 
 func firstDifference(a, b string) string {
@@ -117,11 +156,17 @@ func (m *Member) describeState(revision int64, n int) (string, error) {
 	for _, one := range everything.Kvs {
 		fmt.Fprintln(&text, normal.Message(one))
 	}
-	return text.String(), m.describeRest(ctx, conn, &text)
+	return text.String(), nil
 }
 
 // describeRest tells of leases, members and alarms.
-func (m *Member) describeRest(ctx context.Context, conn *grpc.ClientConn, text *strings.Builder) error {
+func (m *Member) describeRest(text *strings.Builder) error {
+	conn, err := m.shared()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), ReadMax)
+	defer cancel()
 	leases, err := pb.NewLeaseClient(conn).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 	if err != nil {
 		return err
@@ -144,9 +189,12 @@ func (m *Member) describeRest(ctx context.Context, conn *grpc.ClientConn, text *
 	if err != nil {
 		return err
 	}
+	var raised []string
 	for _, alarm := range alarms.Alarms {
-		fmt.Fprintln(text, (&Normal{}).Message(alarm))
+		raised = append(raised, (&Normal{}).Message(alarm))
 	}
+	slices.Sort(raised) // etcd lists them in the order of a map
+	fmt.Fprintln(text, "alarms", raised)
 	return nil
 }
 
