@@ -28,7 +28,7 @@ use telemetry::log;
 use worker::bootstrap::{Identity, InitialMember, member_id};
 
 use crate::peers::{self, Address};
-use crate::{Joined, NotJoined};
+use crate::{Joined, NotJoined, old_peers};
 
 /// How long a founding member waits for others to report whether it was started before.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,7 +63,10 @@ pub async fn bootstrap(
     match config.initial_cluster_state {
         ClusterState::New => {
             cluster.check_founding(config).map_err(|error| error.to_string())?;
-            refuse_second_start(config, client, &cluster).await?;
+            if refuse_second_start(config, client, &cluster).await? {
+                // Some founding members run already, so their versions can be checked.
+                old_peers::check_founding(client, &other_founders(config, &cluster)).await?;
+            }
             let Joined { cluster, is_late } = crate::join(config, cluster).await?;
             if is_late {
                 refuse_unconfirmed_start(config, client, &cluster).await?;
@@ -101,6 +104,11 @@ fn founders(config: &Config, cluster: &InitialCluster) -> Vec<Address> {
         (member_id(&urls, &config.initial_cluster_token), urls)
     });
     members.collect()
+}
+
+fn other_founders(config: &Config, cluster: &InitialCluster) -> Vec<Address> {
+    let named = cluster.members().zip(founders(config, cluster));
+    named.filter(|((name, _), _)| *name != config.name).map(|(_, address)| address).collect()
 }
 
 /// A founding member that its cluster knows as started has lost its directory: starting again would
@@ -168,7 +176,12 @@ async fn join(
             cluster.members.iter().map(|member| (member.id, member.peer_urls.clone())).collect();
         let others: Vec<Address> = known.iter().filter(|(id, _)| *id != own).cloned().collect();
         let lacks_quorum = lack_quorum(&cluster.members, own);
-        if !is_compatible(client, &others, lacks_quorum, config.request_timeout()).await {
+        let within = config.request_timeout();
+        let versions = peers::versions(client, &others, within).await;
+        old_peers::check_joining(&versions)?;
+        let is_downgrading =
+            !lacks_quorum && peers::downgrade_enabled(client, &others, within).await;
+        if !is_in_range(&versions, version_range(is_downgrading)) {
             return Err("incompatible with current running cluster".to_owned());
         }
         warn_of_former(cluster, own);
@@ -225,19 +238,6 @@ fn assign_ids<'a>(
     Ok(ids)
 }
 
-/// Whether this server may take part: some member reports a version of the cluster, and none
-/// reports one that is out of range.
-async fn is_compatible(
-    client: &Client,
-    others: &[Address],
-    lacks_quorum: bool,
-    within: Duration,
-) -> bool {
-    let versions = peers::versions(client, others, within).await;
-    let is_downgrading = !lacks_quorum && peers::downgrade_enabled(client, others, within).await;
-    is_in_range(&versions, version_range(is_downgrading))
-}
-
 /// Whether the others are no quorum without this member. They could not report then whether the
 /// cluster is being downgraded, which takes a linearizable read; etcd asks all the same, and the
 /// second member of a cluster waits for seven seconds.
@@ -258,6 +258,8 @@ fn version_range(is_downgrading: bool) -> (Version, Version) {
     (Version::MIN_CLUSTER, own)
 }
 
+/// Whether this server may take part: some member reports a version of the cluster, and none
+/// reports one that is out of range.
 fn is_in_range(versions: &[(MemberId, Option<Versions>)], (min, max): (Version, Version)) -> bool {
     let mut is_known = false;
     for (id, reported) in versions {

@@ -19,6 +19,7 @@
 pub mod bootstrap;
 mod connector;
 mod keys;
+pub mod old_peers;
 pub mod peers;
 mod registry;
 mod service;

@@ -91,10 +91,28 @@ pub async fn versions(
     members: &[Address],
     within: Duration,
 ) -> Vec<(MemberId, Option<Versions>)> {
+    ask_versions(client, members, within, true).await
+}
+
+/// The same without log lines, for members that are expected to be down.
+pub(crate) async fn versions_quietly(
+    client: &Client,
+    members: &[Address],
+    within: Duration,
+) -> Vec<(MemberId, Option<Versions>)> {
+    ask_versions(client, members, within, false).await
+}
+
+async fn ask_versions(
+    client: &Client,
+    members: &[Address],
+    within: Duration,
+    logs_failures: bool,
+) -> Vec<(MemberId, Option<Versions>)> {
     let mut asked = JoinSet::new();
     for (id, urls) in members.iter().cloned() {
         let client = client.clone();
-        asked.spawn(async move { (id, version(&client, id, &urls, within).await) });
+        asked.spawn(async move { (id, version(&client, id, &urls, within, logs_failures).await) });
     }
     let mut versions = asked.join_all().await;
     versions.sort_by_key(|(id, _)| *id);
@@ -106,15 +124,22 @@ async fn version(
     id: MemberId,
     urls: &[String],
     within: Duration,
+    logs_failures: bool,
 ) -> Option<Versions> {
     let mut last = "it has no address".to_owned();
     for url in readable(urls) {
         match client.version(&url, within).await {
             Ok(versions) => return Some(versions),
-            Err(error) => last = unreached(&url, "/version", id, &error),
+            Err(error) if logs_failures => last = unreached(&url, "/version", id, &error),
+            Err(_) => {}
         }
     }
-    log::warn("failed to get version").text("remote-member-id", &id).field("error", &last).emit();
+    if logs_failures {
+        log::warn("failed to get version")
+            .text("remote-member-id", &id)
+            .field("error", &last)
+            .emit();
+    }
     None
 }
 

@@ -46,6 +46,9 @@ pub struct MemberConfig {
     pub beginning: Beginning,
     /// Whether it becomes a cluster of its own (`--force-new-cluster`).
     pub force_new_cluster: bool,
+    /// Whether all other members are known to be newer than etcd 3.4. Without that, the directory
+    /// of an older cluster is refused with [`StartError::PeersUnconfirmed`].
+    pub are_peers_confirmed: bool,
     /// How other members are reached; `None` for a member that has none.
     pub network: Option<Network>,
     /// How files are written.
@@ -122,7 +125,11 @@ impl MemberConfig {
             serves_v2: self.serves_v2,
             join: restore::at_once,
         };
-        let role = if self.force_new_cluster { Role::Leaver } else { Role::Member };
+        let role = match (self.force_new_cluster, self.are_peers_confirmed) {
+            (true, _) => Role::Leaver,
+            (false, true) => Role::Member,
+            (false, false) => Role::UnconfirmedMember,
+        };
         let mut opened = bootstrap::open(disk, dir, files, options, clock.now(), role)?;
         if let Some(repair) = &opened.repaired {
             observer.wal_repaired(&repair.to_string());

@@ -224,7 +224,7 @@ impl Member {
                 cluster,
                 urls: network.urls,
                 version: network.version,
-                min_cluster_version: peer::Version::MIN_CLUSTER,
+                min_cluster_version: peer::Version::OLDEST_PEER,
                 dial: network.dial,
                 dial_timeout: config.election() + DIAL_EXTRA,
                 timeouts: network.timeouts,

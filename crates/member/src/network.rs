@@ -195,6 +195,9 @@ impl Handler for Mailbox {
             if index == LogIndex(0) {
                 return Err(ReceiveError::Save("the snapshot is of no entry".to_owned()));
             }
+            if let Some(Err(error)) = message.snapshot.as_ref().map(worker::check_snapshot) {
+                return Err(ReceiveError::Save(error.to_string()));
+            }
             let is_lent = node::is_lent(&message);
             if is_lent {
                 links.inbox.push(Input::LentComing(true));

@@ -35,7 +35,7 @@ pub struct TransportConfig {
     pub urls: Vec<Url>,
     /// What it announces: [`Version::ETCD`].
     pub version: Version,
-    /// The oldest version it works with: [`Version::MIN_CLUSTER`].
+    /// The oldest version it works with: [`Version::OLDEST_PEER`].
     pub min_cluster_version: Version,
     /// How others are reached.
     pub dial: Arc<dyn Dial>,

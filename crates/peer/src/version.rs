@@ -29,8 +29,11 @@ impl Version {
     /// The version that we announce. A malformed one would crash real members.
     pub const ETCD: Self = Self::new(etcd::LINE.0, etcd::LINE.1, etcd::PATCH);
 
-    /// The oldest version that we work with.
+    /// The lowest version of a cluster, which it has until the versions of all members are known.
     pub const MIN_CLUSTER: Self = Self::new(3, 0, 0);
+
+    /// The oldest release that we exchange messages with. Older ones crash on our log entries.
+    pub const OLDEST_PEER: Self = Self::new(3, 5, 0);
 
     /// A version by its numbers.
     pub const fn new(major: u64, minor: u64, patch: u64) -> Self {

@@ -1,7 +1,7 @@
 //! Serves the peer port: raft's own traffic, and the other requests between members.
 //!
 //! ```text
-//!  accept ─► Shared ─┬─ not begun ─► 503
+//!  accept ─► Shared ─┬─ not begun ─► 503, or the version while it waits for old peers
 //!                    ├─ /raft… ────► peer::Transport
 //!                    └─ others ────► http::serve_peer
 //! ```
@@ -15,6 +15,7 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
@@ -41,6 +42,8 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 /// What all connections share.
 pub(crate) struct PeerPort {
     member: OnceLock<Arc<Api>>,
+    /// Whether `/version` is served before the member has started.
+    reports_version: AtomicBool,
     /// The slots of connections without raft traffic.
     other_requests: Gate,
     timeouts: ConnectionTimeouts,
@@ -48,7 +51,14 @@ pub(crate) struct PeerPort {
 
 impl PeerPort {
     pub(crate) fn new(other_requests: Gate, timeouts: ConnectionTimeouts) -> Self {
-        Self { member: OnceLock::new(), other_requests, timeouts }
+        let reports_version = AtomicBool::new(false);
+        Self { member: OnceLock::new(), reports_version, other_requests, timeouts }
+    }
+
+    /// Serves `/version` from now on. Members that replace an old cluster together wait for each
+    /// other's versions before they start.
+    pub(crate) fn report_version(&self) {
+        self.reports_version.store(true, Ordering::Relaxed);
     }
 
     /// From now on requests are served by this member.
@@ -113,7 +123,11 @@ impl PeerPort {
         request: Request<Incoming>,
         permit: &OnceLock<OwnedSemaphorePermit>,
     ) -> Response<Body> {
-        let Some(api) = self.member.get() else { return busy() };
+        let Some(api) = self.member.get() else {
+            let is_reported = self.reports_version.load(Ordering::Relaxed);
+            let is_asked = request.uri().path() == "/version";
+            return if is_reported && is_asked { early_version() } else { busy() };
+        };
         match api.member.transport() {
             Some(transport) if Transport::serves(request.uri().path()) => {
                 transport.serve(request).await.map(Body::Raft)
@@ -136,6 +150,18 @@ fn busy() -> Response<Body> {
     *refusal.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     refusal
+}
+
+/// The version of a member that has not opened its directory.
+fn early_version() -> Response<Body> {
+    let server = peer::Version::ETCD;
+    let json = format!(r#"{{"etcdserver":"{server}","etcdcluster":"not_decided"}}"#);
+    let mut response = Response::new(Body::Plain(grpc::Body::Plain(json.into())));
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    // The connection has no slot among those without raft traffic.
+    headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response
 }
 
 /// The body of a response to another member.

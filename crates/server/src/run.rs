@@ -19,9 +19,9 @@ use std::time::Duration;
 use base::Clock;
 use config::Config;
 use discovery::bootstrap::Bootstrapped;
-use discovery::{NotJoined, bootstrap};
+use discovery::{NotJoined, bootstrap, old_peers};
 use member::clock::SystemClock;
-use member::{Member, Network};
+use member::{Member, MemberConfig, Network};
 use net::{Executors, Gate, Gates, Listener};
 use process::directory;
 use process::ports::{self, Bound, Port};
@@ -32,6 +32,7 @@ use telemetry::log;
 use telemetry::metrics::{Measured, Metrics};
 use telemetry::observer::Reporter;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use worker::bootstrap::StartError;
 
 use crate::acceptor::Acceptor;
 use crate::api::{Api, Guards};
@@ -125,7 +126,8 @@ pub(crate) async fn serve(
     };
     (control.report)(Stage::Bootstrapped);
     let live = Arc::clone(&prepared.live);
-    let running = prepared.start(config, &capacities, bootstrapped).await?;
+    let starting = prepared.start(config, &capacities, bootstrapped, &client, &mut control.stop);
+    let Some(running) = starting.await? else { return Ok(Ended::Stopped) };
     let store = Arc::clone(&running.api.store);
     tokio::spawn(reload::follow(Arc::clone(&control.reload), config.clone(), live, store));
     (control.report)(Stage::Started(running.started()));
@@ -194,13 +196,15 @@ impl Prepared {
         })
     }
 
-    /// Starts the member and its background tasks.
+    /// Starts the member and its background tasks. `None` if a stop was requested before that.
     async fn start(
         self,
         config: &Config,
         capacities: &Capacities,
         bootstrapped: Bootstrapped,
-    ) -> Result<Running, String> {
+        client: &peer::Client,
+        stop: &mut oneshot::Receiver<Infallible>,
+    ) -> Result<Option<Running>, String> {
         let executors =
             Executors::start(capacities.executors).map_err(|error| error.to_string())?;
         let directory = self.directory.clone();
@@ -211,9 +215,14 @@ impl Prepared {
         let (changed, rights) = watch::channel(());
         let observer =
             Arc::new(Reporter { metrics: Arc::clone(&metrics), thresholds, rights: changed });
-        let disk = Measured::new(Arc::new(Real), &directory, Arc::clone(&metrics));
-        let member = Member::start(plan, Arc::new(disk), Arc::clone(&clock), observer)
-            .map_err(|error| error.to_string())?;
+        let disk = Arc::new(Measured::new(Arc::new(Real), &directory, Arc::clone(&metrics)));
+        let start = |plan| Member::start(plan, disk.clone(), clock.clone(), observer.clone());
+        let member = tokio::select! {
+            // Only the wait for other members can be interrupted.
+            biased;
+            member = start_member(plan, start, client, &self.peer_port) => member?,
+            _ = stop => return Ok(None),
+        };
         startup::log_started(config, &member);
 
         let (phase, phases) = watch::channel(Phase::Serving);
@@ -264,7 +273,7 @@ impl Prepared {
         let acceptor = Acceptor { service, executors: Arc::new(executors), gate, open, failed };
         self.peer_port.open(Arc::clone(&api));
         peer_port::log_serving(&self.peer_addresses);
-        Ok(Running {
+        Ok(Some(Running {
             api,
             acceptor,
             clients: self.clients,
@@ -274,8 +283,26 @@ impl Prepared {
             damages,
             peer_addresses: self.peer_addresses,
             peer_executors: Arc::new(self.peer_executors),
-        })
+        }))
     }
+}
+
+/// Starts the member. If its directory belongs to a cluster from before etcd 3.5, that happens only
+/// after the other members have reported newer versions.
+async fn start_member(
+    plan: MemberConfig,
+    start: impl Fn(MemberConfig) -> Result<Member, StartError>,
+    client: &peer::Client,
+    peer_port: &PeerPort,
+) -> Result<Member, String> {
+    let others = match start(plan.clone()) {
+        Err(StartError::PeersUnconfirmed(others)) => others,
+        result => return result.map_err(|error| error.to_string()),
+    };
+    let others: Vec<_> = others.into_iter().map(|other| (other.id, other.peer_urls)).collect();
+    peer_port.report_version();
+    old_peers::confirm(client, &others).await?;
+    start(MemberConfig { are_peers_confirmed: true, ..plan }).map_err(|error| error.to_string())
 }
 
 /// A member that has started.

@@ -133,6 +133,7 @@ pub(crate) fn member(
         client_urls: texts(&config.advertise_client_urls),
         beginning: bootstrapped.beginning,
         force_new_cluster: config.force_new_cluster,
+        are_peers_confirmed: false,
         network: Some(Network { known: bootstrapped.known, ..network }),
         files: files(config),
         heartbeat: Duration::from_millis(config.heartbeat_interval_ms),

@@ -28,6 +28,11 @@ const METHOD: u8 = (2 << 3) | 2;
 /// The field of `InternalRaftRequest` that has requests of the v2 API in a log of ours.
 const V2: u64 = 10_000;
 
+/// Fields of `InternalRaftRequest` that change the v2 store in 3.5: the cluster's version, and a
+/// member's attributes.
+const CLUSTER_VERSION_SET: u64 = 1300;
+const CLUSTER_MEMBER_ATTR_SET: u64 = 1301;
+
 /// The longest number in protobuf.
 const VARINT_BYTES_MAX: usize = 10;
 
@@ -50,6 +55,26 @@ pub(crate) fn translated(data: &Bytes) -> Option<Result<InternalRaftRequest, Str
 /// The request itself; `None` for all others.
 pub(crate) fn request(data: &Bytes) -> Option<Result<Request, String>> {
     is_legacy(data).then(|| read(data.clone()))
+}
+
+/// The request in these data if it sets the attributes of a member or the version of the cluster,
+/// in the form of either API.
+pub(crate) fn cluster_request(data: &Bytes) -> Option<InternalRaftRequest> {
+    if let Some(request) = translated(data) {
+        return request.ok();
+    }
+    is_cluster_request(data).then(|| proto::decode(data.clone()).ok()).flatten()
+}
+
+/// Whether a request of v3 sets the attributes of a member or the version of the cluster.
+pub(crate) fn is_cluster_request(data: &[u8]) -> bool {
+    let fields = [CLUSTER_VERSION_SET, CLUSTER_MEMBER_ATTR_SET];
+    fields.iter().any(|field| bodies(data, *field).next().is_some())
+}
+
+/// Whether an entry is a request of the v2 API, which only an etcd before 3.6 proposes.
+pub fn is_legacy_entry(entry: &Entry) -> bool {
+    entry.r#type() == EntryType::EntryNormal && is_legacy(entry.data())
 }
 
 /// Whether an entry changes keys of users: no etcd after 3.5 applies it, and no member of ours.

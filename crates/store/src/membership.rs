@@ -10,17 +10,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::ops::RangeInclusive;
 
 use base::MemberId;
 use base::go::json_string;
 use bytes::Bytes;
-use proto::raftpb::{ConfChange, ConfChangeType};
+use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use serde::{Deserialize, Deserializer};
 
 use crate::backend::{Memtable, Tables};
 use crate::error::{ConfChangeError, Damage};
+use crate::legacy;
 use crate::schema::{self, ConfStateRow};
 use crate::version::Version;
+
+/// The releases of etcd that allow exactly one learner. Each member enforces the limit when it
+/// applies a change, so a cluster of such a version must use the same limit everywhere.
+const ONE_LEARNER: RangeInclusive<(u64, u64)> = (3, 4)..=(3, 5);
 
 /// A member, as stored, as `GET /members` shows it and as conf changes carry it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -168,6 +174,52 @@ impl Membership {
             let row = schema::name(schema::REMOVED);
             table.put(schema::MEMBERS_REMOVED, schema::member(*id), row);
         }
+    }
+
+    /// Applies the effect of an entry on the members and the version, without a database. An entry
+    /// that is refused or invalid has no effect.
+    pub fn replay(&mut self, entry: &Entry, learners_max: usize) {
+        let data = entry.data.clone().unwrap_or_default();
+        if entry.r#type() == EntryType::EntryConfChange {
+            if let Ok(change) = proto::decode::<ConfChange>(data) {
+                drop(self.change(&change, learners_max, &Memtable::default()));
+            }
+            return;
+        }
+        let Some(request) = legacy::cluster_request(&data) else { return };
+        if let Some(set) = request.cluster_version_set {
+            self.version = Version::parse(&set.ver);
+        }
+        if let Some(set) = request.cluster_member_attr_set
+            && let Some(member) = self.members.get_mut(&MemberId(set.member_id))
+        {
+            let attributes = set.member_attributes.unwrap_or_default();
+            (member.name, member.client_urls) = (attributes.name, attributes.client_urls);
+        }
+    }
+
+    /// Takes over the members of `actual`, and writes the rows that differ. Returns whether any do.
+    pub(crate) fn correct(&mut self, actual: &Self, table: &Memtable) -> bool {
+        let mut members = actual.members.clone();
+        for member in members.values_mut().filter(|member| member.client_urls.is_empty()) {
+            // A snapshot lacks the name of a founding member that has not published itself.
+            if let Some(known) = self.members.get(&member.id) {
+                member.name.clone_from(&known.name);
+                member.client_urls.clone_from(&known.client_urls);
+            }
+        }
+        if members == self.members && actual.removed == self.removed {
+            return false;
+        }
+        for id in self.members.keys().filter(|id| !members.contains_key(id)) {
+            table.delete(schema::MEMBERS, schema::member(*id));
+        }
+        for id in self.removed.difference(&actual.removed) {
+            table.delete(schema::MEMBERS_REMOVED, schema::member(*id));
+        }
+        (self.members, self.removed) = (members, actual.removed.clone());
+        self.store(table);
+        true
     }
 
     /// All members, by id.
@@ -327,6 +379,8 @@ impl Membership {
         if self.has_url_of(&context.member.peer_urls, None) {
             return Err(ConfChangeError::PeerUrlExists);
         }
+        let is_fixed = self.version().is_some_and(|version| ONE_LEARNER.contains(&version.pair()));
+        let learners_max = if is_fixed { 1 } else { learners_max };
         let learners = self.members.values().filter(|member| member.is_learner).count();
         if learner && context.member.is_learner && learners + 1 > learners_max {
             return Err(ConfChangeError::TooManyLearners);
@@ -400,6 +454,21 @@ mod tests {
         assert_eq!(Member::from_json(json.as_bytes()).expect("its own form"), member);
         let bare = Member::from_json(br#"{"id":7,"peerURLs":null}"#).expect("etcd writes null");
         assert_eq!(bare.to_json(), r#"{"id":7,"peerURLs":null}"#);
+    }
+
+    #[test]
+    fn a_cluster_with_etcd_3_5_allows_exactly_one_learner() {
+        for (minor, second) in [(5, Err(ConfChangeError::TooManyLearners)), (6, Ok(()))] {
+            let table = Memtable::default();
+            let mut cluster = Membership::default();
+            cluster.set_version(Version::new(3, minor), &table);
+            let mut add = |id: u64| {
+                let context = format!(r#"{{"id":{id},"peerURLs":["{id}"],"isLearner":true}}"#);
+                let change = change(ConfChangeType::ConfChangeAddLearnerNode, id, &context);
+                cluster.change(&change, 2, &table)
+            };
+            assert_eq!((add(1), add(2)), (Ok(Ok(())), Ok(second)), "3.{minor}");
+        }
     }
 
     #[test]

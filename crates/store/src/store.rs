@@ -29,6 +29,7 @@ use crate::backend::{Memtable, Tables};
 use crate::error::{Fatal, OpenError};
 use crate::lease::Lessor;
 use crate::load::{self, Loaded};
+use crate::membership::Membership;
 use crate::mvcc::compact::{Compaction, Swept};
 use crate::mvcc::{Change, Core, View};
 use crate::operation::Counts;
@@ -246,6 +247,17 @@ impl Store {
     /// entry it has. Reads a few rows only.
     pub fn inspect(view: &bolt::View, server_version: (u64, u64)) -> Result<LogIndex, OpenError> {
         load::inspect(view, server_version)
+    }
+
+    /// Replaces the members with those that an etcd before 3.6 has in its v2 store at the same
+    /// entry. A v2 store without members is ignored.
+    pub fn correct_members(&mut self, actual: &Membership) {
+        let table = &self.tables.active;
+        let mut membership = self.shared.membership.write();
+        if actual.members().next().is_some() && membership.correct(actual, table) {
+            let row = serde_json::to_vec(&membership.conf_state()).expect("numbers are valid JSON");
+            table.put(schema::META, schema::name(schema::CONF_STATE), row.into());
+        }
     }
 
     /// Prepares a state that was just loaded for its first entry.

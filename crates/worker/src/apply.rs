@@ -29,6 +29,7 @@ use crate::Fatal;
 use crate::alarm::SpaceAlarm;
 use crate::exchange::{Exchange, FrozenState};
 use crate::install::{DataFiles, ReceivedError, put_in_place};
+use crate::old_members;
 use crate::sweep::{self, Sweep};
 
 /// Receives the results of applying, on the apply worker's thread. Must not block.
@@ -360,6 +361,7 @@ impl ApplyWorker {
         let index = LogIndex(index);
         let database = put_in_place(&self.files, index)?;
         self.store.replace(database.view(), now).map_err(ReceivedError::from)?;
+        old_members::correct_installed(&mut self.store, snapshot);
         self.exchange.put_installed(database);
         // Callers that wait for the removal of rows wait for that of the new state.
         for physical in &mut self.physical {

@@ -47,6 +47,7 @@ use thiserror::Error;
 pub use crate::found::check_new;
 use crate::found::{Found, check_database, check_log, last_entry};
 use crate::old::{Inspection, V2Data, V2Source};
+use crate::old_members::OldMembers;
 
 /// Why a member cannot start. One line.
 #[derive(Debug, Error)]
@@ -143,6 +144,10 @@ pub enum StartError {
         /// The member's files.
         census: Census,
     },
+    /// These other members may run an etcd that cannot apply the entries of this one. The caller
+    /// asks them for their versions, and opens the directory again as [`Role::Member`].
+    #[error("the cluster may have members of etcd 3.4 or older")]
+    PeersUnconfirmed(Vec<Member>),
     /// The log needs what is missing.
     #[error("write-ahead log: {0}")]
     Entry(#[from] store::Fatal),
@@ -407,6 +412,9 @@ fn read_interrupted(
 pub enum Role {
     /// To take part in its cluster.
     Member,
+    /// The same, but the versions of the other members are not known: where they matter, the
+    /// directory is refused with [`StartError::PeersUnconfirmed`].
+    UnconfirmedMember,
     /// To leave the other members: what [`Opened::leave_others`] would refuse is refused before the
     /// first change.
     Leaver,
@@ -421,6 +429,8 @@ pub fn open(
     now: Moment,
     role: Role,
 ) -> Result<Opened, StartError> {
+    let is_unconfirmed = role == Role::UnconfirmedMember;
+    let role = if is_unconfirmed { Role::Member } else { role };
     let at = wal::snapshots(&**disk, dir.wal())?.pop().unwrap_or_default();
     let files = V2Source { disk, dir, at: &at };
     let (found, founders) = match Found::inspect(disk, dir, options, LogIndex(at.index())) {
@@ -435,9 +445,15 @@ pub fn open(
     let (found, damage) = judge_damage(found, role, &log, &at)?;
     let identity = check_log(dir, &log, &at, found.index())?;
     let store = store(identity);
-    let inspected = found.view().map(|view| Store::open(view, store.clone(), now)).transpose()?;
+    let mut inspected =
+        found.view().map(|view| Store::open(view, store.clone(), now)).transpose()?;
     if let Some(store) = &inspected {
         check_database(dir, identity.member, store, &log, &at)?;
+    }
+    let old_members =
+        OldMembers::read(files, &log, inspected.as_ref(), identity.member, store.learners_max);
+    if let (Some(store), Some(old)) = (&mut inspected, &old_members) {
+        store.correct_members(&old.applied);
     }
     if role == Role::Leaver {
         let commit = log.hard_state().commit();
@@ -450,6 +466,11 @@ pub fn open(
         // Whatever there was is in the database that comes.
         Some(_) => None,
     };
+    if let Some(old) = old_members.as_ref().filter(|_| is_unconfirmed)
+        && !old.unconfirmed.is_empty()
+    {
+        return Err(StartError::PeersUnconfirmed(old.unconfirmed.clone()));
+    }
     // Everything is checked; changes begin here.
     let recovered = found.replaces();
     // One that was received is read again under its own name.
@@ -461,6 +482,9 @@ pub fn open(
         Some(store) => store,
         None => Store::open(database.view(), store, now)?,
     };
+    if let Some(old) = old_members.filter(|_| recovered.is_some()) {
+        store.correct_members(&old.applied);
+    }
     if let Some(founders) = founders {
         store.found(&founders, Term(at.term()))?;
     }

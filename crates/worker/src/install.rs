@@ -24,6 +24,7 @@ use storage::bolt::{self, Database};
 use storage::datadir::DataDir;
 use storage::disk::Disk;
 use store::Store;
+use store::v2::Census;
 use thiserror::Error;
 
 /// The location of a member's database.
@@ -54,6 +55,12 @@ pub enum ReceivedError {
         /// The snapshot's index.
         expected: LogIndex,
     },
+    /// Its sender is an etcd before 3.6 with keys of the v2 API.
+    #[error(
+        "received snapshot: it has keys of the v2 API ({0}), which would be lost: delete them with \
+         etcd, or stop all members and migrate the keys"
+    )]
+    V2Keys(Census),
     /// It cannot be moved.
     #[error("received database: cannot {action} {}: {source}", path.display())]
     Move {

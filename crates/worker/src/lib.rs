@@ -28,6 +28,7 @@ mod found;
 mod install;
 mod log;
 mod old;
+mod old_members;
 pub mod pump;
 mod sweep;
 
@@ -39,6 +40,7 @@ pub use commit::CommitWorker;
 pub use exchange::Exchange;
 pub use install::{DataFiles, ReceivedError, verify_received};
 pub use log::{LogWorker, Logged, Saved};
+pub use old_members::check_snapshot;
 
 /// The disk or the data is broken: log the error and stop the process. One line.
 #[derive(Debug, Error)]

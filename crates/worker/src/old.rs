@@ -32,7 +32,7 @@ use crate::apply::{conf_state, document};
 use crate::bootstrap::{Opened, Role, StartError, members_after, restore};
 
 /// The first version of a cluster that has no keys of the v2 API.
-const FIRST_WITHOUT: (u64, u64) = (3, 6);
+pub(crate) const FIRST_WITHOUT: (u64, u64) = (3, 6);
 
 /// The first version whose members have a database.
 const FIRST_WITH_DATABASE: (u64, u64) = (3, 0);
@@ -68,7 +68,7 @@ pub(crate) struct V2Source<'a> {
 
 impl V2Source<'_> {
     /// The v2 store of the last snapshot.
-    fn read(self) -> Result<Old, StartError> {
+    pub(crate) fn read(self) -> Result<Old, StartError> {
         let index = LogIndex(self.at.index());
         if index == LogIndex(0) {
             return Ok(Old::default());

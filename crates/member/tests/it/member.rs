@@ -43,6 +43,7 @@ fn config() -> MemberConfig {
             token: "etcd-cluster".into(),
         },
         force_new_cluster: false,
+        are_peers_confirmed: false,
         network: None,
         files: FileOptions {
             wal: wal::Options { segment_bytes: 1 << 16, sync: true },

@@ -17,6 +17,10 @@ use super::error::Rejected;
 /// The version of a cluster until those of all members are known.
 const LOWEST: (u64, u64) = (3, 0);
 
+/// The lowest target of a downgrade. etcd 3.4 cannot share a cluster with this member, and members
+/// of 3.5 exit when they apply a downgrade to it.
+const TARGET_MIN: (u64, u64) = (3, 5);
+
 /// The operator wants a version that the members cannot go to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("invalid downgrade target")]
@@ -43,7 +47,7 @@ pub fn check_downgrade(
     target: &Version,
 ) -> Result<(), Rejected> {
     let cluster = cluster.ok_or(Rejected::ClusterVersionUnavailable)?;
-    if !is_one_below(cluster.pair(), target.pair()) {
+    if !is_one_below(cluster.pair(), target.pair()) || target.pair() < TARGET_MIN {
         return Err(Rejected::InvalidDowngradeTargetVersion);
     }
     if under_way.enabled {
@@ -117,6 +121,8 @@ mod tests {
             ("3.7.0", to("3.6.0"), "3.6.0", Err(DowngradeInProcess)),
             ("3.7.0", to("3.6.0"), "3.5.0", Err(InvalidDowngradeTargetVersion)),
             ("3.6.0", to("3.6.0"), "3.5.0", Err(DowngradeInProcess)),
+            ("3.6.0", Downgrade::default(), "3.5.0", Ok(())),
+            ("3.5.0", Downgrade::default(), "3.4.0", Err(InvalidDowngradeTargetVersion)),
             ("", Downgrade::default(), "3.6.0", Err(ClusterVersionUnavailable)),
         ] {
             let target = version(target).unwrap();

@@ -27,14 +27,8 @@ use super::{State, V2, path};
 use crate::backend::Memtable;
 use crate::legacy;
 use crate::membership::{InvalidEntry, Member, Membership};
-use crate::mvcc::row::bodies;
 use crate::schema;
 use crate::sync::Mutex;
-
-/// Fields of `InternalRaftRequest` that change the v2 store in 3.5: the cluster's version, and a
-/// member's attributes.
-const CLUSTER_VERSION_SET: u64 = 1300;
-const CLUSTER_MEMBER_ATTR_SET: u64 = 1301;
 
 /// The v2 store of an older etcd, as of an entry of its log.
 #[derive(Default)]
@@ -90,8 +84,7 @@ impl Old {
             EntryType::EntryNormal => match legacy::request(&data) {
                 Some(request) => request.and_then(|request| self.apply(&request)),
                 None => {
-                    let fields = [CLUSTER_VERSION_SET, CLUSTER_MEMBER_ATTR_SET];
-                    if fields.iter().any(|field| bodies(&data, *field).next().is_some()) {
+                    if legacy::is_cluster_request(&data) {
                         self.note(Action::Set, b"/0");
                     }
                     Ok(())

@@ -1,0 +1,115 @@
+//! The members of a cluster as an etcd before 3.6 knows them.
+//!
+//! Such an etcd takes the members from the v2 store of its last snapshot and from the log after
+//! it. The rows in its database are a copy that it never reads, and several releases left that copy
+//! wrong: promoted members are still learners, and members from before a restore remain. Raft's
+//! configuration comes from those rows here, so they are corrected before they are used.
+//!
+//! *Invariants.* Nothing here writes to the disk.
+//!
+//! *Absent.* Asking the other members for their versions (`discovery::old_peers`). The keys of the
+//! v2 API (`old`).
+//!
+//! *Contract.* `Recover` in `server/etcdserver/api/membership/cluster.go` of etcd v3.5.
+
+use std::collections::BTreeMap;
+
+use base::{LogIndex, MemberId};
+use proto::raftpb::Snapshot;
+use storage::wal::Locked;
+use store::membership::Membership;
+use store::v2::Old;
+use store::{Member, Store, Version};
+
+use crate::install::ReceivedError;
+use crate::old::{FIRST_WITHOUT, V2Source};
+
+/// The oldest release of etcd that can apply the entries of this member.
+const OLDEST_PEER: (u64, u64) = (3, 5);
+
+/// Every release sets this cluster version while the version of some member is unknown.
+const UNDECIDED: (u64, u64) = (3, 0);
+
+/// What the snapshot and the log of an older etcd say about the members.
+pub(crate) struct OldMembers {
+    /// The members as of the last entry that the database has.
+    pub(crate) applied: Membership,
+    /// The other members, if some of them may run an etcd before [`OLDEST_PEER`].
+    pub(crate) unconfirmed: Vec<Member>,
+}
+
+impl OldMembers {
+    /// Reads them; `None` unless the cluster may have members before 3.6.
+    pub(crate) fn read(
+        files: V2Source<'_>,
+        log: &Locked,
+        state: Option<&Store>,
+        own: MemberId,
+        learners_max: usize,
+    ) -> Option<Self> {
+        let stored = state.and_then(cluster_version);
+        let is_old = match stored {
+            Some(version) if version > UNDECIDED => version < FIRST_WITHOUT,
+            _ => {
+                let is_old_record = files.at.index() > 0 && files.at.conf_state.is_none();
+                is_old_record || log.entries().iter().any(store::is_legacy_entry)
+            }
+        };
+        if !is_old {
+            return None;
+        }
+        // A snapshot that cannot be read is reported by the inspection of the v2 keys.
+        let mut members = files.read().ok()?.membership().clone();
+        if files.at.index() > 0 && members.members().next().is_none() {
+            return None;
+        }
+        let applied_index = state.map_or(0, |store| store.applied().0.get());
+        let commit = log.hard_state().commit().max(applied_index);
+        let mut entries = log.entries().iter().peekable();
+        let mut members_at = |index: u64| {
+            while let Some(entry) = entries.next_if(|entry| entry.index() <= index) {
+                members.replay(entry, learners_max);
+            }
+            members.clone()
+        };
+        let applied = members_at(applied_index);
+        // A change after the commit index may or may not take effect, so both outcomes count.
+        let (committed, last) = (members_at(commit), members_at(u64::MAX));
+        let mut others = BTreeMap::new();
+        if stored.max(last.version().map(Version::pair)) < Some(OLDEST_PEER) {
+            let all = committed.members().chain(last.members());
+            others.extend(all.map(|member| (member.id, member.clone())));
+            others.remove(&own);
+        }
+        Some(Self { applied, unconfirmed: others.into_values().collect() })
+    }
+}
+
+fn cluster_version(store: &Store) -> Option<(u64, u64)> {
+    let version = store.handle().cluster_version();
+    version.as_deref().and_then(Version::parse).map(|version| version.pair())
+}
+
+/// The v2 store that was sent with a snapshot, if it has one.
+fn v2_store(snapshot: &Snapshot) -> Option<Old> {
+    let index = snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index());
+    Old::read(snapshot.data(), LogIndex(index)).ok()
+}
+
+/// Refuses a leader's snapshot with keys of the v2 API. They are not in the database that comes
+/// with it, so this member would lose them, and would later send snapshots without them.
+pub fn check_snapshot(snapshot: &Snapshot) -> Result<(), ReceivedError> {
+    match v2_store(snapshot).map(|old| old.census()) {
+        Some(census) if !census.is_empty() => Err(ReceivedError::V2Keys(census)),
+        _ => Ok(()),
+    }
+}
+
+/// Corrects the members of a store that has just installed the database of this snapshot.
+pub(crate) fn correct_installed(store: &mut Store, snapshot: &Snapshot) {
+    if cluster_version(store).is_some_and(|version| version < FIRST_WITHOUT)
+        && let Some(old) = v2_store(snapshot)
+    {
+        store.correct_members(old.membership());
+    }
+}
