@@ -9,7 +9,12 @@ use tempfile::tempdir;
 use crate::process::Server;
 
 /// Status, headers in lower case, body.
-fn request(address: &str, method: &str, target: &str, headers: &str) -> (u16, String, String) {
+pub(crate) fn request(
+    address: &str,
+    method: &str,
+    target: &str,
+    headers: &str,
+) -> (u16, String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     let request = format!(
         "{method} {target} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{headers}\r\n"

@@ -4,12 +4,15 @@
 //! ```text
 //!  tests/released/RELEASE/expected.json     what was acknowledged
 //!                         directories.gz    killed/, stopped/ (see `pack`)
+//!  tests/released/offered.txt               see `offered`
 //! ```
 //!
 //! With `RELEASED_AS=RELEASE` in the environment the binary under test leaves its own first.
 
+mod offered;
 mod pack;
 mod record;
+mod users;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -98,24 +101,31 @@ fn directories_of_releases_are_opened_completely() {
     let mut opened = 0;
     for release in fs::read_dir(releases()).unwrap() {
         let release = release.unwrap().path();
+        if !release.is_dir() {
+            continue;
+        }
         let expected = fs::read(release.join("expected.json")).unwrap();
         let expected: Value = serde_json::from_slice(&expected).unwrap();
-        let history = expected["history"].as_array().unwrap().iter();
-        let revisions: Vec<u64> = history.map(|at| at["revision"].as_u64().unwrap()).collect();
         let root = tempdir().unwrap();
         pack::restore(&release.join("directories.gz"), root.path());
         for (end, _) in ENDS {
-            let directory = root.path().join(end);
-            let server = start(&directory, &[]);
-            let found = state(&server, &revisions);
-            assert_eq!(found, expected, "{} {end}", release.display());
-            // And goes on from there.
-            server.ctl(&["put", "k", "new"]);
-            server.end(Signal::KILL);
-            let again = start(&directory, &[]);
-            assert_eq!(again.ctl(&["get", "k", "--print-value-only"]), "new\n");
+            let check = if expected["root"].is_null() { check } else { users::check };
+            check(&root.path().join(end), &expected);
             opened += 1;
         }
     }
-    assert!(opened >= 2, "{} has no release", releases().display());
+    assert!(opened >= 4, "{} lacks a release", releases().display());
+}
+
+/// Opens a directory without users, and compares all that the release has recorded.
+fn check(directory: &Path, expected: &Value) {
+    let history = expected["history"].as_array().unwrap().iter();
+    let revisions: Vec<u64> = history.map(|at| at["revision"].as_u64().unwrap()).collect();
+    let server = start(directory, &[]);
+    assert_eq!(state(&server, &revisions), *expected, "{}", directory.display());
+    // And goes on from there.
+    server.ctl(&["put", "k", "new"]);
+    server.end(Signal::KILL);
+    let again = start(directory, &[]);
+    assert_eq!(again.ctl(&["get", "k", "--print-value-only"]), "new\n");
 }
