@@ -24,7 +24,7 @@ import (
 func TestClusterAuth(t *testing.T) {
 	t.Parallel()
 	ops := harness.EnvInt(t, "COMPAT_CLUSTER_OPS", 1500)
-	eachMix(t, func(t *testing.T, m mix) { authTogether(t, m, ops) }, "QEQ", "EQE")
+	eachMix(t, func(t *testing.T, m mix) { authTogether(t, m, ops) }, "QEQ", "EQE", "Q5Q")
 }
 
 const authWorkers = 4

@@ -25,7 +25,7 @@ const lagEntries = 500
 // still has: they get a snapshot, and hold the same as the others.
 func TestClusterCatchUp(t *testing.T) {
 	t.Parallel()
-	eachMix(t, catchUp, "QEQ", "6QQ")
+	eachMix(t, catchUp, "QEQ", "6QQ", "5QQ")
 }
 
 func catchUp(t *testing.T, m mix) {
@@ -140,7 +140,7 @@ func installKilled(t *testing.T, m mix, rounds int) {
 		stages[killAtStage(lagging, stage(r.Intn(int(stageCount))), r)]++
 		c.Net.Heal()
 		lagging.Kill()
-		if slices.Contains(m.kinds(), harness.Ours) && lagging.Kind != harness.Real36 && r.Intn(2) == 0 {
+		if slices.Contains(m.kinds(), harness.Ours) && !lagging.Kind.HoldsVersion() && r.Intn(2) == 0 {
 			lagging.Kind = lagging.Kind.Other()
 		}
 		c.Start(lagging)

@@ -25,7 +25,7 @@ import (
 func TestMembershipChanges(t *testing.T) {
 	t.Parallel()
 	changes := harness.EnvInt(t, "COMPAT_CHANGES", 6)
-	eachMix(t, func(t *testing.T, m mix) { membershipChanges(t, m, changes) }, "QQE")
+	eachMix(t, func(t *testing.T, m mix) { membershipChanges(t, m, changes) }, "QQE", "5Q5")
 }
 
 func membershipChanges(t *testing.T, m mix, changes int) {
@@ -40,9 +40,9 @@ func membershipChanges(t *testing.T, m mix, changes int) {
 	done, kinds := map[string]int{}, m.kinds()
 	for change := range changes {
 		progress(t, l, 50)
-		// When the last member of 3.6 has gone, the version of the cluster rises, and none can come.
-		if !slices.ContainsFunc(c.Members, func(m *harness.Member) bool { return m.Kind == harness.Real36 }) {
-			kinds = slices.DeleteFunc(kinds, func(kind harness.Kind) bool { return kind == harness.Real36 })
+		// When the last member of 3.5 or 3.6 has gone, the version of the cluster rises, and none can come.
+		if !slices.ContainsFunc(c.Members, func(m *harness.Member) bool { return m.Kind.HoldsVersion() }) {
+			kinds = slices.DeleteFunc(kinds, harness.Kind.HoldsVersion)
 		}
 		what := changeMembership(t, c, r, kinds[r.Intn(len(kinds))])
 		done[what]++

@@ -29,7 +29,7 @@ func TestMigration(t *testing.T) {
 				for range rounds {
 					migrate(t, m, way.step)
 				}
-			}, "EQE")
+			}, "EQE", "5Q5", "5QE")
 		})
 	}
 }
@@ -46,9 +46,9 @@ func migrate(t *testing.T, m mix, step func(*testing.T, *harness.Cluster, *harne
 		// Followers first, the leader last, so that leadership moves as seldom as possible.
 		leader := c.WaitLeader()
 		olds := append(c.Others(leader), leader)
-		// While one member of 3.6 is left, the others can go back to 3.6.
+		// While one member of 3.5 or 3.6 is left, the others can go back to its release.
 		left := 0
-		if kind != harness.Real36 && slices.Contains(kinds[at+2:], harness.Real36) {
+		if !kind.HoldsVersion() && slices.ContainsFunc(kinds[at+2:], harness.Kind.HoldsVersion) {
 			left = 1
 		}
 		for _, old := range olds[:len(olds)-left] {

@@ -23,7 +23,7 @@ import (
 func TestClusterMixed(t *testing.T) {
 	t.Parallel()
 	ops := harness.EnvInt(t, "COMPAT_CLUSTER_OPS", 1200)
-	eachMix(t, func(t *testing.T, m mix) { mixedTogether(t, m, ops) }, "QQE", "6QE", "8QE")
+	eachMix(t, func(t *testing.T, m mix) { mixedTogether(t, m, ops) }, "QQE", "6QE", "8QE", "5QQ")
 }
 
 func mixedTogether(t *testing.T, m mix, ops int) {
@@ -38,7 +38,7 @@ func mixedTogether(t *testing.T, m mix, ops int) {
 func TestClusterJoined(t *testing.T) {
 	t.Parallel()
 	ops := harness.EnvInt(t, "COMPAT_CLUSTER_OPS", 800)
-	eachMix(t, func(t *testing.T, m mix) { mixedJoined(t, m, ops) }, "EQQ", "QE8")
+	eachMix(t, func(t *testing.T, m mix) { mixedJoined(t, m, ops) }, "EQQ", "QE8", "5Q5")
 }
 
 func mixedJoined(t *testing.T, m mix, ops int) {
@@ -73,12 +73,12 @@ func mixedWork(t *testing.T, c *harness.Cluster, seed int64, ops int) {
 	var workers sync.WaitGroup
 	var sent atomic.Int64
 	members := c.Running()
-	with36 := false
+	withOlder := false
 	for _, m := range members {
-		with36 = with36 || m.Kind == harness.Real36
+		withOlder = withOlder || m.Kind.HoldsVersion()
 	}
 	for i, m := range members {
-		workers.Go(func() { drawRequests(ctx, t, m, seed*100+int64(i), ops/len(members), with36, &sent) })
+		workers.Go(func() { drawRequests(ctx, t, m, seed*100+int64(i), ops/len(members), withOlder, &sent) })
 	}
 	for i, m := range members {
 		client := c.ClientOf(m)
@@ -111,7 +111,7 @@ func mixedWork(t *testing.T, c *harness.Cluster, seed int64, ops int) {
 
 // drawRequests sends random requests through one member. Which error a request meets is a matter of
 // what the others do; that it is one of a rightly refused request, or of a change of leaders, is not.
-func drawRequests(ctx context.Context, t *testing.T, m *harness.Member, seed int64, n int, with36 bool,
+func drawRequests(ctx context.Context, t *testing.T, m *harness.Member, seed int64, n int, withOlder bool,
 	sent *atomic.Int64) {
 	conn, err := m.Dial()
 	if err != nil {
@@ -125,7 +125,7 @@ func drawRequests(ctx context.Context, t *testing.T, m *harness.Member, seed int
 	g.next = 1000 + seed<<20
 	for range n {
 		q := g.request()
-		if with36 {
+		if withOlder {
 			readNow(q)
 		}
 		if q, compacts := q.(*pb.CompactionRequest); compacts && g.Intn(2) == 0 {
@@ -145,10 +145,10 @@ func drawRequests(ctx context.Context, t *testing.T, m *harness.Member, seed int
 	}
 }
 
-// readNow lets a transaction that writes read at no revision of its own. When etcd 3.6 applies what
-// another member proposed, it leaves out the reads; one that would have failed (a future or a
+// readNow lets a transaction that writes read at no revision of its own. When etcd 3.5 or 3.6 applies
+// what another member proposed, it leaves out the reads; one that would have failed (a future or a
 // compacted revision) then does not keep the writes from happening, and the members part. Clusters of
-// 3.6 alone part in the same way.
+// those releases alone part in the same way.
 func readNow(q proto.Message) {
 	txn, ok := q.(*pb.TxnRequest)
 	if !ok {

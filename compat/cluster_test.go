@@ -10,8 +10,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// A mix is the products of a cluster's members, a letter each: E is etcd 3.7, Q is Quorate and 6 is
-// etcd 3.6.
+// A mix is the products of a cluster's members, a letter each: E is etcd 3.7, Q is Quorate, R is
+// its last release, and a digit is the minor version of another etcd.
 type mix string
 
 func (m mix) kinds() []harness.Kind {
@@ -26,12 +26,18 @@ func kindOf(letter rune) harness.Kind {
 	switch letter {
 	case 'E':
 		return harness.Real
+	case '4':
+		return harness.Real34
+	case '5':
+		return harness.Real35
 	case '6':
 		return harness.Real36
 	case '8':
 		return harness.Real38
 	case 'Q':
 		return harness.Ours
+	case 'R':
+		return harness.Released
 	}
 	panic(fmt.Sprintf("no product has the letter %q", letter))
 }

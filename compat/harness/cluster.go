@@ -421,6 +421,7 @@ func passing(err error) bool {
 		"unhealthy cluster", "in sync with leader", "request timed out", "leader changed", "no leader",
 		"not enough started members", "connection refused", "transport is closing", "EOF",
 		"deadline exceeded", "Unavailable", "DeadlineExceeded", "stopped", "connection reset",
+		"rpc not supported for learner", // by etcd 3.5, with a code that makes no client try another member
 	} {
 		if strings.Contains(err.Error(), text) {
 			return true

@@ -33,7 +33,8 @@ const (
 	Real36
 	Real35
 	Real38
-	Real34 // the last with the v2 API
+	Real34   // the last with the v2 API
+	Released // the last release of Quorate
 )
 
 func (k Kind) String() string {
@@ -48,19 +49,25 @@ func (k Kind) String() string {
 		return "etcd-3.8"
 	case Real34:
 		return "etcd-3.4"
+	case Released:
+		return "quorate-" + ReleasedCommit
 	}
 	return "quorate"
 }
 
 // KindOf is the reverse of String.
 func KindOf(name string) (Kind, error) {
-	for _, k := range []Kind{Real, Ours, Real36, Real35, Real38, Real34} {
+	for _, k := range []Kind{Real, Ours, Real36, Real35, Real38, Real34, Released} {
 		if k.String() == name {
 			return k, nil
 		}
 	}
 	return Real, fmt.Errorf("no product is called %q", name)
 }
+
+// HoldsVersion says whether a member of this kind keeps the version of its cluster below 3.7. When the
+// last such member is gone, the version rises and that release cannot come back.
+func (k Kind) HoldsVersion() bool { return k == Real35 || k == Real36 }
 
 // Other is the opposite side.
 func (k Kind) Other() Kind { return 1 - k }
@@ -191,7 +198,13 @@ func (m *Member) Args() []string {
 		"--initial-cluster=" + initial, "--initial-cluster-state=" + state,
 		"--log-level=info",
 	}
-	return append(args, m.Flags...)
+	for _, flag := range m.Flags {
+		if m.Kind == Real35 && strings.HasPrefix(flag, "--snapshot-catchup-entries") {
+			flag = "--experimental-" + strings.TrimPrefix(flag, "--")
+		}
+		args = append(args, flag)
+	}
+	return args
 }
 
 // Spawn starts the process and does not wait for it to serve.
@@ -220,6 +233,10 @@ func (m *Member) Spawn() error {
 		}
 	case m.Kind == Real34:
 		if bin, err = Etcd34(); err != nil {
+			return err
+		}
+	case m.Kind == Released:
+		if bin, err = released(); err != nil {
 			return err
 		}
 	}

@@ -345,7 +345,7 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "mixed",
-        claim: "Members of Quorate, etcd 3.7 and etcd 3.6 are one cluster: bootstrapped together \
+        claim: "Members of Quorate and of etcd 3.5 to 3.7 are one cluster: bootstrapped together \
                 or joined later, under a random workload with leases, transactions and \
                 compactions, leadership handed around with etcdctl, HashKV and history are equal \
                 on all. Who lags behind gets a snapshot, in every direction, and one product \
@@ -356,7 +356,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^TestClusterMixed$",
                 &[
                     ("COMPAT_CLUSTER_OPS", "20000/900"),
-                    ("COMPAT_MIX", "QQQ,QQE,QEE,EQQ,6QQ,66Q,6EQ,Q6E/QQE"),
+                    ("COMPAT_MIX", "QQQ,QQE,QEE,EQQ,6QQ,66Q,6EQ,Q6E,5QQ,55Q/QQE"),
                     ("COMPAT_SEED", "SEED"),
                 ]
             ),
@@ -365,13 +365,13 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^TestClusterJoined$",
                 &[
                     ("COMPAT_CLUSTER_OPS", "10000/900"),
-                    ("COMPAT_MIX", "QQQ,QQE,QEE,EQQ,6QQ,66Q,6EQ/QQE"),
+                    ("COMPAT_MIX", "QQQ,QQE,QEE,EQQ,6QQ,66Q,6EQ,5QQ,5Q5/QQE"),
                     ("COMPAT_SEED", "SEED"),
                 ]
             ),
             compat!(
                 "^TestClusterCatchUp$",
-                &[("COMPAT_MIX", "QEQ,EQE,6QQ,Q66,6EQ/QEQ"), ("COMPAT_SEED", "SEED")]
+                &[("COMPAT_MIX", "QEQ,EQE,6QQ,Q66,6EQ,5QQ/QEQ"), ("COMPAT_SEED", "SEED")]
             ),
             compat!(
                 "^TestClusterInstallKilled$",
@@ -395,11 +395,30 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^TestMigration$",
                 &[
                     ("COMPAT_MIGRATIONS", "10/1"),
-                    ("COMPAT_MIX", "EQE,6Q6,6QE/EQE"),
+                    ("COMPAT_MIX", "EQE,6Q6,6QE,5Q5,5QE/EQE"),
                     ("COMPAT_SEED", "SEED"),
                 ]
             ),
             line(".", &[], &["scripts/migrate-live.sh"]),
+        ],
+    },
+    Proof {
+        name: "upgrade",
+        claim: "Three members of the last release of Quorate are upgraded one after the other, in \
+                place and by new members, and downgraded again, under an application that \
+                notices nothing but delays. Both builds lead a common cluster and send each other \
+                snapshots, with equal HashKV.",
+        commands: &[
+            BUILD,
+            // The tests build that release from git, unless COMPAT_RELEASED names its binary.
+            compat!(
+                "^TestMigration$",
+                &[("COMPAT_MIGRATIONS", "5/1"), ("COMPAT_MIX", "RQR"), ("COMPAT_SEED", "SEED")]
+            ),
+            compat!(
+                "^TestCluster(Mixed|CatchUp|Auth)$",
+                &[("COMPAT_MIX", "RQQ,RRQ/RQQ"), ("COMPAT_SEED", "SEED")]
+            ),
         ],
     },
     Proof {
@@ -413,7 +432,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^TestMembershipChanges$",
                 &[
                     ("COMPAT_CHANGES", "30/4"),
-                    ("COMPAT_MIX", "QQQ,QQE,QEE,6QE/QQE"),
+                    ("COMPAT_MIX", "QQQ,QQE,QEE,6QE,5Q5/QQE"),
                     ("COMPAT_SEED", "SEED"),
                 ]
             ),

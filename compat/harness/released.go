@@ -1,0 +1,33 @@
+package harness
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+)
+
+// ReleasedCommit is the last release of Quorate, from which clusters must be able to upgrade.
+const ReleasedCommit = "7863f68"
+
+// released is the binary of that release: the one that COMPAT_RELEASED names, or else one that is built
+// once from the history of this repository.
+var released = sync.OnceValues(func() (string, error) {
+	if named := os.Getenv("COMPAT_RELEASED"); named != "" {
+		return named, nil
+	}
+	repository := filepath.Dir(Root())
+	source := filepath.Join(repository, "target", "released", ReleasedCommit)
+	if err := os.MkdirAll(source, 0o755); err != nil {
+		return "", err
+	}
+	archive, target := source+".tar", filepath.Join(source, "target")
+	if err := run(repository, "git", "archive", "--output", archive, ReleasedCommit); err != nil {
+		return "", fmt.Errorf("fetch the whole history, or name a binary in COMPAT_RELEASED: %w", err)
+	}
+	if err := run(source, "tar", "--extract", "--file", archive); err != nil {
+		return "", err
+	}
+	err := run(source, "cargo", "build", "--release", "--locked", "--target-dir", target)
+	return filepath.Join(target, "release", "quorate"), err
+})
