@@ -51,6 +51,7 @@ async fn each_operation_gets_its_rows_even_after_a_compaction_of_its_revision() 
         Request::RequestRange(range("k00001", "")),
         Request::RequestRange(range("k", "l")),
         Request::RequestDeleteRange(delete("none", "")),
+        Request::RequestRange(range("k00002", "")),
         Request::RequestTxn(txn([
             Request::RequestDeleteRange(delete("k", "k00050")),
             Request::RequestRange(RangeRequest { limit: 30, ..range("k", "l") }),
@@ -60,8 +61,14 @@ async fn each_operation_gets_its_rows_even_after_a_compaction_of_its_revision() 
     compact(&client, last.unwrap() + 1).await;
     // These would reuse the pages that the compaction has freed.
     fill(&client, 100, 40_000, 2).await;
-    let expected =
-        [(&rows[1..2], 1), (&rows[..], 100), (&[], 0), (&rows[..50], 50), (&rows[50..80], 50)];
+    let expected = [
+        (&rows[1..2], 1),
+        (&rows[..], 100),
+        (&[], 0),
+        (&rows[2..3], 1),
+        (&rows[..50], 50),
+        (&rows[50..80], 50),
+    ];
     let expected = expected.map(|(rows, count)| (rows.to_vec(), count));
     assert!(rows_of(begun.finish().await.unwrap()) == expected);
 }

@@ -3,8 +3,8 @@
 //! A range in a transaction, or a deletion that asks for the previous values, may return gigabytes.
 //! The apply thread then only selects the rows, and leaves them out of the response message.
 //!
-//! *Invariants.* A single key is never deferred, so locks and the usual compare-and-swap get a
-//! complete message.
+//! *Invariants.* The first single key that a write returns is never deferred, so locks and the
+//! usual compare-and-swap get a complete message.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::selection::{Allowance, RowSource, Selection};
 use super::view::View;
 use crate::error::ReadError;
 
-/// Rows of up to this size are put into the response at once.
+/// Rows are put into the response at once until they have this size together.
 const IMMEDIATE_BYTES_MAX: usize = 32 * 1024;
 
 /// The rows that a write has left out so far.
@@ -24,6 +24,9 @@ const IMMEDIATE_BYTES_MAX: usize = 32 * 1024;
 pub(crate) struct Deferring {
     /// The ranges and deletions that have been executed.
     operations: usize,
+    /// The bytes of the rows that were not left out.
+    immediate_bytes: usize,
+    has_single_key: bool,
     selections: Vec<(usize, Arc<Selection>)>,
 }
 
@@ -35,10 +38,13 @@ impl Deferring {
         rows: Option<&RangeRequest>,
     ) -> Result<Option<&Selection>, ReadError> {
         self.operations += 1;
-        let is_multiple = |rows: &&RangeRequest| !rows.range_end.is_empty() && !rows.count_only;
-        let Some(rows) = rows.filter(is_multiple) else { return Ok(None) };
+        let Some(rows) = rows.filter(|rows| !rows.count_only) else { return Ok(None) };
+        if rows.range_end.is_empty() && !std::mem::replace(&mut self.has_single_key, true) {
+            return Ok(None);
+        }
         let selection = view.select(rows, &mut Allowance { bytes: usize::MAX, inline_bytes: 0 })?;
-        if selection.delimited_bytes <= IMMEDIATE_BYTES_MAX {
+        if self.immediate_bytes + selection.delimited_bytes <= IMMEDIATE_BYTES_MAX {
+            self.immediate_bytes += selection.delimited_bytes;
             return Ok(None);
         }
         self.selections.push((self.operations - 1, Arc::new(selection)));

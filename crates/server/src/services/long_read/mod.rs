@@ -106,18 +106,13 @@ pub(super) async fn read(
         let (selected, held) = job.run().await?;
         let Selected { layout, revision, continues_after, counts, complete } = selected;
         let (rows, needed) = (layout.row_counts(), layout.memory_bytes());
-        let is_free = needed <= api.options.capacities.free_selection_bytes;
-        let reserve = || match is_free {
-            true => Some(Reserved::default()),
-            false => memory.try_reserve(Purpose::Selection, needed),
-        };
         let response = if let Some(framed) = complete {
             EncodedResponse::Single(framed)
         } else if layout.is_complete()
-            && let Some(mut held) = held.or_else(reserve)
+            && let Some(mut held) = held.or_else(|| reserve_at_once(api, needed))
         {
             held.shrink_to(needed);
-            transfer::start(api, layout, held, encoding)
+            transfer::start(api, layout, Some(held), encoding)
         } else {
             // Holds nothing while it waits. Meanwhile the range may grow a little.
             drop(layout);
@@ -129,6 +124,14 @@ pub(super) async fn read(
         return Ok(Found { response, rows, revision, continues_after });
     }
     Err(memory.refuse("a range that keeps growing"))
+}
+
+/// Reserves the memory of a selection if that needs no wait.
+fn reserve_at_once(api: &Api, bytes: usize) -> Option<Reserved> {
+    match bytes <= api.options.capacities.free_selection_bytes {
+        true => Some(Reserved::default()),
+        false => api.memory.try_reserve(Purpose::Selection, bytes),
+    }
 }
 
 /// The work of selecting a query's rows.

@@ -32,11 +32,12 @@ const PIECE_BYTES_MAX: usize = 1 << 20;
 /// The size of a piece when buffers are scarce or the client is slow.
 const PIECE_BYTES_MIN: usize = 4 * BLOCK_BYTES;
 
-/// Starts to send a response. `reserved` is the memory of its selections.
+/// Starts to send a response. `reserved` is the memory of its selections; `None` if a write has
+/// made them although there was none.
 pub(super) fn start(
     api: &Arc<Api>,
     layout: Layout,
-    reserved: Reserved,
+    reserved: Option<Reserved>,
     encoding: Encoding,
 ) -> EncodedResponse {
     let (sender, receiver) = blocks::channel();
@@ -45,7 +46,7 @@ pub(super) fn start(
     let transfer = Transfer {
         api: Arc::clone(api),
         layout,
-        _selections: reserved,
+        selections: reserved,
         position: Position::default(),
         sent: 0,
     };
@@ -56,7 +57,7 @@ pub(super) fn start(
 struct Transfer {
     api: Arc<Api>,
     layout: Layout,
-    _selections: Reserved,
+    selections: Option<Reserved>,
     /// Where reading starts again; not after `sent`.
     position: Position,
     /// The bytes that the connection has taken.
@@ -128,8 +129,9 @@ impl Transfer {
                 let seconds = stalled.as_secs();
                 return Err(compacted(&format!("the client read nothing for {seconds} s")));
             }
-            if stalled > capacities.contended_stall_max && api.memory.is_awaited(Purpose::Selection)
-            {
+            let is_contended =
+                self.selections.is_none() || api.memory.is_awaited(Purpose::Selection);
+            if stalled > capacities.contended_stall_max && is_contended {
                 return Err(not_reading(&api));
             }
         }

@@ -16,9 +16,8 @@ use proto::etcdserverpb::{DeleteRangeResponse, ResponseOp, TxnResponse};
 use store::{DeferredRows, Response, Selection};
 
 use super::layout::{self, Layout, Part};
-use super::transfer;
+use super::{reserve_at_once, transfer};
 use crate::api::Api;
-use crate::memory::Purpose;
 
 /// Field numbers: `TxnResponse.responses`, the cases of `ResponseOp`, and
 /// `DeleteRangeResponse.prev_kvs`.
@@ -66,8 +65,8 @@ where
     let outline = response.encode_to_vec().into();
     let mut missing = Missing { selections: selections.into_iter().peekable(), operation: 0 };
     let layout = Layout::framed(outline, response.parts(&mut missing), source);
-    let reserved = api.memory.try_reserve(Purpose::Selection, layout.memory_bytes());
-    Ok(transfer::start(api, layout, reserved.unwrap_or_default(), encoding))
+    let reserved = reserve_at_once(api, layout.memory_bytes());
+    Ok(transfer::start(api, layout, reserved, encoding))
 }
 
 impl WithRows for DeleteRangeResponse {
