@@ -4,6 +4,7 @@ mod client;
 mod library;
 mod long_reads;
 mod long_writes;
+mod watches;
 
 use std::path::Path;
 use std::time::Duration;

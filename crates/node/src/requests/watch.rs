@@ -148,6 +148,11 @@ impl WatchStream {
         self.watchers.len()
     }
 
+    /// How many responses are due.
+    pub fn waiting_responses(&self) -> usize {
+        self.out.len()
+    }
+
     /// Takes the responses that are due, in order.
     pub fn take_responses(&mut self) -> Vec<Response> {
         std::mem::take(&mut self.out)
@@ -184,21 +189,16 @@ impl WatchStream {
 
     /// Handles one request of the client.
     pub fn handle(&mut self, request: WatchRequest) {
-        self.handle_since(request, self.shared.revision());
-    }
-
-    /// Handles a request that has waited since the store had this revision. A watcher that it
-    /// creates gets the changes made meanwhile.
-    pub fn handle_since(&mut self, request: WatchRequest, arrived: Revision) {
         match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => self.create(create, arrived),
+            Some(RequestUnion::CreateRequest(create)) => self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(WatchId(cancel.watch_id)),
             Some(RequestUnion::ProgressRequest(_)) => self.progress(),
             None => {}
         }
     }
 
-    fn create(&mut self, request: WatchCreateRequest, current: Revision) {
+    fn create(&mut self, request: WatchCreateRequest) {
+        let current = self.shared.view().revision();
         // Copied: a watcher lives long, and its key may be a slice of a large buffer.
         let key = if request.key.is_empty() { &[0] } else { &request.key[..] };
         let key = Bytes::copy_from_slice(key);
@@ -237,7 +237,7 @@ impl WatchStream {
             watched,
             state: State::CatchingUp(from),
             held: Held::default(),
-            was_live: start == Revision(0),
+            was_live: from >= current,
             behind_since: self.slices,
             start,
             progress_notify: request.progress_notify,

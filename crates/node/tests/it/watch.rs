@@ -313,18 +313,6 @@ fn a_live_watcher_that_stays_behind_gets_no_large_response() {
 }
 
 #[test]
-fn a_watcher_starts_when_its_request_arrived() {
-    let mut member = Member::new();
-    let mut session = session(&member.shared());
-    let arrived = member.revision();
-    member.txn(vec![put("k", "1")]);
-    session.handle_since(create(WatchCreateRequest { key: "k".into(), ..<_>::default() }), arrived);
-    let responses = drain(&mut session);
-    assert_eq!(responses[0].revision, arrived);
-    assert_eq!(events(&responses[1]).iter().map(revision).collect::<Vec<_>>(), [2]);
-}
-
-#[test]
 fn each_of_many_watchers_receives_only_its_events() {
     const WATCHERS: usize = 10_000;
     let mut member = Member::new();

@@ -35,5 +35,5 @@ pub(super) async fn watch(stream: &mut Stream, message: Bytes) -> Result<(), Sta
         ServingStatus::ServiceUnknown
     };
     stream.message(&state(status)).await?;
-    Err(stream.interrupted().await)
+    Err(stream.output.interrupted().await)
 }

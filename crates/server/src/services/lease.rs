@@ -117,7 +117,7 @@ pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> R
                 answer(stream, response?).await?;
                 continue;
             }
-            status = stream.interrupted() => return Err(status),
+            status = stream.output.interrupted() => return Err(status),
             request = requests.next(), if renewals.len() < renewals_max => request,
         };
         let message = match request {
@@ -152,7 +152,7 @@ pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> R
         let response = tokio::select! {
             biased;
             response = first(&api, &mut renewals) => response?,
-            status = stream.interrupted() => return Err(status),
+            status = stream.output.interrupted() => return Err(status),
         };
         answer(stream, response).await?;
     }

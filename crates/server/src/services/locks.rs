@@ -47,7 +47,7 @@ pub(super) async fn observe(stream: &mut Stream, message: Bytes) -> Result<(), S
     loop {
         let leader = tokio::select! {
             biased;
-            status = stream.interrupted() => return Err(status),
+            status = stream.output.interrupted() => return Err(status),
             leader = observer.next() => leader.map_err(without_inner_code)?,
         };
         stream.message(&leader).await?;

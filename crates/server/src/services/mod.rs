@@ -21,13 +21,13 @@ pub(crate) mod lease;
 mod locks;
 mod long_read;
 mod maintenance;
+mod output;
 mod range;
 mod snapshot;
 mod stats;
 mod stream;
 mod txn;
 mod watch;
-mod watch_requests;
 mod watch_response;
 
 use std::cell::Cell;

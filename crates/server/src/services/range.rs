@@ -177,7 +177,7 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
     }
     // The rest is read at the revision of this moment, or at the requested one.
     api.authorize(&stream.call.caller, &asked).await?;
-    let (mut request, encoding) = (asked.0, stream.encoding());
+    let (mut request, encoding) = (asked.0, stream.output.encoding());
     let limit = if request.limit == 0 { i64::MAX } else { request.limit };
     request.limit = STREAM_ROWS_FIRST.min(limit);
     let (mut sent, mut revision) = (0, None);
@@ -187,7 +187,7 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
         let found = tokio::select! {
             biased;
             found = long_read::read(&api, query, encoding) => found,
-            status = stream.interrupted() => return Err(status),
+            status = stream.output.interrupted() => return Err(status),
         };
         api.metrics.ranged(found.is_ok(), began.elapsed());
         let found = found?;

@@ -2,9 +2,11 @@
 //!
 //! *Invariants.* 1. An executor reads history only for watchers that lag by a few revisions; all
 //! other history is read in the pool. 2. History is read only when the client has taken the
-//! previous responses, and then without delay.
+//! previous responses, and then without delay. 3. Requests are handled while the client is not
+//! reading, so a new watcher starts when it was requested.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -22,15 +24,18 @@ use telemetry::metrics::{Broken, Metrics, WatchLoop};
 use tokio::time::{MissedTickBehavior, interval_at};
 
 use super::call::Call;
+use super::output::Output;
 use super::stream::Stream;
-use super::watch_requests::Requests;
-use super::watch_response;
+use super::watch_response::{self, Header};
 use crate::api::Api;
 use crate::auth::Caller;
 
 /// Slices of history that one job of the pool may scan without finding a response: a few
 /// milliseconds of work, after which other jobs and the stream's own requests get their turn.
 const SLICES_PER_JOB_MAX: usize = 16;
+
+/// While a stream is blocked, it handles requests until this many responses wait.
+const WAITING_RESPONSES_MAX: usize = 128;
 
 /// Counts a stream and its watchers while they live.
 struct Gauge {
@@ -111,9 +116,45 @@ async fn recheck_permissions(
     }
 }
 
+/// The requests of a stream.
+struct Requests {
+    messages: Messages,
+    /// The client has not closed its half of the stream.
+    is_open: bool,
+    gauge: Gauge,
+}
+
+impl Requests {
+    /// Passes a received message to the session.
+    async fn handle(
+        &mut self,
+        call: &mut Call,
+        session: &mut WatchStream,
+        received: Result<Option<Bytes>, Status>,
+    ) -> Result<(), Status> {
+        let api = Arc::clone(&call.api);
+        let received = received.inspect_err(|status| count_broken(&api, status));
+        let Some(message) = received.map_err(canceled)? else {
+            call.received_end();
+            self.is_open = false;
+            return Ok(());
+        };
+        call.received(message.len());
+        let request: WatchRequest = wire::decode_streamed(&message).inspect_err(|status| {
+            count_broken(&api, status);
+            call.received_invalid();
+        })?;
+        if may_create(&api, call, &request, &message, session).await? {
+            session.handle(request);
+        }
+        self.gauge.set(session.watchers());
+        Ok(())
+    }
+}
+
 /// What the stream waits for.
 enum Next {
-    Request(Option<Bytes>, Revision),
+    Request(Result<Option<Bytes>, Status>),
     Responses(Vec<Response>),
     /// There is history to read.
     Slice,
@@ -131,27 +172,23 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
     let period = session.progress_interval();
     let mut ticks = interval_at(tokio::time::Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut gauge = Gauge::new(&api.metrics);
-    let mut requests = Requests::new(messages);
-    let sender = stream.sender();
+    let mut requests = Requests { messages, is_open: true, gauge: Gauge::new(&api.metrics) };
+    let sender = stream.output.sender();
     let mut rights = api.rights.clone();
     let mut checked_at = api.store.auth().changes();
     loop {
-        let (is_behind, has_early) = (session.is_behind(), requests.has_early());
+        let is_behind = session.is_behind();
         let responses = poll_fn(|context| match is_behind {
             false => session.poll_responses(context.waker()),
             true => Poll::Pending,
         });
         let mut next = tokio::select! {
             biased;
-            status = stream.interrupted() => return Err(canceled(status)),
-            responses = responses, if !has_early => {
+            status = stream.output.interrupted() => return Err(canceled(status)),
+            responses = responses => {
                 Next::Responses(responses.map_err(|error| api.damage.status(error))?)
             }
-            (request, arrived) = requests.next(&api) => {
-                let request = request.inspect_err(|status| count_broken(&api, status));
-                Next::Request(request.map_err(canceled)?, arrived)
-            }
+            request = requests.messages.next(), if requests.is_open => Next::Request(request),
             _ = ticks.tick() => Next::Tick,
             Ok(()) = rights.changed() => Next::Rights,
             () = sender.drained(), if is_behind => Next::Slice,
@@ -163,20 +200,8 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
         }
         match next {
             Next::Slice => {}
-            Next::Request(None, _) => stream.call.received_end(),
-            Next::Request(Some(message), arrived) => {
-                stream.call.received(message.len());
-                let request: Result<WatchRequest, _> =
-                    wire::decode_streamed(&message).inspect_err(|status| {
-                        count_broken(&api, status);
-                        stream.call.received_invalid();
-                    });
-                let request = request?;
-                let call = &mut stream.call;
-                if may_create(&api, call, &request, &message, &mut session).await? {
-                    session.handle_since(request, arrived);
-                }
-                gauge.set(session.watchers());
+            Next::Request(request) => {
+                requests.handle(&mut stream.call, &mut session, request).await?
             }
             Next::Tick => {
                 let begun = Instant::now();
@@ -186,7 +211,7 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
             Next::Rights => {
                 checked_at = api.store.auth().changes();
                 recheck_permissions(&api, &stream.call.caller, &mut session, &mut Vec::new()).await;
-                gauge.set(session.watchers());
+                requests.gauge.set(session.watchers());
             }
             Next::Responses(mut responses) => {
                 let changes = api.store.auth().changes();
@@ -195,12 +220,8 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
                         .await;
                     checked_at = changes;
                 }
-                tokio::select! {
-                    biased;
-                    sent = send_all(&api, stream, responses) => sent.map_err(canceled)?,
-                    never = requests.receive_early(&api) => match never {},
-                }
-                gauge.set(session.watchers());
+                send_beside_requests(stream, responses, &mut requests, &mut session).await?;
+                requests.gauge.set(session.watchers());
                 // A watcher that catches up must not block the executor.
                 tokio::task::yield_now().await;
             }
@@ -221,16 +242,47 @@ async fn read_history(
     Ok((session, responses.map_err(|error| api.damage.status(error))?))
 }
 
-/// Sends responses together, and measures how long that takes.
-async fn send_all(api: &Api, stream: &mut Stream, responses: Vec<Response>) -> Result<(), Status> {
+/// Sends responses, and handles the requests that arrive while that waits for the client.
+async fn send_beside_requests(
+    Stream { call, output }: &mut Stream,
+    responses: Vec<Response>,
+    requests: &mut Requests,
+    session: &mut WatchStream,
+) -> Result<(), Status> {
+    let api = Arc::clone(&call.api);
+    let header = (api.member.cluster_id(), api.member.id(), api.member.status().term);
+    let lengths: Vec<usize> = responses.iter().map(|it| it.encoded_len(header)).collect();
+    call.sent_many(lengths.len() as u64, lengths.iter().sum());
+    let mut sending = pin!(send_all(&api, output, responses.into_iter().zip(lengths), header));
+    loop {
+        let has_room = requests.is_open && session.waiting_responses() < WAITING_RESPONSES_MAX;
+        let request = tokio::select! {
+            biased;
+            sent = &mut sending => return sent.map_err(canceled),
+            request = requests.messages.next(), if has_room => request,
+        };
+        if let Err(status) = requests.handle(call, session, request).await {
+            // The status must not cut a message in two.
+            return sending.await.map_err(canceled).and(Err(status));
+        }
+    }
+}
+
+/// Sends responses of these lengths together, and measures how long that takes.
+async fn send_all(
+    api: &Api,
+    output: &mut Output,
+    responses: impl ExactSizeIterator<Item = (Response, usize)>,
+    header: Header,
+) -> Result<(), Status> {
     let (begun, mut sent) = (Instant::now(), Vec::with_capacity(responses.len()));
-    for mut response in responses {
-        watch_response::send(stream, &response).await?;
+    for (mut response, length) in responses {
+        watch_response::send(api, output, &response, header, length).await?;
         // Freed one response at a time: all together could keep the executor busy for long.
         let events = std::mem::take(&mut response.events).len();
         sent.push((response, events as u32));
     }
-    stream.flush().await?;
+    output.flush().await?;
     measure(&api.metrics.watch_loop, &sent, begun.elapsed());
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The queue of one stream: batches that the hub has matched, and watchers that lag.
 //!
-//! *Invariants.* `batches <= BATCHES_MAX`, and a single batch always fits. `lagging` holds a watcher
-//! once at most, because the hub forgets the ones it puts there.
+//! *Invariants.* `batches <= BATCHES_MAX`, and a single batch always fits. `lagging` holds a
+//! watcher once at most, because the hub forgets the ones it puts there.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -86,12 +86,12 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
     let _turn = tokio::select! {
         biased;
         turn = api.snapshots.acquire() => turn,
-        status = stream.interrupted() => return Err(status),
+        status = stream.output.interrupted() => return Err(status),
     };
     let _memory = tokio::select! {
         biased;
         memory = api.memory.reserve(Purpose::Snapshot, MEMORY_BYTES) => memory?,
-        status = stream.interrupted() => return Err(status),
+        status = stream.output.interrupted() => return Err(status),
     };
     drop(waiting);
     let began = Instant::now();
@@ -102,7 +102,7 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
     let total = image.len();
     log::info("sending database snapshot to client").field("total-bytes", &total).emit();
     copy(Arc::new(image), version, BOUNDS, api.damage.clone(), stream).await?;
-    watched(&Weak::new(), &BOUNDS, stream.flush()).await?;
+    watched(&Weak::new(), &BOUNDS, stream.output.flush()).await?;
     api.metrics.snapshot_seconds.observe(began.elapsed());
     log::info("successfully sent database snapshot to client")
         .field("total-bytes", &total)
