@@ -90,7 +90,7 @@ func refused(t *testing.T, m *harness.Member, words ...string) {
 func damaged(t *testing.T, m *harness.Member, file string, offset int64, words ...string) {
 	t.Helper()
 	at := fmt.Sprintf("%s: damaged at byte %d: ", file, offset)
-	refused(t, m, append(words, at, "; restore the member from a snapshot")...)
+	refused(t, m, append(words, at, "; keep the directory: replace the member only if")...)
 }
 
 // TestBadInput breaks data directories and flags: ours must refuse them with a line that says what
@@ -204,7 +204,7 @@ func (s *spoiled) lostTail(t *testing.T) {
 	from := (f.Offset + 8 + 512 + 511) / 512 * 512
 	patch(t, file, from, func(part []byte) { clear(part) }, int(end.Offset+8+end.Size+8-from))
 	refused(t, m, harness.WALDir(m.Dir)+": it ends at entry ", ", but the database has entry ",
-		"; restore the member from a snapshot")
+		"; keep the directory: replace the member only if")
 }
 
 func (s *spoiled) flippedMetas(t *testing.T) {
@@ -369,7 +369,7 @@ func (s *spoiled) missingSegment(t *testing.T) {
 		"0000000000000007-0000000000000009.wal")); err != nil {
 		t.Fatal(err)
 	}
-	refused(t, m, filepath.Join("member", "wal"), "; restore the member from a snapshot")
+	refused(t, m, filepath.Join("member", "wal"), "; keep the directory: replace the member only if")
 }
 
 // badFlags: a flag that makes no sense is named in one line.

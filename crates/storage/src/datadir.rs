@@ -26,6 +26,15 @@ use crate::wal;
 /// The name in place of `member` while a snapshot is restored: etcd has no such name.
 pub const UNFINISHED: &str = "member.tmp";
 
+/// The name of the file with the checksums of the database's pages.
+const SUMS: &str = "db.sums";
+
+/// Where the checksums of the database at `path` are, if that is the database of a member.
+pub fn sums_of(path: &Path) -> Option<PathBuf> {
+    let path = std::path::absolute(path).ok().filter(|path| path.ends_with("snap/db"))?;
+    Some(path.parent()?.with_file_name(SUMS))
+}
+
 /// The paths of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataDir {
@@ -79,10 +88,11 @@ impl DataDir {
     /// The checksums of the database's pages. Not beside it: there, etcd warns of a file that it
     /// does not know.
     pub fn sums(&self) -> PathBuf {
-        self.member().join("db.sums")
+        self.member().join(SUMS)
     }
 
-    /// Removes them, before another database gets the name of the one that they are of.
+    /// Removes them, when another database has durably taken the name of the one that they are of.
+    /// Removed earlier, a crash could leave a damaged database without the evidence of its damage.
     pub fn forget_sums(&self, disk: &dyn Disk) -> io::Result<()> {
         let sums = self.sums();
         if disk.exists(&sums)? { disk.remove(&sums) } else { Ok(()) }
@@ -188,6 +198,8 @@ mod tests {
         assert_eq!(dir.wal(), Path::new("/d/member/wal"));
         assert_eq!(dir.database(), Path::new("/d/member/snap/db"));
         assert_eq!(dir.sums(), Path::new("/d/member/db.sums"));
+        assert_eq!(sums_of(&dir.database()), Some(dir.sums()));
+        assert_eq!(sums_of(&dir.received(LogIndex(7))), None);
         let received = dir.received(LogIndex(0x1f));
         assert_eq!(received, Path::new("/d/member/snap/000000000000001f.snap.db"));
         assert_eq!(dir.with_wal("/w").wal(), Path::new("/w"));

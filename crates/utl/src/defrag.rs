@@ -1,11 +1,11 @@
 //! `defrag`: rewrites the database of a member that does not run, without its free pages.
 //!
 //! *Invariants.* The database is replaced by one rename, after its successor is complete and
-//! synced; both are locked until then. Its owner and mode stay.
+//! synced; both are locked until then. Its owner and mode stay. A database that does not match its
+//! checksums is refused; its successor gets new ones.
 //!
 //! *Contract.* `etcdutl/etcdutl/defrag_command.go` and `server/storage/backend` of etcd v3.7.
 
-use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
 use std::time::Instant;
 
@@ -18,7 +18,7 @@ use storage::datadir::DataDir;
 use storage::disk::{Disk as _, Real};
 
 use super::fail;
-use super::files::{check_exists, open_to_write};
+use super::files::{check_exists, copy_access, open_to_write, share_sums};
 use super::log::{Field, info};
 
 pub(super) static DEFRAG: Command = Command {
@@ -37,17 +37,18 @@ pub(super) static DEFRAG: Command = Command {
 fn run(call: &mut Call) -> Running<'_> {
     Box::pin(async {
         let dir = call.values.text("data-dir");
-        defragment(call, &DataDir::new(dir).database()).map_err(|failure| {
+        defragment(call, &DataDir::new(dir)).map_err(|failure| {
             let reason = failure.reason();
             fail(format!("Failed to defragment etcd data[{dir}] ({reason})"))
         })
     })
 }
 
-fn defragment(call: &Call, path: &Path) -> Outcome {
+fn defragment(call: &Call, dir: &DataDir) -> Outcome {
+    let path = &dir.database();
     check_exists(path)?;
     let start = Instant::now();
-    let database = open_to_write(call, path).map_err(fail)?;
+    let database = open_to_write(call, dir).map_err(fail)?;
     let before = database.view();
     info("defragmenting", &sizes(path, &before).each());
     let new = path.with_file_name("db.tmp.defrag");
@@ -57,6 +58,8 @@ fn defragment(call: &Call, path: &Path) -> Outcome {
         let _ = std::fs::remove_file(path.with_file_name("db.tmp.defrag.tmp.new"));
     })?;
     let (old, new) = (sizes(path, &before), sizes(path, &after));
+    drop(after);
+    renew_sums(call, dir)?;
     let took = go::format_duration(start.elapsed());
     let [path, size, human_size, used, human_used] = new.each();
     info(
@@ -72,6 +75,15 @@ fn defragment(call: &Call, path: &Path) -> Outcome {
             ("took", Field::Text(&took)),
         ],
     );
+    Ok(())
+}
+
+/// Replaces the checksums of the old database, if it had any, by those of its successor.
+fn renew_sums(call: &Call, dir: &DataDir) -> Outcome {
+    if dir.sums().exists() {
+        open_to_write(call, dir).and_then(|mut database| database.write_again()).map_err(fail)?;
+        share_sums(dir);
+    }
     Ok(())
 }
 
@@ -96,17 +108,6 @@ fn replace(view: &View, path: &Path, new: &Path) -> Outcome<View> {
         fail(format!("cannot put {} in its place: {}", new.display(), go::error_text(&error)))
     })?;
     Ok(after)
-}
-
-/// Gives a file owner and mode of another: the same users can open both.
-fn copy_access(from: &Path, to: &Path) -> std::io::Result<()> {
-    let (wanted, found) = (std::fs::metadata(from)?, std::fs::metadata(to)?);
-    let (user, group) = (wanted.uid(), wanted.gid());
-    if (user, group) != (found.uid(), found.gid()) {
-        chown(to, Some(user), Some(group))?;
-    }
-    // After the owner: changing it clears some bits of the mode.
-    std::fs::set_permissions(to, wanted.permissions())
 }
 
 struct Sizes {
@@ -142,6 +143,8 @@ impl Sizes {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{MetadataExt as _, chown};
+
     use base::Revision;
     use storage::bolt::{Batch, Database, Options};
     use store::{history, schema};

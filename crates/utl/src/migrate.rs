@@ -22,7 +22,7 @@ use storage::wal;
 use store::{Version, schema};
 
 use super::fail;
-use super::files::{check_exists, damage, open_to_write};
+use super::files::{check_exists, damage, open_to_write, share_sums};
 use super::log::{Field, info, log};
 
 pub(super) static MIGRATE: Command = Command {
@@ -100,9 +100,8 @@ fn target(text: &str) -> Result<Layout, String> {
 
 fn migrate(call: &Call, target: Layout) -> Outcome {
     let dir = DataDir::new(call.values.text("data-dir"));
-    let path = dir.database();
-    check_exists(&path)?;
-    let mut database = open_to_write(call, &path).map_err(damage)?;
+    check_exists(&dir.database())?;
+    let mut database = open_to_write(call, &dir).map_err(damage)?;
     let current = detect(&database).inspect_err(|_| {
         let message = "failed to detect storage version. Please make sure you are using data dir \
                        from etcd v3.5 and older";
@@ -119,7 +118,7 @@ fn migrate(call: &Call, target: Layout) -> Outcome {
     })?;
     match plan(current, target, needed) {
         Ok(steps) => {
-            set_version(&mut database, target)?;
+            set_version(&mut database, &dir, target)?;
             for step in steps {
                 let version = step.full();
                 let field = Field::Text(&version);
@@ -130,7 +129,7 @@ fn migrate(call: &Call, target: Layout) -> Outcome {
         Err(reason) if call.values.bool("force") => {
             let field = Field::Text(&reason);
             info("normal migrate failed, trying with force", &[("error", field)]);
-            set_version(&mut database, target)?;
+            set_version(&mut database, &dir, target)?;
             if target < FIRST_NAMED {
                 log("warn", "forcefully cleared storage version", &[]);
             } else {
@@ -247,7 +246,7 @@ fn plan(current: Layout, target: Layout, needed: Option<Layout>) -> Result<Vec<L
 }
 
 /// Writes the version down, or forgets it where that is the older form.
-fn set_version(database: &mut Database, target: Layout) -> Outcome {
+fn set_version(database: &mut Database, dir: &DataDir, target: Layout) -> Outcome {
     let mut batch = Batch::default();
     let name = schema::name(schema::STORAGE_VERSION);
     if target < FIRST_NAMED {
@@ -256,6 +255,7 @@ fn set_version(database: &mut Database, target: Layout) -> Outcome {
         batch.put(schema::META, name, Bytes::from(target.full()));
     }
     database.commit(batch).map_err(fail)?;
+    share_sums(dir);
     Ok(())
 }
 

@@ -16,7 +16,7 @@ use super::batch::Batch;
 use super::error::Error;
 use super::freelist::{Free, Reclaim};
 use super::journal::{Journal, PageSums, Stamp};
-use super::meta::{Meta, Txid};
+use super::meta::{self, Meta, Txid};
 use super::open::{choose, create, first_view, known_sums, lock, unreached};
 use super::page::{Page, PageId};
 use super::pager::Pager;
@@ -85,6 +85,8 @@ pub struct Database {
     pub(super) reclaim: Reclaim,
     /// The file with the checksums of the pages, if they are kept.
     pub(super) journal: Option<Journal>,
+    /// The stamp under which that file has the sums of the newest state, if it has them.
+    pub(super) stamp: Option<Stamp>,
     /// The pages of a freelist that bbolt left: not needed after the first commit.
     freelist: Option<(PageId, u64)>,
     sync: bool,
@@ -115,8 +117,8 @@ impl Database {
     }
 
     /// The same for a database that is written to for long: its pages have checksums, and the next
-    /// process finds them in the file at `sums`. That is written with the first commit; whatever is
-    /// there that does not belong to this state is not used.
+    /// process finds them in the file at `sums`. That is written by [`Self::write_again`] and by
+    /// commits; whatever is there that does not belong to this state is not used.
     pub fn open_with_sums(
         disk: &Arc<dyn Disk>,
         path: &Path,
@@ -157,8 +159,12 @@ impl Database {
         }
         let mut pager = Pager::new(file, path.into(), page_size, options.cache_bytes);
         pager.pause = options.pause;
-        pager.sums =
-            journal.as_ref().map(|journal| known_sums(journal, &pager, &meta)).transpose()?;
+        let mut stamp = None;
+        if let Some(journal) = &journal {
+            let known = known_sums(disk, &journal.path, &pager, &chosen)?;
+            stamp = known.as_ref().map(|known| known.stamp);
+            pager.sums = Some(known.map(|known| known.sums).unwrap_or_default());
+        }
         let pager = Arc::new(pager);
         let reached = reach::walk(&pager, &meta)?;
         let free = unreached(&reached.pages, meta.high_water);
@@ -173,6 +179,7 @@ impl Database {
             free,
             reclaim: Reclaim::default(),
             journal,
+            stamp,
             freelist: reached.freelist,
             sync: options.sync,
             is_settled: !options.sync,
@@ -186,15 +193,19 @@ impl Database {
 
     /// Makes the state that was opened durable, whatever happened before: when a sync fails, the
     /// system may count the meta page as written that it could not write, and still shows it. For
-    /// callers that rely on that state before the first commit, which does the same.
+    /// callers that rely on that state before the first commit, which does the same. Saves the
+    /// checksums, too, if they are kept and the file does not have them.
     pub fn write_again(&mut self) -> Result<(), Error> {
         if self.is_settled {
             return Ok(());
         }
-        let slot = PageId(self.slot);
+        let (slot, root_sum) = (PageId(self.slot), self.root_sum());
         self.poison_on_error(|Self { pager, .. }| {
             let (mut page, offset) = (vec![0; pager.page_size], slot.offset(pager.page_size));
             pager.read(&mut page, offset)?;
+            if root_sum != 0 {
+                meta::set_root_sum(&mut page, root_sum);
+            }
             match pager.file.write_all_at(&page, offset) {
                 // Only where nothing is written in place: there the disk itself is shown.
                 Err(error) if is_full(&error) => Ok(()),
@@ -203,13 +214,30 @@ impl Database {
         })?;
         self.poison_on_error(|database| database.sync(slot))?;
         self.is_settled = true;
+        let stamp = Stamp::new(self.view.meta(), root_sum);
+        if let (Some(journal), Some(sums)) = (&mut self.journal, &self.pager.sums)
+            && self.stamp != Some(stamp)
+        {
+            journal.start(stamp, self.view.meta().high_water, sums);
+            self.stamp = Some(stamp);
+        }
         Ok(())
+    }
+
+    /// The checksum of the first page of the newest state's root; 0 when checksums are not kept.
+    fn root_sum(&self) -> u32 {
+        self.pager.sums.as_ref().map_or(0, |sums| sums.get(self.view.meta().root, 1)[0])
     }
 
     /// The damage to one of the two meta pages when the database was opened. The other one was
     /// used; after a power loss during a commit that is expected.
     pub const fn damaged_meta(&self) -> Option<&Error> {
         self.damaged.as_ref()
+    }
+
+    /// The same, for a caller that cannot use the older state and closes the database.
+    pub fn into_damaged_meta(self) -> Option<Error> {
+        self.damaged
     }
 
     /// The newest state.
@@ -280,8 +308,10 @@ impl Database {
         let meta = Meta { root, freelist: None, high_water: built.high_water, txid, ..old };
         self.write_again()?;
         self.poison_on_error(|database| database.write_pages(&built.pages))?;
-        let sums = self.note_sums(&built, &meta);
-        self.poison_on_error(|database| database.write_meta(&meta))?;
+        let first_page = &root_page.bytes()[..self.pager.page_size];
+        let root_sum = if self.journal.is_some() { sum(first_page) } else { 0 };
+        let sums = self.note_sums(&built, Stamp::new(&meta, root_sum));
+        self.poison_on_error(|database| database.write_meta(&meta, root_sum))?;
         self.slot = txid.0 % 2;
         self.other_end = old.high_water;
         self.freelist = None;
@@ -335,8 +365,9 @@ impl Database {
         Ok(())
     }
 
-    /// The checksums of new pages, which the next process is to know when it finds that meta page.
-    fn note_sums(&mut self, built: &Built, meta: &Meta) -> PageSums {
+    /// The checksums of new pages, which the next process is to know when it finds that stamp.
+    fn note_sums(&mut self, built: &Built, after: Stamp) -> PageSums {
+        let root_sum = self.root_sum();
         let (Some(journal), Some(known)) = (&mut self.journal, &self.pager.sums) else {
             return PageSums::new();
         };
@@ -346,18 +377,19 @@ impl Database {
             sums.extend((*id..).map(PageId).zip(pages.map(sum)));
         }
         let before = self.view.meta();
-        let from = (Stamp::new(before.digest()), before.high_water, known);
-        journal.append(from, Stamp::new(meta.digest()), &sums);
+        let stamp = self.stamp.replace(after).unwrap_or_else(|| Stamp::new(before, root_sum));
+        journal.append((stamp, before.high_water, known), after, &sums);
         sums
     }
 
     /// Writes the meta page that names what was written before.
-    fn write_meta(&self, meta: &Meta) -> Result<(), Error> {
+    fn write_meta(&self, meta: &Meta, root_sum: u32) -> Result<(), Error> {
         let slot = meta.txid.0 % 2;
         let offset = PageId(slot).offset(self.pager.page_size);
         let mut page = vec![0; self.pager.page_size];
         let encoded = meta.encode(slot);
         page[..encoded.len()].copy_from_slice(&encoded);
+        meta::set_root_sum(&mut page, root_sum);
         self.write_at(&page, offset)?;
         self.sync(PageId(slot))
     }

@@ -7,10 +7,11 @@
 //!                                     run: first page u64 | count u32 | sum u32 ..
 //! ```
 //!
-//! A stamp is the digest of the meta page of the state after the commit. Sums are used up to the
-//! record with the stamp of the state that is opened, and only if there is one: a file that another
-//! program wrote to, or that was copied here, has another meta page. Then all sums are unknown and
-//! are taken from the pages that are there.
+//! A stamp names the state after the commit: it is the digest of its meta page combined with the
+//! checksum of its root page, which the meta page has, too. Sums are used up to the record with the
+//! stamp of the state that is opened, and only if there is one. A meta page that bbolt wrote has no
+//! root sum, so it has another stamp even when its fields are equal by chance. Then all sums are
+//! unknown and are taken from the pages that are there.
 //!
 //! *Invariants.*
 //! 1. A record is written before the meta page with its stamp. So a killed process leaves the sums
@@ -22,9 +23,10 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::meta::Meta;
 use super::page::{PageId, u32_at, u64_at};
 use super::sums::Sums;
 use crate::disk::{Disk, File, Open};
@@ -47,7 +49,7 @@ const RETRY_COMMITS: u32 = 64;
 /// The pages of a commit with their sums, ascending.
 pub(super) type PageSums = Vec<(PageId, u32)>;
 
-/// The state that a record belongs to: the digest of its meta page.
+/// The state that a record belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp(u64);
 
@@ -55,15 +57,33 @@ impl Stamp {
     /// More follows before there is a complete state.
     const NONE: Self = Self(0);
 
-    pub(super) fn new(digest: u64) -> Self {
-        Self(digest.max(1))
+    /// The stamp of a state whose meta page has that checksum of the root page, or 0 for none.
+    pub(super) fn new(meta: &Meta, root_sum: u32) -> Self {
+        Self((meta.digest() ^ u64::from(root_sum)).max(1))
     }
+}
+
+/// Reads the sums of the state with that stamp, which ends at page `end`. Returns `None` when the
+/// file does not have them or cannot be read: a database opens without it.
+pub(super) fn read(disk: &dyn Disk, path: &Path, stamp: Stamp, end: u64) -> Option<Sums> {
+    let file = disk.open(path, Open::Read).ok()?;
+    let upto = find(&*file, stamp).ok()??;
+    let (mut records, sums) = (Records::new(&*file).ok()?, Sums::default());
+    while records.offset < upto {
+        records.advance().ok()??;
+        // Pages of earlier states may have been cut off since.
+        records.runs(|first, run| {
+            let pages = end.saturating_sub(first.0).min(run.len() as u64);
+            sums.set(first, run.into_iter().take(pages as usize));
+        });
+    }
+    Some(sums)
 }
 
 /// The file of a database that is written to.
 pub(super) struct Journal {
     disk: Arc<dyn Disk>,
-    path: PathBuf,
+    pub(super) path: PathBuf,
     /// The file, once this process has begun it.
     file: Option<Arc<dyn File>>,
     len: u64,
@@ -80,25 +100,10 @@ impl Journal {
         Self { disk, path, file: None, len: 0, len_max: 0, growth_max: GROWTH_BYTES_MAX, pause: 0 }
     }
 
-    /// Reads the sums of the state with that stamp, which ends at page `end`. None are known when
-    /// the file does not have it.
-    pub(super) fn read(&self, stamp: Stamp, end: u64, sums: &Sums) {
-        // Whatever is wrong with the file, it is as if it were not there.
-        let read = self.disk.open(&self.path, Open::Read).and_then(|file| {
-            let Some(upto) = find(&*file, stamp)? else { return Ok(()) };
-            let mut records = Records::new(&*file)?;
-            while records.offset < upto && records.advance()?.is_some() {
-                // Pages of earlier states may have been cut off since.
-                records.runs(|first, run| {
-                    let pages = end.saturating_sub(first.0).min(run.len() as u64);
-                    sums.set(first, run.into_iter().take(pages as usize));
-                });
-            }
-            Ok(())
-        });
-        if read.is_err() {
-            sums.clear();
-        }
+    /// Begins the file with the sums of a state that ends at page `end`. If that fails, the next
+    /// commit tries again.
+    pub(super) fn start(&mut self, stamp: Stamp, end: u64, sums: &Sums) {
+        self.file = self.begin(stamp, end, sums).ok();
     }
 
     /// Notes the pages of a commit that leads from one state to the next. `sums` are those of the

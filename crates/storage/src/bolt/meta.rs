@@ -2,8 +2,11 @@
 //!
 //! ```text
 //! at 16 | magic u32 | version u32 | page size u32 | flags u32 | root u64 | sequence u64 |
-//!       | freelist u64 | high water u64 | txid u64 | checksum u64 |
+//!       | freelist u64 | high water u64 | txid u64 | checksum u64 | root sum u32 |
 //! ```
+//!
+//! The root sum is not part of bbolt's format: bbolt does not read it, and writes zeros there. It
+//! ties a meta page to the file of checksums ([`super::journal`]).
 //!
 //! The checksum is FNV-1a, 64 bits, over the 56 bytes before it. The state with the higher txid is
 //! valid; after a crash that tore one page, its checksum fails, and the other one, older by a
@@ -132,6 +135,16 @@ impl Meta {
         bytes[CHECKSUM..].copy_from_slice(&sum.to_le_bytes());
         bytes
     }
+}
+
+/// The checksum of the root page that a meta page has behind bbolt's fields; 0 when it has none.
+pub(super) fn root_sum(page: &[u8]) -> u32 {
+    u32_at(page, META_BYTES)
+}
+
+/// Writes that checksum into a meta page.
+pub(super) fn set_root_sum(page: &mut [u8], sum: u32) {
+    page[META_BYTES..][..4].copy_from_slice(&sum.to_le_bytes());
 }
 
 /// The newest valid state.

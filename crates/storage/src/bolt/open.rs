@@ -9,13 +9,15 @@ use std::sync::Arc;
 use super::db::Options;
 use super::error::Error;
 use super::freelist::Free;
-use super::journal::{Journal, Stamp};
+use super::journal::{self, Stamp};
 use super::meta::{self, Meta, PAGE_SIZE_MAX, PAGE_SIZE_MIN, Txid};
 use super::page::{Builder, FIRST, Kind, PageId};
 use super::pager::Pager;
 use super::reach;
 use super::sums::{Sums, sum};
 use super::view::View;
+use crate::crc::wrong_byte;
+use crate::datadir;
 use crate::disk::{Disk, File, Lock, Open};
 
 /// The newest valid state of a file of `len` bytes, which must be complete.
@@ -29,18 +31,44 @@ pub(super) fn choose(file: &dyn File, path: &Path, len: u64) -> Result<meta::Cho
     Ok(chosen)
 }
 
-/// The checksums that an earlier process left for this state.
-pub(super) fn known_sums(journal: &Journal, pager: &Pager, meta: &Meta) -> Result<Sums, Error> {
-    let sums = Sums::default();
-    journal.read(Stamp::new(meta.digest()), meta.high_water, &sums);
-    // The meta page of a database that was copied here may be equal by chance. The first page of
-    // the tree of buckets has the last entry, and the members, in it.
-    let mut root = vec![0; pager.page_size];
-    pager.read(&mut root, meta.root.offset(pager.page_size))?;
-    if sums.get(meta.root, 1) != [sum(&root)] {
-        sums.clear();
+/// The checksums that an earlier process left for a state.
+pub(super) struct Known {
+    pub(super) sums: Sums,
+    /// Their stamp in the file.
+    pub(super) stamp: Stamp,
+}
+
+/// Looks for the checksums of the chosen state in the file at `path`.
+pub(super) fn known_sums(
+    disk: &dyn Disk,
+    path: &Path,
+    pager: &Pager,
+    chosen: &meta::Chosen,
+) -> Result<Option<Known>, Error> {
+    let meta = &chosen.meta;
+    let read = |root_sum| {
+        let stamp = Stamp::new(meta, root_sum);
+        journal::read(disk, path, stamp, meta.high_water).map(|sums| Known { sums, stamp })
+    };
+    let mut page = vec![0; pager.page_size];
+    pager.read(&mut page, PageId(chosen.slot).offset(pager.page_size))?;
+    let recorded = meta::root_sum(&page);
+    pager.read(&mut page, meta.root.offset(pager.page_size))?;
+    let actual = sum(&page);
+    // Either the root page or its sum in the meta page may be damaged; the other one still
+    // identifies the state.
+    if recorded != 0
+        && let Some(known) = read(recorded).or_else(|| read(actual))
+    {
+        return Ok(Some(known));
     }
-    Ok(sums)
+    // Files of earlier releases have stamps without a root sum, which the meta page of another
+    // database may match by chance. The root page tells the two apart, because it has the term and
+    // the index of the last entry. A difference of one bit is damage, which the walk reports.
+    Ok(read(0).filter(|known| {
+        let expected = known.sums.get(meta.root, 1)[0];
+        expected == actual || wrong_byte(page.len(), expected ^ actual).is_some()
+    }))
 }
 
 pub(super) fn first_view(
@@ -55,7 +83,7 @@ pub(super) fn first_view(
 impl View {
     /// Opens the newest state of a database to read it: nothing is written, whatever the file
     /// holds, and it is locked against writers. Checks all of it, as [`super::Database::open`]
-    /// does.
+    /// does. The database of a member is compared with its checksums, too.
     pub fn open(disk: &dyn Disk, path: &Path, cache_bytes: usize) -> Result<Self, Error> {
         Self::open_copy(disk, path, path, cache_bytes)
     }
@@ -69,6 +97,8 @@ impl View {
     ) -> Result<Self, Error> {
         let (pager, meta) = open_to_read(disk, path, of, cache_bytes)?;
         let reached = reach::walk(&pager, &meta)?;
+        let free = unreached(&reached.pages, meta.high_water);
+        free.runs().for_each(|(id, pages)| pager.forget_sums(PageId(id), pages));
         first_view(&pager, meta, &reached)
     }
 
@@ -78,6 +108,12 @@ impl View {
         let (pager, meta) = open_to_read(disk, path, path, cache_bytes)?;
         let root = pager.page(meta.root, meta.high_water)?;
         Ok(Self::new(pager, meta, meta.high_water, root))
+    }
+
+    /// The damage to one of the two meta pages of a database that was opened to be read. The other
+    /// page was used, which may be older by one commit.
+    pub fn damaged_meta(&self) -> Option<&str> {
+        self.pager().damaged_meta.as_deref()
     }
 }
 
@@ -92,8 +128,13 @@ fn open_to_read(
     let file = disk.open(path, Open::Read).map_err(|source| io("open", source))?;
     take_lock(&*file, of, Lock::FlockShared)?;
     let len = file.len().map_err(|source| io("measure", source))?;
-    let meta = choose(&*file, of, len)?.meta;
-    let pager = Pager::new(file, of.into(), meta.page_size as usize, cache_bytes);
+    let chosen = choose(&*file, of, len)?;
+    let meta = chosen.meta;
+    let mut pager = Pager::new(file, of.into(), meta.page_size as usize, cache_bytes);
+    if let Some(sums) = datadir::sums_of(of) {
+        pager.sums = known_sums(disk, &sums, &pager, &chosen)?.map(|known| known.sums);
+    }
+    pager.damaged_meta = chosen.other.err().map(|error| error.finding());
     Ok((Arc::new(pager), meta))
 }
 

@@ -29,6 +29,8 @@ pub(super) struct Pager {
     pub(super) cache: Cache,
     /// The checksums of its pages, if they are kept.
     pub(super) sums: Option<Sums>,
+    /// See [`super::View::damaged_meta`].
+    pub(super) damaged_meta: Option<String>,
     /// Live views by txid.
     pins: Mutex<BTreeMap<Txid, Pin>>,
     /// A request to shrink the file.
@@ -71,6 +73,7 @@ impl Pager {
             page_size,
             cache,
             sums: None,
+            damaged_meta: None,
             pins: Mutex::default(),
             shrinks: AtomicBool::new(false),
             pause: || (),

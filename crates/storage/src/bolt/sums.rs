@@ -53,11 +53,6 @@ impl Sums {
         }
     }
 
-    /// Forgets all of them.
-    pub(super) fn clear(&self) {
-        self.0.lock().clear();
-    }
-
     /// The first of the pages in `bytes`, which begin with `first`, that does not have its sum.
     /// `known` has the sums.
     pub(super) fn misfit(

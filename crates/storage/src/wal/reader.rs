@@ -24,6 +24,7 @@ use super::record::{
     self, HEADER_BYTES_MAX, HEADER_READ_MAX, Head, Kind, LENGTH_BYTES, Malformed, Record,
 };
 use super::segment::Segment;
+use crate::crc::wrong_byte;
 use crate::disk::File;
 
 /// The unit in which a disk writes.
@@ -37,9 +38,6 @@ const STRETCHES_MAX: usize = 64;
 
 /// What unused space is compared with.
 static ZEROS: [u8; 4096] = [0; 4096];
-
-/// The CRC-32C polynomial, reflected.
-const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// A cursor over the frames of a segment.
 pub(super) struct Reader {
@@ -353,24 +351,6 @@ fn checked(bytes: &[u8], crc: Option<u32>) -> Result<Record<'_>, &'static str> {
         }
         _ => Ok(record),
     }
-}
-
-/// The byte of `len` bytes of data in which one flipped bit changes the checksum by `difference`.
-///
-/// A checksum is linear: a bit contributes the same difference whatever the other bits are, and
-/// the contribution of the bit before is one step of the shift register further.
-fn wrong_byte(len: usize, difference: u32) -> Option<usize> {
-    let mut contribution = POLYNOMIAL;
-    for byte in (0..len).rev() {
-        for _ in 0..8 {
-            if contribution == difference {
-                return Some(byte);
-            }
-            let carry = contribution & 1;
-            contribution = (contribution >> 1) ^ if carry == 1 { POLYNOMIAL } else { 0 };
-        }
-    }
-    None
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use super::audit::audit;
 use super::*;
 use crate::disk::{Disk, Open};
 
-fn foreign() -> SimDisk {
+pub(super) fn foreign() -> SimDisk {
     let disk = SimDisk::new(1);
     let file = disk.open(DB.as_ref(), Open::Create).unwrap();
     file.write_all_at(include_bytes!("../../../testdata/bolt/bbolt.db"), 0).unwrap();

@@ -4,7 +4,9 @@ use std::io;
 
 use base::Rng;
 
+use super::super::meta::META_BYTES;
 use super::super::page::PageId;
+use super::super::sums::sum;
 use super::*;
 use crate::disk::Open;
 
@@ -68,6 +70,124 @@ fn a_flipped_bit_in_a_value_is_found_by_every_reader() {
     assert_found(&image.read_at(0, usize::MAX).unwrap_err(), at);
     assert_eq!(image.read_at(at / 4096 * 4096 - 10, 10).unwrap().len(), 10);
     assert_found(&database.scrub().unwrap_err(), at);
+}
+
+/// Flips one bit at a time, at several places of every page. Damage in a page of a tree must be
+/// found. Damage elsewhere may also be harmless: it leaves the rows of `newest`, or those of
+/// `previous` together with a report of the damaged meta page.
+fn flip_every_page(disk: &SimDisk, newest: &Model, previous: &Model) {
+    let database = open(disk, 4096).unwrap();
+    let meta = *database.view().meta();
+    let free: Vec<_> = database.free.runs().collect();
+    drop(database);
+    for page in 0..meta.high_water {
+        let is_free = free.iter().any(|(start, len)| (*start..start + len).contains(&page));
+        let is_in_tree = page >= 2 && !is_free && meta.freelist != Some(PageId(page));
+        for at in [0, 10, 20, 64, META_BYTES as u64, 700, 2048, 4095] {
+            let broken = copy(disk);
+            broken.corrupt(DB.as_ref(), page * 4096 + at, 1 << ((page + at) % 8)).unwrap();
+            match open(&broken, 4096) {
+                Err(error) => assert!(error.is_corrupt() && page >= 2 && !is_free, "{error}"),
+                Ok(database) => {
+                    assert!(!is_in_tree, "byte {at} of page {page} is not checked");
+                    let rows = dump(&database.view()).unwrap();
+                    let is_older = database.damaged_meta().is_some() && rows == *previous;
+                    assert!(rows == *newest || is_older, "byte {at} of page {page}");
+                    assert!(is_older || database.stamp.is_some(), "the checksums were discarded");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_any_page_is_found_or_harmless() {
+    let disk = SimDisk::new(1);
+    let mut database = open(&disk, 4096).unwrap();
+    let mut batch = rows(&[]);
+    batch.create_bucket(b"inline");
+    batch.put(b"inline", "role".into(), "/tenant-b/".into());
+    batch.put(b"rows", "overflow".into(), vec![7; 10_000].into());
+    for number in 0..20 {
+        batch.put(b"rows", format!("{number:03}").into(), vec![1; 900].into());
+    }
+    let previous = dump(&database.commit(batch).unwrap()).unwrap();
+    let newest = dump(&database.commit(rows(&[("007", "changed")])).unwrap()).unwrap();
+    drop(database);
+    flip_every_page(&disk, &newest, &previous);
+}
+
+#[test]
+fn a_file_of_bbolt_is_protected_before_its_first_commit() {
+    let disk = foreign::foreign();
+    // Without its newest meta page the file shows the state before.
+    let older = copy(&disk);
+    let mut database = open(&disk, 4096).unwrap();
+    older.corrupt(DB.as_ref(), database.slot * 4096 + 20, 1).unwrap();
+    assert!(database.view().meta().freelist.is_some());
+    database.write_again().unwrap();
+    let newest = dump(&database.view()).unwrap();
+    drop(database);
+    flip_every_page(&disk, &newest, &dump(&open(&older, 4096).unwrap().view()).unwrap());
+}
+
+/// A database with one row in its root page, written with or without checksums.
+fn one_row(value: &str, has_sums: bool) -> SimDisk {
+    let disk = SimDisk::new(1);
+    let mut database = match has_sums {
+        true => open(&disk, 4096).unwrap(),
+        false => Database::open(&disk, Path::new(DB), options(4096)).unwrap(),
+    };
+    database.commit(rows(&[("key", value)])).unwrap();
+    disk
+}
+
+fn overwrite(disk: &SimDisk, path: &str, bytes: &[u8]) {
+    disk.open(path.as_ref(), Open::Truncate).unwrap().write_all_at(bytes, 0).unwrap();
+}
+
+fn value_of(disk: &SimDisk) -> Result<Bytes, Error> {
+    Ok(open(disk, 4096)?.view().get(b"rows", b"key")?.unwrap())
+}
+
+#[test]
+fn another_database_with_an_equal_meta_page_is_not_refused() {
+    // The values differ in a single bit.
+    let (ours, theirs) = (one_row("1", true), one_row("3", false));
+    let meta = |disk| *open(disk, 4096).unwrap().view().meta();
+    assert_eq!(meta(&ours), meta(&theirs));
+    overwrite(&ours, DB, &theirs.read(DB.as_ref()).unwrap());
+    assert_eq!(value_of(&ours).unwrap(), "3");
+}
+
+/// Writes the checksums as earlier releases did: the stamp is the digest of the meta page alone.
+fn write_earlier_sums(disk: &SimDisk) {
+    let meta = *open(disk, 4096).unwrap().view().meta();
+    let mut record = [meta.digest().to_le_bytes(), meta.root.0.to_le_bytes()].concat();
+    let bytes = disk.read(DB.as_ref()).unwrap();
+    record.extend(1u32.to_le_bytes());
+    record.extend(sum(&bytes[meta.root.offset(4096) as usize..][..4096]).to_le_bytes());
+    let head = [(record.len() as u32 + 8).to_le_bytes(), crc32c::crc32c(&record).to_le_bytes()];
+    overwrite(disk, SUMS, &[&b"quorsum1"[..], &head.concat(), &record].concat());
+}
+
+#[test]
+fn the_sums_of_earlier_releases_are_used() {
+    let disk = one_row("index 7, term 2", false);
+    write_earlier_sums(&disk);
+    assert_eq!(value_of(&disk).unwrap(), "index 7, term 2");
+    let root = open(&disk, 4096).unwrap().view().meta().root.offset(4096);
+    let broken = copy(&disk);
+    broken.corrupt(DB.as_ref(), root + 999, 8).unwrap();
+    assert_found(&value_of(&broken).unwrap_err(), root);
+    // Another database with an equal meta page is still told from a damaged one.
+    let replaced = copy(&disk);
+    overwrite(&replaced, DB, &one_row("index 9, term 3", false).read(DB.as_ref()).unwrap());
+    assert_eq!(value_of(&replaced).unwrap(), "index 9, term 3");
+    // After one start, any damage of the root page is found.
+    open(&disk, 4096).unwrap().write_again().unwrap();
+    disk.corrupt(DB.as_ref(), root + 999, 0xff).unwrap();
+    assert_found(&value_of(&disk).unwrap_err(), root);
 }
 
 #[test]
