@@ -76,6 +76,61 @@ func TestRepair(t *testing.T) {
 	}
 }
 
+// TestRepairAtStart starts a member with a damaged database and no snapshot in its log, so that only the
+// log tells it who the other members are.
+func TestRepairAtStart(t *testing.T) {
+	t.Parallel()
+	if realTwice() {
+		t.Skip("etcd serves the damaged values")
+	}
+	rotten := strings.Repeat("rotten?", 1000)
+	launch := func(t *testing.T, kinds string) *harness.Cluster {
+		c := harness.LaunchCluster(t, false, mix(kinds).kinds())
+		client := c.Client()
+		for i := range 60 {
+			mustPut(t, client, fmt.Sprintf("rot/%03d", i), rotten)
+		}
+		c.Settle()
+		return c
+	}
+	repaired := func(t *testing.T, c *harness.Cluster, m *harness.Member, keys int) {
+		eventually(t, "it is repaired", func() bool { return strings.Contains(m.Log(), damageGone) })
+		found := mustGet(t, c.ClientOf(m), "rot/").Kvs
+		if len(found) != keys {
+			t.Errorf("it has %d of %d keys", len(found), keys)
+		}
+		for _, kv := range found {
+			if string(kv.Value) != rotten {
+				t.Fatalf("%s is still wrong", kv.Key)
+			}
+		}
+	}
+	t.Run("the lender is behind", func(t *testing.T) {
+		t.Parallel()
+		c := launch(t, "QQQ")
+		damaged, lost, behind := c.Members[0], c.Members[1], c.Members[2]
+		harness.MustStop(t, behind)
+		c.WaitLeader()
+		mustPut(t, c.Client(), "rot/last", rotten)
+		c.Settle()
+		harness.MustStop(t, lost)
+		harness.MustStop(t, damaged)
+		spoil(t, damaged, rotten)
+		c.Start(damaged, behind)
+		repaired(t, c, damaged, 61)
+	})
+	t.Run("the leader is an etcd", func(t *testing.T) {
+		t.Parallel()
+		c := launch(t, "QQE")
+		damaged := c.Members[0]
+		c.MoveLeader(c.Members[2])
+		harness.MustStop(t, damaged)
+		spoil(t, damaged, rotten)
+		c.Start(damaged)
+		repaired(t, c, damaged, 60)
+	})
+}
+
 func mustGet(t *testing.T, client *clientv3.Client, prefix string) *clientv3.GetResponse {
 	t.Helper()
 	found, err := client.Get(t.Context(), prefix, clientv3.WithPrefix())

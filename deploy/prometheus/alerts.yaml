@@ -198,7 +198,7 @@ groups:
           severity: critical
         annotations:
           summary: "Member {{ $labels.server_id }} of {{ $labels.job }} has other data than the others."
-          description: "Nothing is served until it is cleared. Replace the member that differs."
+          description: "Nothing is served until it is cleared. Replace the member that differs, and keep its directory until the others accept writes."
 
       - alert: etcdSnapshotTransferFailed
         # The first failure makes the series, so that an increase would not see it.

@@ -102,7 +102,7 @@ pub struct Started {
     /// The last entry that the database has.
     pub database: LogIndex,
     /// The database is damaged, and the state empty: the line with which the member ends if nobody
-    /// lends another one.
+    /// lends another one. The members in `restored` are then those as of its commit index.
     pub damage: Option<String>,
     /// The time now.
     pub now: Moment,
@@ -257,6 +257,8 @@ impl Node {
             config,
         };
         if let Some(damage) = damage {
+            // This member may be the only one whose log can win an election.
+            node.raft.assume_configured();
             node.damaged(Finder::Apply, damage);
         }
         Ok(node)

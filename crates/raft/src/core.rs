@@ -64,6 +64,8 @@ pub struct Raft {
     pub(crate) transferee: Option<MemberId>,
     /// No configuration change may be proposed before the state has reached this index.
     pub(crate) conf_change_until: LogIndex,
+    /// See [`Self::assume_configured`].
+    configured: LogIndex,
     /// The data that was proposed in this term and not applied yet. At most an estimate from
     /// below.
     pub(crate) uncommitted_bytes: u64,
@@ -114,6 +116,7 @@ impl Raft {
             snapshot: None,
             transferee: None,
             conf_change_until: LogIndex(0),
+            configured: LogIndex(0),
             uncommitted_bytes: 0,
             election_elapsed: 0,
             heartbeat_elapsed: 0,
@@ -172,7 +175,15 @@ impl Raft {
     /// Whether an election would start at all: not before committed changes of the configuration
     /// are applied, not without a vote, and not while a snapshot is being installed.
     pub fn can_campaign(&self) -> bool {
-        self.role != Role::Leader && self.is_promotable() && !self.log.has_unapplied_conf_change()
+        self.role != Role::Leader
+            && self.is_promotable()
+            && !self.log.has_unapplied_conf_change(self.configured)
+    }
+
+    /// Declares that the configuration has all changes that are committed now, although their
+    /// entries are not applied. They do not prevent an election then.
+    pub fn assume_configured(&mut self) {
+        self.configured = self.log.committed();
     }
 
     pub(crate) fn is_promotable(&self) -> bool {

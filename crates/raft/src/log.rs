@@ -366,9 +366,9 @@ impl Log {
         self.applying = self.applying.max(at);
     }
 
-    /// Whether a configuration change is committed and not applied yet.
-    pub(crate) fn has_unapplied_conf_change(&self) -> bool {
-        self.slice(self.applied.max(self.base.index), self.committed).any(is_conf_change)
+    /// Whether a configuration change after `known` is committed and not applied yet.
+    pub(crate) fn has_unapplied_conf_change(&self, known: LogIndex) -> bool {
+        self.slice(self.applied.max(self.base.index).max(known), self.committed).any(is_conf_change)
     }
 
     // ---- shrinking ----

@@ -174,6 +174,11 @@ impl Damage {
         }
     }
 
+    /// Whether the data is wrong, as opposed to an error of the system.
+    pub const fn is_in_data(&self) -> bool {
+        !matches!(self, Self::Database(error) if !error.is_corrupt())
+    }
+
     /// The same with the file and the offset in it, where the row is still there.
     pub(crate) fn located(self, database: &bolt::View) -> Self {
         let located =
@@ -253,7 +258,7 @@ impl Fatal {
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Damaged(damage) | Self::Read { source: ReadError::Damaged(damage), .. } => {
-                !matches!(damage, Damage::Database(error) if !error.is_corrupt())
+                damage.is_in_data()
             }
             Self::Entry { .. } | Self::Read { .. } => false,
         }

@@ -294,6 +294,11 @@ impl Membership {
         }
     }
 
+    /// The same members without a version of the cluster.
+    pub fn without_version(self) -> Self {
+        Self { version: None, ..self }
+    }
+
     /// Validates a conf change and applies it.
     pub(crate) fn change(
         &mut self,

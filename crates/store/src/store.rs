@@ -243,6 +243,13 @@ impl Store {
         Ok(())
     }
 
+    /// Gives the members to an empty state that stands in for a damaged one until
+    /// [`Store::replace`]. No row is written.
+    pub fn assume_members(&mut self, members: crate::membership::Membership) {
+        assert!(self.applied.0 == LogIndex(0), "there is a state already");
+        *self.shared.membership.write() = members;
+    }
+
     /// Whether [`Store::replace`] would accept a database received from a leader, and the last
     /// entry it has. Reads a few rows only.
     pub fn inspect(view: &bolt::View, server_version: (u64, u64)) -> Result<LogIndex, OpenError> {

@@ -3,6 +3,7 @@
 
 mod damage;
 mod fuzz;
+mod sums;
 
 use std::path::{Path, PathBuf};
 

@@ -12,7 +12,6 @@
 //! 1. Every first member writes the same entries, byte for byte, without having talked to another.
 //! 3. What cannot be opened is left as it was: everything is read and checked before the first
 //!    change.
-//!    change.
 //! 4. A database gets its name only when the log that belongs to it is durable: what was read of it
 //!    may be in the page cache only.
 //!
@@ -44,6 +43,7 @@ use store::v2::Census;
 use store::{Member, Store, StoreOptions};
 use thiserror::Error;
 
+use crate::damaged::{self, Damaged};
 pub use crate::found::check_new;
 use crate::found::{Found, check_database, check_log, last_entry};
 use crate::old::{Inspection, V2Data, V2Source};
@@ -156,7 +156,7 @@ pub enum StartError {
     #[error(
         "database: {}: it is of another cluster than the log: its members are {members}, and the log \
          is of member {own}. Was a restored database copied over the old one? A restored directory \
-         is to be used whole, or {REMEDY}",
+         is to be used whole; {REMEDY}",
         path.display(),
         REMEDY = storage::REMEDY
     )]
@@ -205,6 +205,17 @@ pub enum StartError {
     /// Raft refuses the restored state.
     #[error("{0}")]
     Consensus(#[from] raft::ConfigError),
+}
+
+impl StartError {
+    /// Whether the database does not hold what was written to it.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Database(error) => error.is_corrupt(),
+            Self::State(store::OpenError::Damaged(damage)) => damage.is_in_data(),
+            _ => false,
+        }
+    }
 }
 
 /// The identity of a member; fixed when its directory is created.
@@ -391,7 +402,7 @@ fn read_interrupted(
 ) -> Result<Option<Interrupted>, StartError> {
     let entry = match last_entry(&**disk, dir, options) {
         // Whoever opens it judges that.
-        Err(StartError::Database(error)) if error.is_corrupt() => return Ok(None),
+        Err(error) if error.is_damage() => return Ok(None),
         entry => entry?,
     };
     if entry.is_some_and(|entry| entry > LogIndex(0)) {
@@ -418,6 +429,8 @@ pub enum Role {
     /// To leave the other members: what [`Opened::leave_others`] would refuse is refused before the
     /// first change.
     Leaver,
+    /// To be changed by a tool. No other member can repair its database meanwhile.
+    Tool,
 }
 
 /// Opens the directory of a member.
@@ -433,7 +446,7 @@ pub fn open(
     let role = if is_unconfirmed { Role::Member } else { role };
     let at = wal::snapshots(&**disk, dir.wal())?.pop().unwrap_or_default();
     let files = V2Source { disk, dir, at: &at };
-    let (found, founders) = match Found::inspect(disk, dir, options, LogIndex(at.index())) {
+    let (mut found, founders) = match Found::inspect(disk, dir, options, LogIndex(at.index())) {
         Err(StartError::DatabaseBehind { database: LogIndex(0), snapshot }) => {
             let founders = files.founders();
             let behind = StartError::DatabaseBehind { database: LogIndex(0), snapshot };
@@ -442,11 +455,10 @@ pub fn open(
         found => (found?, None),
     };
     let log = Locked::read(Arc::clone(disk), dir.wal(), &at)?;
-    let (found, damage) = judge_damage(found, role, &log, &at)?;
     let identity = check_log(dir, &log, &at, found.index())?;
     let store = store(identity);
-    let mut inspected =
-        found.view().map(|view| Store::open(view, store.clone(), now)).transpose()?;
+    let mut inspected = found.load(&store, now)?;
+    let (found, damage) = damaged::judge(found, role, files, &log, store.learners_max)?;
     if let Some(store) = &inspected {
         check_database(dir, identity.member, store, &log, &at)?;
     }
@@ -496,11 +508,12 @@ pub fn open(
         store.committed(database.commit(frozen.batch())?);
     }
     // Without any voter the member waits for a leader that knows it: it was added to a cluster.
-    let row = match (&damage, at.conf_state.clone()) {
-        (Some(_), Some(ConfState { voters, learners, .. })) => {
-            store::schema::ConfStateRow { voters, learners, auto_leave: false }
+    let (row, damage) = match damage {
+        Some(Damaged { line, members, conf_state }) => {
+            store.assume_members(members);
+            (conf_state, Some(line))
         }
-        _ => store.handle().conf_state(),
+        None => (store.handle().conf_state(), None),
     };
     let commit_in_log = hard_state.commit();
     let restored = restore(&at, store.applied().0, row, hard_state, entries);
@@ -519,27 +532,6 @@ pub fn open(
         commit_in_log,
         v2_data,
     })
-}
-
-/// Refuses a damaged database, unless the log tells of other members, who may lend theirs; then it
-/// returns the line about it, too.
-fn judge_damage(
-    found: Found,
-    role: Role,
-    log: &Locked,
-    at: &walpb::Snapshot,
-) -> Result<(Found, Option<String>), StartError> {
-    let Found::Damaged(error) = found else { return Ok((found, None)) };
-    let state = at.conf_state.iter();
-    let known = state.flat_map(|state| state.voters.iter().chain(&state.learners));
-    let known = known.copied().map(MemberId).collect();
-    let commit = log.hard_state().commit();
-    let entries = log.entries().iter().take_while(|entry| entry.index() <= commit);
-    if role != Role::Member || members_after(None, known, entries)?.len() < 2 {
-        return Err(error.into());
-    }
-    let damage = format!("database: {error}");
-    Ok((Found::Damaged(error), Some(damage)))
 }
 
 /// Raft starts behind the snapshot. The entries after it that the database has were committed, also

@@ -10,7 +10,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::{ClusterId, LogIndex, MemberId};
+use base::{ClusterId, LogIndex, MemberId, Moment};
 use proto::etcdserverpb::Metadata;
 use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use proto::walpb;
@@ -18,7 +18,7 @@ use storage::bolt::{self, Database};
 use storage::datadir::{self, DataDir};
 use storage::disk::{Disk, Open};
 use storage::wal::{self, Locked};
-use store::Store;
+use store::{Store, StoreOptions};
 
 use crate::bootstrap::{FileOptions, Identity, StartError, directory};
 
@@ -29,7 +29,7 @@ pub(crate) enum Found {
     /// There is none: the log has everything.
     Missing,
     /// It is damaged. It stays until another member has lent its own.
-    Damaged(bolt::Error),
+    Damaged(Box<StartError>),
     /// The one received with the snapshot at which the log begins is to replace an older one.
     Received { path: PathBuf, view: bolt::View, index: LogIndex, replaces: LogIndex },
 }
@@ -45,15 +45,17 @@ impl Found {
         let path = dir.database();
         let (mut replaces, mut damage) = (LogIndex(0), None);
         if has_bytes(&**disk, &path)? {
-            match Database::open_with_sums(disk, &path, dir.sums(), options.database) {
-                Ok(database) => {
-                    replaces = Store::consistent_index(&database.view())?;
-                    if replaces >= snapshot {
-                        return Ok(Self::There(Box::new(database), replaces));
-                    }
+            match open_own(disk, dir, options) {
+                Ok((database, index)) if index >= snapshot => {
+                    return Ok(Self::There(Box::new(database), index));
                 }
-                Err(error) if error.is_corrupt() => damage = Some(error),
-                Err(error) => return Err(error.into()),
+                Ok((database, index)) => {
+                    replaces = index;
+                    // The commit that the snapshot belongs to may be on the damaged meta page.
+                    damage = database.into_damaged_meta().map(|error| Box::new(error.into()));
+                }
+                Err(error) if error.is_damage() => damage = Some(Box::new(error)),
+                Err(error) => return Err(error),
             }
         } else if snapshot == LogIndex(0) {
             return Ok(Self::Missing);
@@ -71,6 +73,23 @@ impl Found {
         Ok(Self::Received { path, view, index, replaces })
     }
 
+    /// Reads its state. A member's own database with rows that cannot be read counts as damaged
+    /// from then on: without checksums, damage may show only here.
+    pub(crate) fn load(
+        &mut self,
+        options: &StoreOptions,
+        now: Moment,
+    ) -> Result<Option<Store>, StartError> {
+        let loaded = self.view().map(|view| Store::open(view, options.clone(), now));
+        match loaded.transpose().map_err(StartError::from) {
+            Err(error) if error.is_damage() && matches!(self, Self::There(..)) => {
+                *self = Self::Damaged(Box::new(error));
+                Ok(None)
+            }
+            loaded => loaded,
+        }
+    }
+
     /// The last entry that the database has.
     pub(crate) const fn index(&self) -> LogIndex {
         match self {
@@ -80,7 +99,7 @@ impl Found {
     }
 
     /// Its state, to be checked.
-    pub(crate) fn view(&self) -> Option<bolt::View> {
+    fn view(&self) -> Option<bolt::View> {
         match self {
             Self::There(database, _) => Some(database.view()),
             Self::Received { view, .. } => Some(view.clone()),
@@ -105,7 +124,12 @@ impl Found {
         options: &FileOptions,
     ) -> Result<Database, StartError> {
         match self {
-            Self::There(database, _) => return Ok(*database),
+            Self::There(database, _) => {
+                // A process may have been killed just after it gave the database its name. A power
+                // loss must not bring the previous one back once its checksums are replaced.
+                disk.sync_dir(&dir.snap()).map_err(directory(dir.snap(), "sync"))?;
+                return Ok(*database);
+            }
             // An empty one, which goes with this process.
             Self::Damaged(_) => {
                 let path = dir.snap().join("tmp-instead-of-damaged");
@@ -116,14 +140,25 @@ impl Found {
             }
             Self::Received { path, view, .. } => {
                 drop(view);
-                dir.forget_sums(&**disk).map_err(directory(dir.sums(), "remove"))?;
                 let renamed = disk.rename(&path, &dir.database());
                 renamed.map_err(directory(&path, "rename"))?;
                 disk.sync_dir(&dir.snap()).map_err(directory(dir.snap(), "sync"))?;
+                dir.forget_sums(&**disk).map_err(directory(dir.sums(), "remove"))?;
             }
         }
         Ok(Database::open_with_sums(disk, &dir.database(), dir.sums(), options.database)?)
     }
+}
+
+/// Opens the member's database, and returns the last entry that it has.
+fn open_own(
+    disk: &Arc<dyn Disk>,
+    dir: &DataDir,
+    options: &FileOptions,
+) -> Result<(Database, LogIndex), StartError> {
+    let database = Database::open_with_sums(disk, &dir.database(), dir.sums(), options.database)?;
+    let index = Store::consistent_index(&database.view())?;
+    Ok((database, index))
 }
 
 /// Whether there is a file that is not empty. An interrupted creation leaves an empty one.

@@ -104,14 +104,16 @@ pub fn verify_received(
 pub(crate) fn put_in_place(files: &DataFiles, index: LogIndex) -> Result<Database, ReceivedError> {
     let (received, path) = (files.dir.received(index), files.dir.database());
     let failed = |path, action, source| ReceivedError::Move { path, action, source };
-    let sums = files.dir.sums();
-    let forgotten = files.dir.forget_sums(&*files.disk);
-    forgotten.map_err(|source| failed(sums.clone(), "remove", source))?;
     let renamed = files.disk.rename(&received, &path);
     renamed.map_err(|source| failed(received, "rename", source))?;
     let snap = files.dir.snap();
     files.disk.sync_dir(&snap).map_err(|source| failed(snap, "sync", source))?;
-    let database = Database::open_with_sums(&files.disk, &path, sums, files.database)?;
+    let sums = files.dir.sums();
+    let forgotten = files.dir.forget_sums(&*files.disk);
+    forgotten.map_err(|source| failed(sums.clone(), "remove", source))?;
+    let mut database = Database::open_with_sums(&files.disk, &path, sums, files.database)?;
+    // Saves the checksums now: in an idle cluster the next commit may be far away.
+    database.write_again()?;
     let found = Store::consistent_index(&database.view())?;
     if found == index { Ok(database) } else { Err(ReceivedError::Index { found, expected: index }) }
 }

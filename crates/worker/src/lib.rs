@@ -23,6 +23,7 @@ mod alarm;
 mod apply;
 pub mod bootstrap;
 mod commit;
+mod damaged;
 mod exchange;
 mod found;
 mod install;

@@ -1,5 +1,6 @@
 //! Repairs a damaged database: another member lends its own. Meanwhile this member votes and takes
-//! entries into its log, which is whole, and applies none.
+//! entries into its log, which is whole, and applies none. It may be elected, too: a member that is
+//! behind gets the missing entries from it, takes over leadership, and can lend its database then.
 //!
 //! ```text
 //!  here                                                  another member
@@ -14,7 +15,8 @@
 //!    reader has seen is taken back.
 //! 2. The log has every entry of the lent state, and a commit index beyond them, before the
 //!    snapshot is recorded; the database is replaced after that.
-//! 3. It ends: with a database, or [`SEARCH_MAX`] after the last sign of one.
+//! 3. While the cluster has a leader, it ends: with a database, or [`SEARCH_MAX`] after the last
+//!    sign of one.
 //!
 //! *Absent.* Damage in the log. Members of etcd as lenders: raft has them ignore this kind of
 //! message when it comes from another member.
@@ -65,9 +67,11 @@ pub(super) struct Repair {
     damage: String,
     /// The commit index then: no entry beyond it was handed out to be applied.
     least: LogIndex,
-    /// Since when there is no sign of a database.
+    /// Since when there is a leader, but no sign of a database.
     since: Moment,
     next_ask: Moment,
+    /// When leadership may be handed over next.
+    next_handover: Moment,
     /// The member that was asked last.
     asked: MemberId,
     /// A database is on its way.
@@ -108,6 +112,7 @@ impl Node {
             least: self.raft.log().committed(),
             since: self.now,
             next_ask: self.now,
+            next_handover: self.now,
             asked: self.config.member,
             is_coming: false,
             lent: None,
@@ -168,6 +173,14 @@ impl Node {
             return;
         }
         let Some(mut repair) = self.repair.take() else { return };
+        // A leader that applies nothing answers nobody. The pause keeps two damaged members from
+        // passing leadership back and forth without end.
+        if self.raft.status().role == Role::Leader
+            && self.now >= repair.next_handover
+            && hand_over_to_best(&mut self.raft)
+        {
+            repair.next_handover = self.now + ASK_INTERVAL;
+        }
         match repair.lent.take() {
             Some(snapshot) => repair.lent = self.record_lent(snapshot),
             None => self.search(&mut repair),
@@ -203,8 +216,7 @@ impl Node {
         None
     }
 
-    /// Asks for a database, and gives leadership away: a leader that applies nothing answers
-    /// nobody.
+    /// Asks the next member for its database, if that is due.
     fn search(&mut self, repair: &mut Repair) {
         if repair.is_coming || self.now < repair.next_ask {
             return;
@@ -216,16 +228,17 @@ impl Node {
             known.chain([leader]).filter(|id| *id != own && *id != MemberId::NONE).collect();
         let next = others.iter().find(|id| **id > repair.asked).or(others.first()).copied();
         repair.next_ask = self.now + ASK_INTERVAL;
+        if leader == MemberId::NONE && self.raft.can_campaign() {
+            // Without a leader no lender can catch up, and the cluster needs this member's vote or
+            // its log. It waits for a quorum as a healthy member does.
+            repair.since = self.now;
+        }
         if self.is_alone() || self.now >= repair.since + SEARCH_MAX {
             self.repair_steps.push_back(RepairStep::Failed(repair.damage.clone()));
             return;
         }
-        // None is known before a leader has called, when the database was damaged at the start.
         let Some(next) = next else { return };
         repair.asked = next;
-        if self.raft.status().role == Role::Leader {
-            hand_over_to_best(&mut self.raft);
-        }
         self.effects.send.push(Message {
             r#type: Some(MessageType::MsgSnapStatus.into()),
             to: Some(next.get()),

@@ -20,6 +20,9 @@ const PAGE: usize = 4096;
 /// The first page behind the two meta pages: one of those may be damaged without harm.
 const FIRST: usize = 2;
 
+/// Where a meta page has the number of its commit.
+const TXID: usize = 64;
+
 /// Damage of a database.
 pub(super) struct Rot {
     /// Pages as they were written, and as they are read.
@@ -109,6 +112,35 @@ impl World {
         let heads: Vec<_> = (FIRST..pages(&slot.disk).len()).map(|page| (page, 3, 1)).collect();
         slot.rot = Some(Rot::begin(&slot.disk, false, &heads));
         self.trace(|| format!("the database of {id} is damaged"));
+    }
+
+    /// Flips a bit in the first copy of a text in each page of a member's database, for good.
+    pub fn damage_text(&mut self, id: MemberId, text: &[u8]) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        let find = |page: &[u8]| page.windows(text.len()).position(|found| found == text);
+        let all = pages(&slot.disk).into_iter().enumerate();
+        let flips: Vec<_> = all.filter_map(|(at, page)| Some((at, find(&page)?, 1))).collect();
+        slot.rot = Some(Rot::begin(&slot.disk, false, &flips));
+    }
+
+    /// Damages the meta page with the last commit of a member's database, for good.
+    pub fn damage_newest_meta(&mut self, id: MemberId) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        let all = pages(&slot.disk);
+        let txid = |at: &usize| all[*at][TXID..].first_chunk().copied().map(u64::from_le_bytes);
+        let newest = (0..FIRST).max_by_key(txid).unwrap_or(0);
+        slot.rot = Some(Rot::begin(&slot.disk, false, &[(newest, TXID, 1)]));
+    }
+
+    /// Whether a member still has the database that was damaged.
+    pub fn has_rot(&self, id: MemberId) -> bool {
+        self.slots.get(&id).is_some_and(|slot| slot.rot.is_some())
+    }
+
+    /// Removes the checksums of a member's database.
+    pub fn remove_sums(&mut self, id: MemberId) {
+        let Some(slot) = self.slots.get(&id) else { return };
+        DataDir::new(ROOT).forget_sums(&slot.disk).unwrap_or_default();
     }
 
     /// A reader could not read the state of a member: that is reported where the disk is to blame.

@@ -1,8 +1,8 @@
 //! Every command with inputs that are damaged in every way that has a name: one clear line, an exit
 //! code, and nothing is written.
 //!
-//! *Absent.* Values that are another value than was written: a row has no checksum, so that only
-//! the digest of a snapshot shows.
+//! *Absent.* Values that are another value than was written: only the digest of a snapshot
+//! or the checksums of a member show them ([`super::sums`]).
 
 use std::path::{Path, PathBuf};
 

@@ -29,7 +29,7 @@ pub(crate) static NATIVE_EXIT: Command = Command {
 
 fn exit(call: &Call) -> Outcome {
     let dir = call.values.text("data-dir");
-    let mut opened = open(call, Role::Member, false)?;
+    let mut opened = open(call, Role::Tool, false)?;
     let shared = opened.store.handle();
     opened.settle(START).map_err(fail)?;
     if !shared.is_native() {

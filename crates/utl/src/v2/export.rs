@@ -41,7 +41,7 @@ pub(crate) static V2_TO_V3: Command = Command {
 
 fn export(call: &Call) -> Outcome {
     let is_forced = call.values.bool("force-new-cluster");
-    let role = if is_forced { Role::Leaver } else { Role::Member };
+    let role = if is_forced { Role::Leaver } else { Role::Tool };
     let mut opened = open(call, role, true)?;
     let shared = opened.store.handle();
     let members = shared.members().len();

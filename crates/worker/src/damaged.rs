@@ -1,0 +1,80 @@
+//! Prepares a member to start without its database, which is damaged.
+//!
+//! The database has the members of the cluster. Without them the member could neither reach the
+//! others nor win an election, although it may be the only one whose log is complete. So they are
+//! rebuilt from the last snapshot file and the committed changes in the log.
+//!
+//! *Invariant.* Raft starts with the configuration as of the commit index of the log.
+//!
+//! *Absent.* The repair itself (crate `node`).
+
+use proto::raftpb::{ConfState, EntryType};
+use storage::wal::Locked;
+use store::membership::Membership;
+use store::schema::ConfStateRow;
+
+use crate::bootstrap::{Role, StartError};
+use crate::found::Found;
+use crate::old::V2Source;
+
+/// What a member with a damaged database starts with.
+pub(crate) struct Damaged {
+    /// The line with which it exits if it is not repaired.
+    pub(crate) line: String,
+    /// The members with their URLs; empty when only their ids are known.
+    pub(crate) members: Membership,
+    /// The voters and learners.
+    pub(crate) conf_state: ConfStateRow,
+}
+
+/// Refuses a damaged database, unless the member has others that may lend theirs.
+pub(crate) fn judge(
+    found: Found,
+    role: Role,
+    files: V2Source<'_>,
+    log: &Locked,
+    learners_max: usize,
+) -> Result<(Found, Option<Damaged>), StartError> {
+    let Found::Damaged(error) = found else { return Ok((found, None)) };
+    match rebuild_members(files, log, learners_max) {
+        Some((members, conf_state))
+            if role == Role::Member && conf_state.voters.len() + conf_state.learners.len() > 1 =>
+        {
+            let damaged = Damaged { line: error.to_string(), members, conf_state };
+            Ok((Found::Damaged(error), Some(damaged)))
+        }
+        _ => Err(*error),
+    }
+}
+
+/// The members as of the commit index of the log; `None` when they cannot be known.
+fn rebuild_members(
+    files: V2Source<'_>,
+    log: &Locked,
+    learners_max: usize,
+) -> Option<(Membership, ConfStateRow)> {
+    let commit = log.hard_state().commit();
+    let mut committed = log.entries().iter().take_while(|entry| entry.index() <= commit);
+    let recorded = files.at.conf_state.as_ref().map(row_of);
+    let in_file = files.read().ok().map(|old| old.membership().clone()).filter(|members| {
+        // The log records the members only with a snapshot, and only since etcd 3.5.
+        recorded.as_ref().is_none_or(|recorded| *recorded == members.conf_state())
+    });
+    match in_file {
+        Some(mut members) => {
+            committed.for_each(|entry| members.replay(entry, learners_max));
+            let conf_state = members.conf_state();
+            Some((members.without_version(), conf_state))
+        }
+        // Whether a change was refused depends on the members' URLs, which only the file has.
+        None if committed.any(|entry| entry.r#type() == EntryType::EntryConfChange) => None,
+        None => Some((Membership::default(), recorded?)),
+    }
+}
+
+fn row_of(state: &ConfState) -> ConfStateRow {
+    let (mut voters, mut learners) = (state.voters.clone(), state.learners.clone());
+    voters.sort_unstable();
+    learners.sort_unstable();
+    ConfStateRow { voters, learners, auto_leave: false }
+}
