@@ -245,7 +245,7 @@ impl Store {
 
     /// Gives the members to an empty state that stands in for a damaged one until
     /// [`Store::replace`]. No row is written.
-    pub fn assume_members(&mut self, members: crate::membership::Membership) {
+    pub fn assume_members(&mut self, members: Membership) {
         assert!(self.applied.0 == LogIndex(0), "there is a state already");
         *self.shared.membership.write() = members;
     }
