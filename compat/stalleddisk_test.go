@@ -26,10 +26,9 @@ int fdatasync(int fd) { wait_for_disk(); return syscall(SYS_fdatasync, fd); }
 int fsync(int fd) { wait_for_disk(); return syscall(SYS_fsync, fd); }
 `
 
-// TestStalledDisk lets the disk of a member stop answering: writes wait, reads are answered, and
-// health says so until the disk is back.
-func TestStalledDisk(t *testing.T) {
-	t.Parallel()
+// withStallShim prepares the next start of a member. Its syncs wait while the returned file exists.
+func withStallShim(t *testing.T, m *harness.Member) string {
+	t.Helper()
 	dir := t.TempDir()
 	source, shim, stall := filepath.Join(dir, "stall.c"), filepath.Join(dir, "stall.so"), filepath.Join(dir, "stall")
 	if err := os.WriteFile(source, []byte(stallShim), 0o600); err != nil {
@@ -38,8 +37,52 @@ func TestStalledDisk(t *testing.T) {
 	if out, err := exec.Command("cc", "-shared", "-fPIC", "-o", shim, source).CombinedOutput(); err != nil {
 		t.Skipf("no C compiler: %v\n%s", err, out)
 	}
-	m := harness.Prepare(t, harness.Ours)
 	m.Env = append(m.Env, "LD_PRELOAD="+shim, "STALL_FILE="+stall)
+	return stall
+}
+
+// TestRenewalBesideSlowLeader renews a lease through a follower while the leader cannot apply, because its disk is
+// slow. The renewal arrives in time, so the lease must live on although it is answered after its old expiry.
+func TestRenewalBesideSlowLeader(t *testing.T) {
+	t.Parallel()
+	const ttl = 10 * time.Second
+	c := harness.NewCluster(t, false, mix("QQQ").kinds(), "--auto-move-leader=false")
+	leader, follower := c.Members[0], c.Members[1]
+	stall := withStallShim(t, leader)
+	c.Start(c.Members...)
+	c.MoveLeader(leader)
+	client := follower.Client()
+	t.Cleanup(func() { client.Close() })
+	asked := time.Now()
+	lease, err := client.Grant(t.Context(), int64(ttl.Seconds()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	end := time.Now().Add(ttl + time.Second)
+	time.Sleep(ttl * 6 / 10)
+	if err := os.WriteFile(stall, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	defer time.AfterFunc(time.Until(end), func() { os.Remove(stall) }).Stop()
+	defer os.Remove(stall)
+	if _, err := client.Put(t.Context(), "committed", "by the followers"); err != nil {
+		t.Fatal(err)
+	}
+	reporter := testing.TB(t)
+	if time.Since(asked) > ttl*8/10 {
+		reporter = harness.Timing(t)
+	}
+	if _, err := client.KeepAliveOnce(t.Context(), lease.ID); err != nil {
+		reporter.Errorf("the renewal failed: %v", err)
+	}
+}
+
+// TestStalledDisk lets the disk of a member stop answering: writes wait, reads are answered, and
+// health says so until the disk is back.
+func TestStalledDisk(t *testing.T) {
+	t.Parallel()
+	m := harness.Prepare(t, harness.Ours)
+	stall := withStallShim(t, m)
 	harness.MustStart(t, m)
 	client := m.Client()
 	t.Cleanup(func() { client.Close() })

@@ -35,6 +35,12 @@ pub(crate) fn renew_at_once(core: &Core, id: LeaseId) -> Option<i64> {
     }
 }
 
+/// Restarts a lease whose renewal has to wait before it is answered, so that it does not expire
+/// meanwhile.
+pub(crate) fn extend_while_waiting(core: &Core, id: LeaseId) {
+    let _answered_later = keep_alive(core, id);
+}
+
 /// Renews a lease at this member's own lessor.
 fn keep_alive(core: &Core, id: LeaseId) -> KeepAlive {
     let renewed = lease::keep_alive(core.store.lessor(), id, core.now());

@@ -31,10 +31,7 @@ use crate::core::Core;
 /// The pause between two requests to leaders that failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a leader waits for its state to reach what is committed.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The interval of checks for that.
+/// How often a leader checks whether its state has reached what is committed.
 const APPLY_POLL: Duration = Duration::from_millis(1);
 
 /// After so many lengths of a tick without one, leadership is to be confirmed.
@@ -51,10 +48,11 @@ pub(crate) fn start(core: &Core, config: &Config) {
     }
 }
 
-/// Waits until everything is applied that is committed now.
+/// Waits until everything is applied that is committed now. etcd gives up after a second, but it
+/// applies entries before its own disk has synced them. Here a slow disk is part of the wait.
 pub(crate) async fn wait_applied(core: &Core) -> Result<(), Rejected> {
     let target = core.member.status().committed;
-    let until = Instant::now() + APPLY_TIMEOUT;
+    let until = Instant::now() + core.options.request_timeout;
     while core.member.status().applied < target {
         if Instant::now() >= until {
             return Err(Rejected::TimeoutWaitAppliedIndex);

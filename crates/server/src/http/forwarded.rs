@@ -92,10 +92,11 @@ async fn renew(api: &Api, body: Bytes) -> PlainResponse {
     let Ok(body) = proto::decode::<LeaseKeepAliveRequest>(body) else {
         return unreadable();
     };
+    let id = LeaseId(body.id);
+    leases::extend_while_waiting(api, id);
     if let Err(late) = catch_up(api).await {
         return late;
     }
-    let id = LeaseId(body.id);
     match leases::renew_here(api, id).await {
         Ok(Renewed::Seconds(0)) => no_lease(),
         Ok(Renewed::Seconds(seconds)) => protobuf(&lease::renewed(id, seconds)),
