@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"quorate/compat/harness"
+	"quorate/compat/linear"
 )
 
 // fault is something that happens to the network, and who must be served meanwhile.
@@ -129,17 +130,17 @@ func finishRegisters(t *testing.T, c *harness.Cluster, r *registers, l *harness.
 	operations := r.finish()
 	finish(t, c, l, 100)
 	history := c.SameHistory(c.Settle())
-	settled := settle(t, operations, history)
-	checkOrder(t, settled, history)
-	checkLinearizable(t, settled)
+	settled := linear.Settle(t, operations, history)
+	linear.CheckOrder(t, settled, history)
+	linear.Search(t, settled)
 	t.Logf("evidence: %d operations on registers, %d of them with an unknown end, linearizable",
 		len(operations), unknown(operations))
 }
 
-func unknown(operations []operation) int {
+func unknown(operations []linear.Operation) int {
 	count := 0
 	for _, o := range operations {
-		if o.back == forever {
+		if o.Back == linear.Forever {
 			count++
 		}
 	}

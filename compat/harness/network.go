@@ -204,16 +204,18 @@ func (n *Network) serve(to *Member, door net.Listener) {
 }
 
 func (n *Network) connect(near *net.TCPConn, to *Member) {
-	from := n.owner(near)
-	if from == nil { // gone already
-		_ = near.SetLinger(0)
-		near.Close()
-		return
-	}
+	// Dial first: finding the owner is expensive, and members dial a stopped peer all the time.
 	far, err := net.Dial("tcp", strings.TrimPrefix(to.PeerURL(), "http://"))
 	if err != nil {
 		_ = near.SetLinger(0)
 		near.Close()
+		return
+	}
+	from := n.owner(near)
+	if from == nil { // gone already
+		_ = near.SetLinger(0)
+		near.Close()
+		far.Close()
 		return
 	}
 	p := &pipe{net: n, near: from, far: to, ends: [2]*net.TCPConn{near, far.(*net.TCPConn)},

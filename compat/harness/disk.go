@@ -1,0 +1,48 @@
+package harness
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"time"
+)
+
+// Stalled is a sync time that no test waits for.
+const Stalled = 24 * time.Hour
+
+var diskLauncher = sync.OnceValues(func() (string, error) {
+	launcher := filepath.Join(Root(), "bin", "slowdisk")
+	if err := os.MkdirAll(filepath.Dir(launcher), 0o755); err != nil {
+		return "", err
+	}
+	// Another test process may be running the launcher, so replace it in one step.
+	built := fmt.Sprintf("%s.%d", launcher, os.Getpid())
+	source := filepath.Join(Root(), "harness", "slowdisk", "launcher.c")
+	if out, err := exec.Command("cc", "-pthread", "-o", built, source).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("compiling %s, which needs a C compiler: %w\n%s", source, err, out)
+	}
+	return launcher, os.Rename(built, launcher)
+})
+
+// Disk controls how long the syncs of one member take, for etcd and Quorate alike.
+type Disk struct{ control string }
+
+// AttachDisk makes a member that is not started yet run program on a controlled disk.
+func AttachDisk(m *Member, program string) (*Disk, error) {
+	launcher, err := diskLauncher()
+	if err != nil {
+		return nil, err
+	}
+	disk := &Disk{control: m.Dir + ".sync-ms"}
+	m.Bin = launcher
+	m.Env = append(m.Env, "SLOW_DISK_PROGRAM="+program, "SLOW_DISK_FILE="+disk.control)
+	return disk, nil
+}
+
+// SetSyncTime applies to later syncs and to those in progress.
+func (d *Disk) SetSyncTime(delay time.Duration) error {
+	return os.WriteFile(d.control, strconv.AppendInt(nil, delay.Milliseconds(), 10), 0o600)
+}

@@ -1,0 +1,153 @@
+package stress
+
+import (
+	"context"
+	"os/exec"
+	"runtime"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"quorate/compat/harness"
+)
+
+// Each function here applies a condition, and returns when the condition is over.
+
+func (c condition) milliseconds() time.Duration { return time.Duration(c.amount) * time.Millisecond }
+
+func slowDisk(r *run, c condition) { r.delaySyncs(c, c.milliseconds()) }
+
+func stalledDisk(r *run, c condition) { r.delaySyncs(c, harness.Stalled) }
+
+func (r *run) delaySyncs(c condition, delay time.Duration) {
+	r.onEach(c.target, func(m *harness.Member) {
+		r.mustSucceed("slowing a disk", r.disks[m].SetSyncTime(delay))
+		sleep(r.ctx, c.duration)
+		r.mustSucceed("restoring a disk", r.disks[m].SetSyncTime(0))
+	})
+}
+
+func slowLinks(r *run, c condition) {
+	r.changeLinks(c, func(m, other *harness.Member) {
+		r.Net.Set(m, other, harness.Link{Delay: c.milliseconds()})
+		r.Net.Set(other, m, harness.Link{Delay: c.milliseconds()})
+	})
+}
+
+func holdOutgoing(r *run, c condition) {
+	r.changeLinks(c, func(m, other *harness.Member) { r.Net.Set(m, other, harness.Link{Hold: true}) })
+}
+
+func holdIncoming(r *run, c condition) {
+	r.changeLinks(c, func(m, other *harness.Member) { r.Net.Set(other, m, harness.Link{Hold: true}) })
+}
+
+func (r *run) changeLinks(c condition, change func(m, other *harness.Member)) {
+	for _, m := range r.resolve(c.target) {
+		for _, other := range r.Others(m) {
+			change(m, other)
+		}
+	}
+	sleep(r.ctx, c.duration)
+	r.Net.Heal()
+}
+
+// A removal takes a member out of service, and returns the function that brings it back.
+type removal func(*run, *harness.Member) (restore func())
+
+func isolate(r *run, m *harness.Member) func() {
+	r.Net.Isolate(m, harness.Link{Hold: true})
+	return r.Net.Heal
+}
+
+func freeze(r *run, m *harness.Member) func() {
+	signal(m, syscall.SIGSTOP)
+	return func() { signal(m, syscall.SIGCONT) }
+}
+
+func kill(r *run, m *harness.Member) func() { return r.end(m, syscall.SIGKILL) }
+
+func terminate(r *run, m *harness.Member) func() { return r.end(m, syscall.SIGTERM) }
+
+func signal(m *harness.Member, s syscall.Signal) {
+	if m.Running() {
+		_ = syscall.Kill(m.Pid(), s) // fails only if the process has just ended
+	}
+}
+
+// end does not wait for the exit, because etcd takes seconds to stop and Quorate does not. A member
+// that must keep its process is frozen instead.
+func (r *run) end(m *harness.Member, s syscall.Signal) (restart func()) {
+	if m == r.neverRestarted {
+		return freeze(r, m)
+	}
+	if !m.Running() {
+		return func() {} // checkProcesses reports it
+	}
+	signal(m, s)
+	return func() {
+		select {
+		case <-m.Exited():
+		case <-time.After(hangTimeout):
+			r.violations.Errorf("%s did not exit within %s of SIGTERM", m.Name, hangTimeout)
+		}
+		m.Kill()
+		r.mustSucceed("restarting "+m.Name, m.Spawn())
+	}
+}
+
+func suspend(remove removal) func(*run, condition) {
+	return func(r *run, c condition) {
+		r.onEach(c.target, func(m *harness.Member) {
+			restore := remove(r, m)
+			sleep(r.ctx, c.duration)
+			restore()
+		})
+	}
+}
+
+// loseQuorum removes the leader, and after a pause the member that leads then, or else any other.
+func loseQuorum(remove removal) func(*run, condition) {
+	return func(r *run, c condition) {
+		first := r.byRole()[0]
+		restoreFirst := remove(r, first)
+		sleep(r.ctx, c.milliseconds())
+		others := slices.DeleteFunc(r.byRole(), func(m *harness.Member) bool { return m == first })
+		restoreSecond := remove(r, others[0])
+		sleep(r.ctx, c.duration)
+		restoreFirst()
+		restoreSecond()
+	}
+}
+
+// rollingRestart restarts the followers and then the leader, each when the one before serves again.
+func rollingRestart(r *run, _ condition) {
+	for _, m := range slices.Backward(r.byRole()) {
+		terminate(r, m)()
+		via := r.routeTo(m)
+		r.insist("reading from the restarted "+m.Name, func(ctx context.Context) error {
+			_, err := via.Get(ctx, objectKey(0))
+			return err
+		})
+	}
+}
+
+// cpusBusy is held while the CPUs are loaded. All clusters share the machine, so one load serves all.
+var cpusBusy sync.Mutex
+
+func busyCPUs(r *run, c condition) {
+	ctx, cancel := context.WithTimeout(r.ctx, c.duration)
+	defer cancel()
+	if cpusBusy.TryLock() {
+		defer cpusBusy.Unlock()
+		inParallel(2*runtime.NumCPU(), func(int) {
+			loop := exec.CommandContext(ctx, "sh", "-c", "while :; do :; done")
+			loop.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+			if err := loop.Run(); ctx.Err() == nil {
+				r.mustSucceed("loading the CPUs", err)
+			}
+		})
+	}
+	<-ctx.Done()
+}

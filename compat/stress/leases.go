@@ -1,0 +1,197 @@
+package stress
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+)
+
+const (
+	leaseSeconds  = 9
+	renewInterval = leaseSeconds * time.Second / 3
+	// etcd's proxy renews at its own pace, and may respond one interval late.
+	renewTimeout    = renewInterval + time.Second
+	holdersPerRoute = 4
+	contendInterval = 3 * time.Second
+	// A client that gives up loses its place in the queue, and on a slow machine would never win.
+	contendTimeout = 30 * time.Second
+)
+
+var errSessionEnded = errors.New("the lease expired, or no keepalive was answered within its TTL")
+
+func (r *run) startLeaseClients(via route) {
+	if via.name == proxyName && r.settings.tokens != "" {
+		return // with users, etcd's proxy never answers a renewal, so there is no baseline
+	}
+	for i := range holdersPerRoute {
+		p := r.newProbe("lease holder", via)
+		r.background.Go(func() {
+			// Spread the renewals evenly, so that a fault meets leases of every age.
+			position := time.Duration(i*len(r.routes) + via.id)
+			sleep(r.ctx, renewInterval*position/time.Duration(holdersPerRoute*len(r.routes)))
+			r.holdLease(via, p)
+		})
+	}
+	for _, c := range []contest{{"lock", lockGap, acquireLock}, {"election", campaignGap, winCampaign}} {
+		p := r.newProbe(c.name+" client", via)
+		r.background.Go(func() {
+			for sleep(r.ctx, retryInterval) {
+				r.contendInSession(via, p, c)
+			}
+		})
+	}
+}
+
+// holdLease renews a lease for ever and retries after errors. Unlike a session, it gives a lease up
+// only when the server reports that the lease is gone.
+func (r *run) holdLease(via route, p *probe) {
+	for ; r.ctx.Err() == nil; sleep(r.ctx, retryInterval) {
+		lease, err := r.grant(via)
+		for err == nil && sleep(r.ctx, retryInterval) {
+			cause := r.renewOnStream(via, p, lease)
+			p.failed(cause)
+			if errors.Is(cause, rpctypes.ErrLeaseNotFound) {
+				r.tally().count(leasesLost, fmt.Errorf("on %s", via.name))
+				break
+			}
+		}
+		p.failed(err)
+	}
+}
+
+// renewOnStream renews until an error occurs. It keeps one stream, because with users each new stream
+// starts with a login, which waits for the disks.
+func (r *run) renewOnStream(via route, p *probe, lease clientv3.LeaseID) error {
+	ctx, cancel := context.WithCancel(r.ctx)
+	defer cancel()
+	timeout := time.AfterFunc(requestTimeout, cancel)
+	defer timeout.Stop()
+	stream, err := pb.NewLeaseClient(via.ActiveConnection()).LeaseKeepAlive(ctx)
+	if err != nil {
+		return err
+	}
+	for {
+		begun := r.now()
+		timeout.Reset(renewTimeout)
+		if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease)}); err != nil {
+			return err
+		}
+		response, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		if response.TTL <= 0 {
+			return rpctypes.ErrLeaseNotFound
+		}
+		timeout.Stop()
+		p.served(begun)
+		sleep(ctx, renewInterval-(r.now()-begun))
+	}
+}
+
+func (r *run) grant(via route) (clientv3.LeaseID, error) {
+	ctx, cancel := context.WithTimeout(r.ctx, requestTimeout)
+	defer cancel()
+	response, err := via.Grant(ctx, leaseSeconds)
+	if err != nil {
+		return clientv3.NoLease, err
+	}
+	return response.ID, nil
+}
+
+// A contest is a lock or an election. Both queue their sessions as keys under the contest's name.
+type contest struct {
+	name string
+	gap  measure
+	// win returns a comparison that holds for as long as the winner's key exists.
+	win func(context.Context, *concurrency.Session, string) (clientv3.Cmp, error)
+}
+
+func acquireLock(ctx context.Context, session *concurrency.Session, name string) (clientv3.Cmp, error) {
+	mutex := concurrency.NewMutex(session, name)
+	err := mutex.Lock(ctx)
+	return mutex.IsOwner(), err
+}
+
+func winCampaign(ctx context.Context, session *concurrency.Session, name string) (clientv3.Cmp, error) {
+	election := concurrency.NewElection(session, name)
+	err := election.Campaign(ctx, "candidate")
+	return clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", election.Rev()), err
+}
+
+// contendInSession opens a session, and wins and releases the contest until the session ends.
+func (r *run) contendInSession(via route, p *probe, c contest) {
+	lease, err := r.grant(via)
+	if err != nil {
+		p.failed(err)
+		return
+	}
+	// Otherwise the key of an ended session would block the others for another TTL.
+	defer retry(r.ctx, func(ctx context.Context) error {
+		_, err := via.Revoke(ctx, lease)
+		return ignore(err, rpctypes.ErrLeaseNotFound)
+	})
+	session, err := concurrency.NewSession(via.Client, concurrency.WithLease(lease))
+	if err != nil {
+		return
+	}
+	defer session.Orphan()
+	key := fmt.Sprintf("%s/%x", c.name, lease)
+	for session.Ctx().Err() == nil {
+		ctx, cancel := context.WithTimeout(session.Ctx(), contendTimeout)
+		isOwner, err := c.win(ctx, session, c.name)
+		won := r.now()
+		if err == nil {
+			err = r.checkWinner(ctx, via, c, isOwner)
+		}
+		cancel()
+		p.failed(err)
+		pause := retryInterval
+		if err == nil {
+			p.served(won)
+			r.progress(c.gap)
+			pause = contendInterval
+		}
+		// Also after an error, because the key may have been created.
+		_ = retry(session.Ctx(), func(ctx context.Context) error {
+			_, err := via.Delete(ctx, key)
+			return err
+		})
+		sleep(session.Ctx(), pause)
+	}
+	if r.ctx.Err() == nil {
+		r.tally().count(sessionsEnded, errSessionEnded)
+	}
+}
+
+// checkWinner requires that the winner's key, unless it has expired, is the oldest of the contest.
+// Only one key can be the oldest, so this is mutual exclusion.
+func (r *run) checkWinner(ctx context.Context, via route, c contest, isOwner clientv3.Cmp) error {
+	response, err := via.Txn(ctx).If(isOwner).
+		Then(clientv3.OpGet(c.name+"/", clientv3.WithFirstCreate()...)).Commit()
+	if err != nil {
+		return err
+	}
+	if !response.Succeeded {
+		return errSessionEnded
+	}
+	oldest := response.Responses[0].GetResponseRange().Kvs
+	if len(oldest) != 1 || !bytes.Equal(oldest[0].Key, isOwner.KeyBytes()) {
+		r.violations.Errorf("%s has won the %s before %v", isOwner.KeyBytes(), c.name, oldest)
+	}
+	return nil
+}
+
+func ignore(err, expected error) error {
+	if errors.Is(err, expected) {
+		return nil
+	}
+	return err
+}

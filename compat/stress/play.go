@@ -1,0 +1,248 @@
+package stress
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/compat/harness"
+)
+
+const (
+	// hangTimeout is far above anything that a busy machine causes.
+	hangTimeout   = time.Minute
+	retryInterval = 300 * time.Millisecond
+	pollInterval  = 25 * time.Millisecond
+)
+
+// A run is a deployment with its clients and their results.
+type run struct {
+	*deployment
+	start  time.Time
+	routes []route          // one for each member in order, then the shared one
+	admin  *clientv3.Client // root, connected to all members
+	// neverRestarted keeps its process, so that a soak can see its leaks.
+	neverRestarted *harness.Member
+
+	ctx, sending        context.Context // of everything; of the loops that send at a fixed rate
+	cancel, stopSending context.CancelFunc
+	requests            sync.WaitGroup // the loops that send at a fixed rate, and their requests
+	background          sync.WaitGroup // all other clients
+
+	probes       []*probe
+	lastProgress map[measure]*atomic.Int64
+	current      atomic.Pointer[tally]
+	tallies      []*tally     // one for each episode played
+	writes       atomic.Int64 // numbers the values
+	compacted    atomic.Int64 // the highest revision at which a compaction was requested
+	roles        roles
+	history      history
+	violations   violations
+	hang         atomic.Pointer[error] // why service was not restored
+	isBroken     atomic.Bool           // a hang or a dead process would make later episodes meaningless
+}
+
+// startRun connects the clients and starts them.
+func startRun(t testing.TB, d *deployment) *run {
+	t.Helper()
+	d.complete(t)
+	r := &run{deployment: d, start: time.Now(), roles: roles{ledIn: map[*harness.Member]uint64{}},
+		lastProgress: map[measure]*atomic.Int64{writeGap: {}, lockGap: {}, campaignGap: {}}}
+	r.current.Store(newTally())
+	r.ctx, r.cancel = context.WithCancel(t.Context())
+	r.sending, r.stopSending = context.WithCancel(r.ctx)
+	connect := func(user string, members ...*harness.Member) (client *clientv3.Client) {
+		mustEventually(t, func(context.Context) (err error) {
+			client, err = d.connect(r.ctx, user, d.urlsOf(members...))
+			return err
+		})
+		return client
+	}
+	addRoute := func(name string, members ...*harness.Member) {
+		r.routes = append(r.routes, route{connect(appUser, members...), len(r.routes), name})
+	}
+	for _, m := range d.Members {
+		addRoute(m.Name, m)
+		r.background.Go(func() { r.observeRole(m) })
+	}
+	if d.proxy != nil {
+		addRoute(d.proxy.Name, d.proxy)
+	} else {
+		addRoute("all members", d.Members...)
+	}
+	r.admin = connect(rootUser, d.Members...)
+	mustEventually(t, func(ctx context.Context) error { return createObjects(ctx, r.admin) })
+	r.startClients()
+	return r
+}
+
+// play applies the conditions of an episode, and waits until all clients are served again.
+func (r *run) play(e episode) {
+	if r.isBroken.Load() {
+		return
+	}
+	tally, term := newTally(), r.term()
+	r.current.Store(tally)
+	r.tallies = append(r.tallies, tally)
+	inParallel(len(e), func(i int) {
+		sleep(r.ctx, e[i].delay)
+		e[i].apply(r, e[i])
+	})
+	tally.raise(recovery, r.awaitService(fmt.Sprintf("episode %d", len(r.tallies))).Seconds())
+	tally.raise(elections, float64(r.term()-term))
+	for gap := range r.lastProgress {
+		r.progress(gap) // closes a gap that is still open
+	}
+}
+
+// awaitService returns how long it takes until each client has completed a new request.
+func (r *run) awaitService(after string) time.Duration {
+	since := r.now()
+	for waiting := slices.Clone(r.probes); r.checkProcesses(); sleep(r.ctx, pollInterval) {
+		waiting = slices.DeleteFunc(waiting, func(p *probe) bool { return p.isServedSince(since) })
+		if len(waiting) == 0 {
+			break
+		}
+		if r.now()-since > hangTimeout {
+			var names []string
+			for _, p := range waiting {
+				names = append(names, p.String())
+			}
+			r.giveUp(fmt.Errorf("not served %s after %s:\n  %s",
+				hangTimeout, after, strings.Join(slices.Compact(names), "\n  ")))
+			break
+		}
+	}
+	return r.now() - since
+}
+
+// checkProcesses reports whether all processes run. No condition may be active.
+func (r *run) checkProcesses() bool {
+	for _, m := range append(slices.Clone(r.Members), r.proxy) {
+		if m != nil && !m.Running() {
+			r.mustSucceed(m.Name+" ended", fmt.Errorf("%s\n%s", m.ExitText(), m.LogTail(5)))
+			return false
+		}
+	}
+	return true
+}
+
+// finish stops the clients and checks the history. The members keep running.
+func (r *run) finish() {
+	r.stopSending()
+	r.requests.Wait()
+	if !r.isBroken.Load() {
+		r.insist("watching the last write", func(ctx context.Context) error {
+			_, err := r.awaitWatchers(ctx)
+			return err
+		})
+	}
+	r.cancel()
+	r.background.Wait()
+	if !r.isBroken.Load() {
+		r.history.check(&r.violations)
+	}
+}
+
+// checkAgreement requires equal hashes, keys and leases on all members. The run must be finished.
+func (r *run) checkAgreement(t testing.TB) {
+	t.Helper()
+	// A lease that expires during the comparison would look like a difference.
+	client := r.Client()
+	defer client.Close()
+	mustEventually(t, func(ctx context.Context) error {
+		response, err := client.Leases(ctx)
+		if err != nil || len(response.Leases) == 0 {
+			return err
+		}
+		inParallel(len(response.Leases), func(i int) { _, _ = client.Revoke(ctx, response.Leases[i].ID) })
+		return errors.New("leases remain although they were revoked")
+	})
+	r.Agree(3)
+}
+
+// stop ends all processes, which would otherwise run until the end of the test.
+func (r *run) stop() {
+	for _, m := range append(slices.Clone(r.Members), r.proxy) {
+		if m != nil {
+			m.Kill()
+		}
+	}
+}
+
+func (r *run) now() time.Duration { return time.Since(r.start) }
+
+func (r *run) tally() *tally { return r.current.Load() }
+
+func (r *run) newProbe(role string, via route) *probe {
+	p := &probe{name: role + " on " + via.name}
+	r.probes = append(r.probes, p)
+	return p
+}
+
+// progress records a success, and with it the length of the gap since the previous one.
+func (r *run) progress(gap measure) {
+	now := r.now()
+	previous := time.Duration(raiseTo(r.lastProgress[gap], int64(now)))
+	r.tally().raise(gap, (now - previous).Seconds())
+}
+
+// mustSucceed ends the run with a violation if err is not nil.
+func (r *run) mustSucceed(action string, err error) {
+	if err != nil {
+		r.violations.Errorf("%s: %v", action, err)
+		r.isBroken.Store(true)
+	}
+}
+
+// retry repeats a request until it succeeds or ctx ends, and returns its last error.
+func retry(ctx context.Context, request func(context.Context) error) error {
+	for {
+		attempt, cancel := context.WithTimeout(ctx, requestTimeout)
+		err := request(attempt)
+		cancel()
+		if err == nil || !sleep(ctx, retryInterval) {
+			return err
+		}
+	}
+}
+
+// insist retries a step that must succeed once the other conditions of the episode are over.
+func (r *run) insist(action string, request func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(r.ctx, 2*hangTimeout)
+	defer cancel()
+	if err := retry(ctx, request); err != nil {
+		r.giveUp(fmt.Errorf("%s failed for %s: %w", action, 2*hangTimeout, err))
+	}
+}
+
+// giveUp ends the run because service was not restored.
+func (r *run) giveUp(cause error) {
+	r.hang.CompareAndSwap(nil, &cause)
+	r.isBroken.Store(true)
+}
+
+// sleep returns false if ctx has ended.
+func sleep(ctx context.Context, duration time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(duration):
+	}
+	return ctx.Err() == nil
+}
+
+func inParallel(count int, action func(int)) {
+	var group sync.WaitGroup
+	for i := range count {
+		group.Go(func() { action(i) })
+	}
+	group.Wait()
+}

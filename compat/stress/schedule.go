@@ -1,0 +1,208 @@
+package stress
+
+import (
+	"fmt"
+	"math/rand"
+	"slices"
+	"strings"
+	"time"
+)
+
+// settings apply to a cluster for an entire schedule.
+type settings struct {
+	tokens      string // "simple" or "jwt"; empty without users
+	tls         bool   // for clients and between members
+	memoryLimit bool   // Quorate only; etcd remains unlimited
+	proxy       bool   // the product's own gRPC proxy serves a part of the clients
+	shortLog    bool   // a member that was away needs a snapshot
+}
+
+// target selects members by their roles at the start of a condition.
+type target string
+
+const (
+	onLeader   target = "the leader"
+	onFollower target = "a follower"
+	onAll      target = "all members"
+)
+
+// A resource is something that only one condition of an episode may control.
+type resource int
+
+const (
+	disks resource = 1 << iota
+	links
+	processes
+	manyLists // two floods of lists at once would only measure the machine
+)
+
+// A kind describes one type of condition.
+type kind struct {
+	name     string
+	weight   int // how often it is drawn, relative to the others
+	controls resource
+	targets  []target // drawn uniformly; empty if the condition has no target
+	seconds  [2]int   // shortest and longest duration; zero if it lasts until its work is done
+	unit     string
+	amounts  []int // drawn uniformly, in that unit
+	apply    func(*run, condition)
+}
+
+var (
+	anyTarget = []target{onLeader, onFollower, onAll}
+	oneMember = []target{onLeader, onFollower}
+	// An outage may be shorter or longer than the TTL of the clients' leases.
+	outageSeconds = [2]int{5, 16}
+	// The time between the losses of the first and the second member.
+	outageGaps = []int{0, 500, 2500}
+)
+
+var kinds = []*kind{
+	{"slow disk", 4, disks, []target{onLeader, onFollower, onAll, onAll}, [2]int{10, 18},
+		"ms per sync", []int{100, 600, 1200, 1500}, slowDisk},
+	{"stalled disk", 2, disks, anyTarget, [2]int{3, 12}, "", nil, stalledDisk},
+	{"slow links", 2, links, anyTarget, [2]int{6, 14}, "ms", []int{30, 150, 400}, slowLinks},
+	{"no outgoing traffic", 1, links, oneMember, [2]int{4, 12}, "", nil, holdOutgoing},
+	{"no incoming traffic", 1, links, oneMember, [2]int{4, 12}, "", nil, holdIncoming},
+	{"quorum lost by partition", 1, links | processes, nil, outageSeconds, "ms apart", outageGaps,
+		loseQuorum(isolate)},
+	{"quorum lost by SIGSTOP", 1, processes, nil, outageSeconds, "ms apart", outageGaps,
+		loseQuorum(freeze)},
+	{"quorum lost by kill -9", 1, processes, nil, outageSeconds, "ms apart", outageGaps,
+		loseQuorum(kill)},
+	{"quorum lost by SIGTERM", 1, processes, nil, outageSeconds, "ms apart", outageGaps,
+		loseQuorum(terminate)},
+	{"SIGSTOP", 2, processes, anyTarget, [2]int{2, 12}, "", nil, suspend(freeze)},
+	{"kill -9", 2, processes, anyTarget, [2]int{1, 10}, "", nil, suspend(kill)},
+	{"rolling restart", 2, processes, nil, [2]int{}, "", nil, rollingRestart},
+	{"compactions", 2, 0, nil, [2]int{3, 8}, "", nil, compactions},
+	{"full quota", 2, 0, nil, [2]int{4, 7}, "", nil, fullQuota},
+	{"burst of lists", 2, manyLists, oneMember, [2]int{}, "lists", []int{200, 600, 800}, listBurst},
+	{"burst of writes", 1, 0, anyTarget, [2]int{}, "writes", []int{300, 1500}, writeBurst},
+	{"stalled client", 2, 0, anyTarget, [2]int{4, 12}, "lists", []int{5, 40}, stalledClient},
+	{"mass cancellation", 2, manyLists, anyTarget, [2]int{}, "calls", []int{60, 240}, massCancellation},
+	{"changes of users and roles", 2, 0, nil, [2]int{3, 8}, "", nil, changeUsers},
+	{"busy CPUs", 1, 0, nil, [2]int{2, 3}, "", nil, busyCPUs},
+}
+
+// A condition is a kind with its parameters.
+type condition struct {
+	*kind
+	target   target
+	delay    time.Duration // from the start of the episode
+	duration time.Duration
+	amount   int
+}
+
+// An episode is a set of overlapping conditions. Service must be restored after each episode.
+type episode []condition
+
+type schedule struct {
+	seed     int64
+	settings settings
+	episodes []episode
+}
+
+const (
+	conditionsMax = 3
+	delayMax      = 4 * time.Second
+)
+
+// drawSchedule returns the same schedule for the same seed. A shorter one is a prefix of a longer one.
+func drawSchedule(seed int64, episodes int) schedule {
+	random := rand.New(rand.NewSource(seed))
+	s := schedule{seed: seed, settings: settings{
+		tokens: pick(random, []string{"", "simple", "jwt"}),
+		tls:    random.Intn(2) == 0, memoryLimit: random.Intn(3) == 0,
+		proxy: random.Intn(3) == 0, shortLog: random.Intn(2) == 0,
+	}}
+	for range episodes {
+		s.episodes = append(s.episodes, drawEpisode(random))
+	}
+	return s
+}
+
+func drawEpisode(random *rand.Rand) episode {
+	var e episode
+	for range 1 + random.Intn(conditionsMax) {
+		var candidates []*kind
+		for _, k := range kinds {
+			conflicts := func(c condition) bool { return c.kind == k || c.controls&k.controls != 0 }
+			if !slices.ContainsFunc(e, conflicts) {
+				candidates = append(candidates, slices.Repeat([]*kind{k}, k.weight)...)
+			}
+		}
+		k := pick(random, candidates)
+		c := condition{kind: k, target: pick(random, k.targets), amount: pick(random, k.amounts)}
+		c.duration = time.Duration(k.seconds[0]+random.Intn(k.seconds[1]-k.seconds[0]+1)) * time.Second
+		if len(e) > 0 {
+			c.delay = time.Duration(random.Int63n(int64(delayMax))).Truncate(100 * time.Millisecond)
+		}
+		e = append(e, c)
+	}
+	return e
+}
+
+// pick returns the zero value if there are no choices.
+func pick[T any](random *rand.Rand, choices []T) (choice T) {
+	if len(choices) == 0 {
+		return choice
+	}
+	return choices[random.Intn(len(choices))]
+}
+
+func (c condition) String() string {
+	text := c.name
+	if c.unit != "" {
+		text += fmt.Sprintf(" (%d %s)", c.amount, c.unit)
+	}
+	if c.target != "" {
+		text += " on " + string(c.target)
+	}
+	if c.delay > 0 {
+		text += fmt.Sprintf(" after %s", c.delay)
+	}
+	if c.duration > 0 {
+		text += fmt.Sprintf(" for %s", c.duration)
+	}
+	return text
+}
+
+func (e episode) String() string {
+	var parts []string
+	for _, c := range e {
+		parts = append(parts, c.String())
+	}
+	return strings.Join(parts, " + ")
+}
+
+func (s settings) String() string {
+	parts := []string{"no users"}
+	if s.tokens != "" {
+		parts[0] = s.tokens + " tokens"
+	}
+	add := func(isSet bool, name string) {
+		if isSet {
+			parts = append(parts, name)
+		}
+	}
+	add(s.tls, "TLS")
+	add(s.memoryLimit, "memory limit")
+	add(s.proxy, "gRPC proxy")
+	add(s.shortLog, "short log")
+	return strings.Join(parts, ", ")
+}
+
+func (s schedule) String() string {
+	text := fmt.Sprintf("seed %d: %s", s.seed, s.settings)
+	for i, e := range s.episodes {
+		text += fmt.Sprintf("\n  episode %d: %s", i+1, e)
+	}
+	return text
+}
+
+// command repeats the schedule.
+func (s schedule) command() string {
+	return fmt.Sprintf("cd compat && COMPAT_STRESS_SEEDS=%d COMPAT_STRESS_EPISODES=%d "+
+		"go test -v -count=1 -timeout=1h -run '^TestStress$' .", s.seed, len(s.episodes))
+}

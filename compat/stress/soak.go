@@ -1,0 +1,181 @@
+package stress
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"math/rand"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"quorate/compat/harness"
+)
+
+const (
+	soakSamples = 600
+	// A shorter soak is still filling its caches and its log at the end.
+	levelingMin = 30 * time.Minute
+	// growthShare is how much a gauge may grow from the middle third of a soak to the last one.
+	growthShare = 0.1
+	// Without regular compactions the history would grow by design.
+	soakCompactionInterval = time.Minute
+	mebibyte               = 1 << 20
+)
+
+// A gauge is a resource of a member that must level off.
+type gauge struct {
+	name, unit string
+	slack      float64 // growth that is allowed in addition to growthShare
+	read       func(*harness.Member) (float64, error)
+}
+
+var gauges = []gauge{
+	{"memory", "MiB", 8, func(m *harness.Member) (float64, error) {
+		resident, _, err := m.Memory()
+		return float64(resident), err
+	}},
+	{"descriptors", "open", 4, countProcessEntries("fd")},
+	{"threads", "running", 4, countProcessEntries("task")},
+	// The database alternates between empty and full, and the log grows by segments.
+	{"database", "MiB", quotaBytes / mebibyte, sumFileSizes("snap")},
+	{"log", "MiB", 64, sumFileSizes("wal")},
+}
+
+func countProcessEntries(directory string) func(*harness.Member) (float64, error) {
+	return func(m *harness.Member) (float64, error) {
+		entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/%s", m.Pid(), directory))
+		return float64(len(entries)), err
+	}
+}
+
+func sumFileSizes(directory string) func(*harness.Member) (float64, error) {
+	return func(m *harness.Member) (size float64, err error) {
+		entries, err := os.ReadDir(filepath.Join(m.Dir, "member", directory))
+		for _, entry := range entries {
+			var info fs.FileInfo
+			if info, err = entry.Info(); err != nil {
+				break
+			}
+			size += float64(info.Size()) / mebibyte
+		}
+		return size, err
+	}
+}
+
+type sample struct {
+	at    time.Duration
+	value float64
+}
+
+// A series has the samples of one gauge on one member.
+type series []sample
+
+// median of the samples from one time up to another; false if there are none.
+func (s series) median(from, to time.Duration) (float64, bool) {
+	var values []float64
+	for _, sample := range s {
+		if from <= sample.at && sample.at < to {
+			values = append(values, sample.value)
+		}
+	}
+	if len(values) == 0 {
+		return 0, false
+	}
+	slices.Sort(values)
+	return values[len(values)/2], true
+}
+
+// levelsOff compares the medians of the middle and the last third, which ignore bursts.
+func (g gauge) levelsOff(s series, duration time.Duration) (middle, last float64, ok bool) {
+	middle, hasMiddle := s.median(duration/3, 2*duration/3)
+	last, hasLast := s.median(2*duration/3, duration)
+	return middle, last, hasMiddle && hasLast && last <= middle*(1+growthShare)+g.slack
+}
+
+// Soak plays drawn episodes on one Quorate cluster, with all settings on, for the given duration. It
+// writes a plot of each gauge into a directory.
+func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
+	all := settings{tokens: "simple", tls: true, memoryLimit: true, proxy: true, shortLog: true}
+	// With fewer retained segments the log reaches its final size early.
+	r := startRun(t, deploy(t, harness.Ours, all, "--max-wals=2", "--max-snapshots=2"))
+	r.neverRestarted = r.Members[0]
+	r.awaitService("the start")
+	ctx, cancel := context.WithTimeout(r.ctx, duration)
+	defer cancel()
+	var samples [][]series
+	r.background.Go(func() { samples = r.sampleGauges(ctx, duration/soakSamples) })
+	r.background.Go(func() {
+		for sleep(ctx, soakCompactionInterval) {
+			_ = retry(ctx, func(ctx context.Context) error { return r.compact(ctx) })
+		}
+	})
+	for random := rand.New(rand.NewSource(seed)); ctx.Err() == nil && !r.isBroken.Load(); {
+		e := drawEpisode(random)
+		r.play(e)
+		t.Logf("episode %d, until %s: %s", len(r.tallies), r.now().Round(time.Second), e)
+		if seconds := r.tally().value(recovery); seconds > recoveryLimit.Seconds() {
+			harness.Timing(t).Errorf("episode %d: %.1f %s", len(r.tallies), seconds, recovery)
+		}
+	}
+	r.finish()
+	r.report(t, t)
+	r.reportTotals(t, duration)
+	r.reportGauges(t, samples, duration, plots)
+}
+
+// sampleGauges returns a series for each gauge and member when ctx ends.
+func (r *run) sampleGauges(ctx context.Context, interval time.Duration) [][]series {
+	samples := make([][]series, len(gauges))
+	for i := range samples {
+		samples[i] = make([]series, len(r.Members))
+	}
+	for start := time.Now(); sleep(ctx, interval); {
+		for i, g := range gauges {
+			for j, m := range r.Members {
+				// Reading fails while a member is down or removes a file.
+				if value, err := g.read(m); err == nil && m.Running() {
+					samples[i][j] = append(samples[i][j], sample{time.Since(start), value})
+				}
+			}
+		}
+	}
+	return samples
+}
+
+func (r *run) reportTotals(t *testing.T, duration time.Duration) {
+	total := func(m measure) (sum float64) {
+		for _, value := range valuesOf(r.tallies, m) {
+			sum += value
+		}
+		return sum
+	}
+	if lost := total(revisionsLost); lost > 0 {
+		t.Errorf("%.0f %s", lost, revisionsLost)
+	}
+	t.Logf("evidence: %s, %d episodes, %.0f elections, %d operations on registers; "+
+		"at most %.1f %s", duration, len(r.tallies), total(elections), len(r.history.operations),
+		slices.Max(valuesOf(r.tallies, recovery)), recovery)
+}
+
+func (r *run) reportGauges(t *testing.T, samples [][]series, duration time.Duration, plots string) {
+	must(t, os.MkdirAll(plots, 0o755))
+	if duration < levelingMin {
+		t.Logf("growth is reported but not judged, because the soak is shorter than %s", levelingMin)
+	}
+	for i, g := range gauges {
+		text := fmt.Sprintf("%s (%s), medians of the middle and the last third:", g.name, g.unit)
+		for j, m := range r.Members {
+			middle, last, ok := g.levelsOff(samples[i][j], duration)
+			text += fmt.Sprintf(" %s %.0f and %.0f;", m.Name, middle, last)
+			if !ok && duration >= levelingMin {
+				t.Errorf("%s of %s did not level off: %.0f, then %.0f %s", g.name, m.Name, middle, last, g.unit)
+			}
+		}
+		t.Logf("evidence: %s", text[:len(text)-1])
+		path := filepath.Join(plots, g.name+".svg")
+		must(t, os.WriteFile(path, []byte(plot(g, samples[i], duration)), 0o644))
+	}
+}

@@ -1,0 +1,126 @@
+package stress
+
+import (
+	"encoding/xml"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"quorate/compat/harness"
+	"quorate/compat/linear"
+)
+
+func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
+	var all strings.Builder
+	for seed := range int64(40) {
+		s := drawSchedule(seed, 4)
+		if shorter := drawSchedule(seed, 2); !strings.HasPrefix(s.String(), shorter.String()) {
+			t.Errorf("%s\ndoes not begin with\n%s", s, shorter)
+		}
+		for _, e := range s.episodes {
+			var controlled resource
+			for _, c := range e {
+				if controlled&c.controls != 0 {
+					t.Errorf("conditions conflict: %s", e)
+				}
+				controlled |= c.controls
+			}
+		}
+		all.WriteString(s.String())
+	}
+	expected := []string{"no users", "simple tokens", "jwt tokens", "TLS", "memory limit", "gRPC proxy"}
+	for _, k := range kinds {
+		expected = append(expected, k.name)
+	}
+	for _, text := range expected {
+		if !strings.Contains(all.String(), text) {
+			t.Errorf("no schedule has %q", text)
+		}
+	}
+}
+
+func TestVerdict(t *testing.T) {
+	tallies := func(m measure, values []float64) (all []*tally) {
+		for _, value := range values {
+			all = append(all, newTally())
+			all[len(all)-1].raise(m, value)
+		}
+		return all
+	}
+	for _, c := range []struct {
+		measure       measure
+		etcd, quorate []float64
+		expected      string
+	}{
+		{leasesLost, []float64{0, 0}, []float64{0}, "[] false"},
+		{leasesLost, []float64{0, 0}, []float64{1}, "[] true"},
+		{leasesLost, []float64{0, 0}, []float64{1, 0, 0}, "[] false"},
+		{leasesLost, []float64{0, 0}, []float64{1, 0, 3},
+			"[leases lost: Quorate 1 / 0 / 3, etcd 0 / 0, limit 0] false"},
+		{failedWrites, []float64{100, 200}, []float64{300}, "[] false"},
+		{failedWrites, []float64{200, 200}, []float64{300, 300},
+			"[failed writes: Quorate 300 / 300, etcd 200 / 200, limit 258] false"},
+		{recovery, []float64{30}, []float64{11, 12},
+			"[" + string(recovery) + ": Quorate 11 / 12, etcd 30, limit 10] false"},
+	} {
+		worse, isOpen := results{tallies(c.measure, c.etcd), tallies(c.measure, c.quorate)}.judge()
+		if actual := fmt.Sprint(worse, isOpen); actual != c.expected {
+			t.Errorf("%+v: %s", c, actual)
+		}
+	}
+}
+
+func TestHistoryChecks(t *testing.T) {
+	const key = linear.Prefix + "0"
+	for name, c := range map[string]struct {
+		received []int64 // by a second watcher that starts at revision 3
+		written  int64   // an acknowledged write
+		isValid  bool
+	}{
+		"complete":     {[]int64{3, 4, 5}, 5, true},
+		"still behind": {[]int64{3}, 5, true},
+		"gap":          {[]int64{3, 5}, 5, false},
+		"late start":   {[]int64{4, 5}, 5, false},
+		"duplicate":    {[]int64{3, 4, 5, 5}, 5, false},
+		"reordered":    {[]int64{4, 3}, 5, false},
+		"lost write":   {[]int64{3, 4, 5}, 6, false},
+	} {
+		var h history
+		var found violations
+		for start, revisions := range map[int64][]int64{1: {2, 3, 4, 5}, 3: c.received} {
+			w := h.addWatch("a watcher", start)
+			for _, revision := range revisions {
+				h.addEvent(&found, w, harness.Event{Revision: revision, Key: key, Value: fmt.Sprint(revision)})
+			}
+		}
+		h.addOperation(linear.Operation{Back: 1, Key: key, Kind: 'w', Value: fmt.Sprint(c.written),
+			Revision: c.written})
+		if h.check(&found); (len(found.list()) == 0) != c.isValid {
+			t.Errorf("%s: %q", name, found.list())
+		}
+	}
+}
+
+func TestLevelingOff(t *testing.T) {
+	const minutes = 120
+	for name, c := range map[string]struct {
+		value    func(minute int) int
+		expected bool
+	}{
+		"warm-up": {func(minute int) int { return 30 + 3*min(minute, 30) }, true},
+		"bursts":  {func(minute int) int { return 50 + minute%10/9*minute*5 }, true},
+		"leak":    {func(minute int) int { return 50 + minute/2 }, false},
+	} {
+		var s series
+		for minute := range minutes {
+			s = append(s, sample{time.Duration(minute) * time.Minute, float64(c.value(minute))})
+		}
+		if middle, last, ok := gauges[0].levelsOff(s, minutes*time.Minute); ok != c.expected {
+			t.Errorf("%s: medians %v and %v, levels off: %v", name, middle, last, ok)
+		}
+		if err := xml.Unmarshal([]byte(plot(gauges[0], []series{s}, minutes*time.Minute)), &struct{}{}); err != nil {
+			t.Errorf("%s: the plot is not XML: %v", name, err)
+		}
+	}
+}

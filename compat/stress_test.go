@@ -1,0 +1,38 @@
+package compat
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+
+	"quorate/compat/harness"
+	"quorate/compat/stress"
+)
+
+// ciSeeds are played unless COMPAT_STRESS_SEEDS names others.
+const ciSeeds = "1,2"
+
+// TestStress plays schedules of faults on etcd and on Quorate, and compares what the clients experience.
+// COMPAT_STRESS_COUNT extends each seed to that many consecutive ones.
+func TestStress(t *testing.T) {
+	t.Parallel()
+	seeds := os.Getenv("COMPAT_STRESS_SEEDS")
+	if seeds == "" {
+		seeds = ciSeeds
+	}
+	episodes := harness.EnvInt(t, "COMPAT_STRESS_EPISODES", 2)
+	for word := range strings.SplitSeq(seeds, ",") {
+		first, err := strconv.ParseInt(word, 10, 64)
+		if err != nil {
+			t.Fatalf("COMPAT_STRESS_SEEDS must be numbers separated by commas: %v", err)
+		}
+		for offset := range int64(harness.EnvInt(t, "COMPAT_STRESS_COUNT", 1)) {
+			t.Run(fmt.Sprint("seed-", first+offset), func(t *testing.T) {
+				t.Parallel()
+				stress.Compare(t, first+offset, episodes)
+			})
+		}
+	}
+}
