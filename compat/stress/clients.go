@@ -29,7 +29,7 @@ const (
 	registerCount = 48
 	objectPrefix  = "objects/"
 	objectCount   = 128
-	objectBytes   = 3200
+	objectBytes   = 2600
 	pageObjects   = 50
 )
 

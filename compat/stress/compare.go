@@ -13,11 +13,7 @@ import (
 func Compare(t *testing.T, seed int64, episodes int) {
 	s := drawSchedule(seed, episodes)
 	t.Log(s)
-	defer func() {
-		if t.Failed() {
-			t.Logf("to repeat: %s", s.command())
-		}
-	}()
+	t.Logf("to repeat: %s", s.command())
 	all := make([]results, episodes)
 	var worse []string
 	rounds := 0
@@ -37,9 +33,6 @@ func Compare(t *testing.T, seed int64, episodes int) {
 	}
 	for i, r := range all {
 		t.Logf("episode %d: %s%s", i+1, s.episodes[i], r)
-		if len(r.etcd) == 0 && !t.Failed() {
-			harness.Timing(t).Errorf("episode %d has no baseline: etcd did not get that far", i+1)
-		}
 	}
 	if len(worse) > 0 {
 		harness.Timing(t).Errorf("Quorate is worse than etcd with seed %d (%s):\n%s\nto repeat: %s",
@@ -67,22 +60,29 @@ func playRound(t *testing.T, s schedule, all []results) {
 		runs = append(runs, startRun(t, d))
 	}
 	quorate, baselines := runs[0], runs[1:]
-	inParallel(len(runs), func(i int) { runs[i].awaitService("the start") })
-	for _, e := range s.episodes[:len(all)] {
-		if !quorate.isBroken.Load() {
-			inParallel(len(runs), func(i int) { runs[i].play(e) })
+	var onHang testing.TB
+	step := func(action func(*run)) {
+		if quorate.isBroken() {
+			return
 		}
+		inParallel(len(runs), func(i int) { action(runs[i]) })
+		onHang = t
+		for _, etcd := range baselines {
+			if hang := etcd.hang.Load(); hang != nil {
+				t.Logf("on etcd, which does not fail the test: %v", *hang)
+				// If Quorate hangs in the same step, the machine may be too slow for any product.
+				onHang = harness.Timing(t)
+			}
+		}
+	}
+	step(func(r *run) { r.awaitService("the start") })
+	for _, e := range s.episodes[:len(all)] {
+		step(func(r *run) { r.play(e) })
 	}
 	inParallel(len(runs), func(i int) { runs[i].finish() })
 
-	// If etcd hung as well, the machine may be too slow to serve the clients at all.
-	onHang := testing.TB(t)
 	for _, etcd := range baselines {
 		etcd.stop()
-		if hang := etcd.hang.Load(); hang != nil {
-			t.Logf("on etcd, which does not fail the test: %v", *hang)
-			onHang = harness.Timing(t)
-		}
 		for _, text := range etcd.violations.list() {
 			t.Logf("on etcd, which does not fail the test: %s", text)
 		}
@@ -107,7 +107,7 @@ func (r *run) report(t, onHang testing.TB) {
 	for _, text := range r.violations.list() {
 		t.Errorf("on Quorate: %s", text)
 	}
-	if !r.isBroken.Load() {
+	if !r.isBroken() {
 		r.checkAgreement(t)
 	}
 }

@@ -1,11 +1,12 @@
 // Package stress compares what clients experience on etcd and on Quorate under the same faults.
 //
 // A seed determines a schedule: settings, and episodes of overlapping conditions (schedule.go). A
-// round plays the schedule on two clusters of etcd and one of Quorate (play.go). The clusters run at
+// round plays the schedule on two clusters of etcd and one of Quorate (compare.go). The clusters run at
 // the same time and begin each episode together, so other load on the machine affects all of them.
 // The difference between the two etcd clusters gives the tolerance (verdict.go).
 //
 //	deployment.go             members, disks, network, TLS, users and proxy of one cluster
+//	play.go, roles.go         the episodes on one cluster, and which member leads
 //	faults.go, pressure.go    conditions that act on members, and conditions that clients cause
 //	clients.go, watchers.go,
 //	leases.go                 the clients that run all the time

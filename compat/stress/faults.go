@@ -2,6 +2,7 @@ package stress
 
 import (
 	"context"
+	"fmt"
 	"os/exec"
 	"runtime"
 	"slices"
@@ -76,8 +77,8 @@ func signal(m *harness.Member, s syscall.Signal) {
 	}
 }
 
-// end does not wait for the exit, because etcd takes seconds to stop and Quorate does not. A member
-// that must keep its process is frozen instead.
+// end waits for the exit: etcd goes on voting for seconds after SIGTERM, which would shorten its
+// outage. A member that must keep its process is frozen instead.
 func (r *run) end(m *harness.Member, s syscall.Signal) (restart func()) {
 	if m == r.neverRestarted {
 		return freeze(r, m)
@@ -86,15 +87,13 @@ func (r *run) end(m *harness.Member, s syscall.Signal) (restart func()) {
 		return func() {} // checkProcesses reports it
 	}
 	signal(m, s)
-	return func() {
-		select {
-		case <-m.Exited():
-		case <-time.After(hangTimeout):
-			r.violations.Errorf("%s did not exit within %s of SIGTERM", m.Name, hangTimeout)
-		}
-		m.Kill()
-		r.mustSucceed("restarting "+m.Name, m.Spawn())
+	select {
+	case <-m.Exited():
+	case <-time.After(hangTimeout):
+		r.giveUp(fmt.Errorf("%s did not exit within %s of the signal %q", m.Name, hangTimeout, s))
 	}
+	m.Kill()
+	return func() { r.mustSucceed("restarting "+m.Name, m.Spawn()) }
 }
 
 func suspend(remove removal) func(*run, condition) {

@@ -27,8 +27,8 @@ const (
 var errSessionEnded = errors.New("the lease expired, or no keepalive was answered within its TTL")
 
 func (r *run) startLeaseClients(via route) {
-	if via.name == proxyName && r.settings.tokens != "" {
-		return // with users, etcd's proxy never answers a renewal, so there is no baseline
+	if via.name == proxyName && (r.settings.tokens != "" || r.settings.tls) {
+		return // etcd's proxy answers no renewals with these settings, so there is no baseline
 	}
 	for i := range holdersPerRoute {
 		p := r.newProbe("lease holder", via)

@@ -47,7 +47,7 @@ type run struct {
 	history      history
 	violations   violations
 	hang         atomic.Pointer[error] // why service was not restored
-	isBroken     atomic.Bool           // a hang or a dead process would make later episodes meaningless
+	hasFailed    atomic.Bool           // a process has ended, or a condition could not be applied
 }
 
 // startRun connects the clients and starts them.
@@ -86,9 +86,7 @@ func startRun(t testing.TB, d *deployment) *run {
 
 // play applies the conditions of an episode, and waits until all clients are served again.
 func (r *run) play(e episode) {
-	if r.isBroken.Load() {
-		return
-	}
+	r.hang.Store(nil)
 	tally, term := newTally(), r.term()
 	r.current.Store(tally)
 	r.tallies = append(r.tallies, tally)
@@ -118,6 +116,8 @@ func (r *run) awaitService(after string) time.Duration {
 			}
 			r.giveUp(fmt.Errorf("not served %s after %s:\n  %s",
 				hangTimeout, after, strings.Join(slices.Compact(names), "\n  ")))
+			// A run on etcd goes on as a baseline for the remaining clients.
+			r.probes = slices.DeleteFunc(r.probes, func(p *probe) bool { return slices.Contains(waiting, p) })
 			break
 		}
 	}
@@ -139,15 +139,13 @@ func (r *run) checkProcesses() bool {
 func (r *run) finish() {
 	r.stopSending()
 	r.requests.Wait()
-	if !r.isBroken.Load() {
-		r.insist("watching the last write", func(ctx context.Context) error {
-			_, err := r.awaitWatchers(ctx)
-			return err
-		})
-	}
+	r.insist("watching the last write", func(ctx context.Context) error {
+		_, err := r.awaitWatchers(ctx)
+		return err
+	})
 	r.cancel()
 	r.background.Wait()
-	if !r.isBroken.Load() {
+	if !r.isBroken() {
 		r.history.check(&r.violations)
 	}
 }
@@ -199,7 +197,7 @@ func (r *run) progress(gap measure) {
 func (r *run) mustSucceed(action string, err error) {
 	if err != nil {
 		r.violations.Errorf("%s: %v", action, err)
-		r.isBroken.Store(true)
+		r.hasFailed.Store(true)
 	}
 }
 
@@ -217,6 +215,9 @@ func retry(ctx context.Context, request func(context.Context) error) error {
 
 // insist retries a step that must succeed once the other conditions of the episode are over.
 func (r *run) insist(action string, request func(context.Context) error) {
+	if r.isBroken() {
+		return
+	}
 	ctx, cancel := context.WithTimeout(r.ctx, 2*hangTimeout)
 	defer cancel()
 	if err := retry(ctx, request); err != nil {
@@ -224,11 +225,11 @@ func (r *run) insist(action string, request func(context.Context) error) {
 	}
 }
 
-// giveUp ends the run because service was not restored.
-func (r *run) giveUp(cause error) {
-	r.hang.CompareAndSwap(nil, &cause)
-	r.isBroken.Store(true)
-}
+// giveUp records the first reason why service was not restored.
+func (r *run) giveUp(cause error) { r.hang.CompareAndSwap(nil, &cause) }
+
+// isBroken reports a hang in the last episode, or a dead process. Further checks would mean nothing.
+func (r *run) isBroken() bool { return r.hang.Load() != nil || r.hasFailed.Load() }
 
 // sleep returns false if ctx has ended.
 func sleep(ctx context.Context, duration time.Duration) bool {

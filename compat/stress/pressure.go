@@ -20,7 +20,7 @@ import (
 
 const (
 	// burstTimeout leaves a busy machine the time to answer every request of a burst.
-	burstTimeout       = 40 * time.Second
+	burstTimeout       = time.Minute
 	compactionInterval = 1500 * time.Millisecond
 	fillerBytes        = 512 << 10
 	stalledEvents      = 16
@@ -61,15 +61,13 @@ func fullQuota(r *run, c condition) {
 	}
 	cancel()
 	sleep(r.ctx, c.duration)
-	r.insist("freeing the quota", func(ctx context.Context) error {
-		if err := r.compact(ctx, clientv3.WithCompactPhysical()); err != nil {
-			return err
-		}
-		for _, m := range r.Members {
-			if err := r.defragment(ctx, m); err != nil {
-				return err
-			}
-		}
+	r.insist("compacting", func(ctx context.Context) error {
+		return r.compact(ctx, clientv3.WithCompactPhysical())
+	})
+	for _, m := range r.Members {
+		r.insist("defragmenting "+m.Name, func(ctx context.Context) error { return r.defragment(ctx, m) })
+	}
+	r.insist("disarming the alarm", func(ctx context.Context) error {
 		if _, err := r.admin.AlarmDisarm(ctx, &clientv3.AlarmMember{}); err != nil {
 			return err
 		}
@@ -83,7 +81,7 @@ func (r *run) defragment(ctx context.Context, m *harness.Member) error {
 	if _, err := r.admin.Defragment(ctx, r.urls[m]); err != nil {
 		return err
 	}
-	status, err := r.admin.Status(ctx, r.urls[m])
+	status, err := m.Status()
 	if err == nil && status.DbSizeInUse > quotaBytes/2 {
 		return fmt.Errorf("%s still uses %d bytes after a compaction", m.Name, status.DbSizeInUse)
 	}

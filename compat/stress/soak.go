@@ -112,7 +112,7 @@ func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
 			_ = retry(ctx, func(ctx context.Context) error { return r.compact(ctx) })
 		}
 	})
-	for random := rand.New(rand.NewSource(seed)); ctx.Err() == nil && !r.isBroken.Load(); {
+	for random := rand.New(rand.NewSource(seed)); ctx.Err() == nil && !r.isBroken(); {
 		e := drawEpisode(random)
 		r.play(e)
 		t.Logf("episode %d, until %s: %s", len(r.tallies), r.now().Round(time.Second), e)

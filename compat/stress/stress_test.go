@@ -58,11 +58,11 @@ func TestVerdict(t *testing.T) {
 		{leasesLost, []float64{0, 0}, []float64{1, 0, 0}, "[] false"},
 		{leasesLost, []float64{0, 0}, []float64{1, 0, 3},
 			"[leases lost: Quorate 1 / 0 / 3, etcd 0 / 0, limit 0] false"},
-		{failedWrites, []float64{100, 200}, []float64{300}, "[] false"},
+		{failedWrites, []float64{100, 200}, []float64{280}, "[] false"},
 		{failedWrites, []float64{200, 200}, []float64{300, 300},
-			"[failed writes: Quorate 300 / 300, etcd 200 / 200, limit 258] false"},
-		{recovery, []float64{30}, []float64{11, 12},
-			"[" + string(recovery) + ": Quorate 11 / 12, etcd 30, limit 10] false"},
+			"[failed writes: Quorate 300 / 300, etcd 200 / 200, limit 242] false"},
+		{recovery, []float64{3}, []float64{11, 12},
+			"[" + string(recovery) + ": Quorate 11 / 12, etcd 3, limit 10] false"},
 	} {
 		worse, isOpen := results{tallies(c.measure, c.etcd), tallies(c.measure, c.quorate)}.judge()
 		if actual := fmt.Sprint(worse, isOpen); actual != c.expected {

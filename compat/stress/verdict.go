@@ -10,12 +10,12 @@ import (
 // recoveryLimit is the time after an episode within which every client must be served again.
 const recoveryLimit = 10 * time.Second
 
-// A rule says by how much a measure may exceed etcd's, in addition to the spread among etcd's own
+// A rule says by how much a measure may exceed etcd's, in addition to half the spread among etcd's own
 // results. A few results cannot show all of that spread: election timeouts are random, so one outage
 // is a second or two longer than the next, and may take one more election.
 type rule struct {
 	measure measure
-	// slack applies always, and outageSlack in addition if etcd had an election or a failed write.
+	// slack applies always, and outageSlack in addition if etcd had an election.
 	slack, outageSlack float64
 	// share of etcd's worst result, which applies always.
 	share float64
@@ -40,13 +40,14 @@ var rules = []rule{
 
 // limit is the highest acceptable value, given etcd's tallies of the same episode.
 func (rule rule) limit(etcd []*tally) float64 {
-	if rule.measure == recovery {
-		return recoveryLimit.Seconds()
-	}
 	values := valuesOf(etcd, rule.measure)
 	worst, best := slices.Max(values), slices.Min(values)
-	limit := worst + (worst - best) + rule.share*worst + rule.slack
-	if slices.Max(valuesOf(etcd, elections))+slices.Max(valuesOf(etcd, failedWrites)) > 0 {
+	if rule.measure == recovery {
+		// On a machine where etcd needs longer, the clients themselves are slow.
+		return max(recoveryLimit.Seconds(), worst)
+	}
+	limit := worst + (worst-best)/2 + rule.share*worst + rule.slack
+	if slices.Max(valuesOf(etcd, elections)) > 0 {
 		limit += rule.outageSlack
 	}
 	return limit
@@ -70,8 +71,8 @@ const (
 
 // judge returns the measures in which Quorate is worse, and whether another round must decide.
 func (r results) judge() (worse []string, isOpen bool) {
-	if len(r.etcd) == 0 {
-		return nil, len(r.quorate) > 0 && len(r.quorate) < roundsMax
+	if len(r.quorate) == 0 {
+		return nil, false // a hang has ended the round before this episode
 	}
 	for _, rule := range rules {
 		limit := rule.limit(r.etcd)

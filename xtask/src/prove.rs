@@ -23,6 +23,12 @@ use proofs::{PROOFS, Proof};
 
 const SEED: &str = "1";
 
+/// Settings that the caller's environment overrides. The page shows the value that was used.
+const ADJUSTABLE: [&str; 1] = ["COMPAT_SOAK_MINUTES"];
+
+/// Where the commands of a proof may leave plots for its page.
+const PLOTS: &str = "target/plots";
+
 /// Runs the proof of that name and writes its page; without a name, lists the proofs.
 pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     let (words, small) = match words {
@@ -49,6 +55,9 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     if plot.exists() {
         std::fs::remove_file(&plot)?;
     }
+    if root.join(PLOTS).exists() {
+        std::fs::remove_dir_all(root.join(PLOTS))?;
+    }
     let mut counts = Counts::default();
     let mut shown = Vec::new();
     for line in proof.commands {
@@ -59,7 +68,8 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
             [] => bail!("a command without words"),
         };
         for (variable, value) in line.environment {
-            job = job.env(variable, setting(value, seed, small));
+            let chosen = std::env::var(variable).ok().filter(|_| ADJUSTABLE.contains(variable));
+            job = job.env(variable, chosen.as_deref().unwrap_or(setting(value, seed, small)));
         }
         if line.folder == "compat" && !small {
             job = job.env("COMPAT_FULL", "1");
@@ -90,11 +100,29 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
         std::fs::write(root.join("docs/evidence").join(&name), picture)?;
         counts.evidence.push(format!("![cost by size]({name})"));
     }
+    counts.evidence.extend(publish_plots(root, name)?);
     let page = page(proof, seed, &commit(root)?, &shown, &counts, took);
     let path = root.join("docs/evidence").join(format!("{name}.md"));
     std::fs::write(&path, page).with_context(|| path.display().to_string())?;
     println!("{} passed, {} failed; docs/evidence/{name}.md", counts.passed, counts.failed);
     Ok(())
+}
+
+/// Copies the files in [`PLOTS`] beside the page of a proof, and returns the lines that show them.
+fn publish_plots(root: &Path, proof: &str) -> Result<Vec<String>> {
+    let mut lines = Vec::new();
+    if !root.join(PLOTS).exists() {
+        return Ok(lines);
+    }
+    for entry in std::fs::read_dir(root.join(PLOTS))? {
+        let path = entry?.path();
+        let subject = path.file_stem().unwrap_or_default().to_string_lossy();
+        let name = format!("{proof}-{subject}.svg");
+        std::fs::copy(&path, root.join("docs/evidence").join(&name))?;
+        lines.push(format!("![{subject}]({name})"));
+    }
+    lines.sort();
+    Ok(lines)
 }
 
 /// Resolves a word that has a number for a proof and one for a trial.

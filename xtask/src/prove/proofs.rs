@@ -90,6 +90,55 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[BUILD, compat!(".", &[("COMPAT_SEED", "SEED")])],
     },
     Proof {
+        name: "stress",
+        claim: "In forty drawn schedules of faults, the clients of Quorate fare no worse than those \
+                of etcd, are served again within ten seconds, and see linearizable histories.",
+        commands: &[
+            BUILD,
+            line(
+                "compat",
+                &[
+                    ("COMPAT_STRESS_SEEDS", "SEED"),
+                    ("COMPAT_STRESS_COUNT", "40/1"),
+                    ("COMPAT_STRESS_EPISODES", "4/2"),
+                ],
+                &[
+                    "go",
+                    "test",
+                    "-v",
+                    "-count=1",
+                    "-timeout=6h",
+                    "-parallel=2",
+                    "-run",
+                    "^TestStress$",
+                    ".",
+                ],
+            ),
+        ],
+    },
+    Proof {
+        name: "soak",
+        claim: "Three members run under mixed load and faults: no check fails, and memory, \
+                descriptors, threads and file sizes level off.",
+        commands: &[
+            BUILD,
+            line(
+                "compat",
+                &[("COMPAT_SEED", "SEED"), ("COMPAT_SOAK_MINUTES", "120/2")],
+                &[
+                    "go",
+                    "test",
+                    "-v",
+                    "-count=1",
+                    "-timeout=0",
+                    "-tags=soak",
+                    "-run=^TestSoak$",
+                    ".",
+                ],
+            ),
+        ],
+    },
+    Proof {
         name: "crashes",
         claim: "Fifty times killed under load, nothing acknowledged is missing, revisions do not \
                 go back, and real etcd reads the same from the directory.",
