@@ -11,8 +11,9 @@ import (
 	"quorate/compat/stress"
 )
 
-// ciSeeds are played unless COMPAT_STRESS_SEEDS names others.
-const ciSeeds = "1,2"
+// ciSeeds are played unless COMPAT_STRESS_SEEDS names others. They begin with slow disks on all
+// members, and with a long loss of the quorum.
+const ciSeeds = "285,341"
 
 // TestStress plays schedules of faults on etcd and on Quorate, and compares what the clients experience.
 // COMPAT_STRESS_COUNT extends each seed to that many consecutive ones.
@@ -22,7 +23,7 @@ func TestStress(t *testing.T) {
 	if seeds == "" {
 		seeds = ciSeeds
 	}
-	episodes := harness.EnvInt(t, "COMPAT_STRESS_EPISODES", 2)
+	episodes := harness.EnvInt(t, "COMPAT_STRESS_EPISODES", 1)
 	for word := range strings.SplitSeq(seeds, ",") {
 		first, err := strconv.ParseInt(word, 10, 64)
 		if err != nil {
@@ -30,7 +31,9 @@ func TestStress(t *testing.T) {
 		}
 		for offset := range int64(harness.EnvInt(t, "COMPAT_STRESS_COUNT", 1)) {
 			t.Run(fmt.Sprint("seed-", first+offset), func(t *testing.T) {
-				t.Parallel()
+				if seeds != ciSeeds { // in CI, other tests need the rest of the machine
+					t.Parallel()
+				}
 				stress.Compare(t, first+offset, episodes)
 			})
 		}

@@ -285,13 +285,13 @@ func (p *pipe) run(from, to *Member, in, out *net.TCPConn, answers bool) {
 	queue := make(chan chunk, chunksAhead)
 	go func() {
 		defer close(queue)
+		buffer := make([]byte, chunkBytes)
 		for {
 			if _, ok := p.passable(from, to); !ok {
 				return
 			}
-			block := make([]byte, chunkBytes)
-			count, err := in.Read(block)
-			block = block[:max(0, count)]
+			count, err := in.Read(buffer)
+			block := bytes.Clone(buffer[:max(0, count)])
 			if answers {
 				block = p.net.taint(from, to, block)
 			}
@@ -391,6 +391,9 @@ func (n *Network) owner(conn *net.TCPConn) *Member {
 
 // socketInode finds the socket bound to one loopback port and connected to another.
 func socketInode(local, remote int) string {
+	if inode := lookUpSocket(local, remote); inode != "" {
+		return inode
+	}
 	file, err := os.Open("/proc/net/tcp")
 	if err != nil {
 		return ""

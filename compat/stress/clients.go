@@ -120,6 +120,10 @@ func (r *run) write(ctx context.Context, via route, known []atomic.Value) error 
 		known[register].Store(o.Value)
 		r.progress(writeGap)
 	}
+	// On slow disks etcd has many timeouts too, whose spread would hide writes that are refused.
+	if err != nil && ctx.Err() == nil && r.now()-o.Call < requestTimeout/2 {
+		r.tally().count(refusedWrites, err)
+	}
 	r.history.addOperation(o)
 	return err
 }

@@ -15,6 +15,7 @@ type measure string
 
 const (
 	failedWrites    measure = "failed writes"
+	refusedWrites   measure = "writes that failed before any timeout"
 	failedReads     measure = "failed reads"
 	failedLists     measure = "failed lists"
 	failedBurst     measure = "failed requests of bursts and stalled clients"

@@ -40,6 +40,18 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 	}
 }
 
+// The seeds in ../stress_test.go were chosen for these episodes.
+func TestSeedsOfCIKeepTheirFaults(t *testing.T) {
+	for seed, expected := range map[int64]string{
+		285: "slow disk (1200 ms per sync) on all members for 18s",
+		341: "quorum lost by kill -9 (2500 ms apart) for 12s",
+	} {
+		if actual := drawSchedule(seed, 1).episodes[0].String(); actual != expected {
+			t.Errorf("seed %d now draws %q; choose a seed for CI that draws %q", seed, actual, expected)
+		}
+	}
+}
+
 func TestVerdict(t *testing.T) {
 	tallies := func(m measure, values []float64) (all []*tally) {
 		for _, value := range values {
@@ -58,9 +70,11 @@ func TestVerdict(t *testing.T) {
 		{leasesLost, []float64{0, 0}, []float64{1, 0, 0}, "[] false"},
 		{leasesLost, []float64{0, 0}, []float64{1, 0, 3},
 			"[leases lost: Quorate 1 / 0 / 3, etcd 0 / 0, limit 0] false"},
-		{failedWrites, []float64{100, 200}, []float64{280}, "[] false"},
+		{failedWrites, []float64{100, 200}, []float64{210}, "[] false"},
+		{failedWrites, []float64{100, 200}, []float64{280, 280}, "[] true"},
+		{failedWrites, []float64{100, 200}, []float64{280, 280, 280}, "[] false"},
 		{failedWrites, []float64{200, 200}, []float64{300, 300},
-			"[failed writes: Quorate 300 / 300, etcd 200 / 200, limit 242] false"},
+			"[failed writes: Quorate 300 / 300, etcd 200 / 200, limit 222] false"},
 		{recovery, []float64{3}, []float64{11, 12},
 			"[" + string(recovery) + ": Quorate 11 / 12, etcd 3, limit 10] false"},
 	} {

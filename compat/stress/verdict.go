@@ -2,6 +2,7 @@ package stress
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -10,22 +11,23 @@ import (
 // recoveryLimit is the time after an episode within which every client must be served again.
 const recoveryLimit = 10 * time.Second
 
-// A rule says by how much a measure may exceed etcd's, in addition to half the spread among etcd's own
+// A rule says by how much a measure may exceed etcd's, in addition to the spread among etcd's own
 // results. A few results cannot show all of that spread: election timeouts are random, so one outage
 // is a second or two longer than the next, and may take one more election.
 type rule struct {
 	measure measure
 	// slack applies always, and outageSlack in addition if etcd had an election.
 	slack, outageSlack float64
-	// share of etcd's worst result, which applies always.
+	// share of etcd's mean, which applies always.
 	share float64
 }
 
 // The outage slack of failed requests is what all routes send in two seconds.
 var rules = []rule{
-	{failedWrites, 2, 16, 0.2},
-	{failedReads, 2, 19, 0.2},
-	{failedLists, 2, 5, 0.2},
+	{failedWrites, 2, 16, 0.1},
+	{refusedWrites, 2, 16, 0.1},
+	{failedReads, 2, 19, 0.1},
+	{failedLists, 2, 5, 0.1},
 	{failedBurst, 0, 0, 0.2},
 	{writeGap, 1, 2, 0.1},
 	{lockGap, 2, requestTimeout.Seconds(), 0.1},
@@ -38,19 +40,34 @@ var rules = []rule{
 	{measure: recovery},
 }
 
-// limit is the highest acceptable value, given etcd's tallies of the same episode.
-func (rule rule) limit(etcd []*tally) float64 {
+// limits returns two thresholds, given etcd's tallies of the same episode. A value above suspicious
+// calls for another round, and a value above limit counts against Quorate.
+func (rule rule) limits(etcd []*tally) (suspicious, limit float64) {
 	values := valuesOf(etcd, rule.measure)
-	worst, best := slices.Max(values), slices.Min(values)
+	worst := slices.Max(values)
 	if rule.measure == recovery {
 		// On a machine where etcd needs longer, the clients themselves are slow.
-		return max(recoveryLimit.Seconds(), worst)
+		limit = max(recoveryLimit.Seconds(), worst)
+		return limit, limit
 	}
-	limit := worst + (worst-best)/2 + rule.share*worst + rule.slack
+	mean, deviation := meanAndDeviation(values)
+	slack := rule.slack + rule.share*mean
 	if slices.Max(valuesOf(etcd, elections)) > 0 {
-		limit += rule.outageSlack
+		slack += rule.outageSlack
 	}
-	return limit
+	return worst + slack, max(worst, mean+2*deviation) + slack
+}
+
+// meanAndDeviation returns the mean and the standard deviation of a sample.
+func meanAndDeviation(values []float64) (mean, deviation float64) {
+	for _, value := range values {
+		mean += value / float64(len(values))
+	}
+	squares := 0.0
+	for _, value := range values {
+		squares += (value - mean) * (value - mean)
+	}
+	return mean, math.Sqrt(squares / float64(max(1, len(values)-1)))
 }
 
 func valuesOf(tallies []*tally, m measure) (values []float64) {
@@ -75,15 +92,15 @@ func (r results) judge() (worse []string, isOpen bool) {
 		return nil, false // a hang has ended the round before this episode
 	}
 	for _, rule := range rules {
-		limit := rule.limit(r.etcd)
+		suspicious, limit := rule.limits(r.etcd)
 		exceeding := slices.DeleteFunc(slices.Clone(r.quorate), func(t *tally) bool {
 			return t.value(rule.measure) <= limit
 		})
 		if len(exceeding) >= roundsToConfirm {
 			worse = append(worse, fmt.Sprintf("%s, limit %.4g%s",
 				r.describe(rule.measure), limit, exceeding[0].explain(rule.measure)))
-		} else if len(exceeding) > 0 && len(r.quorate) < roundsMax {
-			isOpen = true
+		} else if slices.Max(valuesOf(r.quorate, rule.measure)) > suspicious {
+			isOpen = len(r.quorate) < roundsMax
 		}
 	}
 	return worse, isOpen
@@ -102,13 +119,16 @@ func formatValues(values []float64) string {
 	return strings.Join(texts, " / ")
 }
 
-// String lists the measures that are not zero everywhere.
+// String lists the measures that are not zero everywhere, with Quorate's errors where it had most.
 func (r results) String() string {
 	var text strings.Builder
 	for _, rule := range rules {
 		values := valuesOf(slices.Concat(r.etcd, r.quorate), rule.measure)
 		if slices.ContainsFunc(values, func(value float64) bool { return value > 0 }) {
 			text.WriteString("\n  " + r.describe(rule.measure))
+			if len(r.etcd) > 0 && r.quorate[0].value(rule.measure) > slices.Max(values[:len(r.etcd)]) {
+				text.WriteString(r.quorate[0].explain(rule.measure))
+			}
 		}
 	}
 	return text.String()
