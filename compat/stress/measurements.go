@@ -50,13 +50,20 @@ func (t *tally) count(m measure, err error) {
 	if err == nil {
 		return
 	}
+	t.note(m, fmt.Sprintf("%.120s", err))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.values[m]++
+}
+
+// note records a cause of a measure for the report.
+func (t *tally) note(m measure, text string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if t.causes[m] == nil {
 		t.causes[m] = map[string]int{}
 	}
-	if text := fmt.Sprintf("%.120s", err); t.causes[m][text] > 0 || len(t.causes[m]) < errorTextsMax {
+	if t.causes[m][text] > 0 || len(t.causes[m]) < errorTextsMax {
 		t.causes[m][text]++
 	}
 }

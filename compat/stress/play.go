@@ -105,8 +105,10 @@ func (r *run) play(e episode) {
 func (r *run) awaitService(after string) time.Duration {
 	since := r.now()
 	for waiting := slices.Clone(r.probes); r.checkProcesses(); sleep(r.ctx, pollInterval) {
+		last := waiting[0]
 		waiting = slices.DeleteFunc(waiting, func(p *probe) bool { return p.isServedSince(since) })
 		if len(waiting) == 0 {
+			r.tally().note(recovery, "served last: "+last.String())
 			break
 		}
 		if r.now()-since > hangTimeout {

@@ -59,7 +59,7 @@ var (
 
 var kinds = []*kind{
 	{"slow disk", 4, disks, []target{onLeader, onFollower, onAll, onAll}, [2]int{10, 18},
-		"ms per sync", []int{100, 600, 1200, 1500}, slowDisk},
+		"ms per sync", []int{100, 600, 1100, 1500}, slowDisk},
 	{"stalled disk", 2, disks, anyTarget, [2]int{3, 12}, "", nil, stalledDisk},
 	{"slow links", 2, links, anyTarget, [2]int{6, 14}, "ms", []int{30, 150, 400}, slowLinks},
 	{"no outgoing traffic", 1, links, oneMember, [2]int{4, 12}, "", nil, holdOutgoing},

@@ -117,7 +117,8 @@ func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
 		r.play(e)
 		t.Logf("episode %d, until %s: %s", len(r.tallies), r.now().Round(time.Second), e)
 		if seconds := r.tally().value(recovery); seconds > recoveryLimit.Seconds() {
-			harness.Timing(t).Errorf("episode %d: %.1f %s", len(r.tallies), seconds, recovery)
+			harness.Timing(t).Errorf("episode %d: %.1f %s%s",
+				len(r.tallies), seconds, recovery, r.tally().explain(recovery))
 		}
 	}
 	r.finish()

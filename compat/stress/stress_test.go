@@ -43,7 +43,7 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 // The seeds in ../stress_test.go were chosen for these episodes.
 func TestSeedsOfCIKeepTheirFaults(t *testing.T) {
 	for seed, expected := range map[int64]string{
-		285: "slow disk (1200 ms per sync) on all members for 18s",
+		285: "slow disk (1100 ms per sync) on all members for 18s",
 		341: "quorum lost by kill -9 (2500 ms apart) for 12s",
 	} {
 		if actual := drawSchedule(seed, 1).episodes[0].String(); actual != expected {

@@ -119,14 +119,14 @@ func formatValues(values []float64) string {
 	return strings.Join(texts, " / ")
 }
 
-// String lists the measures that are not zero everywhere, with Quorate's errors where it had most.
+// String lists the measures that are not zero everywhere, with Quorate's errors where it had more than an etcd.
 func (r results) String() string {
 	var text strings.Builder
 	for _, rule := range rules {
 		values := valuesOf(slices.Concat(r.etcd, r.quorate), rule.measure)
 		if slices.ContainsFunc(values, func(value float64) bool { return value > 0 }) {
 			text.WriteString("\n  " + r.describe(rule.measure))
-			if len(r.etcd) > 0 && r.quorate[0].value(rule.measure) > slices.Max(values[:len(r.etcd)]) {
+			if len(r.etcd) > 0 && r.quorate[0].value(rule.measure) > slices.Min(values[:len(r.etcd)]) {
 				text.WriteString(r.quorate[0].explain(rule.measure))
 			}
 		}
