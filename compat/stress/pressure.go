@@ -22,6 +22,7 @@ const (
 	// burstTimeout leaves a busy machine the time to answer every request of a burst.
 	burstTimeout       = time.Minute
 	compactionInterval = 1500 * time.Millisecond
+	fillTimeout        = 45 * time.Second
 	fillerBytes        = 512 << 10
 	stalledEvents      = 16
 	stalledEventBytes  = 16 << 10
@@ -52,8 +53,8 @@ func compactions(r *run, c condition) {
 // procedure for operators: compact, defragment, disarm.
 func fullQuota(r *run, c condition) {
 	filler := strings.Repeat("f", fillerBytes)
-	// Concurrent compactions may free space as fast as it is used, so the attempt is bounded.
-	ctx, cancel := context.WithTimeout(r.ctx, 2*c.duration)
+	// Other conditions may delay the writes or free space, so the attempt is bounded.
+	ctx, cancel := context.WithTimeout(r.ctx, fillTimeout)
 	for sleep(ctx, pollInterval) {
 		if _, err := r.admin.Put(ctx, "filler", filler); errors.Is(err, rpctypes.ErrNoSpace) {
 			break
