@@ -126,7 +126,7 @@ func (r results) String() string {
 		values := valuesOf(slices.Concat(r.etcd, r.quorate), rule.measure)
 		if slices.ContainsFunc(values, func(value float64) bool { return value > 0 }) {
 			text.WriteString("\n  " + r.describe(rule.measure))
-			if len(r.etcd) > 0 && r.quorate[0].value(rule.measure) > slices.Min(values[:len(r.etcd)]) {
+			if rule.measure == recovery || r.quorate[0].value(rule.measure) > slices.Min(values) {
 				text.WriteString(r.quorate[0].explain(rule.measure))
 			}
 		}
