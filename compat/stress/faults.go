@@ -110,10 +110,13 @@ func suspend(remove removal) func(*run, condition) {
 func loseQuorum(remove removal) func(*run, condition) {
 	return func(r *run, c condition) {
 		first := r.byRole()[0]
-		restoreFirst := remove(r, first)
+		// The pause counts from the signal, however long the first member takes to exit.
+		removed := make(chan func(), 1)
+		go func() { removed <- remove(r, first) }()
 		sleep(r.ctx, c.milliseconds())
 		others := slices.DeleteFunc(r.byRole(), func(m *harness.Member) bool { return m == first })
 		restoreSecond := remove(r, others[0])
+		restoreFirst := <-removed
 		sleep(r.ctx, c.duration)
 		restoreFirst()
 		restoreSecond()
