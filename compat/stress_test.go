@@ -18,7 +18,7 @@ const ciSeeds = "285,341"
 // TestStress plays schedules of faults on etcd and on Quorate, and compares what the clients experience.
 // COMPAT_STRESS_COUNT extends each seed to that many consecutive ones.
 func TestStress(t *testing.T) {
-	t.Parallel()
+	// Not parallel: nine members need the machine, and other tests would disturb the comparison.
 	seeds := os.Getenv("COMPAT_STRESS_SEEDS")
 	if seeds == "" {
 		seeds = ciSeeds
@@ -31,7 +31,7 @@ func TestStress(t *testing.T) {
 		}
 		for offset := range int64(harness.EnvInt(t, "COMPAT_STRESS_COUNT", 1)) {
 			t.Run(fmt.Sprint("seed-", first+offset), func(t *testing.T) {
-				if seeds != ciSeeds { // in CI, other tests need the rest of the machine
+				if seeds != ciSeeds {
 					t.Parallel()
 				}
 				stress.Compare(t, first+offset, episodes)
