@@ -19,7 +19,7 @@ const PER_THOUSAND_MIN: &[(Mark, u64)] = &[
     (Mark::StoppedByDisk, 100),
     (Mark::Paused, 400),
     (Mark::DiskStalled, 300),
-    (Mark::HandedOver, 30),
+    (Mark::HandedOver, 20),
     (Mark::DiskFull, 150),
     (Mark::SyncFailed, 100),
     (Mark::WriteFailed, 100),
