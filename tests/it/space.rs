@@ -148,6 +148,9 @@ async fn deletions_from_before_the_alarm_and_small_ones_remove_no_history() {
     let full = member.fill().await;
     full.delete("k00", "").await;
     full.stays_full().await;
+    // Nor does a file that an earlier alarm has left make them count.
+    std::fs::write(full.directory.path().join("m.etcd/member/quota-alarm"), "1\n").unwrap();
+    full.restart().await.stays_full().await;
 }
 
 #[tokio::test]

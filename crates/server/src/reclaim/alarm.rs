@@ -4,7 +4,8 @@
 //! beside it keeps the revision of the alarm across restarts.
 //!
 //! *Invariants.* Losing that file never removes more history: deletions then count from the start
-//! of the process.
+//! of the process. A file that is left from an earlier alarm does no harm either: an alarm admits
+//! no put, so deletions before the last put never count.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -86,7 +87,8 @@ impl QuotaAlarm {
             self.deleted = Deleted { after, until: after, bytes: 0 };
         }
         let lessor = self.core.store.lessor();
-        self.deleted.bytes += view.deleted_bytes(self.deleted.until.next(), lessor)?;
+        self.deleted.bytes =
+            view.deleted_bytes(self.deleted.until.next(), self.deleted.bytes, lessor)?;
         self.deleted.until = self.deleted.until.max(view.revision());
         Ok(self.deleted.bytes)
     }

@@ -16,15 +16,23 @@ const SLICE_REVISIONS_MAX: usize = 1_000;
 const SLICE_BYTES_MAX: usize = 1 << 20;
 
 impl View {
-    /// The bytes of all versions of the keys that were deleted from revision `from` on. Keys that
-    /// ended with their lease do not count. It reads each of these rows.
-    pub fn deleted_bytes(&self, mut from: Revision, lessor: &Lessor) -> Result<u64, ReadError> {
-        let mut bytes = 0;
+    /// The bytes of all versions of the keys that were deleted since the last put, which it reads.
+    /// Keys that ended with their lease do not count. `bytes` is the result for the revisions
+    /// before `from`.
+    pub fn deleted_bytes(
+        &self,
+        mut from: Revision,
+        mut bytes: u64,
+        lessor: &Lessor,
+    ) -> Result<u64, ReadError> {
         while from <= self.revision() {
             let mut deleted = Vec::new();
             from = self.changes(from, SLICE_REVISIONS_MAX, SLICE_BYTES_MAX, &mut |change| {
                 if change.tombstone {
                     deleted.push((change.key.clone(), change.at));
+                } else {
+                    deleted.clear();
+                    bytes = 0;
                 }
             })?;
             for (key, at) in deleted {
