@@ -360,6 +360,13 @@ func TestV2MemberReturnsToEtcd(t *testing.T) {
 	if _, err := leaves.Etcdctl("put", "k", "v"); err != nil {
 		t.Errorf("etcd does not serve: %v", err)
 	}
+	// Back as Quorate, the member lacks the keys and must not serve an empty tree.
+	harness.MustStop(t, leaves)
+	leaves.Kind, leaves.Flags = harness.Ours, []string{"--enable-v2"}
+	harness.MustStart(t, leaves)
+	eventually(t, "a refusal", func() bool {
+		return strings.Contains(v2Call{method: "GET", path: "/v2/keys/a"}.answer(leaves.ClientURL()), "only some members")
+	})
 }
 
 // TestV2Snapshot restores a snapshot of a member with both kinds of keys.

@@ -51,6 +51,9 @@ const VIEW_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the leader checks for expired keys.
 const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);
 
+const PARTLY_MARKED: &str = "only some members have the data of the v2 API: if `native-exit` was \
+                             run on the others, run it on all members, or replace those members";
+
 /// Whether the requests are possible; the text has the reason why not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Readiness {
@@ -144,7 +147,10 @@ impl Native {
         if core.store.is_native() && self.unconfirmed(core).is_empty() {
             return Ok(());
         }
-        mark(core).await.map_err(NotReady::Temporary)?;
+        // A second mark would give a member that has left the v2 API an empty tree of its own.
+        if !core.store.is_native() && !self.is_another_marked() {
+            mark(core).await.map_err(NotReady::Temporary)?;
+        }
         for _ in 0..VIEWS_MAX {
             self.ask(core, &self.unconfirmed(core)).await?;
             if self.unconfirmed(core).is_empty() {
@@ -152,7 +158,11 @@ impl Native {
             }
             tokio::time::sleep(START_INTERVAL).await;
         }
-        Err(NotReady::Temporary("a member has not marked its directory yet".to_owned()))
+        Err(NotReady::Permanent(PARTLY_MARKED.to_owned()))
+    }
+
+    fn is_another_marked(&self) -> bool {
+        self.answers.lock().values().any(|answer| answer.is_marked)
     }
 
     /// Asks these members whether they support the requests, and notes their answers.
@@ -220,15 +230,22 @@ fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
 
 /// Keeps asking the members. One that does not respond is no reason to refuse reads.
 async fn maintain(native: Arc<Native>, core: Arc<Core>) {
-    let begun = core.now();
+    let (begun, mut lacked_mark) = (core.now(), false);
     loop {
         let others = background::others(&core.member);
         let asked = native.ask(&core, &others).await;
         native.answers.lock().retain(|id, _| others.iter().any(|(other, _)| other == id));
         let is_starting = core.now() - begun < START_MAX && !core.store.is_native();
+        // Once, it may be that the mark is still on its way here.
+        let lacks_mark = !core.store.is_native() && native.is_another_marked();
+        let has_left = std::mem::replace(&mut lacked_mark, lacks_mark) && lacks_mark;
         let interval = match asked {
             Err(NotReady::Permanent(_)) => RETRY_INTERVAL,
             Err(NotReady::Temporary(_)) if is_starting => START_INTERVAL,
+            _ if has_left => {
+                native.set(Readiness::Unavailable(PARTLY_MARKED.to_owned()));
+                RETRY_INTERVAL
+            }
             Ok(()) | Err(NotReady::Temporary(_)) => {
                 native.set(Readiness::Ready);
                 CHECK_INTERVAL
