@@ -130,7 +130,7 @@ pub(crate) async fn time_to_live(
     core: &Core,
     request: &LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Rejected> {
-    if core.member.is_leader() {
+    if core.member.is_leader() && confirm_leadership(core).await {
         wait_applied(core).await?;
         return lease::time_to_live(core.store.lessor(), request, core.now());
     }
