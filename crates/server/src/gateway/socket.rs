@@ -3,7 +3,8 @@
 //!
 //! *Invariants.*
 //! 1. A websocket is one task, and its connection is over when that is ([`Sockets::end`]).
-//! 2. What a client sends is read only as fast as the call takes it.
+//! 2. What a client sends is read only as fast as the call takes it, but also while the client
+//!    is not reading.
 //!
 //! *Absent.* Pings to the client, and a closing frame when the call is over: the connection ends,
 //! as in etcd.
@@ -333,26 +334,40 @@ enum Next {
     Read(io::Result<usize>),
     Part(Option<Bytes>),
     Taken(bool),
+    Written(io::Result<()>),
 }
 
 /// Transfers messages one way and lines the other, until either side ends.
 async fn transfer(
-    mut io: TokioIo<Upgraded>,
+    io: TokioIo<Upgraded>,
     mut frames: Frames,
     sender: mpsc::Sender<Bytes>,
     mut lines: mpsc::Receiver<Bytes>,
 ) {
-    let mut waiting = VecDeque::new();
+    let (mut reader, mut writer) = tokio::io::split(io);
+    let (mut waiting, mut unwritten) = (VecDeque::new(), None::<Bytes>);
     loop {
+        if unwritten.is_none() {
+            unwritten = Some(Bytes::from(frames.outgoing())).filter(|bytes| !bytes.is_empty());
+        }
         frames.pipe.received.reserve(READ_BYTES);
+        // Pongs collect there while a write is blocked.
+        let may_read = waiting.is_empty() && frames.pipe.outgoing.len() < READ_BYTES;
+        let is_writing = unwritten.is_some();
+        let write = async {
+            if let Some(bytes) = &mut unwritten {
+                // It advances `bytes`, so it can be cancelled and started again.
+                writer.write_all_buf(bytes).await?;
+            }
+            writer.flush().await
+        };
         let next = tokio::select! {
-            part = lines.recv() => Next::Part(part),
+            written = write, if is_writing => Next::Written(written),
+            part = lines.recv(), if !is_writing => Next::Part(part),
             permit = sender.reserve(), if !waiting.is_empty() => Next::Taken(
                 permit.map(|permit| waiting.pop_front().map(|it| permit.send(it))).is_ok(),
             ),
-            read = io.read_buf(&mut frames.pipe.received), if waiting.is_empty() => {
-                Next::Read(read)
-            }
+            read = reader.read_buf(&mut frames.pipe.received), if may_read => Next::Read(read),
         };
         let goes_on = match next {
             Next::Part(Some(part)) => frames.send(part),
@@ -369,14 +384,19 @@ async fn transfer(
             }
             Next::Read(Ok(1..)) => frames.received(&mut waiting),
             Next::Read(_) => false,
+            Next::Written(written) => {
+                unwritten = None;
+                written.is_ok()
+            }
         };
-        let is_written = io.write_all(&frames.outgoing()).await.is_ok() && io.flush().await.is_ok();
-        if !goes_on || !is_written {
+        if !goes_on {
             break;
         }
     }
     // The client may be gone.
-    drop(io.shutdown().await);
+    let mut rest = Buf::chain(unwritten.unwrap_or_default(), Bytes::from(frames.outgoing()));
+    drop(writer.write_all_buf(&mut rest).await);
+    drop(writer.shutdown().await);
 }
 
 #[cfg(test)]
