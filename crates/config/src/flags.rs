@@ -288,7 +288,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Clustering "discovery-fallback" "exit" Effect::Value(set_discovery_fallback), "What to do when the cluster of --discovery is full: exit, or proxy, and pass requests on to it.";
     Clustering "strict-reconfig-check" "true" set!(bool strict_reconfig_check), "Refuse changes of members that would lose the quorum.";
     Clustering "pre-vote" "true" set!(bool pre_vote), "Ask around before an election, so that a returning member does not disturb.";
-    Clustering "auto-move-leader" "true" set!(bool auto_move_leader), "A leader with a stalled disk or slow links asks a better placed member to lead. false: it stays, as in etcd. Not in etcd.";
+    Clustering "auto-move-leader" "true" set!(bool auto_move_leader), "A leader with a stalled disk or slow links asks a better placed member to lead. false: it stays. Not in etcd.";
     Clustering "auto-compaction-retention" "0" Effect::Value(set_retention), "History to keep: hours or a duration, or a count of revisions (0: all).";
     Clustering "auto-compaction-mode" "periodic" set!(text auto_compaction_mode), "periodic or revision: the meaning of --auto-compaction-retention.";
     Clustering "v2-deprecation" "write-only" Effect::Value(set_v2_deprecation), "Without effect.";
