@@ -1,5 +1,7 @@
 //! Writes that return many rows.
 
+use std::time::Duration;
+
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{
@@ -7,6 +9,7 @@ use proto::etcdserverpb::{
     RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
 use proto::mvccpb::KeyValue;
+use server::Capacities;
 
 use super::long_reads::{LIMIT, fill, tiny};
 use super::{Client, Member};
@@ -87,4 +90,24 @@ async fn clients_that_do_not_read_hold_up_no_other_write() {
     let begun = client.begin("DeleteRange", "gzip", &delete("k", "l")).await;
     let deleted: DeleteRangeResponse = begun.finish().await.unwrap();
     assert!(deleted.deleted == 100 && deleted.prev_kvs == rows);
+}
+
+#[tokio::test]
+async fn an_unread_response_of_many_small_results_is_aborted_if_it_exceeds_the_budget() {
+    let (budget_bytes_max, contended_stall_max) = (1 << 20, Duration::from_millis(10));
+    let member =
+        Member::start(Capacities { budget_bytes_max, contended_stall_max, ..tiny() }, LIMIT);
+    let client = member.connect().await;
+    client.put("k", vec![b'x'; 400]).await;
+    let gets = Request::RequestTxn(txn(vec![Request::RequestRange(range("k", "")); 60]));
+    let request = txn(vec![gets; 60]);
+    // The first response takes just over half of the share, so the second cannot be reserved.
+    let first = client.begin("Txn", "identity", &request).await;
+    let second = client.begin("Txn", "identity", &request).await;
+    member.wait_for_metric("quorate_memory_refused_total 1").await;
+    assert_eq!(
+        second.finish::<TxnResponse>().await.unwrap_err().code(),
+        tonic::Code::ResourceExhausted
+    );
+    assert_eq!(rows_of(first.finish().await.unwrap()).len(), 60 * 60);
 }

@@ -12,6 +12,8 @@ use std::time::Duration;
 use base::url::Url;
 use server::{Capacities, Config, Handle, Server};
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use client::Client;
 
@@ -52,6 +54,21 @@ impl Member {
 
     async fn connect(&self) -> Client {
         Client::connect(self.address()).await
+    }
+
+    /// Waits until `/metrics` has this line.
+    async fn wait_for_metric(&self, line: &str) {
+        let mut metrics = String::new();
+        finishes(async {
+            while !metrics.lines().any(|shown| shown == line) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                let mut socket = TcpStream::connect(self.address()).await.unwrap();
+                socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
+                metrics.clear();
+                socket.read_to_string(&mut metrics).await.unwrap();
+            }
+        })
+        .await;
     }
 }
 

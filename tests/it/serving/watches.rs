@@ -1,14 +1,10 @@
 //! Watch streams whose client is not reading.
 
-use std::time::Duration;
-
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, WatchCreateRequest, WatchRequest,
 };
 use server::Capacities;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
@@ -17,18 +13,6 @@ use super::{Member, finishes};
 fn create(key: &'static str) -> WatchRequest {
     let create = WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() };
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
-}
-
-async fn wait_for_watchers(member: &Member, count: usize) {
-    let wanted = format!("\netcd_debugging_mvcc_watcher_total {count}\n");
-    let mut metrics = String::new();
-    while !metrics.contains(&wanted) {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-        let mut socket = TcpStream::connect(member.address()).await.unwrap();
-        socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
-        metrics.clear();
-        socket.read_to_string(&mut metrics).await.unwrap();
-    }
 }
 
 #[tokio::test]
@@ -42,12 +26,12 @@ async fn a_watcher_that_is_created_on_a_blocked_stream_is_live() {
     requests.send(create("a")).await.unwrap();
     let opened = watching.streaming(&rpc::watch::WATCH, ReceiverStream::new(receiver));
     let mut responses = opened.await.unwrap();
-    finishes(wait_for_watchers(&member, 1)).await;
+    member.wait_for_metric("etcd_debugging_mvcc_watcher_total 1").await;
     for _ in 0..20 {
         client.put("a", vec![b'x'; 500_000]).await;
     }
     requests.send(create("b")).await.unwrap();
-    finishes(wait_for_watchers(&member, 2)).await;
+    member.wait_for_metric("etcd_debugging_mvcc_watcher_total 2").await;
     let written = client.put("b", Vec::new()).await;
     let request = CompactionRequest { revision: client.put("c", Vec::new()).await, physical: true };
     client.call::<CompactionResponse>("Compact", &request).await.unwrap();

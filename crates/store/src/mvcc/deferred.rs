@@ -19,6 +19,9 @@ use crate::error::ReadError;
 /// Rows are put into the response at once until they have this size together.
 const IMMEDIATE_BYTES_MAX: usize = 32 * 1024;
 
+/// Deferring an operation takes about this much memory, so fewer rows are never left out.
+const DEFERRED_BYTES_MIN: usize = 512;
+
 /// The rows that a write has left out so far.
 #[derive(Debug, Default)]
 pub(crate) struct Deferring {
@@ -43,8 +46,9 @@ impl Deferring {
             return Ok(None);
         }
         let selection = view.select(rows, &mut Allowance { bytes: usize::MAX, inline_bytes: 0 })?;
-        if self.immediate_bytes + selection.delimited_bytes <= IMMEDIATE_BYTES_MAX {
-            self.immediate_bytes += selection.delimited_bytes;
+        let bytes = selection.delimited_bytes;
+        if bytes < DEFERRED_BYTES_MIN || self.immediate_bytes + bytes <= IMMEDIATE_BYTES_MAX {
+            self.immediate_bytes += bytes;
             return Ok(None);
         }
         self.selections.push((self.operations - 1, Arc::new(selection)));

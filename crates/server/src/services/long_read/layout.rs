@@ -110,7 +110,8 @@ impl Layout {
     }
 
     /// Any message that consists of these parts.
-    pub(super) fn framed(outline: Bytes, mut parts: Vec<Part>, source: RowSource) -> Self {
+    pub(super) fn framed(outline: Bytes, parts: Vec<Part>, source: RowSource) -> Self {
+        let mut parts = join_literals(parts);
         let message_bytes = parts.iter().map(Part::len).sum();
         let mut prefix = Vec::with_capacity(PREFIX);
         wire::put_prefix(&mut prefix, 0, message_bytes);
@@ -126,6 +127,15 @@ impl Layout {
     /// The memory that it takes when it is complete.
     pub(super) fn memory_bytes(&self) -> usize {
         selections(&self.parts).map(Selection::memory_bytes).sum::<usize>()
+    }
+
+    /// The memory that it takes beside its selections. Only the response to a write has much.
+    pub(super) fn fixed_bytes(&self) -> usize {
+        let bytes = self.parts.iter().map(|part| match part {
+            Part::Literal(bytes) => bytes.len(),
+            Part::Rows(..) => size_of::<Selection>(),
+        });
+        bytes.sum::<usize>() + size_of_val(&*self.parts)
     }
 
     /// Whether all selections have fitted their allowance. Only then can it be read.
@@ -184,6 +194,21 @@ impl Layout {
         }
         Ok(writer.finish())
     }
+}
+
+/// Joins adjacent literals, and cuts them into pieces of one block at most.
+fn join_literals(parts: Vec<Part>) -> Vec<Part> {
+    let (mut joined, mut run) = (Vec::new(), Vec::new());
+    for part in parts.into_iter().map(Some).chain([None]) {
+        if let Some(Part::Literal(bytes)) = &part {
+            run.extend_from_slice(bytes);
+            continue;
+        }
+        let blocks = run.chunks(BLOCK_BYTES).map(Bytes::copy_from_slice);
+        joined.extend(blocks.map(Part::Literal).chain(part));
+        run.clear();
+    }
+    joined
 }
 
 fn selections(parts: &[Part]) -> impl Iterator<Item = &Selection> {

@@ -18,6 +18,7 @@ use store::{DeferredRows, Response, Selection};
 use super::layout::{self, Layout, Part};
 use super::{reserve_at_once, transfer};
 use crate::api::Api;
+use crate::services::range::short_bytes_max;
 
 /// Field numbers: `TxnResponse.responses`, the cases of `ResponseOp`, and
 /// `DeleteRangeResponse.prev_kvs`.
@@ -28,6 +29,9 @@ const PREV_KVS: u32 = 3;
 
 /// A response that may lack rows.
 pub(in crate::services) trait WithRows: Message {
+    /// Its encoding without rows and nested responses, for the logs.
+    fn outline(&self) -> Vec<u8>;
+
     /// Its encoding, with the rows that `missing` has for it.
     fn parts(self, missing: &mut Missing) -> Vec<Part>;
 }
@@ -57,19 +61,31 @@ pub(in crate::services) fn encode<E>(
 where
     E: Entry<Response: WithRows>,
 {
-    let Response::Deferred(deferred) = response else {
-        return api.answer::<E>(response).map(|response| EncodedResponse::of(&response));
+    let (response, deferred) = match response {
+        Response::Deferred(deferred) => (deferred.0, Some(deferred.1)),
+        response => (response, None),
     };
-    let (response, DeferredRows { selections, source }) = *deferred;
     let response = api.answer::<E>(response)?;
-    let outline = response.encode_to_vec().into();
+    let (selections, source) = match deferred {
+        Some(DeferredRows { selections, source }) => (selections, source),
+        // Under a limit, a long response must count even if it is complete.
+        None if api.memory.is_limited() && response.encoded_len() > short_bytes_max(api) => {
+            (Vec::new(), api.store.view().row_source(std::iter::empty()))
+        }
+        None => return Ok(EncodedResponse::of(&response)),
+    };
+    let outline = response.outline().into();
     let mut missing = Missing { selections: selections.into_iter().peekable(), operation: 0 };
     let layout = Layout::framed(outline, response.parts(&mut missing), source);
-    let reserved = reserve_at_once(api, layout.memory_bytes());
+    let reserved = reserve_at_once(api, layout.memory_bytes() + layout.fixed_bytes());
     Ok(transfer::start(api, layout, reserved, encoding))
 }
 
 impl WithRows for DeleteRangeResponse {
+    fn outline(&self) -> Vec<u8> {
+        Self { header: self.header, deleted: self.deleted, prev_kvs: Vec::new() }.encode_to_vec()
+    }
+
     fn parts(self, missing: &mut Missing) -> Vec<Part> {
         let rows = missing.next_operation().map(|rows| Part::Rows(PREV_KVS, rows));
         [literal(&self)].into_iter().chain(rows).collect()
@@ -77,6 +93,11 @@ impl WithRows for DeleteRangeResponse {
 }
 
 impl WithRows for TxnResponse {
+    fn outline(&self) -> Vec<u8> {
+        Self { header: self.header, succeeded: self.succeeded, responses: Vec::new() }
+            .encode_to_vec()
+    }
+
     fn parts(mut self, missing: &mut Missing) -> Vec<Part> {
         let responses = std::mem::take(&mut self.responses);
         let mut parts = vec![literal(&self)];
