@@ -5,6 +5,8 @@ use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, WatchCreateRequest, WatchRequest,
 };
 use server::Capacities;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpSocket;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
@@ -42,4 +44,35 @@ async fn a_watcher_that_is_created_on_a_blocked_stream_is_live() {
             break assert_eq!(event.kv.as_ref().unwrap().mod_revision, written);
         }
     }
+}
+
+/// A short, final websocket frame with a mask of zeros.
+fn frame(opcode: u8, payload: &str) -> Vec<u8> {
+    [&[0x80 | opcode, 0x80 | payload.len() as u8, 0, 0, 0, 0], payload.as_bytes()].concat()
+}
+
+#[tokio::test]
+async fn a_blocked_websocket_takes_requests_and_ends_with_a_close_frame() {
+    const TEXT: u8 = 1;
+    const CLOSE: u8 = 8;
+    let member = Member::start(Capacities::default(), 0);
+    let client = member.connect().await;
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(64 * 1024).unwrap();
+    let mut socket = socket.connect(member.address().parse().unwrap()).await.unwrap();
+    let handshake = "GET /v3/watch HTTP/1.1\r\nHost: member\r\nConnection: Upgrade\r\n\
+                     Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                     Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+    socket.write_all(handshake.as_bytes()).await.unwrap();
+    finishes(socket.peek(&mut [0])).await.unwrap();
+    let watch_a = frame(TEXT, r#"{"create_request":{"key":"YQ=="}}"#);
+    socket.write_all(&watch_a).await.unwrap();
+    member.wait_for_metric("etcd_debugging_mvcc_watcher_total 1").await;
+    for _ in 0..20 {
+        client.put("a", vec![b'x'; 500_000]).await;
+    }
+    socket.write_all(&watch_a).await.unwrap();
+    member.wait_for_metric("etcd_debugging_mvcc_watcher_total 2").await;
+    socket.write_all(&frame(CLOSE, "")).await.unwrap();
+    member.wait_for_metric("etcd_debugging_mvcc_watcher_total 0").await;
 }

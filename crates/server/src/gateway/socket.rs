@@ -50,7 +50,7 @@ const KEY_BYTES: usize = 16;
 /// Bytes that are read at once.
 const READ_BYTES: usize = 4096;
 
-/// How long a websocket may take to end when the process stops.
+/// How long a websocket may take to end when the process stops or the client has closed it.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const BEARER: &str = "Bearer";
@@ -346,7 +346,7 @@ async fn transfer(
 ) {
     let (mut reader, mut writer) = tokio::io::split(io);
     let (mut waiting, mut unwritten) = (VecDeque::new(), None::<Bytes>);
-    loop {
+    let has_client_closed = loop {
         if unwritten.is_none() {
             unwritten = Some(Bytes::from(frames.outgoing())).filter(|bytes| !bytes.is_empty());
         }
@@ -369,6 +369,7 @@ async fn transfer(
             ),
             read = reader.read_buf(&mut frames.pipe.received), if may_read => Next::Read(read),
         };
+        let is_from_client = matches!(next, Next::Read(_));
         let goes_on = match next {
             Next::Part(Some(part)) => frames.send(part),
             Next::Part(None) => {
@@ -390,13 +391,21 @@ async fn transfer(
             }
         };
         if !goes_on {
-            break;
+            break is_from_client;
         }
-    }
-    // The client may be gone.
+    };
     let mut rest = Buf::chain(unwritten.unwrap_or_default(), Bytes::from(frames.outgoing()));
-    drop(writer.write_all_buf(&mut rest).await);
-    drop(writer.shutdown().await);
+    let close = async {
+        // The client may be gone.
+        drop(writer.write_all_buf(&mut rest).await);
+        drop(writer.shutdown().await);
+    };
+    if has_client_closed {
+        // It may never read again.
+        let _cut = timeout(CLOSE_TIMEOUT, close).await;
+    } else {
+        close.await;
+    }
 }
 
 #[cfg(test)]
