@@ -60,18 +60,14 @@ func playRound(t *testing.T, s schedule, all []results) {
 		runs = append(runs, startRun(t, d))
 	}
 	quorate, baselines := runs[0], runs[1:]
-	var onHang testing.TB
 	step := func(action func(*run)) {
 		if quorate.isBroken() {
 			return
 		}
 		inParallel(len(runs), func(i int) { action(runs[i]) })
-		onHang = t
 		for _, etcd := range baselines {
 			if hang := etcd.hang.Load(); hang != nil {
 				t.Logf("on etcd, which does not fail the test: %v", *hang)
-				// If Quorate hangs in the same step, the machine may be too slow for any product.
-				onHang = harness.Timing(t)
 			}
 		}
 	}
@@ -93,16 +89,15 @@ func playRound(t *testing.T, s schedule, all []results) {
 	for i, tally := range quorate.tallies {
 		all[i].quorate = append(all[i].quorate, tally)
 	}
-	quorate.report(t, onHang)
+	quorate.report(t)
 	quorate.stop()
 }
 
-// report fails the test for each violation of a finished run, and if the members disagree. A hang
-// is reported to onHang.
-func (r *run) report(t, onHang testing.TB) {
+// report fails the test for a hang, for each violation of a finished run, and if the members disagree.
+func (r *run) report(t testing.TB) {
 	t.Helper()
 	if hang := r.hang.Load(); hang != nil {
-		onHang.Errorf("on Quorate: %v", *hang)
+		t.Errorf("on Quorate: %v", *hang)
 	}
 	for _, text := range r.violations.list() {
 		t.Errorf("on Quorate: %s", text)

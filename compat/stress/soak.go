@@ -122,7 +122,7 @@ func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
 		}
 	}
 	r.finish()
-	r.report(t, t)
+	r.report(t)
 	r.reportTotals(t, duration)
 	r.reportGauges(t, samples, duration, plots)
 }
