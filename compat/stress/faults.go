@@ -107,6 +107,8 @@ func suspend(remove removal) func(*run, condition) {
 }
 
 // loseQuorum removes the leader, and after a pause the member that leads then, or else any other.
+// They return in the same order and with the same pause. After a long pause the first one has missed
+// writes, so the member that stayed up must win the election.
 func loseQuorum(remove removal) func(*run, condition) {
 	return func(r *run, c condition) {
 		first := r.byRole()[0]
@@ -119,6 +121,7 @@ func loseQuorum(remove removal) func(*run, condition) {
 		restoreFirst := <-removed
 		sleep(r.ctx, c.duration)
 		restoreFirst()
+		sleep(r.ctx, c.milliseconds())
 		restoreSecond()
 	}
 }
