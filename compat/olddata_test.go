@@ -317,9 +317,6 @@ func TestV2ToV3(t *testing.T) {
 				if !strings.Contains(told, `1 of the keys are there in v3 already, as "/taken/bytes"`) {
 					t.Errorf("names that are taken: %s", told)
 				}
-				if kind == harness.Real34 {
-					clearRootSums(t, filepath.Join(m.Dir, "member", "snap", "db"))
-				}
 				if now := digests(t, filepath.Join(m.Dir, "member", "snap")); kind == harness.Real34 && now != old {
 					t.Errorf("a refused directory has changed\n%s", differences(old, now))
 				}
@@ -339,22 +336,6 @@ func TestV2ToV3(t *testing.T) {
 				t.Logf("evidence: %s", told)
 			})
 		}
-	}
-}
-
-// clearRootSums zeroes the checksum that Quorate writes behind bbolt's fields of a meta page when it opens a database
-// for writing. etcd neither reads nor writes these four bytes.
-func clearRootSums(t *testing.T, path string) {
-	t.Helper()
-	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, page := range []int{0, os.Getpagesize()} {
-		clear(data[page+80 : page+84])
-	}
-	if err := os.WriteFile(path, data, 0o600); err != nil {
-		t.Fatal(err)
 	}
 }
 

@@ -489,7 +489,10 @@ pub fn open(
     let inspected = inspected.filter(|_| recovered.is_none());
     let wal::Opened { wal, hard_state, entries, repaired, .. } = log.open(options.wal)?;
     let mut database = found.take(disk, dir, options)?;
-    database.write_again()?;
+    match role {
+        Role::Member | Role::UnconfirmedMember => database.write_again()?,
+        Role::Leaver | Role::Tool => database.write_again_unchanged()?,
+    }
     let mut store = match inspected {
         Some(store) => store,
         None => Store::open(database.view(), store, now)?,

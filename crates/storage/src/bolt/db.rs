@@ -199,7 +199,28 @@ impl Database {
         if self.is_settled {
             return Ok(());
         }
-        let (slot, root_sum) = (PageId(self.slot), self.root_sum());
+        let root_sum = self.root_sum();
+        self.rewrite_meta(root_sum)?;
+        self.is_settled = true;
+        let stamp = Stamp::new(self.view.meta(), root_sum);
+        if let (Some(journal), Some(sums)) = (&mut self.journal, &self.pager.sums)
+            && self.stamp != Some(stamp)
+        {
+            journal.start(stamp, self.view.meta().high_water, sums);
+            self.stamp = Some(stamp);
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::write_again`], but changes no byte: checksums are saved by the first commit.
+    /// For a tool that may still refuse the directory.
+    pub fn write_again_unchanged(&mut self) -> Result<(), Error> {
+        if self.is_settled { Ok(()) } else { self.rewrite_meta(0) }
+    }
+
+    /// Writes and syncs the newest meta page, marked with `root_sum` unless that is 0.
+    fn rewrite_meta(&mut self, root_sum: u32) -> Result<(), Error> {
+        let slot = PageId(self.slot);
         self.poison_on_error(|Self { pager, .. }| {
             let (mut page, offset) = (vec![0; pager.page_size], slot.offset(pager.page_size));
             pager.read(&mut page, offset)?;
@@ -212,16 +233,7 @@ impl Database {
                 other => other.map_err(|source| pager.io("write", offset, source)),
             }
         })?;
-        self.poison_on_error(|database| database.sync(slot))?;
-        self.is_settled = true;
-        let stamp = Stamp::new(self.view.meta(), root_sum);
-        if let (Some(journal), Some(sums)) = (&mut self.journal, &self.pager.sums)
-            && self.stamp != Some(stamp)
-        {
-            journal.start(stamp, self.view.meta().high_water, sums);
-            self.stamp = Some(stamp);
-        }
-        Ok(())
+        self.poison_on_error(|database| database.sync(slot))
     }
 
     /// The checksum of the first page of the newest state's root; 0 when checksums are not kept.
