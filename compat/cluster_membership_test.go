@@ -494,6 +494,15 @@ func (r *refuser) fewMembers() {
 		question{"add one", add("http://127.0.0.1:9")},
 	)
 	c.Start(gone, last)
+	if gone.Kind != harness.Ours || last.Kind != harness.Ours {
+		// After a restart etcd replays changes of members in memory without validating them, also the
+		// update of wrongChanges that it had refused. Another update corrects its list.
+		id := c.MustID(gone)
+		c.Change(func(ctx context.Context, client *clientv3.Client) error {
+			_, err := client.MemberUpdate(ctx, id, []string{gone.PeerURL()})
+			return err
+		})
+	}
 	c.Agree(5)
 }
 

@@ -63,11 +63,6 @@ const restAttemptsMax = 5
 // agreeOnRest demands that all running voters have the same leases, members and alarms.
 func (c *Cluster) agreeOnRest() {
 	c.t.Helper()
-	// Members of etcd can keep different peer URLs for one member after updates and restarts. A cluster without
-	// Quorate is only the baseline, so that is not judged.
-	if !slices.ContainsFunc(c.Running(), func(m *Member) bool { return m.Kind == Ours }) {
-		return
-	}
 	difference := c.restDifference()
 	for attempt := 1; difference != "" && attempt < restAttemptsMax; attempt++ {
 		c.Settle()
