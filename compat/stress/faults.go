@@ -106,9 +106,11 @@ func suspend(remove removal) func(*run, condition) {
 	}
 }
 
+// returnGap is long enough for an election before the second member is back.
+const returnGap = 3500 * time.Millisecond
+
 // loseQuorum removes the leader, and after a pause the member that leads then, or else any other.
-// They return in the same order and with the same pause. After a long pause the first one has missed
-// writes, so the member that stayed up must win the election.
+// The first one returns alone. If it has missed an election, the member that stayed up must win the next.
 func loseQuorum(remove removal) func(*run, condition) {
 	return func(r *run, c condition) {
 		first := r.byRole()[0]
@@ -121,7 +123,7 @@ func loseQuorum(remove removal) func(*run, condition) {
 		restoreFirst := <-removed
 		sleep(r.ctx, c.duration)
 		restoreFirst()
-		sleep(r.ctx, c.milliseconds())
+		sleep(r.ctx, returnGap)
 		restoreSecond()
 	}
 }

@@ -53,8 +53,8 @@ var (
 	oneMember = []target{onLeader, onFollower}
 	// An outage may be shorter or longer than the TTL of the clients' leases.
 	outageSeconds = [2]int{5, 16}
-	// The time between the losses of the first and the second member, and between their returns.
-	outageGaps = []int{0, 500, 3500, 3500}
+	// The time between the losses of the first and the second member.
+	outageGaps = []int{0, 500, 2500}
 )
 
 var kinds = []*kind{

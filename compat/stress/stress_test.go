@@ -44,7 +44,7 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 func TestSeedsOfCIKeepTheirFaults(t *testing.T) {
 	for seed, expected := range map[int64]string{
 		285: "slow disk (1100 ms per sync) on all members for 18s",
-		341: "quorum lost by kill -9 (3500 ms apart) for 12s",
+		341: "quorum lost by kill -9 (2500 ms apart) for 12s",
 	} {
 		if actual := drawSchedule(seed, 1).episodes[0].String(); actual != expected {
 			t.Errorf("seed %d now draws %q; choose a seed for CI that draws %q", seed, actual, expected)
