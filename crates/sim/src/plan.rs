@@ -30,6 +30,8 @@ pub struct Settings {
     pub cache_bytes: usize,
     /// Whether the remaining time of leases is checkpointed in the log.
     pub checkpoints: bool,
+    /// The space quota. Only scenarios set one.
+    pub quota_bytes: Option<u64>,
 }
 
 impl Settings {
@@ -43,6 +45,7 @@ impl Settings {
             compaction_batch: 3 + small(rng, 60),
             cache_bytes: *rng.pick(&[1 << 14, 1 << 17, 1 << 20]),
             checkpoints: rng.one_in(4),
+            quota_bytes: None,
         }
     }
 
@@ -62,7 +65,7 @@ impl Settings {
     pub fn store(&self, member: MemberId) -> StoreOptions {
         StoreOptions {
             member,
-            quota_bytes: None,
+            quota_bytes: self.quota_bytes,
             compaction_batch: self.compaction_batch,
             learners_max: 1,
             // All answers are computed everywhere, so that they can be compared.

@@ -126,7 +126,7 @@ fn items<'a>(history: &'a History, logged: &'a [Logged]) -> Result<Vec<Item<'a>>
         let (seen, returned) = match &operation.outcome {
             Outcome::Answered(response) => (Ok(response), Some(operation.returned)),
             Outcome::Failed(error) => (Err(*error), Some(operation.returned)),
-            Outcome::Refused if logged.is_some_and(|seen| !seen.is_err_and(is_barred)) => {
+            Outcome::Refused if logged.is_some_and(|seen| !seen.is_err_and(has_no_effect)) => {
                 let what = format!("{} was refused, but took place", name());
                 return Err(Violation::new(CHECKER, what));
             }
@@ -450,3 +450,8 @@ impl Item<'_> {
 
 #[cfg(test)]
 mod tests;
+
+/// Whether an entry was refused for a permission or an alarm. The model of the log checks both.
+fn has_no_effect(error: ApplyError) -> bool {
+    is_barred(error) || error == ApplyError::NoSpace
+}

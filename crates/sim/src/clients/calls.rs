@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use base::{MemberId, Moment, RequestId, Revision};
 use node::requests::Rejected;
-use node::requests::plan::{self, Entry, Metadata, Request, Standing, Way};
+use node::requests::plan::{self, Entry, Metadata, Refusal, Request, Standing, Way};
+use node::requests::reclaim::alarm_request;
 use node::{Input, Ticket};
 use prost::Message as _;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{InternalRaftRequest, RangeRequest, RangeResponse, ResponseHeader};
 use proto::mvccpb::KeyValue;
 use store::auth::{Auth, Identity, Need, ROOT};
@@ -255,6 +257,8 @@ impl World {
                 self.coverage.add_if(self.clients.waiting.contains_key(&waits), Mark::Barred);
                 Outcome::Refused
             }
+            // An alarm has kept it from being applied; the model of the log checks that.
+            Err(ApplyError::NoSpace) => Outcome::Refused,
             Err(error) => Outcome::Failed(error),
         };
         self.answer_waiter(member, Waits::Request(request), outcome);
@@ -371,7 +375,11 @@ fn carry_out(
         return refused;
     }
     match way {
-        Err(_) => refused,
+        Err(Refusal::NoSpace) => {
+            propose(member, alarm_request(AlarmAction::Activate, member.id), Who::default());
+            refused
+        }
+        Err(Refusal::Because(_)) => refused,
         Ok(Way::View) => read_now(member, call),
         // While no other member could have answered, this member's view has everything.
         Ok(Way::ConfirmedView) if member.status().is_alone => read_now(member, call),

@@ -166,7 +166,11 @@ impl Clients {
 }
 
 /// Proposes a request to the node. Returns its id.
-fn propose(member: &mut Member, mut request: InternalRaftRequest, who: Who) -> RequestId {
+pub(crate) fn propose(
+    member: &mut Member,
+    mut request: InternalRaftRequest,
+    who: Who,
+) -> RequestId {
     let id = member.ids.next();
     let Who { user: username, revision: auth_revision } = who;
     request.header = Some(RequestHeader { id: id.get(), username, auth_revision });

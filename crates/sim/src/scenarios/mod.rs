@@ -13,6 +13,7 @@ mod leaders;
 mod leases;
 mod links;
 mod membership;
+mod quota;
 mod reads;
 mod repair;
 mod snapshots;
@@ -56,6 +57,7 @@ pub const ALL: &[&[Scenario]] = &[
     membership::ALL,
     snapshots::ALL,
     repair::ALL,
+    quota::ALL,
     leaders::ALL,
     links::ALL,
 ];

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use base::{LogIndex, RequestId, Revision, Term};
 use prost::Message;
-use proto::etcdserverpb::InternalRaftRequest;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, InternalRaftRequest};
 use proto::raftpb::{ConfChange, Entry, EntryType};
-use store::Response;
+use store::{ApplyError, Response};
 
 use super::{Change, Keys, Model, agrees};
 use crate::checkers::Violation;
@@ -34,6 +35,8 @@ pub struct Logged {
     pub call: Option<Call>,
     /// The request about users and roles, if it is one.
     auth_request: Option<Box<InternalRaftRequest>>,
+    /// The request about a member's `NOSPACE` alarm, if it is one. No other alarm is simulated.
+    alarm: Option<AlarmRequest>,
 }
 
 /// The requests of a log, in order.
@@ -88,7 +91,8 @@ fn decode(index: LogIndex, entry: &Entry) -> Result<Option<Logged>, String> {
         kind => return Err(format!("an entry of type {kind:?}")),
     };
     let auth_request = Rights::is_about(&request).then(|| Box::new(request.clone()));
-    Ok(Some(Logged { index, term, request: RequestId(id), who, call: call(request), auth_request }))
+    let (alarm, call) = (request.alarm, call(request));
+    Ok(Some(Logged { index, term, request: RequestId(id), who, call, auth_request, alarm }))
 }
 
 fn call(request: InternalRaftRequest) -> Option<Call> {
@@ -121,6 +125,8 @@ pub struct Truth {
     states: Vec<Model>,
     newest: Model,
     rights: Rights,
+    /// The members whose `NOSPACE` alarm is active.
+    full_members: BTreeSet<u64>,
 }
 
 impl Truth {
@@ -137,11 +143,19 @@ impl Truth {
             states,
             newest,
             rights: Rights::default(),
+            full_members: BTreeSet::new(),
         };
         let all = logged(log)?;
         for entry in &all {
             if let Some(call) = &entry.call {
                 truth.replay(log, entry, call)?;
+            }
+            if let Some(alarm) = entry.alarm {
+                match alarm.action() {
+                    AlarmAction::Activate => truth.full_members.insert(alarm.member_id),
+                    AlarmAction::Deactivate => truth.full_members.remove(&alarm.member_id),
+                    AlarmAction::Get => false,
+                };
             }
             if let Some(auth_request) = &entry.auth_request
                 && matches!(log.outcomes.get(&entry.request), Some(Ok(_)))
@@ -176,7 +190,13 @@ impl Truth {
         if was_barred {
             return Ok(());
         }
-        let predicted = self.newest.apply(call);
+        // Scenarios with a quota send no transactions.
+        let predicted = match call {
+            Call::Put(_) | Call::LeaseGrant(_) if !self.full_members.is_empty() => {
+                Err(ApplyError::NoSpace)
+            }
+            _ => self.newest.apply(call),
+        };
         if !seen.is_some_and(|seen| agrees(&predicted, seen)) {
             let (index, id) = (entry.index, entry.request);
             let what = format!(

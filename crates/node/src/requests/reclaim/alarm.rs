@@ -1,0 +1,94 @@
+//! Tracks the alarm that this member's quota has raised, and what clients have deleted since.
+//!
+//! The database has etcd's format, which records neither who raised an alarm nor when. The owner
+//! saves [`QuotaAlarm::raised_at`] in a file, which keeps the revision across restarts.
+//!
+//! *Invariants.* Losing that file never removes more history: deletions then count from the start
+//! of the process. A file that is left from an earlier alarm does no harm either: an alarm admits
+//! no put, so deletions before the last put never count.
+
+use base::{MemberId, Revision};
+use store::{ReadError, Shared, View};
+
+use super::Space;
+
+/// Without the file, an alarm from before the start is taken for the quota's if the database file
+/// has this share of the quota. A directory of etcd never has the file.
+const FULL_PERCENT: u64 = 90;
+
+/// The deletions that have been measured.
+#[derive(Debug, Default)]
+struct Deleted {
+    /// The revision after which they count: that of the alarm or of a later compaction.
+    after: Revision,
+    /// The last revision that was measured.
+    until: Revision,
+    bytes: u64,
+}
+
+/// This member's `NOSPACE` alarm, unless a client has raised it.
+#[derive(Debug)]
+pub struct QuotaAlarm {
+    member: MemberId,
+    /// The revision of an alarm from before this process, while that alarm is active.
+    inherited: Option<Revision>,
+    raised_at: Option<Revision>,
+    deleted: Deleted,
+}
+
+impl QuotaAlarm {
+    /// `saved` is the last [`Self::raised_at`] of the previous process.
+    pub fn new(store: &Shared, member: MemberId, saved: Option<Revision>) -> Self {
+        let is_full =
+            store.quota().is_some_and(|quota| store.db_size() >= quota / 100 * FULL_PERCENT);
+        let inherited = saved.or(is_full.then(|| store.revision()));
+        Self { member, inherited, raised_at: saved, deleted: Deleted::default() }
+    }
+
+    /// The revision at which the alarm was raised, as of the last update.
+    pub const fn raised_at(&self) -> Option<Revision> {
+        self.raised_at
+    }
+
+    /// Whether there is an alarm, or something is left of one.
+    pub fn needs_update(&self, store: &Shared) -> bool {
+        self.inherited.or(self.raised_at).or(store.quota_alarm()).is_some()
+    }
+
+    /// Follows the alarm, and returns the member's space while it is active. This reads history.
+    /// If that fails, `report` gets the error, and no deletions count until the next update.
+    pub fn update(
+        &mut self,
+        store: &Shared,
+        is_retention_given: bool,
+        report: impl FnOnce(ReadError),
+    ) -> Option<Space> {
+        let (view, is_active) = (store.view(), store.has_space_alarm(self.member));
+        self.inherited = self.inherited.filter(|_| is_active);
+        self.raised_at = store.quota_alarm().or(self.inherited);
+        let raised_at = self.raised_at.filter(|_| is_active)?;
+        let deleted_bytes = match is_retention_given {
+            true => 0,
+            false => self.measure(store, &view, raised_at).map_err(report).unwrap_or(0),
+        };
+        let (used_bytes, quota_bytes) = (store.used_bytes(), store.quota());
+        Some(Space { used_bytes, quota_bytes, revision: view.revision(), deleted_bytes })
+    }
+
+    /// The bytes that a compaction would free of the keys that were deleted since the alarm.
+    fn measure(
+        &mut self,
+        store: &Shared,
+        view: &View,
+        raised_at: Revision,
+    ) -> Result<u64, ReadError> {
+        let after = raised_at.max(view.compact_revision());
+        if after != self.deleted.after {
+            self.deleted = Deleted { after, until: after, bytes: 0 };
+        }
+        self.deleted.bytes =
+            view.deleted_bytes(self.deleted.until.next(), self.deleted.bytes, store.lessor())?;
+        self.deleted.until = self.deleted.until.max(view.revision());
+        Ok(self.deleted.bytes)
+    }
+}

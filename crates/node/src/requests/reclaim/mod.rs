@@ -1,0 +1,183 @@
+//! Recovery from a reached space quota: decides when a member's `NOSPACE` alarm is disarmed without
+//! an operator, and when history is compacted for that.
+//!
+//! The owner calls [`Reclaimer::tick`] every [`INTERVAL`], and proposes the step that it returns.
+//!
+//! *Invariants.*
+//! 1. An alarm is disarmed at most once in `DISARM_INTERVAL`, and only below
+//!    `ROOM_PERCENT` of the quota: members of etcd, which count the file's length, raise theirs
+//!    at other times, and must not be fought.
+//! 2. History is compacted only if no retention is configured, and only if the keys that clients
+//!    have deleted since the alarm are enough to make room.
+//!
+//! *Absent.* Alarms of other members, and those that a client has raised.
+
+mod alarm;
+
+use std::time::Duration;
+
+use base::{MemberId, Moment, Revision};
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, InternalRaftRequest};
+
+pub use alarm::QuotaAlarm;
+
+/// How often to tick.
+pub const INTERVAL: Duration = Duration::from_millis(500);
+/// The shortest time between two disarmings.
+const DISARM_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a step may stay without effect before its proposal is taken for lost.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The shortest time between two compactions, each of which walks all keys.
+const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
+/// The part of the quota below which there is room again.
+const ROOM_PERCENT: u64 = 90;
+
+/// The space of a member whose alarm is active.
+#[derive(Debug, Clone, Copy)]
+pub struct Space {
+    /// What counts against the quota.
+    pub used_bytes: u64,
+    /// `None` when it is off.
+    pub quota_bytes: Option<u64>,
+    /// The newest revision.
+    pub revision: Revision,
+    /// The history of keys that clients have deleted since the alarm and the last compaction; 0 if
+    /// a retention is configured.
+    pub deleted_bytes: u64,
+}
+
+impl Space {
+    fn has_room_without(&self, bytes: u64) -> bool {
+        let used = self.used_bytes.saturating_sub(bytes);
+        self.quota_bytes.is_none_or(|quota| used < quota / 100 * ROOM_PERCENT)
+    }
+}
+
+/// What to propose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// The compaction of history up to this revision.
+    Compact(Revision),
+    /// The end of the alarm.
+    Disarm,
+}
+
+impl Step {
+    /// The entry that `member` proposes for it.
+    pub fn request(self, member: MemberId) -> InternalRaftRequest {
+        match self {
+            Self::Compact(at) => InternalRaftRequest {
+                compaction: Some(CompactionRequest { revision: at.get(), physical: false }),
+                ..InternalRaftRequest::default()
+            },
+            Self::Disarm => alarm_request(AlarmAction::Deactivate, member),
+        }
+    }
+}
+
+/// The entry that raises or disarms the `NOSPACE` alarm of `member`.
+pub fn alarm_request(action: AlarmAction, member: MemberId) -> InternalRaftRequest {
+    let (action, alarm) = (action as i32, AlarmType::Nospace as i32);
+    let alarm = Some(AlarmRequest { action, member_id: member.get(), alarm });
+    InternalRaftRequest { alarm, ..InternalRaftRequest::default() }
+}
+
+/// Decides about one member's alarm.
+#[derive(Debug, Clone, Default)]
+pub struct Reclaimer {
+    /// Whether there was room at the last tick. A request for the alarm may still be under way when
+    /// there is room for the first time.
+    had_room: bool,
+    /// When the alarm that is still active was last asked to end.
+    requested: Option<Moment>,
+    disarmed: Option<Moment>,
+    compacted: Option<(Moment, Revision)>,
+}
+
+impl Reclaimer {
+    /// The next step; `space` is `None` without an alarm of this member's quota.
+    pub fn tick(&mut self, now: Moment, space: Option<Space>) -> Option<Step> {
+        let had_room = std::mem::take(&mut self.had_room);
+        let Some(space) = space else {
+            self.disarmed = self.requested.take().or(self.disarmed);
+            return None;
+        };
+        if space.has_room_without(0) {
+            self.had_room = true;
+            let is_due = self.disarmed.is_none_or(|at| now.since(at) >= DISARM_INTERVAL)
+                && self.requested.is_none_or(|at| now.since(at) >= RETRY_INTERVAL);
+            return (had_room && is_due).then(|| {
+                self.requested = Some(now);
+                Step::Disarm
+            });
+        }
+        let is_due = self.compacted.is_none_or(|(at, revision)| {
+            let is_repeated = revision == space.revision;
+            now.since(at) >= if is_repeated { RETRY_INTERVAL } else { COMPACT_INTERVAL }
+        });
+        (space.has_room_without(space.deleted_bytes) && is_due).then(|| {
+            self.compacted = Some((now, space.revision));
+            Step::Compact(space.revision)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FULL: Space = Space {
+        used_bytes: 1_000,
+        quota_bytes: Some(1_000),
+        revision: Revision(5),
+        deleted_bytes: 0,
+    };
+    const ROOMY: Space = Space { used_bytes: 899, ..FULL };
+
+    /// The steps while `spaces` are seen one a tick, with the number of the tick.
+    fn steps(spaces: impl IntoIterator<Item = Option<Space>>) -> Vec<(u32, Step)> {
+        let mut reclaimer = Reclaimer::default();
+        let ticks = (0..).zip(spaces);
+        let step = |(tick, space)| {
+            let now = Moment::default() + INTERVAL * tick;
+            reclaimer.tick(now, space).map(|step| (tick, step))
+        };
+        ticks.filter_map(step).collect()
+    }
+
+    #[test]
+    fn the_first_alarm_ends_at_once_and_the_next_after_a_minute() {
+        let begin = [Some(FULL), Some(ROOMY), Some(FULL), Some(ROOMY), Some(ROOMY), None];
+        let rest = std::iter::repeat_n(Some(ROOMY), 125);
+        let found = steps(begin.into_iter().chain(rest));
+        assert_eq!(found, [(4, Step::Disarm), (124, Step::Disarm)]);
+    }
+
+    #[test]
+    fn a_step_without_effect_is_repeated() {
+        assert_eq!(steps([Some(ROOMY); 12]), [(1, Step::Disarm), (11, Step::Disarm)]);
+        let compact = Step::Compact(FULL.revision);
+        let deleted = Some(Space { deleted_bytes: 101, ..FULL });
+        assert_eq!(steps([deleted; 12]), [(0, compact), (10, compact)]);
+    }
+
+    #[test]
+    fn nine_tenths_of_the_quota_are_no_room() {
+        let used = |used_bytes| [Some(Space { used_bytes, ..FULL }); 3];
+        assert_eq!(steps(used(900)), []);
+        assert_eq!(steps(used(899)).len(), 1);
+        assert_eq!(steps([Some(Space { quota_bytes: None, ..FULL }); 3]).len(), 1);
+        assert_eq!(steps([None; 9]), []);
+    }
+
+    #[test]
+    fn deleted_keys_are_compacted_at_intervals() {
+        let at =
+            |revision| Some(Space { revision: Revision(revision), deleted_bytes: 101, ..FULL });
+        let found = steps([at(5), at(5), at(6), at(7), at(8), at(8), at(8), at(8), at(8), at(8)]);
+        assert_eq!(found, [(0, Step::Compact(Revision(5))), (4, Step::Compact(Revision(8)))]);
+        assert_eq!(steps([Some(FULL); 9]), [], "history that must stay");
+        assert_eq!(steps([Some(Space { deleted_bytes: 100, ..FULL }); 9]), [], "too few deletions");
+    }
+}

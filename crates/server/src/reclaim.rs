@@ -1,0 +1,94 @@
+//! Ends this member's `NOSPACE` alarm when there is room again.
+//!
+//! *Invariants.* Nothing here decides: that is [`node::requests::reclaim`].
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use base::Revision;
+use node::requests::Rejected;
+use node::requests::reclaim::{INTERVAL, QuotaAlarm, Reclaimer, Space, Step};
+use telemetry::log;
+
+use crate::core::Core;
+use crate::ticker::Ticker;
+
+/// Watches the alarm until the process ends. `file` remembers it for the next start.
+pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
+    let mut reclaimer = Reclaimer::default();
+    // The alarm may be in the part of the log that is applied again after the start.
+    core.member.published().await;
+    let saved = fs::read_to_string(&file).unwrap_or_default().trim().parse().ok().map(Revision);
+    let mut alarm = QuotaAlarm::new(&core.store, core.member.id(), saved);
+    let ticker = Ticker::every(INTERVAL);
+    loop {
+        ticker.tick().await;
+        let mut space = None;
+        if alarm.needs_update(&core.store) {
+            // It reads history and writes a file.
+            let (core, file) = (Arc::clone(&core), file.clone());
+            let updated =
+                tokio::task::spawn_blocking(move || (update(&core, &mut alarm, &file), alarm));
+            let Ok(updated) = updated.await else { return };
+            (space, alarm) = updated;
+        }
+        let Some(step) = reclaimer.tick(core.now(), space) else { continue };
+        match core.propose(step.request(core.member.id())).await {
+            Ok(_) => log_done(&core, step),
+            // Another member whose alarm is active was first.
+            Err(Rejected::Compacted) => {}
+            Err(error) => {
+                log::warn("no space is reclaimed")
+                    .text("step", &name(step))
+                    .text("error", &error)
+                    .emit();
+            }
+        }
+    }
+}
+
+/// Updates the alarm, and saves its revision if that has changed.
+fn update(core: &Core, alarm: &mut QuotaAlarm, file: &Path) -> Option<Space> {
+    let (before, is_retention_given) = (alarm.raised_at(), core.options.live.is_retention_given());
+    let space =
+        alarm.update(&core.store, is_retention_given, |error| drop(core.damage.status(error)));
+    if alarm.raised_at() != before {
+        save(file, alarm.raised_at());
+    }
+    space
+}
+
+fn save(file: &Path, raised_at: Option<Revision>) {
+    let saved = match raised_at {
+        Some(revision) => fs::write(file, format!("{}\n", revision.get())),
+        None => fs::remove_file(file),
+    };
+    if let Err(error) = saved
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        log::warn("failed to record the state of the NOSPACE alarm")
+            .text("path", &file.display())
+            .text("error", &error)
+            .emit();
+    }
+}
+
+fn name(step: Step) -> &'static str {
+    match step {
+        Step::Compact(_) => "compaction",
+        Step::Disarm => "alarm disarm",
+    }
+}
+
+fn log_done(core: &Core, step: Step) {
+    match step {
+        Step::Compact(at) => log::warn("compacted history, because deleted keys filled the quota")
+            .field("revision", &at.get())
+            .emit(),
+        Step::Disarm => log::info("disarmed the NOSPACE alarm: there is space again")
+            .field("used-bytes", &core.store.used_bytes())
+            .field("quota-bytes", &core.store.quota())
+            .emit(),
+    }
+}
