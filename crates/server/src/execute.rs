@@ -9,12 +9,15 @@
 //! *Invariants.*
 //! 1. No request is refused because this member lags: before a refusal it waits for the read index.
 //! 2. No response is from a state that is newer than the last check of its reader's permissions.
+//! 3. A call that streams or waits belongs to the user who began it. Its token is checked once, and
+//!    that user's permissions again whenever users or roles change.
 
 use grpc::Status;
 use node::requests::plan::{self, Entry, Refusal, Request, Standing, Way};
+use node::requests::reclaim::alarm_request;
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest, RequestHeader};
+use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use store::auth::{Need, Right};
 use store::{ApplyError, Response};
 
@@ -89,12 +92,7 @@ impl Api {
     }
 
     async fn raise_no_space(&self) -> Result<Response, Rejected> {
-        let alarm = AlarmRequest {
-            action: AlarmAction::Activate as i32,
-            member_id: self.member.id().get(),
-            alarm: AlarmType::Nospace as i32,
-        };
-        self.propose(InternalRaftRequest { alarm: Some(alarm), ..Default::default() }).await
+        self.propose(alarm_request(AlarmAction::Activate, self.member.id())).await
     }
 
     /// Proposes a request, if its caller may, and waits for its response.
@@ -191,6 +189,41 @@ impl Api {
                 Err(reason)
             }
         }
+    }
+
+    /// Authorizes a call that streams or waits. The returned caller remains the same user after
+    /// the token has expired or become outdated.
+    pub(crate) async fn authorize_long_call(
+        &self,
+        caller: &Caller,
+        request: &dyn Request,
+    ) -> Result<Caller, Rejected> {
+        Ok(caller.admitted_as(self.authorize(caller, request).await?.user))
+    }
+
+    /// Runs `work`, and fails if the caller loses the permission for `request` before it is done.
+    pub(crate) async fn while_permitted<T>(
+        &self,
+        caller: &Caller,
+        request: &dyn Request,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let mut rights = self.rights.clone();
+        let revoked = async {
+            while rights.changed().await.is_ok() {
+                if let Err(reason) = self.authorize(caller, request).await {
+                    return Some(reason);
+                }
+            }
+            None
+        };
+        let result = tokio::select! {
+            biased;
+            result = work => result?,
+            Some(reason) = Box::pin(revoked) => return Err(reason.into()),
+        };
+        Box::pin(self.authorize(caller, request)).await?;
+        Ok(result)
     }
 
     fn judge(

@@ -47,13 +47,25 @@ pub(crate) struct Caller {
     origin: Origin,
     token: Option<HeaderValue>,
     is_by_other_gateway: bool,
+    /// The user of a call in progress, whose credentials have been checked already.
+    admitted_user: Option<Arc<str>>,
 }
 
 impl Caller {
     pub(crate) fn new(origin: Origin, metadata: &HeaderMap) -> Self {
         let is_by_other_gateway = !origin.0.is_own_gateway && metadata.contains_key(BY_GATEWAY);
         let token = metadata.get(TOKEN).or_else(|| metadata.get(header::AUTHORIZATION)).cloned();
-        Self { origin, token, is_by_other_gateway }
+        Self { origin, token, is_by_other_gateway, admitted_user: None }
+    }
+
+    /// This caller as a user whose credentials are not checked again. The name is empty while
+    /// authentication is disabled, and then the credentials are still unchecked.
+    pub(crate) fn admitted_as(&self, user: Arc<str>) -> Self {
+        Self { admitted_user: Some(user).filter(|user| !user.is_empty()), ..self.clone() }
+    }
+
+    pub(super) fn admitted_user(&self) -> Option<&Arc<str>> {
+        self.admitted_user.as_ref()
     }
 
     pub(crate) fn address(&self) -> &RemoteAddress {

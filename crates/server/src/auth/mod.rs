@@ -148,6 +148,9 @@ impl Authenticator {
             let revision = core.store.auth().read(store::auth::Auth::revision);
             AuthInfo { user, revision, is_signed: false }
         };
+        if let Some(user) = caller.admitted_user() {
+            return Some(here(Arc::clone(user)));
+        }
         let Some(token) = caller.token() else {
             let name = caller.certificate().filter(|_| self.takes_certificates);
             return Some(name.map_or_else(AuthInfo::default, |name| here(Arc::clone(name))));

@@ -42,7 +42,7 @@ pub(super) async fn observe(stream: &mut Stream, message: Bytes) -> Result<(), S
     let request: LeaderRequest = wire::decode_streamed(&message)?;
     stream.call.enter(&request, &message).await?;
     let client = Client { api: Arc::clone(&stream.call.api), caller: stream.call.caller.clone() };
-    let mut observer = Observer::new(client, request);
+    let mut observer = Observer::start(client, request).await.map_err(without_inner_code)?;
     drop(message);
     loop {
         let leader = tokio::select! {

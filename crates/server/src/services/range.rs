@@ -176,8 +176,8 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
         api.read_index().await?;
     }
     // The rest is read at the revision of this moment, or at the requested one.
-    api.authorize(&stream.call.caller, &asked).await?;
-    let (mut request, encoding) = (asked.0, stream.output.encoding());
+    let caller = api.authorize_long_call(&stream.call.caller, &asked).await?;
+    let (mut request, encoding) = (asked.0.clone(), stream.output.encoding());
     let limit = if request.limit == 0 { i64::MAX } else { request.limit };
     request.limit = STREAM_ROWS_FIRST.min(limit);
     let (mut sent, mut revision) = (0, None);
@@ -191,6 +191,7 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
         };
         api.metrics.ranged(found.is_ok(), began.elapsed());
         let found = found?;
+        api.authorize(&caller, &asked).await?;
         let bytes = found.response.message_bytes();
         stream.respond(found.response).await?;
         let Some(last_key) = found.continues_after else { return Ok(()) };

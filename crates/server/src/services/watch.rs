@@ -74,10 +74,12 @@ fn refusal(reason: &Rejected) -> String {
     format!("rpc error: code = {code:?} desc = {text}")
 }
 
-/// Whether the client may create a watcher; sends the refusal if not.
+/// Whether the client may create a watcher; sends the refusal if not. As in etcd, each new watcher
+/// needs a valid token, whose user becomes the `owner` of the stream.
 async fn may_create(
     api: &Api,
     call: &mut Call,
+    owner: &mut Caller,
     request: &WatchRequest,
     message: &Bytes,
     session: &mut WatchStream,
@@ -89,14 +91,18 @@ async fn may_create(
         call.leave_with(Ok(()));
         return Ok(true);
     }
-    let judged = api.authorize(&call.caller, &WatchedKeys::of(create)).await;
-    let Err(reason) = judged else {
-        call.leave_with(Ok(()));
-        return Ok(true);
-    };
-    session.refuse(&refusal(&reason));
-    call.leave_with(Err(&reason.into()));
-    Ok(false)
+    match api.authorize_long_call(&call.caller, &WatchedKeys::of(create)).await {
+        Ok(admitted) => {
+            *owner = admitted;
+            call.leave_with(Ok(()));
+            Ok(true)
+        }
+        Err(reason) => {
+            session.refuse(&refusal(&reason));
+            call.leave_with(Err(&reason.into()));
+            Ok(false)
+        }
+    }
 }
 
 /// Ends the watchers whose keys the client may no longer read, and drops their pending responses.
@@ -121,6 +127,8 @@ struct Requests {
     messages: Messages,
     /// The client has not closed its half of the stream.
     is_open: bool,
+    /// Whose permissions the existing watchers depend on.
+    owner: Caller,
     gauge: Gauge,
 }
 
@@ -144,7 +152,7 @@ impl Requests {
             count_broken(&api, status);
             call.received_invalid();
         })?;
-        if may_create(&api, call, &request, &message, session).await? {
+        if may_create(&api, call, &mut self.owner, &request, &message, session).await? {
             session.handle(request);
         }
         self.gauge.set(session.watchers());
@@ -172,7 +180,8 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
     let period = session.progress_interval();
     let mut ticks = interval_at(tokio::time::Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut requests = Requests { messages, is_open: true, gauge: Gauge::new(&api.metrics) };
+    let (owner, gauge) = (stream.call.caller.clone(), Gauge::new(&api.metrics));
+    let mut requests = Requests { messages, is_open: true, owner, gauge };
     let sender = stream.output.sender();
     let mut rights = api.rights.clone();
     let mut checked_at = api.store.auth().changes();
@@ -210,14 +219,13 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
             }
             Next::Rights => {
                 checked_at = api.store.auth().changes();
-                recheck_permissions(&api, &stream.call.caller, &mut session, &mut Vec::new()).await;
+                recheck_permissions(&api, &requests.owner, &mut session, &mut Vec::new()).await;
                 requests.gauge.set(session.watchers());
             }
             Next::Responses(mut responses) => {
                 let changes = api.store.auth().changes();
                 if changes != checked_at {
-                    recheck_permissions(&api, &stream.call.caller, &mut session, &mut responses)
-                        .await;
+                    recheck_permissions(&api, &requests.owner, &mut session, &mut responses).await;
                     checked_at = changes;
                 }
                 send_beside_requests(stream, responses, &mut requests, &mut session).await?;

@@ -19,7 +19,7 @@ pub(crate) async fn campaign(
     client: &Client,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
-    client.api.authorize(&client.caller, &request).await?;
+    let client = &client.admit(&request).await?;
     let CampaignRequest { name, lease: brought, value } = request;
     // Copied, so that the waiter does not hold the request's buffer.
     let name = Bytes::copy_from_slice(&name);

@@ -13,7 +13,7 @@ const EXPIRED: &str = "mutex: session is expired";
 
 /// Waits until the caller holds the lock.
 pub(crate) async fn lock(client: &Client, request: LockRequest) -> Result<LockResponse, Status> {
-    client.api.authorize(&client.caller, &request).await?;
+    let client = &client.admit(&request).await?;
     let lease = lease(client, request.lease).await?;
     let queue = Queue::of(&request.name);
     // The waiter does not hold the request.

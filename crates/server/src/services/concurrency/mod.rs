@@ -28,6 +28,7 @@ mod queue;
 use std::sync::Arc;
 
 use grpc::Status;
+use node::requests::plan::Request;
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::LeaseGrantRequest;
 
@@ -44,6 +45,14 @@ const LEASE_SECONDS: i64 = 60;
 pub(crate) struct Client {
     pub(crate) api: Arc<Api>,
     pub(crate) caller: Caller,
+}
+
+impl Client {
+    /// Authorizes a call that may wait for longer than its token is valid.
+    async fn admit(&self, request: &dyn Request) -> Result<Self, Status> {
+        let caller = self.api.authorize_long_call(&self.caller, request).await?;
+        Ok(Self { api: Arc::clone(&self.api), caller })
+    }
 }
 
 /// An error of the recipe itself.

@@ -56,17 +56,16 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    pub(crate) fn new(client: Client, request: LeaderRequest) -> Self {
-        let queue = Queue::of(&request.name);
-        Self { client, request, queue, state: State::Looking }
+    /// Fails if the client may not read the election.
+    pub(crate) async fn start(client: Client, request: LeaderRequest) -> Result<Self, Status> {
+        let (client, queue) = (client.admit(&request).await?, Queue::of(&request.name));
+        Ok(Self { client, request, queue, state: State::Looking })
     }
 
-    /// Waits for the next event; permissions are checked before and after.
+    /// Waits for the next event, for as long as the client may read the election.
     pub(crate) async fn next(&mut self) -> Result<LeaderResponse, Status> {
-        self.client.api.authorize(&self.client.caller, &self.request).await?;
-        let next = self.find_next().await?;
-        self.client.api.authorize(&self.client.caller, &self.request).await?;
-        Ok(next)
+        let (Client { api, caller }, request) = (self.client.clone(), self.request.clone());
+        api.while_permitted(&caller, &request, self.find_next()).await
     }
 
     async fn find_next(&mut self) -> Result<LeaderResponse, Status> {

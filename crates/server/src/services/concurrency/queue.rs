@@ -9,7 +9,7 @@ use base::WatchId;
 use bytes::Bytes;
 use grpc::Status;
 use node::requests::Rejected;
-use node::requests::plan::line_of;
+use node::requests::plan::{WatchedKeys, line_of};
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
@@ -235,8 +235,9 @@ impl OwnKey {
             }
             Ok::<_, Status>(())
         };
+        let keys = WatchedKeys { key: &self.queue.prefix, range_end: &self.queue.end };
         tokio::select! {
-            gone = all_gone => gone?,
+            gone = client.api.while_permitted(&client.caller, &keys, all_gone) => gone?,
             _ = phase.wait_for(|phase| *phase == Phase::Stopping) => {
                 return Err(Rejected::Stopped.into());
             }

@@ -1,0 +1,88 @@
+package compat
+
+import (
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	epb "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+
+	"quorate/compat/harness"
+)
+
+// longCalls are the calls of ann that stream or wait, on a member whose signed tokens become outdated
+// with every change of users or roles. Root holds the lock "s/lock" and leads the election "s/election".
+type longCalls struct {
+	*C
+	watch       *W
+	leaders     chan *epb.LeaderResponse
+	observerEnd chan error
+	waiter      chan said
+}
+
+func startLongCalls(t *testing.T, kind harness.Kind) *longCalls {
+	options, _, _ := signing(t, "HS256")
+	c := &longCalls{C: caller(t, harness.Launch(t, kind, "--bcrypt-cost=4", "--auth-token="+options))}
+	c.Guarded("role grant r rw s/ s0")
+	c.As("root", func() {
+		c.grants(1, 2)
+		c.Said("lock", c.lock(c.Ctx, "s/lock", 1))
+		c.Said("campaign", c.campaign(c.Ctx, "s/election", 1, "first"))
+	})
+	c.As("ann", func() {
+		c.watch = c.Watch(&pb.WatchCreateRequest{Key: b("s/key")})
+		c.leaders, c.observerEnd = c.observer(c.Ctx, "s/election")
+		c.observed(c.leaders)
+		c.waiter = c.lock(c.Ctx, "s/lock", 2)
+		c.Present("s/lock/2", true)
+	})
+	return c
+}
+
+// TestLongCallsOutliveTheirToken changes another role: streams go on, as in etcd. A waiting lock is
+// granted too, where etcd fails it for its outdated token.
+func TestLongCallsOutliveTheirToken(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
+		t.Run(kind.String(), func(t *testing.T) {
+			t.Parallel()
+			c := startLongCalls(t, kind)
+			c.As("root", func() { c.Prepare("role add other") })
+			c.As("root", func() {
+				c.Put("s/key", "after")
+				c.Said("campaign", c.campaign(c.Ctx, "s/election", 1, "second"))
+				c.unlock("s/lock/1")
+			})
+			if response := c.watch.Next(); response.Canceled || len(response.Events) != 1 {
+				t.Errorf("the watch received %v", response)
+			}
+			select {
+			case leader := <-c.leaders:
+				if string(leader.Kv.Value) != "second" {
+					t.Errorf("the observer received %v", leader)
+				}
+			case err := <-c.observerEnd:
+				t.Errorf("the observer ended: %v", err)
+			}
+			if result := <-c.waiter; kind == harness.Ours && result.err != nil {
+				t.Errorf("the lock: %v", result.err)
+			}
+		})
+	}
+}
+
+// TestLongCallsEndWithThePermission takes ann's role away: her calls end without any further event.
+func TestLongCallsEndWithThePermission(t *testing.T) {
+	t.Parallel()
+	c := startLongCalls(t, harness.Ours)
+	c.As("root", func() { c.Prepare("user revoke ann r") })
+	for name, reason := range map[string]string{
+		"watch":    c.watch.Next().CancelReason,
+		"observer": harness.Error(<-c.observerEnd),
+		"lock":     harness.Error((<-c.waiter).err),
+	} {
+		if !strings.Contains(reason, "etcdserver: permission denied") {
+			t.Errorf("the %s ended with %q", name, reason)
+		}
+	}
+}
