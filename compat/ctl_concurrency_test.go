@@ -333,7 +333,7 @@ func mirrorRestarts(t *testing.T, ours []string, source, dest *harness.Member, a
 	}
 	_, err := b.Put(t.Context(), "m/stale", "left by an earlier mirror")
 	must(err)
-	args := []string{"make-mirror", dest.Endpoint(), "--prefix", "a/", "--dest-prefix", "m/"}
+	args := []string{"make-mirror", dest.Endpoint(), "--prefix", "a/", "--dest-prefix", "m/", "--prune"}
 	// What shares no key with the source is somebody's data.
 	refused := startTool(t, ours, source, args...)
 	<-refused.ended

@@ -25,7 +25,7 @@ func TestCtlMirrorSides(t *testing.T) {
 			mustPut(t, a, "a/0", fmt.Sprint(i))
 		}
 		mirrorItself(t, ours, source, a)
-		mirrorForeign(t, ours, source, dest, b)
+		mirrorForeign(t, ours, source, dest, a, b)
 		mirrorAnew(t, ours, source, dest, a, b)
 	})
 }
@@ -50,22 +50,55 @@ func mirrorItself(t *testing.T, ours []string, source *harness.Member, a *client
 	}
 }
 
-func mirrorForeign(t *testing.T, ours []string, source, dest *harness.Member, b *clientv3.Client) {
+func mirrorForeign(t *testing.T, ours []string, source, dest *harness.Member, a, b *clientv3.Client) {
 	for _, key := range []string{"m/0", "m/x", "m/y"} {
 		mustPut(t, b, key, "own")
 	}
-	refused := startTool(t, ours, source, "make-mirror", dest.Endpoint(), "--prefix", "a/", "--dest-prefix", "m/")
+	args := []string{"make-mirror", dest.Endpoint(), "--prefix", "a/", "--dest-prefix", "m/"}
+	refused := startTool(t, ours, source, append(args, "--prune")...)
 	code, said := refused.wait()
 	if code != 1 || !strings.Contains(said, "would remove 2 of them, and only 1 are the source's") || count(b, "m/") != 3 {
 		t.Errorf("a destination with one common key: exit %d, %d keys, %s", code, count(b, "m/"), said)
 	}
-	if _, err := b.Delete(t.Context(), "m/y"); err != nil {
+	// Without the flag nothing is refused and nothing is removed, as with etcdctl.
+	mirror := startTool(t, ours, source, args...)
+	mustPut(t, a, "a/copied", "after the copy or within it")
+	eventually(t, "the copy", func() bool { return count(b, "m/copied") == 1 })
+	if _, err := a.Delete(t.Context(), "a/copied"); err != nil {
 		t.Fatal(err)
+	}
+	eventually(t, "the replay of a deletion", func() bool { return count(b, "m/copied") == 0 })
+	mirror.kill()
+	if n, said := count(b, "m/"), mirror.stderr.String(); n != 12 || !strings.Contains(said, "--prune would remove") {
+		t.Errorf("%d keys, not the source's 10 and the destination's 2: %s", n, said)
+	}
+}
+
+// TestCtlMirrorEqualIDs mirrors between two clusters that were created with the same flags.
+func TestCtlMirrorEqualIDs(t *testing.T) {
+	t.Parallel()
+	tools, _ := ctlTools(t)
+	const peer = "http://127.0.0.1:9"
+	var members [2]*harness.Member
+	for i := range members {
+		members[i] = harness.Launch(t, harness.Ours, "--name=twin", "--initial-cluster-token=twins",
+			"--initial-advertise-peer-urls="+peer, "--initial-cluster=twin="+peer)
+	}
+	source, dest := members[0].Client(), members[1].Client()
+	defer source.Close()
+	defer dest.Close()
+	mustPut(t, source, "key", "value")
+	startTool(t, tools["quorate ctl"], members[0], "make-mirror", members[1].Endpoint())
+	eventually(t, "the copy", func() bool { return count(dest, "key") == 1 })
+	one, errOne := members[0].Status()
+	other, errOther := members[1].Status()
+	if errOne != nil || errOther != nil || one.Header.ClusterId != other.Header.ClusterId {
+		t.Errorf("the clusters must have one id: %v %v %v %v", one, errOne, other, errOther)
 	}
 }
 
 func mirrorAnew(t *testing.T, ours []string, source, dest *harness.Member, a, b *clientv3.Client) {
-	mirror := startTool(t, ours, source, "make-mirror", dest.Endpoint(), "--prefix", "a/", "--dest-prefix", "m/")
+	mirror := startTool(t, ours, source, "make-mirror", dest.Endpoint(), "--prefix", "a/", "--dest-prefix", "m/", "--prune")
 	replay := startTool(t, ours, source, "make-mirror", dest.Endpoint(), "--prefix", "a/", "--dest-prefix", "r/", "--rev", "2")
 	equal := func(prefix string) func() bool {
 		return func() bool {

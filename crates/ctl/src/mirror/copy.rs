@@ -6,10 +6,10 @@
 //!               =  +  -  ~     only what differs is written
 //! ```
 //!
-//! *Invariants.* A first copy removes no more keys than the two were seen to have in common: where
-//! it would, the destination is no mirror of the source, but somebody's data. One page of each
-//! side is held. How many keys a page has follows from the sizes in the page before; where values
-//! become large all at once, a page is larger than [`PAGE_BYTES`] until the next one.
+//! *Invariants.* Keys are removed only with `--prune`. A first copy then removes no more keys than
+//! the two sides have in common: otherwise the destination is probably the wrong one. One page of
+//! each side is held. How many keys a page has follows from the sizes in the page before; where
+//! values become large all at once, a page is larger than [`PAGE_BYTES`] until the next one.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -56,19 +56,22 @@ pub(super) async fn copy(
         }
         Err(error) => return Err(Interrupt::of(DESTINATION, error)),
     }
-    if !mirror.is_known.get() && !ours.page.is_empty() {
+    if mirror.prunes && !mirror.is_known.get() && !ours.page.is_empty() {
         refuse_foreign(mirror, source, destination, revision).await?;
     }
     mirror.is_known.set(true);
-    let removed = equalize(mirror, theirs, ours).await?;
-    if removed > 0 {
-        let removed = removed.to_string();
-        log("removed keys that the source no longer has", &[("keys", &removed)]);
+    let extra = equalize(mirror, theirs, ours).await?;
+    if extra > 0 {
+        let message = match mirror.prunes {
+            true => "removed keys that the source no longer has",
+            false => "kept keys that the source does not have; --prune would remove them",
+        };
+        log(message, &[("keys", &extra.to_string())]);
     }
     Ok(revision)
 }
 
-/// Writes what differs, and returns how many keys were removed.
+/// Writes what differs, and returns how many keys only the destination had.
 async fn equalize(
     mirror: &Mirror,
     mut theirs: Pages<'_>,
@@ -77,7 +80,7 @@ async fn equalize(
     let from = |error| Interrupt::of(SOURCE, error);
     let to = |error| Interrupt::of(DESTINATION, error);
     let mut batch = Batch::new(mirror, ours.client);
-    let mut removed = 0;
+    let mut extra = 0;
     loop {
         let pair = theirs.peek().await.map_err(from)?;
         let found = ours.peek().await.map_err(to)?;
@@ -87,8 +90,10 @@ async fn equalize(
             (key, Some(found)) if key.as_ref().is_none_or(|key| *key > found.key) => {
                 let stale = found.key.clone();
                 ours.pop();
-                removed += 1;
-                batch.add(delete(stale), 0).await.map_err(to)?;
+                extra += 1;
+                if mirror.prunes {
+                    batch.add(delete(stale), 0).await.map_err(to)?;
+                }
             }
             (Some(key), found) => {
                 let held = found.filter(|found| found.key == key).map(|found| &found.value);
@@ -109,7 +114,7 @@ async fn equalize(
         }
     }
     batch.flush().await.map_err(to)?;
-    Ok(removed)
+    Ok(extra)
 }
 
 /// Fails when a copy would remove more keys than it would retain. Looked at before the first copy

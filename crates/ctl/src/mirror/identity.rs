@@ -35,13 +35,10 @@ pub(super) async fn look(
     destination: &Client,
 ) -> Result<(), Interrupt> {
     let now = of_source(mirror, source).await.map_err(|error| Interrupt::of(SOURCE, error))?;
-    if mirror.map.overlaps() {
-        let found = cluster_id(destination).await;
-        if found.map_err(|error| Interrupt::of(DESTINATION, error))? == now.cluster_id {
-            let reason = "the destination is the source itself, and what is mirrored would be \
-                          mirrored again: give --dest-prefix";
-            return Err(Interrupt::End(Failure::new(failure::BAD_ARGS, reason)));
-        }
+    if mirror.map.overlaps() && is_source_itself(mirror, now, source, destination).await? {
+        let reason = "the destination is the source itself, and what is mirrored would be \
+                      mirrored again: give --dest-prefix";
+        return Err(Interrupt::End(Failure::new(failure::BAD_ARGS, reason)));
     }
     if mirror.source_seen.get().is_some_and(|before| !before.leads_to(now)) {
         if !mirror.copies {
@@ -57,6 +54,26 @@ pub(super) async fn look(
     Ok(())
 }
 
+/// Clusters that were created with the same flags have the same ID. Those are told apart by their
+/// revisions: one cluster shows the destination a revision between two that the source has seen.
+async fn is_source_itself(
+    mirror: &Mirror,
+    before: Seen,
+    source: &Client,
+    destination: &Client,
+) -> Result<bool, Interrupt> {
+    if mirror.are_distinct.get() {
+        return Ok(false);
+    }
+    let found = of_destination(destination).await;
+    let found = found.map_err(|error| Interrupt::of(DESTINATION, error))?;
+    let after = of_source(mirror, source).await.map_err(|error| Interrupt::of(SOURCE, error))?;
+    let is_same = before.leads_to(found) && found.leads_to(after);
+    // Later the revisions may agree by chance.
+    mirror.are_distinct.set(!is_same && found.cluster_id == before.cluster_id);
+    Ok(is_same)
+}
+
 /// Reads a key of what is mirrored, whether or not it is there: who may watch may do that.
 async fn of_source(mirror: &Mirror, source: &Client) -> Result<Seen, RequestError> {
     let (key, _) = mirror.map.source();
@@ -67,13 +84,16 @@ async fn of_source(mirror: &Mirror, source: &Client) -> Result<Seen, RequestErro
     Ok(Seen { cluster_id: header.cluster_id, revision: header.revision })
 }
 
-/// Sends a transaction that does nothing, for which nobody lacks a permission: who mirrors may
-/// be allowed to write alone.
-async fn cluster_id(destination: &Client) -> Result<u64, RequestError> {
-    let request = pb::TxnRequest::default();
+/// Sends a transaction that does nothing and needs no permission, because the user may be allowed
+/// only to write. The empty transaction inside it sends it through the log, so that its revision
+/// is current.
+async fn of_destination(destination: &Client) -> Result<Seen, RequestError> {
+    let nothing = pb::request_op::Request::RequestTxn(pb::TxnRequest::default());
+    let success = vec![pb::RequestOp { request: Some(nothing) }];
+    let request = pb::TxnRequest { success, ..Default::default() };
     let response = destination.send_repeatable(&rpc::kv::TXN, &request);
-    let response = bounded(REQUEST_TIME_MAX, response).await?;
-    Ok(response.header.unwrap_or_default().cluster_id)
+    let header = bounded(REQUEST_TIME_MAX, response).await?.header.unwrap_or_default();
+    Ok(Seen { cluster_id: header.cluster_id, revision: header.revision })
 }
 
 #[cfg(test)]

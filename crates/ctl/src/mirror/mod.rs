@@ -9,9 +9,9 @@
 //! ```
 //!
 //! *Invariants.* Every change of the source after the copy reaches the destination, in order, and
-//! again if it is not known whether it did. A copy removes what the source no longer has, so that
-//! deletions survive restarts and compactions; it removes nothing outside the range that the
-//! mirror alone maps to, see [`Map::owns_destination`].
+//! again if it is not known whether it did. Only with `--prune` does a copy remove what the source
+//! does not have, and then nothing outside the range that the mirror alone maps to, see
+//! [`Map::owns_destination`].
 //!
 //! *Absent.* Leases: a mirrored key has none, as with etcdctl.
 //!
@@ -33,7 +33,7 @@ use std::time::Duration;
 use base::go;
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome};
-use cli::flag::{Flag, Kind};
+use cli::flag::{Flag, HIDDEN, Kind};
 use proto::etcdserverpb as pb;
 use tonic::Code;
 
@@ -103,6 +103,7 @@ pub(crate) static MAKE_MIRROR: Command = Command {
             "Destination password for authentication (if this option is used, --user option \
              shouldn't include password)",
         ),
+        Flag::bool("prune", HIDDEN),
     ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
@@ -125,6 +126,13 @@ async fn run(call: &mut Call) -> Outcome {
     }
     let revision = values.int("rev");
     let map = Map::new(values.text("prefix"), given, values.bool("no-dest-prefix"), revision);
+    let prunes = values.bool("prune");
+    if prunes && (revision > 1 || !map.owns_destination()) {
+        return Err(bad_args(
+            "`--prune` needs a complete copy into a range of its own: leave out `--rev` and \
+             `--no-dest-prefix`",
+        ));
+    }
     let mirror = Mirror {
         destination: destination.settings(&source),
         source,
@@ -135,6 +143,8 @@ async fn run(call: &mut Call) -> Outcome {
             _ => usize::MAX,
         },
         copies: revision <= 1,
+        prunes,
+        are_distinct: Cell::new(false),
         begun: Cell::new(false),
         is_known: Cell::new(false),
         source_seen: Cell::new(None),
@@ -206,6 +216,10 @@ struct Mirror {
     operations_max: usize,
     /// Whether a copy may be made: not if the user named a revision to begin at.
     copies: bool,
+    /// Whether a copy removes the keys that the source does not have.
+    prunes: bool,
+    /// Whether the revisions of both sides have shown that they are different clusters.
+    are_distinct: Cell<bool>,
     /// Whether both sides have been connected to.
     begun: Cell<bool>,
     /// Whether the destination's range is known to be this mirror's.
