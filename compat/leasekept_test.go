@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -250,5 +251,26 @@ func longestPause(ctx context.Context, client *clientv3.Client, end <-chan time.
 			worst, last = max(worst, time.Since(last)), time.Now()
 		}
 		cancel()
+	}
+}
+
+// TestLeaseAtThawedLeader freezes the leader for longer than the TTL of a lease, which a client renews
+// through the others. A request that waited at the frozen member must not find the lease expired.
+func TestLeaseAtThawedLeader(t *testing.T) {
+	t.Parallel()
+	const ttl = 10 // seconds
+	c := harness.LaunchCluster(t, false, mix("QQQ").kinds())
+	leader := c.WaitLeader()
+	asking, renewing := caller(t, leader), c.ClientOf(c.Others(leader)...)
+	asking.Grant(7, ttl)
+	asking.Must(syscall.Kill(leader.Pid(), syscall.SIGSTOP))
+	thaw := time.AfterFunc((ttl+1)*time.Second, func() { _ = syscall.Kill(leader.Pid(), syscall.SIGCONT) })
+	defer thaw.Stop()
+	c.WaitLeader(c.Others(leader)...)
+	_, err := renewing.KeepAlive(t.Context(), 7)
+	asking.Must(err)
+	response, err := asking.Lease.LeaseTimeToLive(asking.Ctx, &pb.LeaseTimeToLiveRequest{ID: 7})
+	if err != nil || response.TTL <= 0 {
+		t.Errorf("the thawed leader answers %v, %v", response, err)
 	}
 }

@@ -125,6 +125,23 @@ async fn wait(until: Instant, register: impl FnOnce(Waiter) -> bool) -> Result<(
     tokio::time::timeout_at(until, called).await.map(drop).map_err(|_| Rejected::Timeout)
 }
 
+/// The time to live of a lease at this member's own lessor. Before it reports that the time is
+/// over, it makes sure that it still leads: its process may have been frozen during an election.
+pub(crate) async fn time_to_live_here(
+    core: &Core,
+    request: &LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse, Rejected> {
+    let response = lease::time_to_live(core.store.lessor(), request, core.now())?;
+    let is_over = response.ttl <= 0 && response.granted_ttl > 0;
+    if is_over {
+        let _current = core.read_index().await;
+        if !core.member.is_leader() {
+            return Err(Rejected::LeaderChanged);
+        }
+    }
+    Ok(response)
+}
+
 /// The time to live of a lease, from this member or from the leader.
 pub(crate) async fn time_to_live(
     core: &Core,
@@ -132,7 +149,10 @@ pub(crate) async fn time_to_live(
 ) -> Result<LeaseTimeToLiveResponse, Rejected> {
     if core.member.is_leader() && confirm_leadership(core).await {
         wait_applied(core).await?;
-        return lease::time_to_live(core.store.lessor(), request, core.now());
+        match time_to_live_here(core, request).await {
+            Err(Rejected::LeaderChanged) if !core.member.is_leader() => {}
+            answer => return answer,
+        }
     }
     let (client, id) = (client(core)?, LeaseId(request.id));
     let until = Instant::now() + core.options.request_timeout;

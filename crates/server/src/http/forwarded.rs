@@ -113,7 +113,7 @@ async fn time_to_live(api: &Api, body: Bytes) -> PlainResponse {
     if let Err(late) = catch_up(api).await {
         return late;
     }
-    match lease::time_to_live(api.store.lessor(), &body, api.now()) {
+    match leases::time_to_live_here(api, &body).await {
         Ok(remaining) if remaining.ttl == lease::NO_LEASE_TTL && remaining.granted_ttl == 0 => {
             no_lease()
         }
