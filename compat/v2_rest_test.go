@@ -324,12 +324,22 @@ func TestV2Mixed(t *testing.T) {
 	}
 }
 
-// TestV2UnusedKeepsTheWayBack enables the v2 API and only reads from it: etcd still opens the directory.
+// TestV2UnusedKeepsTheWayBack enables the v2 API, and sends only reads and writes that cannot succeed:
+// etcd still opens the directory.
 func TestV2UnusedKeepsTheWayBack(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, "--enable-v2")
 	if got := (v2Call{method: "GET", path: "/v2/keys/"}).answer(m.ClientURL()); !strings.HasPrefix(got, "200") {
 		t.Errorf("a read: %s", got)
+	}
+	for _, write := range []v2Call{
+		{method: "DELETE", path: "/v2/keys/missing"},
+		{method: "PUT", path: "/v2/keys/missing", form: "value=1&prevExist=true"},
+		{method: "PUT", path: "/v2/keys/missing", form: "value=1&prevValue=0"},
+	} {
+		if got := write.answer(m.ClientURL()); !strings.HasPrefix(got, "404") {
+			t.Errorf("%v: %s", write, got)
+		}
 	}
 	harness.MustStop(t, m)
 	m.Kind, m.Flags = harness.Real, nil
