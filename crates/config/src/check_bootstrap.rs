@@ -76,6 +76,20 @@ mod tests {
     }
 
     #[test]
+    fn a_leftover_discovery_variable_yields_to_another_way() {
+        let url = |word: &str| {
+            let variables = [("ETCD_DISCOVERY".to_owned(), "http://a:1/b".to_owned())];
+            match from_command_line(&[word.to_owned()], &variables) {
+                Ok(Outcome::Serve(config, _)) => config.discovery_url,
+                _ => panic!("{word} must start"),
+            }
+        };
+        assert_eq!(url("--initial-cluster=a=http://127.0.0.1:1"), "");
+        assert_eq!(url("--discovery-srv=x.org"), "");
+        assert_eq!(url("--name=a"), "http://a:1/b");
+    }
+
+    #[test]
     fn ways_to_find_members_exclude_each_other() {
         let multiple = "multiple discovery or bootstrap flags are set. Choose one of \
                         \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"";

@@ -93,8 +93,14 @@ pub fn from_command_line(
         config.config_file.clone_from(path);
     }
     let read = if config.config_file.is_empty() {
+        let has_discovery_flag = !config.discovery_url.is_empty();
         read_environment(&mut config, environment, &mut notices)
-            .map(|()| finish_flags(&mut config, &mut notices))
+            .map(|()| {
+                finish_flags(&mut config, &mut notices);
+                if !has_discovery_flag {
+                    drop_leftover_discovery(&mut config, &mut notices);
+                }
+            })
             .and_then(|()| check(&config))
             .map(|()| config)
     } else {
@@ -113,9 +119,23 @@ fn from_file(given: &Config, notices: &mut Vec<Notice>) -> Result<Config, Refusa
     // They have no key, and etcd takes them from the command line all the same.
     config.raft_read_timeout = given.raft_read_timeout.max(RAFT_TIMEOUT);
     config.raft_write_timeout = given.raft_write_timeout.max(RAFT_TIMEOUT);
+    drop_leftover_discovery(&mut config, notices);
     check(&config)?;
     notices.insert(0, Notice::Loaded { path: given.config_file.clone() });
     Ok(config)
+}
+
+/// Ignores a discovery URL from a variable or a file if the members are named in another way too.
+/// etcd 3.7 does not read it there, so such a configuration starts.
+fn drop_leftover_discovery(config: &mut Config, notices: &mut Vec<Notice>) {
+    let has_other_way = !config.initial_cluster.is_empty()
+        || !config.discovery_srv.is_empty()
+        || !config.discovery.endpoints.is_empty();
+    if has_other_way && !std::mem::take(&mut config.discovery_url).is_empty() {
+        let line = "ignored the setting `discovery`, because another setting names the members: \
+                    remove it";
+        notices.push(Notice::Warning(line.to_owned()));
+    }
 }
 
 /// What follows from which flags were given.
