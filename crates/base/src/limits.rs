@@ -13,6 +13,10 @@ pub const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 /// The quota that `--quota-backend-bytes=0` stands for.
 pub const QUOTA_DEFAULT_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 
+/// The major and minor version of the oldest etcd that can share a cluster with Quorate. Older
+/// releases crash on its log entries.
+pub const PEER_VERSION_MIN: (u64, u64) = (3, 5);
+
 /// The longest lease, in seconds.
 pub const LEASE_TTL_MAX_SECONDS: i64 = 9_000_000_000;
 
@@ -42,10 +46,6 @@ pub const SCRUB_BYTES_PER_SECOND_MAX: u64 = 4 << 20;
 
 /// The longest pause between two reads: a small database is read more often than once in that time.
 pub const SCRUB_PAUSE_MAX: Duration = Duration::from_secs(5);
-
-/// Bytes of pages that may be retained for a snapshot, and for no earlier state, while it is sent
-/// to a client: beyond them it is ended.
-pub const SNAPSHOT_PINNED_BYTES_MAX: u64 = 1 << 30;
 
 /// Snapshots on their way to clients at once; more wait.
 pub const SNAPSHOTS_SERVED_MAX: usize = 8;

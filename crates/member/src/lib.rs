@@ -63,6 +63,10 @@ use waiters::{Gone, Waiters};
 /// Major and minor of the etcd version that this server announces.
 const SERVER_VERSION: (u64, u64) = base::etcd::LINE;
 
+/// How long a change of the members is waited for if the client sets no earlier deadline. etcd
+/// does not apply the request timeout to it.
+const CONF_CHANGE_WAIT_MAX: Duration = Duration::from_secs(600);
+
 /// What is added to the election timeout for reaching another member.
 const DIAL_EXTRA: Duration = peer::limits::DIAL_TIMEOUT_EXTRA;
 
@@ -460,7 +464,7 @@ impl Member {
         let begun = Instant::now();
         let waiting = self.0.links.conf_changes.wait(id.get());
         self.send(Input::ProposeConfChange { id, change })?;
-        match tokio::time::timeout(self.0.request_timeout, waiting).await {
+        match tokio::time::timeout(CONF_CHANGE_WAIT_MAX, waiting).await {
             Ok(Ok(result)) => result,
             Ok(Err(Gone)) => Err(Rejected::Stopped),
             Err(_) => Err(self.timeout(begun)),

@@ -7,6 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use base::etcd;
+use base::limits::PEER_VERSION_MIN;
 
 /// A semantic version, without what stands behind its third number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -32,8 +33,8 @@ impl Version {
     /// The lowest version of a cluster, which it has until the versions of all members are known.
     pub const MIN_CLUSTER: Self = Self::new(3, 0, 0);
 
-    /// The oldest release that we exchange messages with. Older ones crash on our log entries.
-    pub const OLDEST_PEER: Self = Self::new(3, 5, 0);
+    /// The oldest release that we exchange messages with.
+    pub const OLDEST_PEER: Self = Self::new(PEER_VERSION_MIN.0, PEER_VERSION_MIN.1, 0);
 
     /// A version by its numbers.
     pub const fn new(major: u64, minor: u64, patch: u64) -> Self {

@@ -47,8 +47,8 @@ use crate::{
     startup,
 };
 
-/// How long open requests have at the end.
-const DRAIN_MAX: Duration = Duration::from_secs(1);
+/// How long a member whose start has failed may take to close its files.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
 
 /// Polls without a leader after which streams that want one are ended.
 const LEADERLESS_POLLS: u32 = 3;
@@ -261,7 +261,7 @@ impl Prepared {
             && let Err(reason) = corruption::check_before_serving(&core).await
         {
             // Closes the files, for a program that goes on after a failed start.
-            let _timed_out = tokio::time::timeout(DRAIN_MAX, member.stop()).await;
+            let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
             return Err(reason);
         }
         if self.is_initialized {
@@ -396,8 +396,9 @@ impl Running {
 /// Transfers leadership, ends streams, waits for requests, closes the member's files.
 async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>, member: &Member) {
     phase.send_replace(Phase::Stopping);
-    // Nothing is ever sent: the channel closes with the last connection.
-    let drained = tokio::time::timeout(DRAIN_MAX, all_closed.recv());
+    // Nothing is ever sent: the channel closes with the last connection. Open requests get as long
+    // as in etcd.
+    let drained = tokio::time::timeout(member.request_timeout(), all_closed.recv());
     // At the same time, so that the cluster need not wait for this member's clients.
     let (drained, ()) = tokio::join!(drained, member.hand_over());
     if drained.is_err() {

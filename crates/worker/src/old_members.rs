@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 
+use base::limits::PEER_VERSION_MIN;
 use base::{LogIndex, MemberId};
 use proto::raftpb::Snapshot;
 use storage::wal::Locked;
@@ -24,9 +25,6 @@ use store::{Member, Store, Version};
 use crate::install::ReceivedError;
 use crate::old::{FIRST_WITHOUT, V2Source};
 
-/// The oldest release of etcd that can apply the entries of this member.
-const OLDEST_PEER: (u64, u64) = (3, 5);
-
 /// Every release sets this cluster version while the version of some member is unknown.
 const UNDECIDED: (u64, u64) = (3, 0);
 
@@ -34,7 +32,7 @@ const UNDECIDED: (u64, u64) = (3, 0);
 pub(crate) struct OldMembers {
     /// The members as of the last entry that the database has.
     pub(crate) applied: Membership,
-    /// The other members, if some of them may run an etcd before [`OLDEST_PEER`].
+    /// The other members, if some of them may run an etcd before [`PEER_VERSION_MIN`].
     pub(crate) unconfirmed: Vec<Member>,
 }
 
@@ -76,7 +74,7 @@ impl OldMembers {
         // A change after the commit index may or may not take effect, so both outcomes count.
         let (committed, last) = (members_at(commit), members_at(u64::MAX));
         let mut others = BTreeMap::new();
-        if stored.max(last.version().map(Version::pair)) < Some(OLDEST_PEER) {
+        if stored.max(last.version().map(Version::pair)) < Some(PEER_VERSION_MIN) {
             let all = committed.members().chain(last.members());
             others.extend(all.map(|member| (member.id, member.clone())));
             others.remove(&own);

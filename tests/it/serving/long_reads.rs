@@ -432,3 +432,19 @@ async fn a_json_list_survives_a_compaction_or_names_the_cause() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_list_that_is_being_read_outlasts_the_start_of_a_stop() {
+    let directory = tempfile::tempdir().unwrap();
+    // Open requests get the request timeout, which grows with this.
+    let config = server::Config { election_timeout_ms: 30_000, ..super::config(directory.path()) };
+    let handle = server::Server::start(config).unwrap();
+    handle.wait_ready(super::PATIENCE).unwrap();
+    let client = Client::connect(&handle.client_addresses()[0]).await;
+    let rows = fill(&client, 100, 20_000, 1).await;
+    let paused = client.begin("Range", "identity", &all()).await;
+    let stopping = tokio::task::spawn_blocking(move || handle.stop());
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(paused.finish::<RangeResponse>().await.unwrap().kvs.len(), rows.len());
+    assert_eq!(stopping.await.unwrap(), Ok(()));
+}

@@ -9,6 +9,7 @@
 //! *Contract.* `server/etcdserver/version` and `convertToClusterVersion` of
 //! `server/etcdserver/cluster_util.go` of etcd v3.7.
 
+use base::limits::PEER_VERSION_MIN;
 use store::{Downgrade, Version};
 use thiserror::Error;
 
@@ -16,10 +17,6 @@ use super::error::Rejected;
 
 /// The version of a cluster until those of all members are known.
 const LOWEST: (u64, u64) = (3, 0);
-
-/// The lowest target of a downgrade. etcd 3.4 cannot share a cluster with this member, and members
-/// of 3.5 exit when they apply a downgrade to it.
-const TARGET_MIN: (u64, u64) = (3, 5);
 
 /// The operator wants a version that the members cannot go to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -47,7 +44,7 @@ pub fn check_downgrade(
     target: &Version,
 ) -> Result<(), Rejected> {
     let cluster = cluster.ok_or(Rejected::ClusterVersionUnavailable)?;
-    if !is_one_below(cluster.pair(), target.pair()) || target.pair() < TARGET_MIN {
+    if !is_one_below(cluster.pair(), target.pair()) || target.pair() < PEER_VERSION_MIN {
         return Err(Rejected::InvalidDowngradeTargetVersion);
     }
     if under_way.enabled {

@@ -27,12 +27,6 @@ impl Image {
         self.view.size_bytes()
     }
 
-    /// Bytes of pages that are retained for this state, as of the last commit: those that no later
-    /// state has, and no earlier one that is being read.
-    pub fn pinned_bytes(&self) -> u64 {
-        self.view.pager().retained_bytes(self.view.meta().txid)
-    }
-
     /// Never: there are always two meta pages.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

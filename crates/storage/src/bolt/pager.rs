@@ -328,13 +328,8 @@ impl Pager {
         }
     }
 
-    /// Bytes of pages that are retained for this state.
-    pub(super) fn retained_bytes(&self, txid: Txid) -> u64 {
-        self.pins.lock().get(&txid).map_or(0, |pin| pin.retained) * self.page_size as u64
-    }
-
-    /// The same for all states together.
-    pub(super) fn all_retained_bytes(&self) -> u64 {
+    /// Bytes of pages that are retained for all live states together.
+    pub(super) fn retained_bytes(&self) -> u64 {
         self.pins.lock().values().map(|pin| pin.retained).sum::<u64>() * self.page_size as u64
     }
 

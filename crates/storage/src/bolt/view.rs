@@ -130,7 +130,7 @@ impl View {
 
     /// Bytes of pages that are retained for views of earlier states alone, as of the last commit.
     pub fn pinned_bytes(&self) -> u64 {
-        self.0.pager.all_retained_bytes()
+        self.0.pager.retained_bytes()
     }
 
     /// Asks for the free pages to be returned to the file system: the owner of the database does

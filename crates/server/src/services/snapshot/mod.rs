@@ -7,17 +7,15 @@
 //! *Invariants.*
 //! 1. Three pieces of the image are in memory, beside what waits for the connection.
 //! 2. A snapshot pins the pages of its state until the last of them is read. It is aborted when its
-//!    receiver does not accept a piece within [`Bounds::stall`], and when the pages that are pinned
-//!    for it, and for no earlier state, are more than [`Bounds::pinned_bytes`].
+//!    receiver does not accept a piece within [`STALL_MAX`].
 //! 3. At most [`base::limits::SNAPSHOTS_SERVED_MAX`] run at once; others wait for their turn, and
 //!    pin nothing. While one waits, a receiver that has stopped reading is aborted early.
 
 mod producer;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::limits::SNAPSHOT_PINNED_BYTES_MAX;
 use bytes::Bytes;
 use grpc::{Status, wire};
 use node::requests::Code;
@@ -37,22 +35,8 @@ const PIECES_MAX: usize = 1;
 /// The memory that one takes: three pieces of 1 MiB, and what waits for the connection.
 const MEMORY_BYTES: usize = 4 << 20;
 
-/// Bounds on the cost of a snapshot for others.
-#[derive(Clone, Copy)]
-struct Bounds {
-    /// How long the receiver may take to accept a piece.
-    stall: Duration,
-    /// How often the pinned pages are checked meanwhile.
-    check: Duration,
-    /// The most bytes of pinned pages.
-    pinned_bytes: u64,
-}
-
-const BOUNDS: Bounds = Bounds {
-    stall: Duration::from_secs(120),
-    check: Duration::from_secs(1),
-    pinned_bytes: SNAPSHOT_PINNED_BYTES_MAX,
-};
+/// How long the receiver may take to accept a piece.
+const STALL_MAX: Duration = Duration::from_secs(120);
 
 /// The receiver of the messages.
 trait FrameSink: Send {
@@ -101,8 +85,8 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
     drop(view);
     let total = image.len();
     log::info("sending database snapshot to client").field("total-bytes", &total).emit();
-    copy(Arc::new(image), version, BOUNDS, api.damage.clone(), stream).await?;
-    watched(&Weak::new(), &BOUNDS, stream.output.flush()).await?;
+    copy(Arc::new(image), version, STALL_MAX, api.damage.clone(), stream).await?;
+    unless_stalled(STALL_MAX, stream.output.flush()).await?;
     api.metrics.snapshot_seconds.observe(began.elapsed());
     log::info("successfully sent database snapshot to client")
         .field("total-bytes", &total)
@@ -115,15 +99,14 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
 async fn copy(
     image: Arc<Image>,
     version: String,
-    bounds: Bounds,
+    stall_max: Duration,
     damage: DamageReporter,
     sink: &mut impl FrameSink,
 ) -> Result<(), Status> {
     let (sender, mut pieces) = mpsc::channel(PIECES_MAX);
     let (gone, image_gone) = oneshot::channel();
-    let watch = Arc::downgrade(&image);
     Producer { image, version, damage, pieces: sender, gone }.start()?;
-    let sent = forward(&mut pieces, &watch, &bounds, sink).await;
+    let sent = forward(&mut pieces, stall_max, sink).await;
     // Without a receiver the producer ends.
     drop(pieces);
     let Err(_) = image_gone.await;
@@ -132,8 +115,7 @@ async fn copy(
 
 async fn forward(
     pieces: &mut mpsc::Receiver<Result<Piece, Status>>,
-    image: &Weak<Image>,
-    bounds: &Bounds,
+    stall_max: Duration,
     sink: &mut impl FrameSink,
 ) -> Result<(), Status> {
     while let Some(piece) = pieces.recv().await {
@@ -144,38 +126,21 @@ async fn forward(
             }
             Ok(())
         };
-        watched(image, bounds, pushing).await?;
+        unless_stalled(stall_max, pushing).await?;
     }
     Ok(())
 }
 
-/// Waits for the receiver, and checks meanwhile how many pages the image pins.
-async fn watched(
-    image: &Weak<Image>,
-    bounds: &Bounds,
+/// Waits for the receiver, for at most `stall_max`.
+async fn unless_stalled(
+    stall_max: Duration,
     sending: impl Future<Output = Result<(), Status>>,
 ) -> Result<(), Status> {
-    let most = bounds.pinned_bytes;
-    let is_costly = || image.upgrade().is_some_and(|image| image.pinned_bytes() > most);
-    let mut sending = std::pin::pin!(sending);
-    let mut waited = Duration::ZERO;
-    while waited < bounds.stall {
-        if is_costly() {
-            let text = format!(
-                "snapshot aborted: more than {most} bytes of the database changed while it was sent"
-            );
-            return Err(Status::new(Code::ResourceExhausted, text));
-        }
-        match tokio::time::timeout(bounds.check, &mut sending).await {
-            Ok(sent) => return sent,
-            Err(_) => waited += bounds.check,
-        }
-    }
-    let text = format!(
-        "snapshot aborted: its receiver took less than 1 MiB in {} s",
-        bounds.stall.as_secs()
-    );
-    Err(Status::new(Code::DeadlineExceeded, text))
+    tokio::time::timeout(stall_max, sending).await.unwrap_or_else(|_| {
+        let seconds = stall_max.as_secs();
+        let text = format!("snapshot aborted: its receiver took less than 1 MiB in {seconds} s");
+        Err(Status::new(Code::DeadlineExceeded, text))
+    })
 }
 
 #[cfg(test)]
@@ -212,10 +177,10 @@ mod tests {
     /// Copies an image to a receiver.
     async fn copied(
         image: Arc<Image>,
-        bounds: Bounds,
+        stall_max: Duration,
         receiver: &mut Receiver,
     ) -> Result<(), Status> {
-        copy(image, "3.7.0".to_owned(), bounds, DamageReporter::new().0, receiver).await
+        copy(image, "3.7.0".to_owned(), stall_max, DamageReporter::new().0, receiver).await
     }
 
     fn batch(value: u8) -> Batch {
@@ -235,18 +200,12 @@ mod tests {
         database
     }
 
-    fn bounds() -> Bounds {
-        let check = Duration::from_millis(1);
-        let stall = Duration::from_millis(5);
-        Bounds { stall, check, pinned_bytes: 1 << 40 }
-    }
-
     #[tokio::test]
     async fn a_snapshot_is_the_file_and_its_digest() {
         let database = database();
         let image = Arc::new(database.view().image());
         let mut receiver = Receiver { takes: usize::MAX, taken: Vec::new() };
-        copied(Arc::clone(&image), bounds(), &mut receiver).await.unwrap();
+        copied(Arc::clone(&image), STALL_MAX, &mut receiver).await.unwrap();
         let mut all = Vec::new();
         let messages = receiver.taken.len();
         for (at, framed) in receiver.taken.iter().enumerate() {
@@ -272,7 +231,8 @@ mod tests {
         let live = view.in_use_bytes();
         drop(view);
         let mut receiver = Receiver { takes: 40, taken: Vec::new() };
-        let ended = copied(Arc::clone(&image), bounds(), &mut receiver).await.unwrap_err();
+        let stall_max = Duration::from_millis(5);
+        let ended = copied(Arc::clone(&image), stall_max, &mut receiver).await.unwrap_err();
         assert_eq!(ended.code, Code::DeadlineExceeded);
         assert!(
             ended.message.starts_with("snapshot aborted: its receiver took less than 1 MiB in")
@@ -287,57 +247,14 @@ mod tests {
         assert_eq!(view.pinned_bytes(), 0);
     }
 
-    /// Two states that share all pages but a few, and the bytes that are pinned for the first.
-    fn two_images(database: &mut Database) -> ([Arc<Image>; 2], u64) {
-        let first = Arc::new(database.view().image());
-        let mut little = Batch::default();
-        little.put(b"rows", Bytes::from_static(b"\0\0\0\0"), Bytes::from_static(b"new"));
-        database.commit(little).unwrap();
-        let second = Arc::new(database.view().image());
-        database.commit(batch(1)).unwrap();
-        database.commit(batch(2)).unwrap();
-        let pinned = first.pinned_bytes();
-        assert!(pinned > 1 << 20, "{pinned}");
-        assert!(second.pinned_bytes() < pinned / 10, "what both pin is counted once");
-        ([first, second], pinned)
-    }
-
-    #[tokio::test]
-    async fn a_snapshot_that_is_aborted_ends_no_other() {
-        let mut database = database();
-        let ([first, second], pinned) = two_images(&mut database);
-        let bounds = Bounds { pinned_bytes: pinned * 3 / 4, stall: Duration::MAX, ..bounds() };
-        let mut receiver = Receiver { takes: 40, taken: Vec::new() };
-        let ended = copied(first, bounds, &mut receiver).await.unwrap_err();
-        assert_eq!(ended.code, Code::ResourceExhausted);
-        let text = format!(
-            "snapshot aborted: more than {} bytes of the database changed while it was sent",
-            bounds.pinned_bytes
-        );
-        assert_eq!(ended.message, text);
-        let mut receiver = Receiver { takes: usize::MAX, taken: Vec::new() };
-        copied(Arc::clone(&second), bounds, &mut receiver).await.unwrap();
-        // Nothing was written since.
-        let again = Arc::new(database.view().image());
-        let mut receiver = Receiver { takes: usize::MAX, taken: Vec::new() };
-        copied(again, bounds, &mut receiver).await.unwrap();
-        // With the next commit the pages are pinned for the one that is left.
-        database.commit(batch(3)).unwrap();
-        let mut receiver = Receiver { takes: 40, taken: Vec::new() };
-        let ended = copied(second, bounds, &mut receiver).await.unwrap_err();
-        assert_eq!(ended.code, Code::ResourceExhausted);
-        assert_eq!(database.view().pinned_bytes(), 0);
-    }
-
     #[tokio::test]
     async fn no_pages_are_pinned_for_the_digest() {
         let mut database = database();
         let image = Arc::new(database.view().image());
         database.commit(batch(1)).unwrap();
         let frames = image.len().div_ceil(BLOB_BYTES as u64) as usize;
-        let bounds = Bounds { stall: Duration::MAX, ..bounds() };
         let mut receiver = Receiver { takes: frames, taken: Vec::new() };
-        let mut copied = std::pin::pin!(copied(image, bounds, &mut receiver));
+        let mut copied = std::pin::pin!(copied(image, STALL_MAX, &mut receiver));
         // The digest is not taken.
         for _ in 0..10_000 {
             let step = tokio::time::timeout(Duration::from_millis(1), &mut copied);
