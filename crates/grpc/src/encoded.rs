@@ -24,9 +24,11 @@ const FIRST_PIECE_BYTES: usize = 512;
 /// Room for the prefix and a header: 5, then a key, a length and four numbers of up to 10 bytes.
 const HEAD_BYTES: usize = PREFIX + 2 + 4 * 11;
 
-/// Field numbers of `RangeResponse`.
+/// The number of the field `RangeResponse.kvs`.
+pub const KVS: u32 = 2;
+
+/// The other field numbers of `RangeResponse`.
 const HEADER: u32 = 1;
-const KVS: u32 = 2;
 const MORE: u32 = 3;
 const COUNT: u32 = 4;
 
@@ -97,9 +99,9 @@ impl EncodedResponse {
     }
 }
 
-/// Writes what precedes a row of this length in a range's response.
-pub fn put_row_frame(buffer: &mut impl BufMut, row: usize) {
-    encode_key(KVS, WireType::LengthDelimited, buffer);
+/// Writes what precedes a row of this length in the field with this number.
+pub fn put_row_frame(buffer: &mut impl BufMut, field: u32, row: usize) {
+    encode_key(field, WireType::LengthDelimited, buffer);
     encode_varint(row as u64, buffer);
 }
 
@@ -138,7 +140,7 @@ impl Rows {
     pub fn push(&mut self, row: &[u8]) {
         let needed = framed_len(row.len());
         self.reserve(needed);
-        put_row_frame(&mut self.piece, row.len());
+        put_row_frame(&mut self.piece, KVS, row.len());
         self.piece.extend_from_slice(row);
         self.bytes += needed;
         self.rows += 1;

@@ -19,7 +19,8 @@ use crate::error::ReadError;
 /// Rows are put into the response at once until they have this size together.
 const IMMEDIATE_BYTES_MAX: usize = 32 * 1024;
 
-/// Deferring an operation takes about this much memory, so fewer rows are never left out.
+/// The rows of an operation are always put into the response if they are smaller than this: the
+/// selection that would stand for them takes about as much memory.
 const DEFERRED_BYTES_MIN: usize = 512;
 
 /// The rows that a write has left out so far.
@@ -29,6 +30,8 @@ pub(crate) struct Deferring {
     operations: usize,
     /// The bytes of the rows that were not left out.
     immediate_bytes: usize,
+    /// The first operation on a single key has been executed. It skips the selection, because that
+    /// is the common case and one row cannot exceed the request limit by much.
     has_single_key: bool,
     selections: Vec<(usize, Arc<Selection>)>,
 }

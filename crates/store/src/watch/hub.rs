@@ -125,8 +125,8 @@ pub struct Hub {
 /// [`Hub::set_event_bytes_max`] says less. Streams whose clients do not read keep theirs.
 const EVENT_BYTES_MAX: usize = 512 << 20;
 
-/// What one stream may queue once half of that memory is in use. Events are shared between streams;
-/// each counts them as its own.
+/// The bytes of events that one stream may queue once half of the memory for events is in use. An
+/// event that several streams share counts fully for each of them.
 const SCARCE_QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// The memory of events until the last stream has sent them.

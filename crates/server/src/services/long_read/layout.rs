@@ -13,15 +13,11 @@ use std::sync::Arc;
 use base::mapped::BlockCache;
 use bytes::Bytes;
 use grpc::blocks::BLOCK_BYTES;
-use grpc::encoded::{self, framed_len};
+use grpc::encoded::{self, KVS, framed_len};
 use grpc::{PREFIX, wire};
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::etcdserverpb::{ResponseHeader, TxnResponse};
 use store::{Cursor, ReadError, RowSource, Selection, View};
-
-/// The number of the field `RangeResponse.kvs`.
-const KVS: u32 = 2;
 
 pub(in crate::services) enum Part {
     Literal(Bytes),
@@ -178,8 +174,7 @@ impl Layout {
                 Part::Rows(field, selection) => {
                     self.source.read(selection, cursor, &mut |row, behind| {
                         frame.clear();
-                        encode_key(*field, WireType::LengthDelimited, &mut frame);
-                        encode_varint(row.len() as u64, &mut frame);
+                        encoded::put_row_frame(&mut frame, *field, row.len());
                         writer.write(&frame);
                         writer.write(row);
                         writer.reach(part, behind);
