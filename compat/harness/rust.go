@@ -17,6 +17,9 @@ func RustExample(name string) (string, error) {
 // They are built as cargo's tests build them, together and not optimized: for the features that one crate
 // alone asks for, all that it needs would be compiled a second time.
 var rustExamples = sync.OnceValues(func() (string, error) {
+	if built := os.Getenv("COMPAT_RUST_EXAMPLES"); built != "" {
+		return built, nil
+	}
 	build := exec.Command("cargo", "build", "--quiet", "--workspace", "--examples")
 	build.Dir = filepath.Join(Root(), "..")
 	if out, err := build.CombinedOutput(); err != nil {

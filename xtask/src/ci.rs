@@ -3,9 +3,11 @@
 //! *Invariants.* A step whose tool is missing is reported as skipped. With `CI=true` it fails
 //! instead. No failed test is run again; see [`comparison`] for expectations about timing.
 //!
-//! *Absent.* Parallel steps: on two cores they would only take turns.
+//! *Absent.* Parallel steps: on two cores they would only take turns. The exception is [`lint`],
+//! which uses the time that the comparison with etcd spends waiting.
 
 mod comparison;
+mod lint;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
+use crate::count;
 use crate::job::{Counts, Job, cargo};
-use crate::{count, tidy};
 
 /// What a step comes to.
 enum Outcome {
@@ -27,19 +29,13 @@ enum Outcome {
 
 type Step = (&'static str, fn(&Path) -> Result<Outcome>);
 
-const STEPS: [Step; 13] = [
+const STEPS: [Step; 7] = [
     ("build", build),
     ("test", test),
     ("fuzz", fuzz),
     ("sockets", fuzz_sockets),
     ("sim", sim),
     ("count", count_instructions),
-    ("fmt", fmt),
-    ("clippy", clippy),
-    ("codegen", codegen),
-    ("doc", doc),
-    ("tidy", check_tidy),
-    ("deny", deny),
     ("compat", compat),
 ];
 
@@ -54,12 +50,21 @@ const INTERLEAVE: [&str; 4] = ["-p", "store", "--features", "interleave"];
 
 /// Runs all steps.
 pub(crate) fn run(root: &Path) -> Result<()> {
+    run_steps(root, &STEPS)
+}
+
+/// Runs the steps that only read the source.
+pub(crate) fn run_lint(root: &Path) -> Result<()> {
+    run_steps(root, &lint::STEPS)
+}
+
+fn run_steps(root: &Path, steps: &[Step]) -> Result<()> {
     let start = Instant::now();
     let mut total = Counts::default();
     let mut times = Vec::new();
     let mut failure = None;
     let ci = std::env::var("CI").ok();
-    for (name, step) in STEPS {
+    for (name, step) in steps {
         println!("== {name}");
         let begun = Instant::now();
         let outcome = step(root).and_then(|outcome| forbid_skip(outcome, ci.as_deref()));
@@ -175,51 +180,27 @@ fn count_instructions(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(Counts::default()))
 }
 
-fn fmt(root: &Path) -> Result<Outcome> {
-    Ok(Outcome::Done(Job::cargo(&["fmt", "--all", "--", "--check"]).run(root)?))
-}
-
-fn clippy(root: &Path) -> Result<Outcome> {
-    let features = ["--features", "xtask/codegen,fuzzing/targets"];
-    let words =
-        [&["clippy", "--workspace", "--all-targets"], &features[..], &["--", "-D", "warnings"]];
-    let words = words.concat();
-    let mut counts = Job::cargo(&words).run(root)?;
-    let threads = [&["clippy"], &INTERLEAVE[..], &["--all-targets", "--", "-D", "warnings"]];
-    counts.add(&Job::cargo(&threads.concat()).run(root)?);
-    Ok(Outcome::Done(counts))
-}
-
-/// The wire messages and services are those of the proto files.
-fn codegen(root: &Path) -> Result<Outcome> {
-    let words = ["test", "-p", "xtask", "--features", "codegen", "codegen::"];
-    Ok(Outcome::Done(Job::cargo(&words).run(root)?))
-}
-
-fn doc(root: &Path) -> Result<Outcome> {
-    let job = Job::cargo(&["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
-    Ok(Outcome::Done(job.run(root)?))
-}
-
-fn check_tidy(root: &Path) -> Result<Outcome> {
-    tidy::run(root)?;
-    Ok(Outcome::Done(Counts::default()))
-}
-
-fn deny(root: &Path) -> Result<Outcome> {
-    if !Job::cargo(&["deny", "--version"]).is_possible(root) {
-        return Ok(Outcome::Skipped("cargo-deny is not installed"));
-    }
-    // Without the flag only the dependencies of the root package are checked.
-    let words = ["deny", "--workspace", "check", "bans", "licenses", "sources"];
-    Ok(Outcome::Done(Job::cargo(&words).run(root)?))
-}
-
+/// The comparison with etcd, and beside it the lint steps at the lowest priority.
 fn compat(root: &Path) -> Result<Outcome> {
     if !Job::new("go", &["version"]).is_possible(root) {
+        run_lint(root)?;
         return Ok(Outcome::Skipped("Go is not installed"));
     }
-    Ok(Outcome::Done(comparison::run(root)?))
+    // The comparison needs these, and must not wait for cargo's lock while the lint steps hold it.
+    Job::cargo(&["build", "--workspace", "--examples"]).run(root)?;
+    let program = std::env::current_exe()?;
+    let lint = Job::new("nice", &["-n", "19", &program.to_string_lossy(), "lint"]);
+    let log = root.join("target/lint.log");
+    let (linted, compared) = std::thread::scope(|scope| {
+        let linting = scope.spawn(|| lint.quietly(&log).run_to_any_end(root));
+        let compared = comparison::run(root);
+        (linting.join().expect("running a program does not panic"), compared)
+    });
+    print!("== lint\n{}", String::from_utf8_lossy(&std::fs::read(&log)?));
+    let (mut counts, (status, of_lint)) = (compared?, linted?);
+    ensure!(status.success(), "`cargo xtask lint` failed");
+    counts.add(&of_lint);
+    Ok(Outcome::Done(counts))
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use anyhow::{Result, bail};
 
 const USAGE: &str = "usage: cargo xtask TASK
   ci                   everything that must hold before a change lands
+  lint                 its steps that only read the source: format, clippy, docs, licences
   tidy                 house rules that a program can check
   cluster [MEMBERS]    three members on 2379, 22379 and 32379, until ctrl-c
   dist                 the binary as it is published, and its symbols, in target/dist/
@@ -71,6 +72,7 @@ fn codegen() -> Result<()> {
 fn run(words: &[&str]) -> Result<()> {
     match words {
         ["ci"] => ci::run(&root()),
+        ["lint"] => ci::run_lint(&root()),
         ["tidy"] => tidy::run(&root()),
         ["cluster"] => cluster::run(&root(), "3"),
         ["cluster", members] => cluster::run(&root(), members),

@@ -16,7 +16,7 @@ use anyhow::{Result, ensure};
 use crate::job::{Counts, Job};
 
 /// How long one run of `go test` may take.
-const TIMEOUT: &str = "-timeout=15m";
+const TIMEOUT: &str = "-timeout=20m";
 
 /// How many tests run at once. Most of them wait most of the time.
 const PARALLEL: &str = "-parallel=6";
@@ -48,6 +48,7 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
     let go_test = |words: &[&str]| {
         Job::new("go", &[&["test", "-v", "-vet=off", "-count=1", TIMEOUT], words].concat())
             .env("QUORATE_BIN", &root.join("target/release/quorate").to_string_lossy())
+            .env("COMPAT_RUST_EXAMPLES", &root.join("target/debug/examples").to_string_lossy())
             .env("COMPAT_SEED", &seed)
     };
     let path = root.join("target/compat.log");
