@@ -1,5 +1,5 @@
 //! Proposals that came without a leader, or during a leadership transfer: they wait for a leader as
-//! long as a request may take.
+//! long as a request may take. Those that other members have forwarded wait too, which etcd drops.
 //!
 //! *Invariants.* `count <= HELD_MAX` and `bytes <= HELD_BYTES_MAX`; what is older than the request
 //! timeout is refused with etcd's error for that.
@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use base::mutant::{Mutant, is_on};
 use base::{Moment, RequestId};
 use bytes::Bytes;
-use proto::raftpb::ConfChange;
+use proto::raftpb::{ConfChange, Message};
 
 use crate::effect::Completion;
 use crate::requests::Rejected;
@@ -47,7 +47,32 @@ struct Waiting {
     until: Moment,
 }
 
-/// In order of arrival.
+/// Messages with the proposals of other members, in order of arrival.
+#[derive(Default)]
+pub(crate) struct Forwarded {
+    /// Each with the moment from which it is dropped.
+    waiting: Vec<(Moment, Message)>,
+    bytes: usize,
+}
+
+impl Forwarded {
+    /// Takes a message in. If there are too many, it is lost as on the network.
+    pub(crate) fn push(&mut self, message: Message, until: Moment) {
+        let bytes = message.entries.iter().map(|entry| entry.data().len()).sum::<usize>();
+        if self.waiting.len() < HELD_MAX && self.bytes + bytes <= HELD_BYTES_MAX {
+            self.bytes += bytes;
+            self.waiting.push((until, message));
+        }
+    }
+
+    /// Takes out all messages that have not waited for too long.
+    pub(crate) fn take(&mut self, now: Moment) -> impl Iterator<Item = Message> + use<> {
+        let waiting = std::mem::take(self).waiting.into_iter();
+        waiting.filter(move |(until, _)| now < *until).map(|(_, message)| message)
+    }
+}
+
+/// The proposals of this member's clients, in order of arrival.
 #[derive(Default)]
 pub(crate) struct Held {
     waiting: VecDeque<Waiting>,

@@ -37,7 +37,7 @@ use raft::{Raft, Role};
 use crate::commits::{CommitPace, Commits};
 use crate::effect::{Completion, Effects, LogEffect};
 use crate::handover::Transfers;
-use crate::held::{Held, Proposal};
+use crate::held::{Forwarded, Held, Proposal};
 use crate::input::{CommitReceipt, Finder, Input, Ticket};
 use crate::leader::{Own, OwnProposals};
 use crate::placement::Placement;
@@ -154,6 +154,7 @@ pub struct Node {
     sending: BTreeMap<MemberId, Option<Moment>>,
     /// Proposals without a leader.
     held: Held,
+    forwarded: Forwarded,
     /// Changes of the members that came while one before them was not applied.
     changes: VecDeque<Postponed>,
     /// The last one that was dropped, until it is taken.
@@ -242,6 +243,7 @@ impl Node {
             compacted_at: snapshot,
             sending: BTreeMap::new(),
             held: Held::default(),
+            forwarded: Forwarded::default(),
             changes: VecDeque::new(),
             dropped_change: None,
             transfers: Transfers::new(election),
@@ -396,6 +398,10 @@ impl Node {
             self.lend(MemberId(message.from()), LogIndex(message.index()));
         } else if is_ours && !self.ignores_members() && message.r#type() != MessageType::MsgSnap {
             if self.drops_change(&message) {
+                return;
+            }
+            if message.r#type() == MessageType::MsgProp && self.is_between_leaders() {
+                self.hold_forwarded(message);
                 return;
             }
             if self.must_wait(&message) {

@@ -98,10 +98,24 @@ impl Node {
         }
     }
 
+    /// Whether raft drops proposals now.
+    pub(super) fn is_between_leaders(&self) -> bool {
+        self.raft.status().leader == MemberId::NONE || self.raft.transferee().is_some()
+    }
+
+    /// Keeps another member's proposals for as long as a leadership transfer may take. Their
+    /// clients would otherwise wait for the request timeout, and then fail.
+    pub(super) fn hold_forwarded(&mut self, message: Message) {
+        self.forwarded.push(message, self.now + 2 * self.election());
+    }
+
     /// Proposes what waited for a leader.
     pub(super) fn release_held(&mut self) {
-        if self.raft.status().leader == MemberId::NONE || self.raft.transferee().is_some() {
+        if self.is_between_leaders() {
             return;
+        }
+        for message in self.forwarded.take(self.now) {
+            self.step(message);
         }
         for (id, proposal) in std::iter::from_fn(|| self.held.pop()).collect::<Vec<_>>() {
             self.propose(id, proposal);
