@@ -55,6 +55,11 @@ func (rule rule) limits(etcd []*tally) (suspicious, limit float64) {
 	if slices.Max(valuesOf(etcd, elections)) > 0 {
 		slack += rule.outageSlack
 	}
+	// A session that is cut off while it is in the queue blocks the others until its lease ends. On
+	// both products it is chance whether it is in the queue at that moment.
+	if (rule.measure == lockGap || rule.measure == campaignGap) && slices.Min(valuesOf(etcd, sessionsEnded)) > 0 {
+		slack = max(slack, rule.slack+leaseSeconds)
+	}
 	return worst + slack, max(worst, mean+2*deviation) + slack
 }
 
