@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use base::MemberId;
 
-use super::{Scenario, each, ensure, few_or};
+use super::{Scenario, each, ensure, few_or, once};
+use crate::clients::steps::put;
 use crate::coverage::Mark;
+use crate::history::Outcome;
 use crate::plan::{Pace, Plan};
 use crate::run::Report;
 use crate::world::{Failure, World};
@@ -44,6 +46,13 @@ pub(super) const ALL: &[Scenario] = &[
                 core until it had ended, because what was due lay in the past and was not done.",
         issue: None,
         run: ends_without_spinning,
+    },
+    Scenario {
+        name: "writes through followers survive a leadership transfer",
+        about: "The leader dropped what was forwarded to it during a transfer, and those clients \
+                waited for the request timeout.",
+        issue: None,
+        run: forwarded_during_transfer,
     },
 ];
 
@@ -192,6 +201,26 @@ fn ends_without_spinning(seed: u64) -> Report {
         ensure(events < 40_000, || format!("it ends after {events} events"))?;
         world.mend();
         world.until_idle()?;
+        world.finish()
+    })
+}
+
+fn forwarded_during_transfer(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        world.rest()?;
+        let (leader, next) = (world.until_led()?, world.follower()?);
+        // The transfer has to wait until the next leader has stored this write.
+        world.stall(next, Duration::from_millis(400));
+        world.put("before", "the transfer")?;
+        world.transfer(next)?;
+        let ids = world.ids().into_iter();
+        let sent: Vec<_> = ids.map(|id| world.send_call(id, put("during", "it"))).collect();
+        for operation in sent {
+            let outcome = world.outcome_of(operation)?;
+            ensure(matches!(outcome, Outcome::Answered(_)), || format!("a write: {outcome:?}"))?;
+        }
+        let new_leader = world.until_led()?;
+        ensure(new_leader == next, || format!("{leader} has left {new_leader} as the leader"))?;
         world.finish()
     })
 }
