@@ -228,6 +228,9 @@ impl Store {
         loaded.fill(&shared.lessor, now);
         *shared.membership.write() = loaded.membership;
         *shared.alarms.write() = loaded.alarms;
+        shared.auth.read(|earlier| {
+            shared.tokens.retain_users(|user| loaded.auth.keeps_tokens(earlier, user));
+        });
         shared.auth.write(|auth| *auth = loaded.auth);
         *shared.storage_version.write() = loaded.storage_version;
         shared.v2.replace(loaded.v2);

@@ -215,6 +215,13 @@ impl Auth {
         if user.is_root() { Ok(()) } else { Err(ApplyError::PermissionDenied) }
     }
 
+    /// Whether a token that this user got in the `earlier` state is still valid. Applying the
+    /// entries in between would have revoked it otherwise.
+    pub(crate) fn keeps_tokens(&self, earlier: &Self, name: &str) -> bool {
+        let password = |auth: &Self| auth.user(name).map(|user| user.row.password.clone());
+        self.is_enabled && password(self).is_some() && password(self) == password(earlier)
+    }
+
     /// Whether users and roles have changed since the caller was authenticated.
     fn is_outdated(&self, who: Identity<'_>) -> bool {
         who.revision < self.revision && !is_on(Mutant::HonourOldRevision)

@@ -70,7 +70,11 @@ impl Tokens {
     }
 
     pub(crate) fn forget(&self, user: &str) {
-        self.all.write().tokens.retain(|_, token| &*token.user != user);
+        self.retain_users(|name| name != user);
+    }
+
+    pub(crate) fn retain_users(&self, is_retained: impl Fn(&str) -> bool) {
+        self.all.write().tokens.retain(|_, token| is_retained(&token.user));
     }
 
     pub(crate) fn clear(&self) {
