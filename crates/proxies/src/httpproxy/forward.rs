@@ -22,7 +22,7 @@ use telemetry::log;
 use telemetry::metrics::{Dropped, ProxyMetrics};
 
 use super::endpoints::{Endpoint, Endpoints};
-use super::headers::{add_client, drop_single_hop};
+use super::headers::{add_client, disown_certificate, drop_single_hop};
 use super::shared_body::SharedBody;
 
 /// A response of the proxy itself, or of a member.
@@ -159,6 +159,7 @@ fn prepare(head: &mut Parts, protocol: Protocol, peer: RemoteAddress) -> Result<
             head.headers.insert(header::TE, HeaderValue::from_static("trailers"));
         }
     }
+    disown_certificate(&mut head.headers);
     add_client(&mut head.headers, peer)
 }
 

@@ -8,6 +8,9 @@ use net::RemoteAddress;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
+/// Members take the certificate of a connection for its user, unless a request has this header.
+const BY_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
+
 /// Proxies that a request may have passed. A member that advertises a proxy's address would let
 /// requests go round for ever.
 const HOPS_MAX: usize = 16;
@@ -36,6 +39,11 @@ pub(super) fn drop_single_hop(headers: &mut HeaderMap) {
     for name in SINGLE_HOP.iter().chain(&named) {
         headers.remove(name);
     }
+}
+
+/// Keeps a member from giving the client the permissions of the proxy's own certificate.
+pub(super) fn disown_certificate(headers: &mut HeaderMap) {
+    headers.entry(BY_GATEWAY).or_insert(HeaderValue::from_static("*/*"));
 }
 
 /// Adds the client to `X-Forwarded-For`. Fails when a request has passed too many proxies.
