@@ -239,6 +239,29 @@ impl Client {
         if let Some(token) = token {
             call = call.header(header::AUTHORIZATION, token);
         }
+        json(&self.ask_promotion(url, call, within).await?).map_err(PromoteError::Other)
+    }
+
+    /// `GET /members/promotable/ID`: whether the leader would promote a learner. etcd does not have
+    /// this path.
+    pub async fn check_promotion(
+        &self,
+        url: &Url,
+        id: MemberId,
+        within: Duration,
+    ) -> Result<(), PromoteError> {
+        let path = format!("/members/promotable/{}", id.get());
+        let call = Call::new(Method::GET, path, None, OutBody::of(Bytes::new()));
+        self.ask_promotion(url, call, within).await.map(drop)
+    }
+
+    /// Sends a request about a promotion, and returns the body of its response.
+    async fn ask_promotion(
+        &self,
+        url: &Url,
+        call: Call,
+        within: Duration,
+    ) -> Result<Bytes, PromoteError> {
         let response = self.0.request_once(url, call, limits::RESPONSE_BYTES_MAX, within).await;
         let response = response.map_err(|error| PromoteError::Other(error.into()))?;
         let text = response.text();
@@ -253,8 +276,7 @@ impl Client {
             }
             _ => {}
         }
-        let response = succeed(response).map_err(PromoteError::Other)?;
-        json(&response.body).map_err(PromoteError::Other)
+        Ok(succeed(response).map_err(PromoteError::Other)?.body)
     }
 
     /// `GET /members/hashkv`: the hash of a revision, of the newest one for 0.

@@ -11,9 +11,9 @@ use process::Access;
 use process::ports::{self, Port};
 
 use crate::api::Api;
-use crate::auth::Origin;
+use crate::auth::{BY_GATEWAY, Origin};
 use crate::core::Phase;
-use crate::gateway::{Caller, Sockets};
+use crate::gateway::Sockets;
 use crate::http::{self as plain, Offer};
 
 /// How connections are served; the same for all.
@@ -42,8 +42,7 @@ impl Service {
             Port::Http | Port::Metrics if !is_tls => Ok(Opened::Http1(stream.into())),
             _ => connection::open(stream).await,
         };
-        let sockets = Sockets::default();
-        let caller = Caller { origin: Origin::new(peer, identity.as_ref()), sockets };
+        let (origin, sockets) = (Origin::new(peer, identity.as_ref()), Sockets::default());
         let mut phase = self.api.phase.clone();
         let stopping = async move {
             // An error means that the sender is gone, which is a stop, too.
@@ -55,9 +54,9 @@ impl Service {
             Ok(Opened::Http1(_)) if port == Port::Grpc => {}
             Ok(Opened::Http1(stream)) => {
                 let service = |mut request: http::Request<Source>| {
-                    request.extensions_mut().insert(caller.clone());
+                    request.extensions_mut().insert(sockets.clone());
                     let shared = (Arc::clone(&self.api), Arc::clone(&self.access));
-                    respond_plain(shared, request, identity.clone(), port)
+                    respond_plain(shared, request, origin.clone(), identity.clone(), port)
                 };
                 http1::serve(stream, service, stopping).await;
             }
@@ -66,22 +65,18 @@ impl Service {
                 if port == Port::Grpc || port == Port::Client && !is_tls {
                     // All of it is for gRPC.
                     let service = |request| {
-                        crate::services::serve(
-                            Arc::clone(&self.api),
-                            caller.origin.clone(),
-                            request,
-                        )
+                        crate::services::serve(Arc::clone(&self.api), origin.clone(), request)
                     };
                     http2::serve(stream, &first, &limits, service, stopping).await;
                 } else {
                     // With TLS, etcd has Go's HTTP server in front of gRPC.
                     limits.dialect = Dialect::NetHttp;
-                    let service = |request| self.respond(request, &caller.origin, &identity, port);
+                    let service = |request| self.respond(request, &origin, &identity, port);
                     http2::serve(stream, &first, &limits, service, stopping).await;
                 }
             }
         }
-        caller.sockets.end().await;
+        sockets.end().await;
     }
 
     /// Responds to a request that came by HTTP/2 where browsers use it, too.
@@ -101,9 +96,9 @@ impl Service {
             // Boxed: the future of every request is as large as that of the largest kind.
             false => {
                 let request = request.into_plain();
-                let (api, access) = (Arc::clone(&self.api), Arc::clone(&self.access));
-                let identity = identity.clone();
-                Handler::Plain(Box::pin(respond_plain((api, access), request, identity, port)))
+                let shared = (Arc::clone(&self.api), Arc::clone(&self.access));
+                let (origin, identity) = (origin.clone(), identity.clone());
+                Handler::Plain(Box::pin(respond_plain(shared, request, origin, identity, port)))
             }
         };
         async move {
@@ -119,15 +114,18 @@ impl Service {
 async fn respond_plain(
     (api, access): (Arc<Api>, Arc<Access>),
     mut request: http::Request<Source>,
+    origin: Origin,
     identity: Option<RemoteIdentity>,
     port: Port,
 ) -> Response<Body> {
+    let is_proxied = request.headers().contains_key(BY_GATEWAY);
+    let origin = if is_proxied { origin.without_certificate() } else { origin };
     if let Some(identity) = identity {
         // That it came by TLS.
         request.extensions_mut().insert(identity);
     }
     let offer = if port == Port::Metrics { Offer::Metrics } else { Offer::Client };
-    plain::serve(api, access, offer, request).await
+    plain::serve(api, access, offer, origin, request).await
 }
 
 /// What responds to a request.

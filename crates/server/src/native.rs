@@ -19,6 +19,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use base::MemberId;
@@ -51,6 +52,10 @@ const VIEW_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the leader checks for expired keys.
 const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);
 
+/// While v3 has authentication, v2 writes stop at this share of the quota. Their callers need no
+/// v3 login, and must not raise the alarm that stops all writes.
+const V2_QUOTA_PERCENT: u64 = 75;
+
 const PARTLY_MARKED: &str = "only some members have the data of the v2 API: if `native-exit` was \
                              run on the others, run it on all members, or replace those members";
 
@@ -78,6 +83,17 @@ pub(crate) struct Native {
     answers: Mutex<BTreeMap<MemberId, Answer>>,
     /// Held by the one write that prepares the cluster.
     preparing: tokio::sync::Mutex<()>,
+    /// The cost of the writes in progress.
+    pending_bytes: AtomicU64,
+}
+
+/// The space of a write in progress.
+pub(crate) struct Reserved<'a>(&'a AtomicU64, u64);
+
+impl Drop for Reserved<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
 }
 
 impl Default for Native {
@@ -86,6 +102,7 @@ impl Default for Native {
             readiness: watch::Sender::new(Readiness::Pending),
             answers: Mutex::default(),
             preparing: tokio::sync::Mutex::default(),
+            pending_bytes: AtomicU64::default(),
         }
     }
 }
@@ -100,6 +117,17 @@ impl Native {
             Ok(Readiness::Unavailable(why)) => Err(Rejected::Other(Code::Unavailable, why.clone())),
             _ => Err(Rejected::Stopped),
         }
+    }
+
+    /// Refuses a write of this cost, without an alarm, if it exceeds [`V2_QUOTA_PERCENT`].
+    pub(crate) fn reserve_space(&self, core: &Core, cost: u64) -> Result<Reserved<'_>, Rejected> {
+        let pending = self.pending_bytes.fetch_add(cost, Ordering::Relaxed) + cost;
+        let (reserved, store) = (Reserved(&self.pending_bytes, cost), &core.store);
+        let is_exceeded = |quota| store.used_bytes() + pending >= quota / 100 * V2_QUOTA_PERCENT;
+        if cost > 0 && store.auth().is_enabled() && store.quota().is_some_and(is_exceeded) {
+            return Err(Rejected::NoSpace);
+        }
+        Ok(reserved)
     }
 
     /// Waits until a write may be proposed. The first one marks the directories of all members.
@@ -231,6 +259,10 @@ fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
 /// Keeps asking the members. One that does not respond is no reason to refuse reads.
 async fn maintain(native: Arc<Native>, core: Arc<Core>) {
     let (begun, mut lacked_mark) = (core.now(), false);
+    if core.store.is_native() {
+        // This member has the tree, so its reads need not wait for a member that is silent.
+        native.set(Readiness::Ready);
+    }
     loop {
         let others = background::others(&core.member);
         let asked = native.ask(&core, &others).await;

@@ -27,13 +27,14 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use net::{Executor, Gate, Listener, Stream};
+use net::{Executor, Gate, Listener, RemoteAddress, Stream};
 use peer::{ConnectionTimeouts, Transport, WriteDeadline};
 use process::tls::{self, Endpoint};
 use telemetry::log;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::api::Api;
+use crate::auth::Origin;
 use crate::http as plain;
 
 /// Bytes that one request's head may have.
@@ -92,7 +93,7 @@ impl PeerPort {
                 let port = Arc::clone(&port);
                 executor.spawn(async move {
                     match accepted.open().await {
-                        Ok((stream, _)) => port.serve(stream).await,
+                        Ok((stream, _)) => port.serve(stream, peer).await,
                         Err(refused) => tls::log_refused(Endpoint::Peer, peer, &refused),
                     }
                     drop(permit);
@@ -101,12 +102,12 @@ impl PeerPort {
         });
     }
 
-    async fn serve(self: Arc<Self>, stream: Stream) {
+    async fn serve(self: Arc<Self>, stream: Stream, peer: RemoteAddress) {
         // Acquired by the first such request, and held to the end of the connection.
         let permit = Arc::new(OnceLock::new());
         let service = service_fn(|request| {
             let (port, permit) = (Arc::clone(&self), Arc::clone(&permit));
-            async move { Ok::<_, Infallible>(port.respond(request, &permit).await) }
+            async move { Ok::<_, Infallible>(port.respond(request, peer, &permit).await) }
         });
         let io = TokioIo::new(WriteDeadline::with_limit(stream, self.timeouts.write()));
         let mut builder = http1::Builder::new();
@@ -121,6 +122,7 @@ impl PeerPort {
     async fn respond(
         &self,
         request: Request<Incoming>,
+        peer: RemoteAddress,
         permit: &OnceLock<OwnedSemaphorePermit>,
     ) -> Response<Body> {
         let Some(api) = self.member.get() else {
@@ -138,7 +140,11 @@ impl PeerPort {
                     // Requests of one connection are sequential.
                     drop(permit.set(taken));
                 }
-                plain::serve_peer(api, request.map(grpc::Source::from)).await.map(Body::Plain)
+                // The certificate of a member is no user's.
+                let origin = Origin::new(peer, None);
+                plain::serve_peer(api, origin, request.map(grpc::Source::from))
+                    .await
+                    .map(Body::Plain)
             }
         }
     }

@@ -384,6 +384,9 @@ impl Running {
     /// Opens the client ports.
     fn open(&mut self, config: &Config) {
         startup::log_published(config, &self.api.member);
+        if config.enable_v2 {
+            crate::v2::warn_if_open(&self.api);
+        }
         log::info("ready to serve client requests").emit();
         for (listener, port) in self.clients.drain(..) {
             startup::log_serving(&listener, port);

@@ -48,23 +48,29 @@ pub(super) struct TrackedBody<B> {
     _answering: Option<Answering>,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
+type BodyError = Box<dyn std::error::Error + Send + Sync>;
+
+impl<B: Body<Data = Bytes, Error: Into<BodyError>> + Unpin> Body for TrackedBody<B> {
     type Data = Bytes;
-    type Error = B::Error;
+    type Error = BodyError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if self.unflushed.load(Ordering::Relaxed) >= UNFLUSHED_BYTES_MAX {
             // hyper flushes next, and `poll_flush` wakes the task.
             return Poll::Pending;
         }
         let frame = ready!(Pin::new(&mut self.inner).poll_frame(context));
         if let Some(Ok(frame)) = &frame {
+            // Where HTTP/2 resets the stream, an error closes the connection inside the body.
+            if frame.trailers_ref().and_then(crate::status::reset_reason).is_some() {
+                return Poll::Ready(Some(Err("the response was cut off".into())));
+            }
             self.unflushed.fetch_add(frame.data_ref().map_or(0, Bytes::len), Ordering::Relaxed);
         }
-        Poll::Ready(frame)
+        Poll::Ready(frame.map(|frame| frame.map_err(Into::into)))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -9,8 +9,8 @@ use net::{RemoteAddress, RemoteIdentity};
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const BEARER: &str = "Bearer ";
 
-/// Metadata of a call that a gateway has made: its certificate is not its client's.
-const BY_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
+/// A header of requests that a gateway or proxy makes: its certificate is not its client's.
+pub(crate) const BY_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
 /// Where calls come from: one connection.
 #[derive(Debug, Clone)]
@@ -29,6 +29,11 @@ impl Origin {
     pub(crate) fn new(address: RemoteAddress, identity: Option<&RemoteIdentity>) -> Self {
         let certificate = identity.and_then(|identity| identity.common_name.clone());
         Self(Arc::new(Connection { address, certificate, is_own_gateway: false }))
+    }
+
+    /// The same connection without its certificate, which is that of a proxy.
+    pub(crate) fn without_certificate(&self) -> Self {
+        Self(Arc::new(Connection { certificate: None, ..Connection::clone(&self.0) }))
     }
 
     /// The same for a call that this member's gateway makes for it.
@@ -78,7 +83,7 @@ impl Caller {
     }
 
     /// Its token; one that is not UTF-8 is invalid.
-    pub(super) fn token(&self) -> Option<&str> {
+    pub(crate) fn token(&self) -> Option<&str> {
         let token = self.token.as_ref()?.to_str().unwrap_or_default();
         Some(token.strip_prefix(BEARER).unwrap_or(token))
     }

@@ -1,19 +1,40 @@
 //! Membership changes: checked here, proposed to the log; promotions at the leader.
+//!
+//! *Invariants.* Every change needs an [`Admin`], whichever entry point asks for it.
 
 use std::borrow::Cow;
 
 use base::MemberId;
 use node::requests::Rejected;
 use node::requests::membership::{self, Sight};
+use proto::etcdserverpb::MemberUpdateRequest;
 use proto::raftpb::ConfChange;
 use store::Member;
 use telemetry::log;
 use tokio::time::Instant;
 
 use super::{RETRY_INTERVAL, client, leader_urls, wait_applied};
+use crate::api::Api;
+use crate::auth::Caller;
 use crate::core::Core;
 
 type Changed = Result<Vec<Member>, Rejected>;
+
+/// A caller that may change the members.
+pub(crate) struct Admin<'a> {
+    core: &'a Core,
+    /// What shows that to the leader.
+    token: Option<String>,
+}
+
+impl<'a> Admin<'a> {
+    /// Fails unless the caller has the role root, or authentication is disabled.
+    pub(crate) async fn authorize(api: &'a Api, caller: &Caller) -> Result<Self, Rejected> {
+        // All changes need the same permission.
+        api.authorize(caller, &MemberUpdateRequest::default()).await?;
+        Ok(Self { core: api, token: caller.token().map(str::to_owned) })
+    }
+}
 
 /// Runs one of the strict checks, if they are enabled.
 fn check(
@@ -71,7 +92,7 @@ async fn propose(core: &Core, change: ConfChange) -> Changed {
 
 /// Adds a member; returns it and all members.
 pub(crate) async fn add(
-    core: &Core,
+    Admin { core, .. }: &Admin<'_>,
     urls: &[String],
     is_learner: bool,
 ) -> Result<(Member, Vec<Member>), Rejected> {
@@ -87,20 +108,25 @@ pub(crate) async fn add(
 }
 
 /// Removes a member.
-pub(crate) async fn remove(core: &Core, id: MemberId) -> Changed {
+pub(crate) async fn remove(Admin { core, .. }: &Admin<'_>, id: MemberId) -> Changed {
     log_refused(core, "remove", id, check(core, |sight| membership::may_remove(sight, id)))?;
     propose(core, membership::remove(id)).await
 }
 
 /// Changes the addresses of a member. They are stored as they were given, as in etcd.
-pub(crate) async fn update(core: &Core, id: MemberId, urls: Vec<String>) -> Changed {
-    propose(core, membership::update(id, urls)).await
+pub(crate) async fn update(admin: &Admin<'_>, id: MemberId, urls: Vec<String>) -> Changed {
+    propose(admin.core, membership::update(id, urls)).await
 }
 
 /// Promotes a learner; at the leader, which alone knows its progress.
-pub(crate) async fn promote(core: &Core, id: MemberId) -> Changed {
-    match promote_here(core, id).await {
-        Err(Rejected::NotLeader) => promote_there(core, id).await,
+pub(crate) async fn promote(admin: &Admin<'_>, id: MemberId) -> Changed {
+    let core = admin.core;
+    let promote_here = async {
+        check_promotion(core, id).await?;
+        propose(core, membership::promote(id)).await
+    };
+    match promote_here.await {
+        Err(Rejected::NotLeader) => promote_there(admin, id).await,
         Err(error) => {
             core.metrics.promotion_failed(peer_error_text(&error).to_string());
             Err(error)
@@ -121,7 +147,8 @@ pub(crate) fn peer_error_text(error: &Rejected) -> Cow<'static, str> {
     }
 }
 
-async fn promote_here(core: &Core, id: MemberId) -> Changed {
+/// Fails unless this member leads and would promote the learner now.
+pub(crate) async fn check_promotion(core: &Core, id: MemberId) -> Result<(), Rejected> {
     wait_applied(core).await?;
     let progress = core.member.progress().await?.ok_or(Rejected::NotLeader)?;
     let leader = progress.of(progress.leader).unwrap_or_default();
@@ -134,18 +161,24 @@ async fn promote_here(core: &Core, id: MemberId) -> Changed {
             .emit();
     }
     ready?;
-    log_refused(core, "promote", id, check(core, membership::may_promote))?;
-    propose(core, membership::promote(id)).await
+    log_refused(core, "promote", id, check(core, membership::may_promote))
 }
 
-async fn promote_there(core: &Core, id: MemberId) -> Changed {
+async fn promote_there(Admin { core, token }: &Admin<'_>, id: MemberId) -> Changed {
     let client = client(core)?;
     let until = Instant::now() + core.options.request_timeout;
     loop {
         for url in leader_urls(core, until).await? {
             use peer::client::PromoteError::{NotFound, NotLearner, NotReady, Other, Timeout};
-            let within = until - Instant::now();
-            match client.promote(&url, id, None, within).await {
+            // A certificate cannot be forwarded. A leader of Quorate then only checks the learner.
+            if token.is_none() && core.store.auth().is_enabled() {
+                match client.check_promotion(&url, id, until - Instant::now()).await {
+                    Ok(()) => return propose(core, membership::promote(id)).await,
+                    Err(NotReady) => return Err(Rejected::LearnerNotReady),
+                    Err(_) => {}
+                }
+            }
+            match client.promote(&url, id, token.as_deref(), until - Instant::now()).await {
                 Ok(members) => return Ok(members.into_iter().map(from_peer).collect()),
                 Err(NotFound) => return Err(Rejected::MemberNotFound),
                 Err(NotLearner) => return Err(Rejected::MemberNotLearner),

@@ -37,7 +37,6 @@ use std::time::Duration;
 
 use grpc::{Body, Source};
 use http::{HeaderMap, Method, Request, Response, Uri, header};
-use net::RemoteAddress;
 
 use crate::api::Api;
 use crate::auth::Origin;
@@ -61,13 +60,6 @@ const PIECES_AHEAD: usize = 4;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// The origin of a request, and the websocket of its connection.
-#[derive(Clone)]
-pub(crate) struct Caller {
-    pub(crate) origin: Origin,
-    pub(crate) sockets: Sockets,
-}
-
 /// A request without its body.
 struct RequestHead {
     method: Method,
@@ -87,13 +79,13 @@ pub(crate) fn target(api: &Api, uri: &Uri) -> Option<Target> {
 pub(crate) async fn serve(
     api: &Arc<Api>,
     target: Target,
+    origin: &Origin,
     request: Request<Source>,
 ) -> Response<Body> {
     let path = match target {
         Target::Path(path) => path,
         Target::Redirect(location) => return path::redirect(request.method(), &location),
     };
-    let caller = request.extensions().get::<Caller>().cloned();
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     let host = host.or(request.uri().authority().map(http::uri::Authority::as_str));
     let head = RequestHead {
@@ -101,12 +93,10 @@ pub(crate) async fn serve(
         path,
         headers: request.headers().clone(),
         host: host.map(str::to_owned),
-        origin: caller
-            .as_ref()
-            .map_or_else(|| Origin::new(RemoteAddress::Unix, None), |caller| caller.origin.clone())
-            .by_gateway(),
+        origin: origin.by_gateway(),
     };
-    if let Some(Caller { sockets, .. }) = caller
+    // Only connections of HTTP/1 have a place for a websocket.
+    if let Some(sockets) = request.extensions().get::<Sockets>().cloned()
         && socket::is_asked_for(request.headers())
     {
         return socket::upgrade(api, head, request, &sockets);

@@ -18,8 +18,10 @@ use telemetry::log;
 
 use super::peer::{CLUSTER_ID, signed};
 use crate::api::Api;
+use crate::auth::{Caller, Origin};
 use crate::cluster::leases::{self, Renewed};
-use crate::cluster::{members, wait_applied};
+use crate::cluster::members::{self, Admin};
+use crate::cluster::wait_applied;
 
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 
@@ -27,11 +29,17 @@ const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
 const PROMOTE: &str = "/members/promote/";
+/// Quorate only: whether the leader would promote a learner. It changes nothing.
+const PROMOTABLE: &str = "/members/promotable/";
 
 type PlainResponse = Response<Body>;
 
 /// Serves one request of another member that [`super::peer`] does not.
-pub(super) async fn serve(api: &Arc<Api>, request: Request<Source>) -> PlainResponse {
+pub(super) async fn serve(
+    api: &Arc<Api>,
+    origin: Origin,
+    request: Request<Source>,
+) -> PlainResponse {
     let (head, body) = request.into_parts();
     match head.uri.path() {
         "/leases" | "/leases/internal" if head.method != Method::POST => {
@@ -52,9 +60,12 @@ pub(super) async fn serve(api: &Arc<Api>, request: Request<Source>) -> PlainResp
                 Ok(body) => hash_kv(api, &body).await,
             },
         },
+        path if path.starts_with(PROMOTABLE) && head.method == Method::GET => {
+            check_promotion(api, path).await
+        }
         path if !path.starts_with(PROMOTE) => response::not_found(),
         _ if head.method != Method::POST => response::method_not_allowed("POST"),
-        path => signed(api, promote(api, path).await),
+        path => signed(api, promote(api, &Caller::new(origin, &head.headers), path).await),
     }
 }
 
@@ -172,7 +183,17 @@ async fn hash_kv(api: &Arc<Api>, body: &[u8]) -> PlainResponse {
     signed(api, response::with_type(JSON, json))
 }
 
-async fn promote(api: &Api, path: &str) -> PlainResponse {
+async fn check_promotion(api: &Api, path: &str) -> PlainResponse {
+    let Some(Ok(id)) = path.strip_prefix(PROMOTABLE).map(str::parse) else {
+        return response::not_found();
+    };
+    match members::check_promotion(api, MemberId(id)).await {
+        Ok(()) => Response::new(Body::Empty),
+        Err(error) => refused_promotion(&error),
+    }
+}
+
+async fn promote(api: &Api, caller: &Caller, path: &str) -> PlainResponse {
     let id = path.strip_prefix(PROMOTE).unwrap_or_default();
     // Go reads digits alone.
     let number = id.parse::<u64>().ok().filter(|_| !id.starts_with('+'));
@@ -180,7 +201,8 @@ async fn promote(api: &Api, path: &str) -> PlainResponse {
         let text = format!("member {id} not found in cluster");
         return response::error(StatusCode::NOT_FOUND, &text);
     };
-    let members = match members::promote(api, id).await {
+    let promoted = async { members::promote(&Admin::authorize(api, caller).await?, id).await };
+    let members = match promoted.await {
         Ok(members) => members,
         Err(error) => {
             log::warn("failed to promote a member")

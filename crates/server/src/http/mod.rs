@@ -23,6 +23,7 @@ use process::Access;
 use telemetry::{metrics, profiles};
 
 use crate::api::Api;
+use crate::auth::Origin;
 use crate::{gateway, v2};
 
 pub(crate) use peer::serve as serve_peer;
@@ -45,6 +46,7 @@ pub(crate) async fn serve(
     api: Arc<Api>,
     access: Arc<Access>,
     offer: Offer,
+    origin: Origin,
     mut request: Request<Source>,
 ) -> Response<Body> {
     if offer == Offer::Metrics {
@@ -61,14 +63,14 @@ pub(crate) async fn serve(
     } else if let Some(target) = gateway::target(&api, request.uri()) {
         let headers = request.headers().clone();
         // Boxed, because the future of every request is as large as that of the largest kind.
-        let mut response = Box::pin(gateway::serve(&api, target, request)).await;
+        let mut response = Box::pin(gateway::serve(&api, target, &origin, request)).await;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             access.allow(&headers, response.headers_mut());
         }
         return response;
     } else if api.options.enable_v2 && v2::serves(request.uri().path()) {
         let headers = request.headers().clone();
-        let mut response = Box::pin(v2::serve(&api, request)).await;
+        let mut response = Box::pin(v2::serve(&api, origin, request)).await;
         access.allow(&headers, response.headers_mut());
         return response;
     } else {

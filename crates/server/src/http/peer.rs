@@ -14,12 +14,17 @@ use peer::client::{KNOWS_V2, MARKED, show_round_trips};
 
 use super::version_text;
 use crate::api::Api;
+use crate::auth::Origin;
 
 pub(super) const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 const PLAIN: HeaderValue = HeaderValue::from_static("text/plain");
 
 /// Serves one request on the peer port that is not raft's.
-pub(crate) async fn serve(api: &Arc<Api>, request: Request<Source>) -> Response<Body> {
+pub(crate) async fn serve(
+    api: &Arc<Api>,
+    origin: Origin,
+    request: Request<Source>,
+) -> Response<Body> {
     let get_only = request.method() != Method::GET;
     match request.uri().path() {
         "/members" | "/version" | "/downgrade/enabled" if get_only => {
@@ -28,7 +33,7 @@ pub(crate) async fn serve(api: &Arc<Api>, request: Request<Source>) -> Response<
         "/members" => signed(api, members(api)),
         "/version" => version(api),
         "/downgrade/enabled" => signed(api, downgrade_enabled(api).await),
-        _ => super::forwarded::serve(api, request).await,
+        _ => super::forwarded::serve(api, origin, request).await,
     }
 }
 

@@ -9,7 +9,8 @@ use proto::etcdserverpb::{
 };
 
 use crate::api::Api;
-use crate::cluster::members;
+use crate::auth::Caller;
+use crate::cluster::members::{self, Admin};
 
 /// etcd sends no revision here.
 fn header(api: &Api) -> Option<ResponseHeader> {
@@ -35,8 +36,13 @@ pub(super) fn list(api: &Api, _: &MemberListRequest) -> EncodedResponse {
     EncodedResponse::of(&MemberListResponse { header: header(api), members })
 }
 
-pub(super) async fn add(api: &Api, request: MemberAddRequest) -> Result<EncodedResponse, Status> {
-    let (member, members) = members::add(api, &request.peer_ur_ls, request.is_learner).await?;
+pub(super) async fn add(
+    api: &Api,
+    caller: &Caller,
+    request: MemberAddRequest,
+) -> Result<EncodedResponse, Status> {
+    let admin = Admin::authorize(api, caller).await?;
+    let (member, members) = members::add(&admin, &request.peer_ur_ls, request.is_learner).await?;
     Ok(EncodedResponse::of(&MemberAddResponse {
         header: header(api),
         member: Some(show(member)),
@@ -46,25 +52,31 @@ pub(super) async fn add(api: &Api, request: MemberAddRequest) -> Result<EncodedR
 
 pub(super) async fn remove(
     api: &Api,
+    caller: &Caller,
     request: MemberRemoveRequest,
 ) -> Result<EncodedResponse, Status> {
-    let members = show_all(members::remove(api, MemberId(request.id)).await?);
+    let admin = Admin::authorize(api, caller).await?;
+    let members = show_all(members::remove(&admin, MemberId(request.id)).await?);
     Ok(EncodedResponse::of(&MemberRemoveResponse { header: header(api), members }))
 }
 
 pub(super) async fn update(
     api: &Api,
+    caller: &Caller,
     request: MemberUpdateRequest,
 ) -> Result<EncodedResponse, Status> {
-    let members = members::update(api, MemberId(request.id), request.peer_ur_ls).await?;
+    let admin = Admin::authorize(api, caller).await?;
+    let members = members::update(&admin, MemberId(request.id), request.peer_ur_ls).await?;
     let members = show_all(members);
     Ok(EncodedResponse::of(&MemberUpdateResponse { header: header(api), members }))
 }
 
 pub(super) async fn promote(
     api: &Api,
+    caller: &Caller,
     request: MemberPromoteRequest,
 ) -> Result<EncodedResponse, Status> {
-    let members = show_all(members::promote(api, MemberId(request.id)).await?);
+    let admin = Admin::authorize(api, caller).await?;
+    let members = show_all(members::promote(&admin, MemberId(request.id)).await?);
     Ok(EncodedResponse::of(&MemberPromoteResponse { header: header(api), members }))
 }

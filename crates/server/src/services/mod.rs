@@ -173,7 +173,7 @@ async fn dispatch(
 
 /// The response to a unary request of a kind that is not frequent.
 async fn rare(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
-    let api = Arc::clone(&call.api);
+    let (api, caller) = (Arc::clone(&call.api), call.caller.clone());
     match call.method {
         Method::Compact => call.write::<CompactionRequest>(message).await,
         Method::LeaseGrant => {
@@ -191,11 +191,11 @@ async fn rare(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status
             let request = call.open(message).await?;
             lease::list(&api, &call.caller, &request).await
         }
-        Method::MemberAdd => cluster::add(&api, call.ready(message).await?).await,
-        Method::MemberRemove => cluster::remove(&api, call.ready(message).await?).await,
-        Method::MemberUpdate => cluster::update(&api, call.ready(message).await?).await,
+        Method::MemberAdd => cluster::add(&api, &caller, call.ready(message).await?).await,
+        Method::MemberRemove => cluster::remove(&api, &caller, call.ready(message).await?).await,
+        Method::MemberUpdate => cluster::update(&api, &caller, call.ready(message).await?).await,
         Method::MemberList => Ok(cluster::list(&api, &call.ready(message).await?)),
-        Method::MemberPromote => cluster::promote(&api, call.ready(message).await?).await,
+        Method::MemberPromote => cluster::promote(&api, &caller, call.ready(message).await?).await,
         Method::Alarm => call.write::<AlarmRequest>(message).await,
         Method::Status => Ok(maintenance::status(&api, &call.ready(message).await?)),
         Method::Defragment => maintenance::defragment(&api, &call.ready(message).await?).await,

@@ -5,13 +5,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::header;
-use net::RemoteIdentity;
+use http::{HeaderMap, header};
 use serde::de::DeserializeOwned;
+use telemetry::log;
 
 use super::Call;
 use super::auth::{GUEST, ROOT, Role, User};
 use crate::api::Api;
+use crate::auth::{Caller, Origin};
 
 /// Reads a key of the users' store; `None` where it does not exist, or is invalid.
 pub(super) fn stored<T: DeserializeOwned>(api: &Api, path: &str) -> Option<T> {
@@ -22,6 +23,28 @@ pub(super) fn stored<T: DeserializeOwned>(api: &Api, path: &str) -> Option<T> {
 /// Whether authentication is enabled.
 pub(super) fn is_enabled(api: &Api) -> bool {
     stored(api, "/2/enabled").unwrap_or(false)
+}
+
+/// Warns if the v3 API demands a login and the v2 API does not.
+pub(crate) fn warn_if_open(api: &Api) {
+    if api.store.auth().is_enabled() && !is_enabled(api) {
+        log::warn(
+            "the v2 API is open to everybody, because its users are not those of v3: enable its \
+             authentication too, or start without --enable-v2",
+        )
+        .emit();
+    }
+}
+
+/// The caller by its v3 token or its certificate. The name and password of a v2 user are no token.
+pub(super) fn v3_caller(origin: Origin, headers: &HeaderMap) -> Caller {
+    let mut metadata = HeaderMap::new();
+    if let Some(given) = headers.get(header::AUTHORIZATION)
+        && credentials(given.as_bytes()).is_none()
+    {
+        metadata.insert(header::AUTHORIZATION, given.clone());
+    }
+    Caller::new(origin, &metadata)
 }
 
 /// A user with its roles; the user root has the role root.
@@ -45,9 +68,7 @@ pub(super) fn role(api: &Api, name: &str) -> Option<Role> {
 async fn caller(call: &Call<'_>) -> Result<Option<User>, ()> {
     let (api, headers) = (call.api, call.request.headers());
     let Some(given) = headers.get(header::AUTHORIZATION).filter(|given| !given.is_empty()) else {
-        let identity = call.request.extensions().get::<RemoteIdentity>();
-        let name = identity.and_then(|identity| identity.common_name.as_deref());
-        let name = name.filter(|_| api.auth.takes_certificates());
+        let name = call.caller.certificate().filter(|_| api.auth.takes_certificates());
         return Ok(name.and_then(|name| user(api, name)));
     };
     let (name, password) = credentials(given.as_bytes()).ok_or(())?;

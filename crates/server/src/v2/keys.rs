@@ -9,6 +9,7 @@ use bytes::Bytes;
 use grpc::Body;
 use http::{Method, Response};
 use node::requests::Rejected;
+use node::requests::plan::Request as _;
 use proto::etcdserverpb::{InternalRaftRequest, Request as Change};
 use store::v2::{Code, Event, Watched, clean};
 
@@ -66,6 +67,7 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
 
 /// Proposes a change, and waits for its result.
 pub(super) async fn change(api: &Api, change: Change) -> Result<Arc<Event>, Failure> {
+    let _reserved = api.native.reserve_space(api, change.cost())?;
     api.plan(&change).await?;
     if !api.store.is_native() && needs_existing_key(&change) {
         // A write that cannot succeed must not mark the directories.

@@ -18,7 +18,7 @@ use super::auth::{Refusal, failure};
 use super::response::show_list;
 use super::{Call, MEMBERS, access, refuse_method, sign};
 use crate::api::Api;
-use crate::cluster::members;
+use crate::cluster::members::{self, Admin};
 
 /// Bytes of a request about a member.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -67,11 +67,20 @@ type Outcome = Result<(StatusCode, String), Option<Refusal>>;
 
 async fn respond(call: &mut Call<'_>, name: &str) -> Outcome {
     let api = call.api;
+    if call.is_read() {
+        return show_members(api, name).map_err(Some);
+    }
+    // The members belong to both APIs, so a change needs root of both.
+    let admin = Admin::authorize(api, &call.caller).await.map_err(|reason| {
+        Some((
+            StatusCode::UNAUTHORIZED,
+            format!("Insufficient credentials of the v3 API: {reason}"),
+        ))
+    })?;
     match *call.request.method() {
-        Method::GET => show_members(api, name).map_err(Some),
         Method::POST => {
             let urls = urls(call).await?;
-            let added = members::add(api, &urls, false).await;
+            let added = members::add(&admin, &urls, false).await;
             let (member, _) = added.map_err(|error| refusal(error, MemberId::NONE))?;
             Ok((StatusCode::CREATED, show(&member) + "\n"))
         }
@@ -80,10 +89,10 @@ async fn respond(call: &mut Call<'_>, name: &str) -> Outcome {
             let unknown = || (StatusCode::NOT_FOUND, format!("No such member: {name}"));
             let id = u64::from_str_radix(name, 16).map(MemberId).map_err(|_| Some(unknown()))?;
             let changed = match *method {
-                Method::DELETE => members::remove(api, id).await,
+                Method::DELETE => members::remove(&admin, id).await,
                 _ => {
                     let urls = urls(call).await?;
-                    members::update(api, id, urls).await
+                    members::update(&admin, id, urls).await
                 }
             };
             // The store distinguishes a removed member from an unknown one.

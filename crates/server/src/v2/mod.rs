@@ -34,6 +34,9 @@ use hyper::Request;
 use store::v2::clean_path;
 
 use crate::api::Api;
+use crate::auth::{Caller, Origin};
+
+pub(crate) use access::warn_if_open;
 
 const KEYS: &str = "/v2/keys";
 const MEMBERS: &str = "/v2/members";
@@ -43,6 +46,8 @@ const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 /// A request of the v2 API with its decoded path.
 struct Call<'a> {
     api: &'a Arc<Api>,
+    /// The caller as the v3 API would see it.
+    caller: Caller,
     path: Vec<u8>,
     request: Request<Source>,
 }
@@ -60,7 +65,11 @@ pub(crate) fn serves(path: &str) -> bool {
 }
 
 /// Serves one request.
-pub(crate) async fn serve(api: &Arc<Api>, request: Request<Source>) -> Response<Body> {
+pub(crate) async fn serve(
+    api: &Arc<Api>,
+    origin: Origin,
+    request: Request<Source>,
+) -> Response<Body> {
     let (path, is_valid) = percent::decode(request.uri().path().as_bytes());
     if !is_valid {
         return plain::error(StatusCode::BAD_REQUEST, "400 Bad Request");
@@ -68,9 +77,10 @@ pub(crate) async fn serve(api: &Arc<Api>, request: Request<Source>) -> Response<
     if let Some(redirect) = redirect(&path, &request) {
         return redirect;
     }
-    let call = Call { api, path, request };
-    let path = call.path.clone();
-    let Ok(path) = std::str::from_utf8(&path) else { return keys::serve(call).await };
+    let caller = access::v3_caller(origin, request.headers());
+    // Keys may have any bytes. The lossy text only selects the handler.
+    let route = String::from_utf8_lossy(&path).into_owned();
+    let (call, path) = (Call { api, caller, path, request }, route.as_str());
     match path {
         "/v2/machines" => members::machines(&call),
         "/v2/stats/self" => stats::own(&call),

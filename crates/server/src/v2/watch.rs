@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use grpc::{Body, Item};
 use http::Response;
+use node::requests::Rejected;
 use store::v2::{Watched, Watcher};
 use tokio::sync::mpsc;
 
@@ -29,7 +30,10 @@ pub(super) fn respond(
         tokio::select! {
             () = forward(&watcher, watched.is_stream, &events) => {}
             () = events.closed() => {}
-            _ = phase.wait_for(|phase| *phase == Phase::Stopping) => {}
+            () = async { drop(phase.wait_for(|phase| *phase == Phase::Stopping).await) } => {
+                // Clients try another member after a broken response, but not after an empty one.
+                drop(events.send(Item::Cut(Rejected::Canceled.into())).await);
+            }
         }
     });
     Ok(response)
