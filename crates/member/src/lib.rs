@@ -67,6 +67,23 @@ const SERVER_VERSION: (u64, u64) = base::etcd::LINE;
 /// does not apply the request timeout to it.
 const CONF_CHANGE_WAIT_MAX: Duration = Duration::from_secs(600);
 
+/// Withdraws a proposal when its caller gives up. It would otherwise take effect once the cluster
+/// has a leader again.
+struct Unanswered<'a>(&'a Links, RequestId);
+
+impl Unanswered<'_> {
+    fn answer<T>(self, result: T) -> T {
+        std::mem::forget(self);
+        result
+    }
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        self.0.inbox.push(Input::Withdraw { id: self.1 });
+    }
+}
+
 /// What is added to the election timeout for reaching another member.
 const DIAL_EXTRA: Duration = peer::limits::DIAL_TIMEOUT_EXTRA;
 
@@ -398,14 +415,15 @@ impl Member {
         let links = &self.0.links;
         let mut waiting = links.proposals.wait(id.get());
         self.send(Input::Propose { id, data })?;
+        let unanswered = Unanswered(links, id);
         match tokio::time::timeout(self.0.request_timeout, &mut waiting).await {
-            Ok(Ok(result)) => return result,
+            Ok(Ok(result)) => return unanswered.answer(result),
             Ok(Err(Gone)) => return Err(Rejected::Stopped),
             Err(_) => {}
         }
         // The number is taken from there, so that the wait need not carry it twice.
         let id = RequestId(waiting.number());
-        drop(waiting);
+        drop((waiting, unanswered));
         if self.0.links.removing.lock().contains(&id) {
             // In a box, so that no other future grows by its size.
             return Box::pin(self.removed_rows(id)).await;
@@ -464,8 +482,9 @@ impl Member {
         let begun = Instant::now();
         let waiting = self.0.links.conf_changes.wait(id.get());
         self.send(Input::ProposeConfChange { id, change })?;
+        let unanswered = Unanswered(&self.0.links, id);
         match tokio::time::timeout(CONF_CHANGE_WAIT_MAX, waiting).await {
-            Ok(Ok(result)) => result,
+            Ok(Ok(result)) => unanswered.answer(result),
             Ok(Err(Gone)) => Err(Rejected::Stopped),
             Err(_) => Err(self.timeout(begun)),
         }

@@ -1,5 +1,6 @@
-//! Proposals that came without a leader, or during a leadership transfer: they wait for a leader as
-//! long as a request may take. Those that other members have forwarded wait too, which etcd drops.
+//! Proposals that came without a leader, during a leadership transfer, or at a follower whose disk
+//! does not respond. They wait as long as their caller does, and at most for the request timeout.
+//! Those that other members have forwarded wait for a leader too.
 //!
 //! *Invariants.* `count <= HELD_MAX` and `bytes <= HELD_BYTES_MAX`; what is older than the request
 //! timeout is refused with etcd's error for that.
@@ -96,6 +97,14 @@ impl Held {
         let first = self.waiting.pop_front()?;
         self.bytes -= first.proposal.bytes();
         Some((first.id, first.proposal))
+    }
+
+    /// Drops a proposal if it waits here.
+    pub(crate) fn remove(&mut self, id: RequestId) {
+        let position = self.waiting.iter().position(|waiting| waiting.id == id);
+        if let Some(removed) = position.and_then(|position| self.waiting.remove(position)) {
+            self.bytes -= removed.proposal.bytes();
+        }
     }
 
     /// When the oldest one will have waited for too long.

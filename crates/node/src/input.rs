@@ -44,6 +44,11 @@ pub enum Input {
         /// The change.
         change: ConfChange,
     },
+    /// The caller of a proposal or a change has given up. If it still waits here, it is dropped.
+    Withdraw {
+        /// Its id.
+        id: RequestId,
+    },
     /// From when on may a read be answered? [`crate::Completion::ReadReady`].
     ReadIndex {
         /// The caller.

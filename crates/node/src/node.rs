@@ -293,6 +293,7 @@ impl Node {
             Input::ProposeConfChange { id, change } => {
                 self.propose(id, Proposal::Change(Box::new(change)));
             }
+            Input::Withdraw { id } => self.withdraw(id),
             Input::ReadIndex { ticket } => self.read_index(ticket),
             Input::CommitDatabase { ticket } => {
                 if self.ending == Ending::Stopped || !self.commits.want(ticket) {
@@ -362,8 +363,10 @@ impl Node {
         if matches!(self.ending, Ending::Draining | Ending::Stopped) {
             return;
         }
-        let is_due = self.config.hands_over && !self.logging.is_empty();
-        self.stall.tick(&mut self.raft, &self.placement, (self.logged, is_due), self.now);
+        self.stall.tick(self.logged, !self.logging.is_empty());
+        if self.config.hands_over {
+            self.stall.hand_over_if_stalled(&mut self.raft, &self.placement, self.now);
+        }
         self.raft.tick();
     }
 

@@ -67,19 +67,25 @@ impl Stall {
         if now < self.reset_at { self.doublings } else { 0 }
     }
 
+    /// Whether the log worker has owed a report for a whole tick, and still has made `reports`.
+    pub(crate) fn is_waiting(&self, reports: u64) -> bool {
+        self.ticks > 0 && reports == self.reports
+    }
+
     /// Counts a tick. The log worker has made `reports` reports, and may owe another one.
-    pub(crate) fn tick(
+    pub(crate) fn tick(&mut self, reports: u64, is_due: bool) {
+        let is_stalled = is_due && reports == self.reports;
+        self.ticks = if is_stalled { self.ticks.saturating_add(1) } else { 0 };
+        self.reports = reports;
+    }
+
+    /// Transfers leadership if the stall is long enough and others are faster.
+    pub(crate) fn hand_over_if_stalled(
         &mut self,
         raft: &mut Raft,
         placement: &Placement,
-        (reports, is_due): (u64, bool),
         now: Moment,
     ) {
-        if !is_due || reports != self.reports {
-            (self.ticks, self.reports) = (0, reports);
-            return;
-        }
-        self.ticks = self.ticks.saturating_add(1);
         if self.ticks < self.election_ticks << self.doublings_at(now) {
             return;
         }

@@ -56,6 +56,10 @@ impl Node {
             }
             now => now,
         };
+        let until = self.now + request_timeout(self.election());
+        if self.waits_for_disk() && self.held.push(id, proposal.clone(), until) {
+            return;
+        }
         let bytes = proposal.bytes();
         let proposed = match &proposal {
             Proposal::Request(data) => self.raft.propose(data.clone()),
@@ -69,7 +73,6 @@ impl Node {
             // On its way to the leader, who counts it.
             Ok(None) => return,
             Err(ProposeError::NoLeader | ProposeError::Transferring) => {
-                let until = self.now + request_timeout(self.election());
                 if self.held.push(id, proposal, until) {
                     return;
                 }
@@ -79,6 +82,18 @@ impl Node {
             Err(_) => Rejected::TooManyRequests,
         };
         self.completions.push(Completion::Refused { id, reason });
+    }
+
+    /// A follower cannot answer a write before its own disk has it. While that disk is busy it
+    /// forwards none, as in etcd: a lock would be granted to a client that does not learn of it.
+    fn waits_for_disk(&self) -> bool {
+        self.stall.is_waiting(self.logged) && !self.leads()
+    }
+
+    /// Drops a proposal that has not left this member, so that it has no effect later.
+    pub(super) fn withdraw(&mut self, id: RequestId) {
+        self.held.remove(id);
+        self.changes.retain(|change| !matches!(change, Postponed::Own(own, _) if *own == id));
     }
 
     pub(super) fn cannot_take_in(&self) -> Option<Rejected> {
@@ -116,6 +131,9 @@ impl Node {
         }
         for message in self.forwarded.take(self.now) {
             self.step(message);
+        }
+        if self.waits_for_disk() {
+            return;
         }
         for (id, proposal) in std::iter::from_fn(|| self.held.pop()).collect::<Vec<_>>() {
             self.propose(id, proposal);
