@@ -277,6 +277,9 @@ async fn streaming(
     };
     let timeout = call.time_left();
     let (mut stream, items) = Stream::new(call, encoding);
+    if matches!(method, Method::RangeStream | Method::Snapshot) {
+        stream.output.outlast_stop();
+    }
     net::contain::spawn(async move {
         // An observer may wait for other clients for long.
         let message = if method == Method::Observe { Bytes::new() } else { request.clone() };

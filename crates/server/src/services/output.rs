@@ -32,6 +32,7 @@ pub(super) struct Output {
     is_in_message: bool,
     leaderless: watch::Receiver<u64>,
     phase: watch::Receiver<Phase>,
+    ends_at_stop: bool,
 }
 
 impl Output {
@@ -55,9 +56,15 @@ impl Output {
                 is_in_message: false,
                 leaderless,
                 phase,
+                ends_at_stop: true,
             },
             receiver,
         )
+    }
+
+    /// For a stream that ends by itself: at a stop it gets as much time as a unary request.
+    pub(super) fn outlast_stop(&mut self) {
+        self.ends_at_stop = false;
     }
 
     /// Adds a message that is framed already; it is sent by the next [`Self::flush`].
@@ -175,7 +182,8 @@ impl Output {
     }
 
     async fn send(&mut self, item: Item) -> Result<(), Status> {
-        let (items, leaderless, phase) = (&self.items, &mut self.leaderless, &mut self.phase);
+        let (items, leaderless, phase) =
+            (&self.items, &mut self.leaderless, self.ends_at_stop.then_some(&mut self.phase));
         let wants_leader = self.wants_leader;
         tokio::select! {
             biased;
@@ -188,7 +196,8 @@ impl Output {
     /// the leader is lost and the client requires one.
     pub(super) async fn interrupted(&mut self) -> Status {
         let wants_leader = self.wants_leader;
-        let (items, leaderless, phase) = (&self.items, &mut self.leaderless, &mut self.phase);
+        let (items, leaderless, phase) =
+            (&self.items, &mut self.leaderless, self.ends_at_stop.then_some(&mut self.phase));
         tokio::select! {
             () = items.closed() => Rejected::Canceled.into(),
             status = interrupted(leaderless, phase, wants_leader) => status,
@@ -243,7 +252,7 @@ impl StreamSender {
 
 async fn interrupted(
     leaderless: &mut watch::Receiver<u64>,
-    phase: &mut watch::Receiver<Phase>,
+    phase: Option<&mut watch::Receiver<Phase>>,
     wants_leader: bool,
 ) -> Status {
     let leader_lost = async {
@@ -252,10 +261,14 @@ async fn interrupted(
             std::future::pending::<()>().await;
         }
     };
+    let stopping = async {
+        match phase {
+            Some(phase) => drop(phase.wait_for(|phase| *phase == Phase::Stopping).await),
+            None => std::future::pending().await,
+        }
+    };
     tokio::select! {
         () = leader_lost => Rejected::NoLeader.into(),
-        _ = phase.wait_for(|phase| *phase == Phase::Stopping) => {
-            Status::new(Code::Unavailable, "etcdserver: server stopped")
-        }
+        () = stopping => Status::new(Code::Unavailable, "etcdserver: server stopped"),
     }
 }
