@@ -69,26 +69,16 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
 pub(super) async fn change(api: &Api, change: Change) -> Result<Arc<Event>, Failure> {
     let _reserved = api.native.reserve_space(api, change.cost())?;
     api.plan(&change).await?;
-    if !api.store.is_native() && needs_existing_key(&change) {
+    if !api.store.is_native() {
         // A write that cannot succeed must not mark the directories.
         api.read_index().await?;
-        api.store.v2().get(&change.path.clone().unwrap_or_default())?;
+        api.store.v2().try_out(&change)?;
     }
     api.native.prepare_write(api).await?;
     let entry = InternalRaftRequest { v2: Some(change), ..InternalRaftRequest::default() };
     match api.propose(entry).await? {
         store::Response::V2(outcome) => outcome?.ok_or(Failure::Rejected(Rejected::Stopped)),
         _ => Err(Failure::Rejected(Rejected::Stopped)),
-    }
-}
-
-/// Whether a change fails if its key does not exist.
-fn needs_existing_key(change: &Change) -> bool {
-    let compares = change.prev_value.is_some() || change.prev_index() != 0;
-    match change.method() {
-        "DELETE" => true,
-        "PUT" => change.prev_exist.unwrap_or(compares || change.refresh()),
-        _ => false,
     }
 }
 

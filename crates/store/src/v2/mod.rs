@@ -133,6 +133,12 @@ impl V2 {
         Ok(Watcher::new(self, state.watchers.add(path, watched, known), index))
     }
 
+    /// Fails if the tree would refuse a request now. It works on a copy.
+    pub fn try_out(&self, request: &Request) -> Result<(), Refused> {
+        let mut copy = State { tree: self.state.lock().tree.clone(), ..State::default() };
+        copy.apply(request, &Memtable::default()).map(drop)
+    }
+
     /// Applies a request of the log.
     pub(crate) fn apply(&self, request: &Request, table: &Memtable) -> Outcome {
         self.state.lock().apply(request, table)

@@ -33,6 +33,7 @@ pub(super) struct NodeRow {
 }
 
 /// All keys.
+#[derive(Clone)]
 pub(super) struct Tree {
     root: Arc<Node>,
     index: u64,

@@ -211,7 +211,10 @@ async fn write(api: &Api, path: &str, value: String, is_there: bool) -> Result<(
 
 /// Removes one.
 async fn delete(api: &Api, path: &str) -> Result<(), WriteError> {
-    prepare(api).await?;
+    // Before the first write there is nothing to remove, and that must not mark the directories.
+    if api.store.is_native() {
+        prepare(api).await?;
+    }
     let request = Change {
         method: Some("DELETE".to_owned()),
         path: Some(format!("/2{path}").into()),
