@@ -96,8 +96,10 @@ async fn equalize(
                 }
             }
             (Some(key), found) => {
-                let held = found.filter(|found| found.key == key).map(|found| &found.value);
-                let differs = held != pair.map(|pair| &pair.value);
+                let held = found.filter(|found| found.key == key);
+                // A mirrored key has no lease, which would remove it.
+                let differs = held.filter(|held| held.lease == 0).map(|held| &held.value)
+                    != pair.map(|pair| &pair.value);
                 if held.is_some() {
                     ours.pop();
                 }

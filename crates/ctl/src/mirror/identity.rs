@@ -12,6 +12,9 @@ use proto::etcdserverpb as pb;
 use super::{DESTINATION, Interrupt, Mirror, REQUEST_TIME_MAX, SOURCE, log};
 use crate::client::{Client, RequestError, bounded};
 
+/// The TTL of the lease that tells two clusters apart: longer than two requests may take.
+const PROBE_SECONDS: i64 = 67;
+
 /// A cluster, at a revision that it has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seen {
@@ -35,7 +38,7 @@ pub(super) async fn look(
     destination: &Client,
 ) -> Result<(), Interrupt> {
     let now = of_source(mirror, source).await.map_err(|error| Interrupt::of(SOURCE, error))?;
-    if mirror.map.overlaps() && is_source_itself(mirror, now, source, destination).await? {
+    if mirror.map.overlaps() && is_source_itself(now, source, destination).await? {
         let reason = "the destination is the source itself, and what is mirrored would be \
                       mirrored again: give --dest-prefix";
         return Err(Interrupt::End(Failure::new(failure::BAD_ARGS, reason)));
@@ -54,24 +57,27 @@ pub(super) async fn look(
     Ok(())
 }
 
-/// Clusters that were created with the same flags have the same ID. Those are told apart by their
-/// revisions: one cluster shows the destination a revision between two that the source has seen.
+/// Clusters that were created with the same flags have the same ID. They are one only if the source
+/// knows a lease that the destination has just granted.
 async fn is_source_itself(
-    mirror: &Mirror,
-    before: Seen,
+    seen: Seen,
     source: &Client,
     destination: &Client,
 ) -> Result<bool, Interrupt> {
-    if mirror.are_distinct.get() {
+    let to = |error| Interrupt::of(DESTINATION, error);
+    if cluster_id(destination).await.map_err(to)? != seen.cluster_id {
         return Ok(false);
     }
-    let found = of_destination(destination).await;
-    let found = found.map_err(|error| Interrupt::of(DESTINATION, error))?;
-    let after = of_source(mirror, source).await.map_err(|error| Interrupt::of(SOURCE, error))?;
-    let is_same = before.leads_to(found) && found.leads_to(after);
-    // Later the revisions may agree by chance.
-    mirror.are_distinct.set(!is_same && found.cluster_id == before.cluster_id);
-    Ok(is_same)
+    let grant = pb::LeaseGrantRequest { id: 0, ttl: PROBE_SECONDS };
+    let granted = destination.send_repeatable(&rpc::lease::LEASE_GRANT, &grant);
+    let id = bounded(REQUEST_TIME_MAX, granted).await.map_err(to)?.id;
+    let question = pb::LeaseTimeToLiveRequest { id, keys: false };
+    let answer = source.send_repeatable(&rpc::lease::LEASE_TIME_TO_LIVE, &question);
+    let answer = bounded(REQUEST_TIME_MAX, answer).await;
+    let revoke = pb::LeaseRevokeRequest { id };
+    let revoked = destination.send_repeatable(&rpc::lease::LEASE_REVOKE, &revoke);
+    let _else_it_expires = bounded(REQUEST_TIME_MAX, revoked).await;
+    Ok(answer.map_err(|error| Interrupt::of(SOURCE, error))?.granted_ttl == PROBE_SECONDS)
 }
 
 /// Reads a key of what is mirrored, whether or not it is there: who may watch may do that.
@@ -85,15 +91,12 @@ async fn of_source(mirror: &Mirror, source: &Client) -> Result<Seen, RequestErro
 }
 
 /// Sends a transaction that does nothing and needs no permission, because the user may be allowed
-/// only to write. The empty transaction inside it sends it through the log, so that its revision
-/// is current.
-async fn of_destination(destination: &Client) -> Result<Seen, RequestError> {
-    let nothing = pb::request_op::Request::RequestTxn(pb::TxnRequest::default());
-    let success = vec![pb::RequestOp { request: Some(nothing) }];
-    let request = pb::TxnRequest { success, ..Default::default() };
+/// only to write.
+async fn cluster_id(destination: &Client) -> Result<u64, RequestError> {
+    let request = pb::TxnRequest::default();
     let response = destination.send_repeatable(&rpc::kv::TXN, &request);
-    let header = bounded(REQUEST_TIME_MAX, response).await?.header.unwrap_or_default();
-    Ok(Seen { cluster_id: header.cluster_id, revision: header.revision })
+    let response = bounded(REQUEST_TIME_MAX, response).await?;
+    Ok(response.header.unwrap_or_default().cluster_id)
 }
 
 #[cfg(test)]

@@ -144,7 +144,6 @@ async fn run(call: &mut Call) -> Outcome {
         },
         copies: revision <= 1,
         prunes,
-        are_distinct: Cell::new(false),
         begun: Cell::new(false),
         is_known: Cell::new(false),
         source_seen: Cell::new(None),
@@ -218,8 +217,6 @@ struct Mirror {
     copies: bool,
     /// Whether a copy removes the keys that the source does not have.
     prunes: bool,
-    /// Whether the revisions of both sides have shown that they are different clusters.
-    are_distinct: Cell<bool>,
     /// Whether both sides have been connected to.
     begun: Cell<bool>,
     /// Whether the destination's range is known to be this mirror's.
