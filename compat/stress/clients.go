@@ -120,8 +120,9 @@ func (r *run) write(ctx context.Context, via route, known []atomic.Value) error 
 		known[register].Store(o.Value)
 		r.progress(writeGap)
 	}
-	// On slow disks etcd has many timeouts too, whose spread would hide writes that are refused.
-	if err != nil && ctx.Err() == nil && r.now()-o.Call < requestTimeout/2 {
+	// On slow disks etcd has many timeouts too, whose spread would hide writes that are refused. A
+	// full quota is a condition of the schedule, and a faster product reaches it sooner.
+	if ignore(err, rpctypes.ErrNoSpace) != nil && ctx.Err() == nil && r.now()-o.Call < requestTimeout/2 {
 		r.tally().count(refusedWrites, err)
 	}
 	r.history.addOperation(o)

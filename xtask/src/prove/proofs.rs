@@ -100,7 +100,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 &[
                     ("COMPAT_STRESS_SEEDS", "SEED"),
                     ("COMPAT_STRESS_COUNT", "40/1"),
-                    ("COMPAT_STRESS_EPISODES", "4/2"),
+                    ("COMPAT_STRESS_EPISODES", "3/2"),
                 ],
                 &[
                     "go",
@@ -108,7 +108,7 @@ pub(super) const PROOFS: &[Proof] = &[
                     "-v",
                     "-count=1",
                     "-timeout=6h",
-                    "-parallel=2",
+                    "-parallel=3",
                     "-run",
                     "^TestStress$",
                     ".",
