@@ -49,7 +49,7 @@ func TestLongCallsOutliveTheirToken(t *testing.T) {
 			c := startLongCalls(t, kind)
 			c.As("root", func() { c.Prepare("role add other") })
 			c.As("root", func() {
-				c.Put("s/key", "after")
+				c.Put("s/key=after")
 				c.Said("campaign", c.campaign(c.Ctx, "s/election", 1, "second"))
 				c.unlock("s/lock/1")
 			})

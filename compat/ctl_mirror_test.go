@@ -87,9 +87,20 @@ func TestCtlMirrorEqualIDs(t *testing.T) {
 	source, dest := members[0].Client(), members[1].Client()
 	defer source.Close()
 	defer dest.Close()
+	// Both are at the same revision, and the keys differ only in the lease.
 	mustPut(t, source, "key", "value")
+	lease, err := dest.Grant(t.Context(), 300)
+	if err == nil {
+		_, err = dest.Put(t.Context(), "key", "value", clientv3.WithLease(lease.ID))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	startTool(t, tools["quorate ctl"], members[0], "make-mirror", members[1].Endpoint())
-	eventually(t, "the copy", func() bool { return count(dest, "key") == 1 })
+	eventually(t, "a copy without the lease", func() bool {
+		p, err := dest.Get(t.Context(), "key")
+		return err == nil && len(p.Kvs) == 1 && p.Kvs[0].Lease == 0
+	})
 	one, errOne := members[0].Status()
 	other, errOther := members[1].Status()
 	if errOne != nil || errOther != nil || one.Header.ClusterId != other.Header.ClusterId {

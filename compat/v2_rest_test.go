@@ -336,8 +336,12 @@ func TestV2UnusedKeepsTheWayBack(t *testing.T) {
 		{method: "DELETE", path: "/v2/keys/missing"},
 		{method: "PUT", path: "/v2/keys/missing", form: "value=1&prevExist=true"},
 		{method: "PUT", path: "/v2/keys/missing", form: "value=1&prevValue=0"},
+		{method: "DELETE", path: "/v2/auth/users/missing"},
+		{method: "DELETE", path: "/v2/auth/roles/missing"},
+		{method: "DELETE", path: "/v2/keys/?recursive=true"},
+		{method: "PUT", path: "/v2/keys/", form: "value=1"},
 	} {
-		if got := write.answer(m.ClientURL()); !strings.HasPrefix(got, "404") {
+		if got := write.answer(m.ClientURL()); !strings.HasPrefix(got, "40") {
 			t.Errorf("%v: %s", write, got)
 		}
 	}

@@ -434,7 +434,7 @@ async fn a_json_list_survives_a_compaction_or_names_the_cause() {
 }
 
 #[tokio::test]
-async fn a_list_that_is_being_read_outlasts_the_start_of_a_stop() {
+async fn responses_that_are_being_read_outlast_the_start_of_a_stop() {
     let directory = tempfile::tempdir().unwrap();
     // Open requests get the request timeout, which grows with this.
     let config = server::Config { election_timeout_ms: 30_000, ..super::config(directory.path()) };
@@ -443,8 +443,15 @@ async fn a_list_that_is_being_read_outlasts_the_start_of_a_stop() {
     let client = Client::connect(&handle.client_addresses()[0]).await;
     let rows = fill(&client, 100, 20_000, 1).await;
     let paused = client.begin("Range", "identity", &all()).await;
+    let stream = client.begin("RangeStream", "identity", &all()).await;
+    let snapshot = client.begin("Snapshot", "identity", &SnapshotRequest {}).await;
     let stopping = tokio::task::spawn_blocking(move || handle.stop());
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(paused.finish::<RangeResponse>().await.unwrap().kvs.len(), rows.len());
+    let chunks = stream.finish_stream::<RangeStreamResponse>().await.unwrap().into_iter();
+    let streamed = chunks.filter_map(|chunk| chunk.range_response).map(|range| range.kvs.len());
+    assert_eq!(streamed.sum::<usize>(), rows.len());
+    let pieces = snapshot.finish_stream::<SnapshotResponse>().await.unwrap();
+    assert_eq!(pieces.last().map(|digest| digest.blob.len()), Some(32));
     assert_eq!(stopping.await.unwrap(), Ok(()));
 }

@@ -54,6 +54,12 @@ pub(super) const ALL: &[Scenario] = &[
         issue: None,
         run: forwarded_during_transfer,
     },
+    Scenario {
+        name: "a follower whose disk stalls forwards no write that it cannot answer",
+        about: "Its client got a lock without learning of it, and blocked all other clients.",
+        issue: None,
+        run: stalled_follower,
+    },
 ];
 
 fn another_serves(world: &mut World, leader: MemberId) -> Result<(), Failure> {
@@ -221,6 +227,23 @@ fn forwarded_during_transfer(seed: u64) -> Report {
         }
         let new_leader = world.until_led()?;
         ensure(new_leader == next, || format!("{leader} has left {new_leader} as the leader"))?;
+        world.finish()
+    })
+}
+
+fn stalled_follower(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        world.rest()?;
+        let (leader, stalled) = (world.until_led()?, world.follower()?);
+        world.stall(stalled, Duration::from_secs(3));
+        world.put("before", "it occupies the disk")?;
+        world.run_for(Duration::from_millis(300))?;
+        let waiting = world.send_call(stalled, put("lock", "taken"));
+        world.run_for(Duration::from_secs(2))?;
+        let early = world.get(leader, "lock")?;
+        ensure(early.is_none(), || "the write took effect during the stall".to_owned())?;
+        let outcome = world.outcome_of(waiting)?;
+        ensure(matches!(outcome, Outcome::Answered(_)), || format!("afterwards: {outcome:?}"))?;
         world.finish()
     })
 }
