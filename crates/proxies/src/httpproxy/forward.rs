@@ -106,6 +106,9 @@ pub(super) async fn forward(
         let message = "zero endpoints currently available";
         return failure(protocol, StatusCode::SERVICE_UNAVAILABLE, message);
     }
+    if available.iter().any(|endpoint| endpoint.url().scheme().is_tls()) {
+        disown_certificate(&mut head.headers);
+    }
     let shared = SharedBody::new(body);
     for endpoint in &available {
         match ask(endpoint, protocol, &head, &shared).await {
@@ -159,7 +162,6 @@ fn prepare(head: &mut Parts, protocol: Protocol, peer: RemoteAddress) -> Result<
             head.headers.insert(header::TE, HeaderValue::from_static("trailers"));
         }
     }
-    disown_certificate(&mut head.headers);
     add_client(&mut head.headers, peer)
 }
 
