@@ -89,13 +89,13 @@ fn stopped_leader(seed: u64) -> Report {
 }
 
 fn stalled_leader(seed: u64) -> Report {
-    super::once(seed, 3, |world| {
+    once(seed, 3, |world| {
         let leader = world.until_led()?;
         world.put("before", "")?;
         let begun = world.now();
         world.stall(leader, Duration::from_secs(60));
         // Its disk is due only when there is something to write.
-        world.send_call(leader, crate::clients::steps::put("stalled", ""));
+        world.send_call(leader, put("stalled", ""));
         another_serves(world, leader)?;
         let took = world.took(begun);
         ensure(took < 3_000, || format!("it took {took} ms"))?;
@@ -118,7 +118,7 @@ fn write_slowly(
 ) -> Result<(), Failure> {
     for round in 0..20 {
         slow.iter().for_each(|id| world.stall(*id, delay));
-        let put = world.send_call(leader, crate::clients::steps::put("slow", &round.to_string()));
+        let put = world.send_call(leader, put("slow", &round.to_string()));
         World::revision_of(&world.outcome_of(put)?)?;
     }
     let (given, leads) = (world.coverage.count(Mark::HandedOver), world.leader());
@@ -140,7 +140,7 @@ fn all_disks_slow(seed: u64) -> Report {
 }
 
 fn chosen_leader_is_slow(seed: u64) -> Report {
-    super::once(seed, 3, |world| {
+    once(seed, 3, |world| {
         let former = world.until_led()?;
         world.rest()?;
         let chosen = world.follower()?;
