@@ -22,6 +22,10 @@ use crate::status::{Picker, Status, count};
 use crate::version::Version;
 use crate::writer::{StreamKind, Writer};
 
+/// The read timeout is counted in this many slices, and a pause of this process counts as one. After
+/// a pause of all members their streams are intact; closing them would lose the messages on the way.
+const TIMEOUT_SLICES: u32 = 5;
+
 /// Reads one stream of one member, over all its connections.
 pub(crate) struct Reader {
     pub(crate) kind: StreamKind,
@@ -195,13 +199,19 @@ impl Reader {
             StreamKind::Message => Decoder::Message(MessageDecoder::new()),
             StreamKind::App => Decoder::App(AppDecoder::new(self.core.local.id, self.id)),
         };
+        let (slice, mut silent_slices) = (self.core.timeouts.read() / TIMEOUT_SLICES, 0);
         loop {
-            let frame = match timeout(self.core.timeouts.read(), body.frame()).await {
-                Err(_) => return ReadError::Timeout,
+            let frame = match timeout(slice, body.frame()).await {
+                Err(_) if silent_slices + 1 == TIMEOUT_SLICES => return ReadError::Timeout,
+                Err(_) => {
+                    silent_slices += 1;
+                    continue;
+                }
                 Ok(None) => return ReadError::End,
                 Ok(Some(Err(error))) => return ReadError::Network(body_error(&error)),
                 Ok(Some(Ok(frame))) => frame,
             };
+            silent_slices = 0;
             let Ok(data) = frame.into_data() else { continue };
             count(&self.status.counters.received_bytes, data.len() as u64);
             let mut input = &data[..];
