@@ -13,8 +13,9 @@ use telemetry::log;
 use super::{Authenticator, Tokens, passwords, unknown};
 use crate::core::Core;
 
-/// How often a login is tried again because users or roles have changed meanwhile.
-const TRIES_MAX: usize = 8;
+/// How often a login is tried again because users or roles have changed meanwhile. etcd tries until
+/// the client's deadline.
+const TRIES_MAX: usize = 256;
 
 /// Letters of a simple token, before the number of its entry.
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
@@ -106,7 +107,12 @@ impl Authenticator {
             let Response::Auth(AuthAnswer::LoggedIn { user, token, revision }) = response else {
                 return Err(unknown("answered with something else than a login"));
             };
-            if checked != revision {
+            // A signed token would be outdated by a change that was applied after the login, too.
+            let newest = match self.tokens {
+                Tokens::Signed(_) => core.store.auth().read(store::auth::Auth::revision),
+                _ => revision,
+            };
+            if checked != newest {
                 log::info("revision when password checked became stale; retrying").emit();
                 continue;
             }
