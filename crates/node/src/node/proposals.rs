@@ -129,8 +129,11 @@ impl Node {
         if self.is_between_leaders() {
             return;
         }
-        for message in self.forwarded.take(self.now) {
-            self.step(message);
+        // After a transfer that has failed they are dropped, as in etcd: it has taken an election
+        // timeout, and this member cannot know whether their clients still wait.
+        let forwarded = self.forwarded.take(self.now);
+        if !self.leads() {
+            forwarded.for_each(|message| self.step(message));
         }
         if self.waits_for_disk() {
             return;

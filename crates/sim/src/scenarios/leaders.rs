@@ -55,6 +55,12 @@ pub(super) const ALL: &[Scenario] = &[
         run: forwarded_during_transfer,
     },
     Scenario {
+        name: "a failed leadership transfer revives no write",
+        about: "A write that a follower's client had given up took effect a second later.",
+        issue: None,
+        run: forwarded_during_failed_transfer,
+    },
+    Scenario {
         name: "a follower whose disk stalls forwards no write that it cannot answer",
         about: "Its client got a lock without learning of it, and blocked all other clients.",
         issue: None,
@@ -227,6 +233,23 @@ fn forwarded_during_transfer(seed: u64) -> Report {
         }
         let new_leader = world.until_led()?;
         ensure(new_leader == next, || format!("{leader} has left {new_leader} as the leader"))?;
+        world.finish()
+    })
+}
+
+fn forwarded_during_failed_transfer(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        world.rest()?;
+        let (leader, target) = (world.until_led()?, world.follower()?);
+        world.stall(target, Duration::from_secs(3));
+        world.put("before", "the transfer")?;
+        world.transfer(target)?;
+        for id in world.ids().into_iter().filter(|id| ![leader, target].contains(id)) {
+            world.send_call(id, put("during", "it"));
+        }
+        world.run_for(Duration::from_secs(4))?;
+        let late = world.get(leader, "during")?;
+        ensure(late.is_none(), || "the write took effect after the transfer".to_owned())?;
         world.finish()
     })
 }
