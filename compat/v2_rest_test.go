@@ -345,9 +345,24 @@ func TestV2UnusedKeepsTheWayBack(t *testing.T) {
 			t.Errorf("%v: %s", write, got)
 		}
 	}
+	expectStatus(t, m.ClientURL(), v2Call{method: "PUT", path: "/v2/keys/large", form: "value=" + strings.Repeat("x", 2<<20)}, "500")
 	harness.MustStop(t, m)
 	m.Kind, m.Flags = harness.Real, nil
 	harness.MustStart(t, m)
+}
+
+// TestV2HistoryIsOutsideTheQuota overwrites one key until its history is larger than the quota.
+func TestV2HistoryIsOutsideTheQuota(t *testing.T) {
+	t.Parallel()
+	m := harness.Launch(t, harness.Ours, "--enable-v2", "--quota-backend-bytes=4000000")
+	put := v2Call{method: "PUT", path: "/v2/keys/k?noValueOnSuccess=true", form: "value=" + strings.Repeat("x", 100_000)}
+	for range 40 {
+		expectStatus(t, m.ClientURL(), put, "20")
+	}
+	harness.MustStop(t, m)
+	harness.MustStart(t, m)
+	expectStatus(t, m.ClientURL(), put, "20")
+	mustPut(t, m.Client(), "v3", "still accepts writes")
 }
 
 // TestV2MemberReturnsToEtcd replaces one member of a marked cluster by etcd: the very next write is refused.

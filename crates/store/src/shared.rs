@@ -151,11 +151,14 @@ impl Shared {
 
     /// Whether something of this cost (see [`crate::quota`]) fits the quota.
     pub fn fits_quota(&self, cost: u64) -> bool {
-        self.fits(self.used_bytes(), cost)
+        let stored_bytes = self.view.read().used_bytes();
+        self.fits(stored_bytes, cost)
     }
 
-    pub(crate) fn fits(&self, used_bytes: u64, cost: u64) -> bool {
-        let fits = quota::fits(self.quota(), used_bytes, cost);
+    pub(crate) fn fits(&self, stored_bytes: u64, cost: u64) -> bool {
+        // The first check spares most writes the lock of the v2 tree.
+        let fits = quota::fits(self.quota(), stored_bytes, cost)
+            || quota::fits(self.quota(), self.without_v2_history(stored_bytes), cost);
         if !fits {
             self.ran_short.store(true, Ordering::Relaxed);
         }
@@ -175,7 +178,13 @@ impl Shared {
 
     /// What counts against the quota: [`Self::db_size_in_use`], and what is on its way there.
     pub fn used_bytes(&self) -> u64 {
-        self.view.read().used_bytes()
+        let stored_bytes = self.view.read().used_bytes();
+        self.without_v2_history(stored_bytes)
+    }
+
+    /// The v2 history does not count: no request can remove it, and only new writes replace it.
+    fn without_v2_history(&self, stored_bytes: u64) -> u64 {
+        stored_bytes.saturating_sub(self.v2.history_bytes())
     }
 
     /// The length of the database file as of its last commit.

@@ -10,7 +10,9 @@ use grpc::Body;
 use http::{Method, Response};
 use node::requests::Rejected;
 use node::requests::plan::Request as _;
-use proto::etcdserverpb::{InternalRaftRequest, Request as Change};
+use prost::Message as _;
+use proto::etcdserverpb::{AlarmType, InternalRaftRequest, Request as Change};
+use store::ApplyError;
 use store::v2::{Code, Event, Watched, clean};
 
 use super::form::{Form, FormError};
@@ -19,6 +21,9 @@ use super::{Call, KEYS, access, listing, refuse_method, watch};
 use crate::api::Api;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
+
+/// What a log entry adds to a change at most: its header and the framing.
+const ENTRY_OVERHEAD_BYTES: usize = 24;
 
 /// A parsed request about a key.
 struct KeyRequest {
@@ -70,9 +75,7 @@ pub(super) async fn change(api: &Api, change: Change) -> Result<Arc<Event>, Fail
     let _reserved = api.native.reserve_space(api, change.cost())?;
     api.plan(&change).await?;
     if !api.store.is_native() {
-        // A write that cannot succeed must not mark the directories.
-        api.read_index().await?;
-        api.store.v2().try_out(&change)?;
+        check_first_write(api, &change).await?;
     }
     api.native.prepare_write(api).await?;
     let entry = InternalRaftRequest { v2: Some(change), ..InternalRaftRequest::default() };
@@ -80,6 +83,21 @@ pub(super) async fn change(api: &Api, change: Change) -> Result<Arc<Event>, Fail
         store::Response::V2(outcome) => outcome?.ok_or(Failure::Rejected(Rejected::Stopped)),
         _ => Err(Failure::Rejected(Rejected::Stopped)),
     }
+}
+
+/// Refuses a write that cannot succeed, before it marks the directories.
+async fn check_first_write(api: &Api, change: &Change) -> Result<(), Failure> {
+    api.read_index().await?;
+    if change.encoded_len() + ENTRY_OVERHEAD_BYTES > api.options.request_bytes_max {
+        return Err(Rejected::RequestTooLarge.into());
+    }
+    if api.store.is_raised(AlarmType::Corrupt) {
+        return Err(Rejected::from(ApplyError::Corrupt).into());
+    }
+    if change.cost() > 0 && api.store.is_raised(AlarmType::Nospace) {
+        return Err(Rejected::NoSpace.into());
+    }
+    Ok(api.store.v2().try_out(change)?)
 }
 
 /// Parses the parameters of a request.

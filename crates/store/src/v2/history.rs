@@ -20,35 +20,46 @@ pub(super) const EVENTS_MAX: usize = 1_000;
 
 /// The newest changes, oldest first.
 #[derive(Default)]
-pub(super) struct History(VecDeque<Arc<Event>>);
+pub(super) struct History {
+    events: VecDeque<Arc<Event>>,
+    bytes: u64,
+}
 
 impl History {
     /// Adds a change.
     pub(super) fn add(&mut self, event: &Arc<Event>, table: &Memtable) {
         table.put(schema::V2, schema::v2_event(event.index()), event.encode_to_vec().into());
-        if self.0.len() == EVENTS_MAX
-            && let Some(oldest) = self.0.pop_front()
+        if self.events.len() == EVENTS_MAX
+            && let Some(oldest) = self.events.pop_front()
         {
             table.delete(schema::V2, schema::v2_event(oldest.index()));
+            self.bytes -= oldest.encoded_len() as u64;
         }
-        self.0.push_back(Arc::clone(event));
+        self.bytes += event.encoded_len() as u64;
+        self.events.push_back(Arc::clone(event));
     }
 
     /// Adds a change from the database.
     pub(super) fn restore(&mut self, event: Event) {
-        self.0.push_back(Arc::new(event));
+        self.bytes += event.encoded_len() as u64;
+        self.events.push_back(Arc::new(event));
     }
 
     /// All of them, oldest first.
     pub(super) fn events(&self) -> impl Iterator<Item = &Arc<Event>> {
-        self.0.iter()
+        self.events.iter()
+    }
+
+    /// What they take in the database.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// The first index from which on nothing is missing. What comes before the first event of all
     /// was about members, which cannot be watched.
     fn first(&self) -> u64 {
-        match self.0.front() {
-            Some(oldest) if self.0.len() == EVENTS_MAX => oldest.index(),
+        match self.events.front() {
+            Some(oldest) if self.events.len() == EVENTS_MAX => oldest.index(),
             _ => 1,
         }
     }
@@ -67,9 +78,9 @@ impl History {
             let cause = format!("the requested history has been cleared [{first}/{since}]");
             return Err(Refused { code: Code::EventIndexCleared, cause: cause.into(), index });
         }
-        let start = self.0.partition_point(|event| event.index() < watched.since);
+        let start = self.events.partition_point(|event| event.index() < watched.since);
         let events = self
-            .0
+            .events
             .range(start..)
             .filter(|event| !event.is_refresh && is_about(event, path, watched.is_recursive));
         Ok(events.take(if watched.is_stream { EVENTS_MAX } else { 1 }).cloned().collect())

@@ -111,6 +111,11 @@ impl V2 {
         self.state.lock().tree.next_expiration()
     }
 
+    /// What the history of changes takes in the database.
+    pub(crate) fn history_bytes(&self) -> u64 {
+        self.state.lock().history.bytes()
+    }
+
     /// The data of users in it.
     pub fn census(&self) -> Census {
         Census::of(&self.state.lock().tree)
