@@ -40,7 +40,7 @@ pub(super) async fn look(
     let now = of_source(mirror, source).await.map_err(|error| Interrupt::of(SOURCE, error))?;
     if mirror.map.overlaps() && is_source_itself(now, source, destination).await? {
         let reason = "the destination is the source itself, and what is mirrored would be \
-                      mirrored again: give --dest-prefix";
+                      mirrored again: choose a --prefix and a --dest-prefix that do not overlap";
         return Err(Interrupt::End(Failure::new(failure::BAD_ARGS, reason)));
     }
     if mirror.source_seen.get().is_some_and(|before| !before.leads_to(now)) {
