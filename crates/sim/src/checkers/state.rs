@@ -42,8 +42,6 @@ impl Fingerprint {
         let mut leases = lessor.leases();
         leases.sort_unstable();
         let keys = |id: &LeaseId| (id.get(), lessor.keys(*id).unwrap_or_default());
-        // Rows that a compaction is about to remove are not hashed, and a hash of nothing depends
-        // on how far it has come; at the newest revision there is always something but at first.
         let hash = with_hash.then(|| view.hash_kv(Revision(0)).ok()).flatten();
         let members = shared.members();
         let members = members.iter().map(|one| (one.id, one.is_learner, one.name.clone()));

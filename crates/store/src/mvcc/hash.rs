@@ -129,15 +129,12 @@ impl View {
             self.read_at(at.0)?;
         }
         let upto = if at == Revision(0) { self.revision() } else { at };
-        let (mut retained, mut empty) = (Vec::new(), true);
-        index::visit_retained(&self.core.index, upto, |keep| {
-            if !keep.tombstone {
-                empty = false;
-                if keep.at.main <= compacted {
-                    retained.push(keep.at);
-                }
-            }
-        })?;
+        let (mut retained, mut empty) = self.live_rows(upto)?;
+        if empty && self.swept() < compacted {
+            // Without live keys etcd hashes whatever its compaction has not removed yet. Count what
+            // will be left of that, so that members agree meanwhile.
+            (retained, empty) = (self.live_rows(compacted)?.0, false);
+        }
         let mut retained = KeepSet::new(retained, empty);
         let mut hasher = Hasher::new(compacted, upto);
         for row in self.tables.scan(RevKey::default(), upto) {
@@ -154,12 +151,24 @@ impl View {
         Ok(hasher.finish())
     }
 
+    /// The rows up to the last compaction that hold the keys' values at `at`, and whether no key
+    /// exists at `at`.
+    fn live_rows(&self, at: Revision) -> Result<(Vec<RevKey>, bool), ReadError> {
+        let (mut rows, mut empty, compacted) = (Vec::new(), true, self.compact_revision());
+        index::visit_retained(&self.core.index, at, |keep| {
+            if !keep.tombstone {
+                empty = false;
+                if keep.at.main <= compacted {
+                    rows.push(keep.at);
+                }
+            }
+        })?;
+        Ok((rows, empty))
+    }
+
     /// Where nothing is retained, etcd counts what its compaction left behind. Rows it removed may
     /// still be in our database until the next commit.
     fn still_there(&self, row: &Row) -> Result<bool, ReadError> {
-        if row.at.main > self.swept() {
-            return Ok(true);
-        }
         let key = key_of(&row.bytes).unwrap_or_default();
         let index = self.core.index.read();
         if index.compacted() > self.compact_revision() {
