@@ -22,8 +22,8 @@ use crate::status::{Picker, Status, count};
 use crate::version::Version;
 use crate::writer::{StreamKind, Writer};
 
-/// The read timeout is counted in this many slices, and a pause of this process counts as one. After
-/// a pause of all members their streams are intact; closing them would lose the messages on the way.
+/// The read timeout is counted in this many slices, and a pause of this process counts as one.
+/// After a pause of all members their streams are intact, and closing them would lose messages.
 const TIMEOUT_SLICES: u32 = 5;
 
 /// Reads one stream of one member, over all its connections.
