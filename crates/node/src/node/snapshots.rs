@@ -23,7 +23,8 @@ const CATCHUP_BYTES_MAX: usize = 64 << 20;
 /// Applied entries between two compactions of the log in memory.
 const COMPACT_EVERY: u64 = 100;
 
-/// Data of applied entries at which the log is compacted earlier. A hundred entries can be 150 MB.
+/// Data of applied entries at which the log is compacted earlier, unless a follower still needs
+/// them. A hundred entries can be 150 MB.
 const COMPACT_BYTES: usize = CATCHUP_BYTES_MAX + (4 << 20);
 
 /// Data of entries in the log beyond which it is cut although a snapshot is on its way, whose
@@ -125,14 +126,14 @@ impl Node {
     /// Cuts the log in memory behind the applied index, as far as lagging followers allow.
     pub(super) fn compact_log(&mut self, applied: LogIndex) {
         let held = self.raft.log().bytes().saturating_sub(self.unapplied.0 + self.proposed_bytes);
-        if applied.0.saturating_sub(self.compacted_at.0) <= COMPACT_EVERY && held <= COMPACT_BYTES {
+        let is_early = applied.0.saturating_sub(self.compacted_at.0) <= COMPACT_EVERY;
+        if is_early && held <= COMPACT_BYTES {
             return;
         }
         if !self.sending.is_empty() && held <= SENDING_BYTES_MAX {
             // The receiver of a snapshot needs what follows it.
             return;
         }
-        self.compacted_at = applied;
         let mut keep = self.config.catchup_entries;
         if held > CATCHUP_BYTES_MAX {
             // Large entries: keep the share of them that fits.
@@ -140,6 +141,15 @@ impl Node {
             let count = applied.0.saturating_sub(self.raft.log().base().index.0);
             keep = keep.min(count * share / 100);
         }
-        self.raft.compact(LogIndex(applied.0.saturating_sub(keep).max(1)));
+        let until = LogIndex(applied.0.saturating_sub(keep).max(1));
+        let base = self.raft.log().base().index;
+        let needs_them = |matched: LogIndex| (base..until).contains(&matched);
+        let is_needed = self.raft.tracker().members().any(|(_, other)| needs_them(other.matched));
+        if is_early && self.leads() && is_needed {
+            // That follower would need a snapshot, which costs more than these entries.
+            return;
+        }
+        self.compacted_at = applied;
+        self.raft.compact(until);
     }
 }
