@@ -133,6 +133,12 @@ func TestPromotionWithUsers(t *testing.T) {
 			id := c.MustID(c.Join(harness.Ours, true))
 			root := caller(t, follower)
 			root.Guarded()
+			// The follower may apply the change, and respond, before the leader has applied it.
+			atLeader := caller(t, leader)
+			eventually(t, "authentication on the leader", func() bool {
+				_, err := atLeader.KV.Range(root.Ctx, &pb.RangeRequest{Key: b("a")})
+				return strings.Contains(harness.Error(err), "user name is empty")
+			})
 			expectStatus(t, leader.PeerURL(), v2Call{method: "POST", path: fmt.Sprint("/members/promote/", id)}, "500")
 
 			ctx, cluster := withToken(root.Ctx, root.Login("root", "root!")), root.Cluster
