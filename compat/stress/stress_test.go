@@ -3,6 +3,7 @@ package stress
 import (
 	"encoding/xml"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -81,6 +82,20 @@ func TestVerdict(t *testing.T) {
 		worse, isOpen := results{tallies(c.measure, c.etcd), tallies(c.measure, c.quorate)}.judge()
 		if actual := fmt.Sprint(worse, isOpen); actual != c.expected {
 			t.Errorf("%+v: %s", c, actual)
+		}
+	}
+}
+
+func TestSlackForSessions(t *testing.T) {
+	for _, c := range []struct {
+		measure               measure
+		lostOnEtcd, wantLimit float64
+	}{{sessionsEnded, 0, 0}, {sessionsEnded, 1, 2}, {watchesCanceled, 1, 0}} {
+		etcd := newTally()
+		etcd.raise(leasesLost, c.lostOnEtcd)
+		rule := rules[slices.IndexFunc(rules, func(r rule) bool { return r.measure == c.measure })]
+		if _, limit := rule.limits([]*tally{etcd}); limit != c.wantLimit {
+			t.Errorf("%+v: the limit is %v", c, limit)
 		}
 	}
 }

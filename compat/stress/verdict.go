@@ -16,7 +16,7 @@ const recoveryLimit = 10 * time.Second
 // is a second or two longer than the next, and may take one more election.
 type rule struct {
 	measure measure
-	// slack applies always, and outageSlack in addition if etcd had an election.
+	// slack applies always, and outageSlack in addition if etcd had an outage.
 	slack, outageSlack float64
 	// share of etcd's mean, which applies always.
 	share float64
@@ -52,7 +52,7 @@ func (rule rule) limits(etcd []*tally) (suspicious, limit float64) {
 	}
 	mean, deviation := meanAndDeviation(values)
 	slack := rule.slack + rule.share*mean
-	if slices.Max(valuesOf(etcd, elections)) > 0 {
+	if hadOutage(etcd, rule.measure) {
 		slack += rule.outageSlack
 	}
 	// A session that is cut off while it is in the queue blocks the others until its lease ends. On
@@ -61,6 +61,14 @@ func (rule rule) limits(etcd []*tally) (suspicious, limit float64) {
 		slack = max(slack, rule.slack+leaseSeconds)
 	}
 	return worst + slack, max(worst, mean+2*deviation) + slack
+}
+
+// hadOutage reports an election on etcd. For sessions, a lease that etcd lost counts too: the fault
+// then lasted about as long as a lease, and which sessions end depends on when each last renewed.
+// Leases are renewed at evenly spread times, so their own measure needs no such slack.
+func hadOutage(etcd []*tally, m measure) bool {
+	return slices.Max(valuesOf(etcd, elections)) > 0 ||
+		m == sessionsEnded && slices.Max(valuesOf(etcd, leasesLost)) > 0
 }
 
 // meanAndDeviation returns the mean and the standard deviation of a sample.
