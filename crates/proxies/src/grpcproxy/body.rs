@@ -6,8 +6,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
-use hyper::body::Incoming;
 
+use super::connection::ResponseBody;
 use super::responses::lost;
 use super::sender::Queue;
 
@@ -16,9 +16,9 @@ pub(super) enum Body {
     /// Of the proxy itself.
     Own(grpc::Body),
     /// Of a member.
-    Member(Incoming),
+    Member(ResponseBody),
     /// Of a member, after its beginning was read.
-    Resumed(Bytes, Incoming),
+    Resumed(Bytes, ResponseBody),
     /// Of a stream that is served here.
     Queue(Queue),
     /// Complete.

@@ -37,6 +37,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Renewals of a registration in its time to live.
 const RENEWALS: u32 = 3;
 
+/// How long the cluster may take to send its member list, as for etcd's client.
+const SYNC_MAX: Duration = Duration::from_secs(5);
+
 /// Proxies in the member list.
 const PROXIES_MAX: usize = 10_000;
 
@@ -221,21 +224,33 @@ fn entry(row: &KeyValue) -> Option<(Bytes, pb::Member)> {
 async fn follow_cluster(proxy: Arc<Proxy>, interval: Duration) {
     loop {
         sleep(interval).await;
-        let (headers, asked) = (upstream::headers(), pb::MemberListRequest::default());
-        let asked = proxy.upstream.ask(Method::MemberList, &headers, &asked, true).await;
-        let set = asked.map_err(|status| status.message.into_owned()).and_then(
-            |response: pb::MemberListResponse| {
-                let full = response.members.into_iter();
-                let full = full.filter(|member| !member.name.is_empty() && !member.is_learner);
-                let urls: Vec<_> = full.flat_map(|member| member.client_ur_ls).collect();
-                // While no member has published its client URLs, those of the flags are used.
-                if urls.is_empty() { Ok(()) } else { proxy.upstream.set_endpoints(&urls) }
-            },
-        );
-        if let Err(reason) = set {
+        let synced = timeout(SYNC_MAX, sync_endpoints(&proxy)).await;
+        if let Err(reason) = synced.unwrap_or_else(|_| Err("context deadline exceeded".into())) {
             log::warn("Auto sync endpoints failed.").field("error", &reason).emit();
         }
     }
+}
+
+/// Replaces the endpoints by the client URLs of the voting members, and logs what has changed.
+async fn sync_endpoints(proxy: &Proxy) -> Result<(), String> {
+    let (headers, request) = (upstream::headers(), pb::MemberListRequest::default());
+    let response = proxy.upstream.ask(Method::MemberList, &headers, &request, true).await;
+    let response: pb::MemberListResponse = response.map_err(|status| status.message)?;
+    let members = response.members.into_iter();
+    let voters = members.filter(|member| !member.name.is_empty() && !member.is_learner);
+    let urls: Vec<_> = voters.flat_map(|member| member.client_ur_ls).collect();
+    // While no member has published its client URLs, those of the flags are used.
+    if urls.is_empty() {
+        return Ok(());
+    }
+    let changes = proxy.upstream.set_endpoints(&urls)?;
+    for endpoint in &changes.added {
+        log::info("auto-sync added an endpoint").field("endpoint", endpoint).emit();
+    }
+    for endpoint in &changes.removed {
+        log::info("auto-sync removed an endpoint").field("endpoint", endpoint).emit();
+    }
+    Ok(())
 }
 
 #[cfg(test)]

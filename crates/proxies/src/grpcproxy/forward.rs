@@ -1,7 +1,7 @@
 //! Forwards calls: unchanged, or with their keys in a namespace.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use grpc::method::Method;
+use grpc::method::{Kind, Method};
 use grpc::wire::{self, Encoding, Messages};
 use grpc::{PREFIX, Source, Status};
 use http::{HeaderMap, Response, header};
@@ -10,24 +10,32 @@ use proto::Shaped;
 
 use super::body::Body;
 use super::namespace::{Namespace, NamespacedRequest, NamespacedResponse};
-use super::request_body::RequestBody;
-use super::responses::decode;
-use super::{Proxy, sender};
+use super::responses::{Responses, decode};
+use super::{Proxy, sender, upstream};
 
 /// Bytes of a client's message: the default of gRPC's library, as in etcd's proxy.
 const RECEIVED_BYTES_MAX: usize = 4 << 20;
 
-/// Forwards a call without decoding it.
+/// Forwards a call that has one request without decoding it.
 pub(super) async fn passthrough(
     proxy: &Proxy,
     method: Method,
     mut headers: HeaderMap,
     body: Source,
 ) -> Result<Response<Body>, Status> {
-    headers.remove(header::HOST);
-    headers.remove(header::CONTENT_LENGTH);
-    let response = proxy.upstream.call(method, headers, RequestBody::Client(body)).await?;
-    Ok(response.map(Body::Member))
+    // The request is read first, so that it can be sent again if a learner refuses it.
+    let mut messages = messages(&mut headers, body)?;
+    let message = match method.info().kind {
+        Kind::Unary => messages.only().await?,
+        Kind::ServerStream | Kind::BidiStream => messages.only_of_stream().await?,
+    };
+    let responses = proxy.upstream.ask_framed(method, &headers, framed(&message), false).await?;
+    if upstream::is_endless(method) {
+        // Relayed in whole messages, so that a move of the proxy does not cut one in two.
+        return Ok(relay(responses, Ok));
+    }
+    let (_, rest) = responses.into_rest();
+    Ok(grpc::success(grpc::Body::Empty, Encoding::Identity).map(|_| Body::Member(rest)))
 }
 
 /// The messages of a client, whose headers are from now on those of a call without compression.
@@ -121,9 +129,17 @@ pub(super) async fn namespaced_stream(
     }
     let message = messages(&mut headers, body)?.only_of_stream().await?;
     let asked = (translation.enter)(&message, &proxy.namespace)?;
-    let mut responses = proxy.upstream.ask_framed(method, &headers, asked, false).await?;
-    let (sender, queue) = sender::queue();
+    let responses = proxy.upstream.ask_framed(method, &headers, asked, false).await?;
     let namespace = proxy.namespace.clone();
+    Ok(relay(responses, move |framed| (translation.leave)(&framed, &namespace)))
+}
+
+/// A response that passes on a member's messages, each after `translate`.
+fn relay(
+    mut responses: Responses,
+    translate: impl Fn(Bytes) -> Result<Bytes, Status> + Send + 'static,
+) -> Response<Body> {
+    let (sender, queue) = sender::queue();
     net::contain::spawn(async move {
         let ended = loop {
             let next = tokio::select! {
@@ -131,7 +147,7 @@ pub(super) async fn namespaced_stream(
                 () = sender.closed() => return,
             };
             let response = match next {
-                Ok(Some(framed)) => (translation.leave)(&framed, &namespace),
+                Ok(Some(framed)) => translate(framed),
                 Ok(None) => break Ok(()),
                 Err(status) => break Err(status),
             };
@@ -146,7 +162,7 @@ pub(super) async fn namespaced_stream(
         };
         sender.end(ended);
     });
-    Ok(stream(queue))
+    stream(queue)
 }
 
 /// A response with a stream of messages.

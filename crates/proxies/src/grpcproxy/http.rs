@@ -10,8 +10,7 @@ use grpc::plain::response;
 use grpc::{Source, Status, method, wire};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
-use node::requests::Code;
+use node::requests::{Code, Rejected};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest};
 use telemetry::{log, profiles};
@@ -52,10 +51,11 @@ pub(super) async fn serve(
             line.field("status-code", &StatusCode::METHOD_NOT_ALLOWED.as_u16()).emit();
             response::method_not_allowed("GET")
         }
-        "/health" => show_health(&proxy, read(&proxy.upstream).await),
+        "/health" => show_health(&proxy, read(&proxy, &proxy.upstream).await),
         "/proxy/health" => show_health(&proxy, probe(&proxy).await),
         "/metrics" => {
-            match proxy.upstream.fetch("/metrics", METRICS_MAX, METRICS_BYTES_MAX).await {
+            let member = proxy.upstream.current().member;
+            match member.fetch("/metrics", METRICS_MAX, METRICS_BYTES_MAX).await {
                 Ok(text) => response::with_type(METRICS, text),
                 Err(reason) => {
                     log::warn("a member does not tell its metrics").field("error", &reason).emit();
@@ -82,18 +82,28 @@ fn show_health(proxy: &Proxy, probed: Result<(), String>) -> Response<grpc::Body
     response::error(StatusCode::SERVICE_UNAVAILABLE, &output)
 }
 
-/// Whether a read succeeds, or is refused for lack of credentials.
-async fn read(upstream: &Upstream) -> Result<(), String> {
+/// Whether a read succeeds, or is refused for lack of credentials while there is a leader.
+async fn read(proxy: &Proxy, upstream: &Upstream) -> Result<(), String> {
     let request = RangeRequest { key: Bytes::from_static(KEY), ..RangeRequest::default() };
     let headers = upstream::headers();
     let asked = upstream.ask::<RangeResponse>(method::Method::Range, &headers, &request, true);
     let reason = match tokio::time::timeout(READ_MAX, asked).await {
         Err(_) => "context deadline exceeded".to_owned(),
         Ok(Ok(_)) => return Ok(()),
-        Ok(Err(status)) if status.code == Code::PermissionDenied => return Ok(()),
+        // A member may check credentials before it asks the leader, so the refusal alone does not
+        // show that there is one.
+        Ok(Err(status)) if needs_credentials(&status) => match *proxy.has_leader.borrow() {
+            true => return Ok(()),
+            false => reworded(&Rejected::NoLeader.into()),
+        },
         Ok(Err(status)) => reworded(&status),
     };
     Err(format!("GET ERROR:{reason}"))
+}
+
+/// Whether a member refuses the proxy's own read because authentication is enabled.
+fn needs_credentials(status: &Status) -> bool {
+    status.code == Code::PermissionDenied || *status == Rejected::UserEmpty.into()
 }
 
 /// A status as Go's client prints it: etcd's own errors are their texts.
@@ -107,13 +117,13 @@ fn reworded(status: &Status) -> String {
 /// Whether reads and watches succeed through the advertised address.
 async fn probe(proxy: &Proxy) -> Result<(), String> {
     let Some(own) = &proxy.own else { return Err("no connection to proxy".to_owned()) };
-    read(own).await?;
+    read(proxy, own).await?;
     let create = WatchCreateRequest { key: Bytes::from_static(KEY), ..Default::default() };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let created = async {
         let (sender, messages) = mpsc::channel(1);
         sender.send(wire::frame(&request)).await.ok()?;
-        let responses = own.converse(method::Method::Watch, upstream::headers(), messages).await;
+        let responses = own.converse(method::Method::Watch, &upstream::headers(), messages).await;
         responses.ok()?.next().await.ok()?
     };
     match tokio::time::timeout(WATCH_MAX, created).await {
@@ -123,7 +133,10 @@ async fn probe(proxy: &Proxy) -> Result<(), String> {
 }
 
 /// All bytes of a response, up to a bound.
-pub(super) async fn collect_body(body: Incoming, bytes_max: usize) -> Result<Bytes, String> {
+pub(super) async fn collect_body(
+    body: impl http_body::Body<Error = hyper::Error>,
+    bytes_max: usize,
+) -> Result<Bytes, String> {
     let gathered = Limited::new(body, bytes_max).collect().await;
     gathered.map(http_body_util::Collected::to_bytes).map_err(|error| error.to_string())
 }

@@ -1,10 +1,14 @@
-//! Checks that the current member responds and knows a leader. Clients may ask that their streams
-//! end when no member does.
+//! Checks that the current member responds, votes and knows a leader. Clients may ask that their
+//! streams end when no member does.
 //!
 //! ```text
 //!  a stream at a member that ends without a leader ─► ended so: the next member is used
-//!  a periodic probe ─► no response in time ──────────►─┘   └─ none is good: the leader is lost
+//!  a periodic probe ─► no response, or a learner's ──►─┘   └─ none is good: the leader is lost
 //! ```
+//!
+//! Calls that have an end of their own, such as a write or the wait for a lock, stay at a member
+//! that was left: after an election it serves again, and ending them would cost a client its place
+//! in a queue. They are ended if that member still does not serve while another one does.
 //!
 //! *Contract.* `leader.go` of `server/proxy/grpcproxy` of etcd v3.7, which checks one member.
 
@@ -17,11 +21,15 @@ use grpc::{Status, wire};
 use http::{HeaderMap, HeaderValue};
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest};
+use proto::etcdserverpb::{TxnRequest, WatchCreateRequest, WatchRequest};
+use telemetry::log;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use super::responses::Responses;
+use super::member::Member;
+use super::request_body::RequestBody;
+use super::responses::{self, Responses};
+use super::upstream::Current;
 use super::{Proxy, upstream};
 
 /// The header of a stream that is to end when there is no leader.
@@ -38,18 +46,34 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How often members that were left are checked, and how long they get to learn of a new leader.
+const FORMER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The reason for leaving a member that does not respond.
+const UNRESPONSIVE: &str = "the member does not answer";
+
 /// Follows whether there is a leader, as long as the proxy runs.
 pub(super) async fn follow(proxy: Arc<Proxy>) {
     let mut refusals = 0;
     loop {
-        let number = proxy.upstream.number();
-        let ended = probe(&proxy, || {
-            refusals = 0;
-            proxy.has_leader.send_replace(true);
-        });
-        let status = ended.await;
-        if status == Rejected::NoLeader.into() || status.message == UNRESPONSIVE {
-            proxy.upstream.leave(number, &status.message);
+        let current = proxy.upstream.current();
+        let status = match open(&proxy, &current.member).await {
+            Ok((_requests, responses)) => {
+                refusals = 0;
+                proxy.has_leader.send_replace(true);
+                let mut moved = proxy.upstream.moved(&current);
+                tokio::select! {
+                    status = monitor(&proxy, &current, responses) => status,
+                    _ = moved.wait() => continue,
+                }
+            }
+            Err(status) => status,
+        };
+        if status.message == UNRESPONSIVE {
+            current.member.retire_connections();
+        }
+        if is_out_of_service(&status) {
+            proxy.upstream.leave(&current, &status.message);
         }
         refusals += 1;
         if refusals > proxy.upstream.len() {
@@ -59,38 +83,57 @@ pub(super) async fn follow(proxy: Arc<Proxy>) {
     }
 }
 
-/// Opens a stream that ends without a leader, and returns the status it ended with.
-async fn probe(proxy: &Proxy, is_open: impl FnOnce()) -> Status {
-    let (_requests, mut responses) = match timeout(PROBE_TIMEOUT, open(proxy)).await {
-        Ok(Ok(opened)) => opened,
-        Ok(Err(status)) => return status,
-        Err(_) => {
-            proxy.upstream.disconnect();
-            return Status::new(Code::Unavailable, UNRESPONSIVE);
-        }
-    };
-    is_open();
+/// Ends the calls at members that were left and do not serve, as long as the proxy runs.
+pub(super) async fn end_stranded_calls(proxy: Arc<Proxy>) {
     loop {
-        let response = tokio::select! {
-            response = responses.next() => response,
-            () = sleep(PROBE_INTERVAL) => {
-                if !responds(proxy).await {
-                    proxy.upstream.disconnect();
-                    return Status::new(Code::Unavailable, UNRESPONSIVE);
-                }
-                continue;
+        sleep(FORMER_INTERVAL).await;
+        let former = proxy.upstream.former_members();
+        let current = proxy.upstream.current();
+        if former.is_empty() || open(&proxy, &current.member).await.is_err() {
+            continue;
+        }
+        sleep(FORMER_INTERVAL).await;
+        for member in former {
+            let Err(status) = open(&proxy, &member).await else { continue };
+            let is_current = Arc::ptr_eq(&member, &proxy.upstream.current().member);
+            if is_out_of_service(&status) && member.has_calls() && !is_current {
+                log::warn("ending the calls at a member that was left")
+                    .field("endpoint", &member.endpoint)
+                    .field("reason", &*status.message)
+                    .emit();
+                member.close();
             }
-        };
-        match response {
-            Ok(Some(_)) => {}
-            Ok(None) => return Status::new(Code::Unavailable, "the member has closed the stream"),
-            Err(status) => return status,
+        }
+    }
+}
+
+/// Whether a check shows that a member cannot serve. A broken connection does not: the next check
+/// opens another.
+fn is_out_of_service(status: &Status) -> bool {
+    upstream::is_learner(status) || status.code == Code::Unavailable && !upstream::is_lost(status)
+}
+
+/// Waits until the stream ends or a probe fails, and returns the reason.
+async fn monitor(proxy: &Proxy, current: &Current, mut responses: Responses) -> Status {
+    loop {
+        tokio::select! {
+            response = responses.next() => match response {
+                Ok(Some(_)) => {}
+                Ok(None) => return responses::lost("EOF"),
+                Err(status) => return status,
+            },
+            () = sleep(PROBE_INTERVAL) => {
+                current.member.close_idle();
+                if let Err(status) = probe(proxy, &current.member).await {
+                    return status;
+                }
+            }
         }
     }
 }
 
 /// A stream whose first response has come; it lasts as long as the request stream is open.
-async fn open(proxy: &Proxy) -> Result<(mpsc::Sender<Bytes>, Responses), Status> {
+async fn open(proxy: &Proxy, member: &Member) -> Result<(mpsc::Sender<Bytes>, Responses), Status> {
     let create = WatchCreateRequest {
         key: Bytes::from_static(KEY),
         start_revision: REVISION,
@@ -102,20 +145,32 @@ async fn open(proxy: &Proxy) -> Result<(mpsc::Sender<Bytes>, Responses), Status>
     let _sent = requests.try_send(wire::frame(&request));
     let mut headers = upstream::headers();
     headers.insert(WANTS_LEADER, HeaderValue::from_static("true"));
-    let mut responses = proxy.upstream.converse(Method::Watch, headers, messages).await?;
-    // The stream stays open also where the proxy itself may not watch.
-    responses.next().await?;
-    Ok((requests, responses))
+    let opened = async {
+        let body = RequestBody::Stream(messages);
+        let mut responses = proxy.upstream.call_at(member, Method::Watch, &headers, body).await?;
+        // The stream stays open also where the proxy itself may not watch.
+        responses.next().await?;
+        Ok((requests, responses))
+    };
+    timeout(PROBE_TIMEOUT, opened).await.unwrap_or_else(|_| Err(unresponsive()))
 }
 
-/// The reason for leaving a member that does not respond.
-const UNRESPONSIVE: &str = "the member does not answer";
+/// Sends an empty transaction. Fails if the member does not respond, or refuses it as a learner
+/// does: a member that starts a repair keeps its streams open, but applies nothing.
+async fn probe(proxy: &Proxy, member: &Member) -> Result<(), Status> {
+    let body = RequestBody::Unary(Some(wire::frame(&TxnRequest::default())));
+    let headers = upstream::headers();
+    let asked =
+        async { proxy.upstream.call_at(member, Method::Txn, &headers, body).await?.only().await };
+    match timeout(PROBE_TIMEOUT, asked).await {
+        Ok(Err(status)) if upstream::is_learner(&status) => Err(status),
+        Ok(_) => Ok(()),
+        Err(_) => Err(unresponsive()),
+    }
+}
 
-/// Whether the member responds to an empty transaction, also by refusing it.
-async fn responds(proxy: &Proxy) -> bool {
-    let (headers, request) = (upstream::headers(), TxnRequest::default());
-    let response = proxy.upstream.ask::<TxnResponse>(Method::Txn, &headers, &request, false);
-    timeout(PROBE_TIMEOUT, response).await.is_ok()
+fn unresponsive() -> Status {
+    Status::new(Code::Unavailable, UNRESPONSIVE)
 }
 
 /// A future that resolves when the leader is lost, for a client that asked for it; fails at once

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! *Invariants.* 1. A lease lives as long as clients renew it: nothing is renewed on its own. 2. A
-//! renewal without a response is sent to the next member, [`RESENDS_MAX`] times.
+//! renewal without a response is sent to the next member, [`RESENDS_MAX`] times after failures
+//! and [`MOVES_MAX`] times after the proxy has moved.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -30,7 +31,7 @@ use super::body::Body;
 use super::caller::Caller;
 use super::responses::{Responses, decode};
 use super::sender::{self, MessageSender, Refused};
-use super::{Proxy, forward, leader};
+use super::{Proxy, forward, leader, upstream};
 
 /// Renewals that wait for their keeper.
 const RENEWALS_MAX: usize = 1_024;
@@ -41,6 +42,10 @@ const REQUESTS_MAX: usize = 64;
 /// How often a renewal is sent again, and the pause before.
 const RESENDS_MAX: u32 = 5;
 const RESEND_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often a renewal follows the proxy to another member. During an election the proxy moves
+/// several times a second, and the renewal should outlast that.
+const MOVES_MAX: u32 = 100;
 
 /// How long an idle keeper stays.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -117,8 +122,15 @@ fn keeper(proxy: &Arc<Proxy>, caller: &Caller) -> mpsc::Sender<Renewal> {
     let (sender, renewals) = mpsc::channel(RENEWALS_MAX);
     keepers.insert(caller.clone(), sender.clone());
     let (proxy, caller) = (Arc::clone(proxy), caller.clone());
-    let keeper =
-        Keeper { proxy, caller, renewals, pending: HashMap::new(), open: None, resends: 0 };
+    let keeper = Keeper {
+        proxy,
+        caller,
+        renewals,
+        pending: HashMap::new(),
+        open: None,
+        resends: 0,
+        moves: 0,
+    };
     tokio::spawn(keeper.run());
     sender
 }
@@ -135,8 +147,10 @@ struct Keeper {
     /// The waiters of each lease.
     pending: HashMap<i64, Vec<Waiter>>,
     open: Option<Open>,
-    /// Since the last response.
+    /// Failures since the last response.
     resends: u32,
+    /// Moves of the proxy since the last response.
+    moves: u32,
 }
 
 impl Keeper {
@@ -190,7 +204,7 @@ impl Keeper {
 
     /// Responds to all waiters of a lease.
     fn answered(&mut self, framed: &Bytes) {
-        self.resends = 0;
+        (self.resends, self.moves) = (0, 0);
         let Ok(response) = decode::<LeaseKeepAliveResponse>(framed) else { return };
         for Waiter { sender, .. } in self.pending.remove(&response.id).unwrap_or_default() {
             match sender.try_reserve(&framed.clone().into()) {
@@ -208,12 +222,17 @@ impl Keeper {
     /// Goes to another member, or ends the streams of all waiters with the status.
     async fn failed(&mut self, status: Status) {
         self.open = None;
-        self.resends += 1;
-        if status.code == Code::Unavailable && self.resends <= RESENDS_MAX {
+        if upstream::is_moved(&status) {
+            self.moves += 1;
+        } else {
+            self.resends += 1;
+        }
+        let is_temporary = status.code == Code::Unavailable || upstream::is_learner(&status);
+        if is_temporary && self.resends <= RESENDS_MAX && self.moves <= MOVES_MAX {
             sleep(RESEND_PAUSE).await;
             return;
         }
-        self.resends = 0;
+        (self.resends, self.moves) = (0, 0);
         for waiter in self.pending.drain().flat_map(|(_, waiting)| waiting) {
             waiter.sender.end(Err(status.clone()));
         }
@@ -233,7 +252,7 @@ impl Keeper {
             }
         });
         let (upstream, headers) = (&self.proxy.upstream, self.caller.headers());
-        let opened = upstream.converse(Method::LeaseKeepAlive, headers, messages);
+        let opened = upstream.converse(Method::LeaseKeepAlive, &headers, messages);
         let opened = timeout(OPEN_TIMEOUT, opened).await;
         let responses = opened.unwrap_or_else(|_| Err(Rejected::Timeout.into()))?;
         self.open = Some(Open { requests, responses });

@@ -14,15 +14,18 @@ mod body;
 mod cache;
 mod caller;
 mod cluster;
+mod connection;
 mod forward;
 mod http;
 mod kv;
 mod leader;
 mod lease;
+mod member;
 mod metrics;
 mod namespace;
 mod request_body;
 mod responses;
+mod route;
 mod sender;
 mod serve;
 mod settings;
@@ -55,6 +58,9 @@ pub use settings::{ClientTls, MemberTls, Settings};
 
 /// Descriptors that are not for connections of clients.
 const DESCRIPTORS_RESERVED: usize = 64;
+
+/// Up to an eighth of the other descriptors is kept for further connections to members.
+const MEMBERS_SHARE_DIVISOR: usize = 8;
 
 /// What all connections share.
 struct Proxy {
@@ -119,12 +125,15 @@ async fn start(settings: &Settings, secured: Option<Secured>) -> Result<String, 
     log::info("listening for gRPC proxy client requests").field("address", address).emit();
     let proxy = Arc::new(connect(settings, secured.as_ref()).await?);
     tokio::spawn(leader::follow(Arc::clone(&proxy)));
+    tokio::spawn(leader::end_stranded_calls(Arc::clone(&proxy)));
     cluster::start(&proxy, settings);
     let service = Arc::new(Service::new(proxy, settings));
     let metrics = metrics_listener(settings, secured.as_ref())?;
     log::info("started gRPC proxy").field("address", address).emit();
     notify::ready();
-    let gate = Gate::of(net::descriptors::available().saturating_sub(DESCRIPTORS_RESERVED).max(1));
+    let available = net::descriptors::available().saturating_sub(DESCRIPTORS_RESERVED);
+    let for_members = (available / MEMBERS_SHARE_DIVISOR).min(member::CONNECTIONS_MAX);
+    let gate = Gate::of((available - for_members).max(1));
     let executors = Executors::start_per_core().map_err(|error| error.to_string())?;
     let acceptor = Acceptor { service, gate, executors };
     let clients = acceptor.accept(listener, Port::Clients);

@@ -1,10 +1,10 @@
 //! The body of a call to a member.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use grpc::source::{Reset, Source};
 use http_body::{Frame, SizeHint};
 use tokio::sync::mpsc;
 
@@ -12,23 +12,30 @@ use tokio::sync::mpsc;
 pub(super) enum RequestBody {
     /// One framed message.
     Unary(Option<Bytes>),
-    /// A client's, forwarded.
-    Client(Source),
     /// Framed messages as they come.
     Stream(mpsc::Receiver<Bytes>),
 }
 
+impl RequestBody {
+    /// A copy for another attempt. A stream cannot be copied.
+    pub(super) fn try_clone(&self) -> Option<Self> {
+        match self {
+            Self::Unary(bytes) => Some(Self::Unary(bytes.clone())),
+            Self::Stream(_) => None,
+        }
+    }
+}
+
 impl http_body::Body for RequestBody {
     type Data = Bytes;
-    type Error = Reset;
+    type Error = Infallible;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Reset>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         match self.get_mut() {
             Self::Unary(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Self::Client(body) => Pin::new(body).poll_frame(context),
             Self::Stream(messages) => {
                 messages.poll_recv(context).map(|bytes| bytes.map(|bytes| Ok(Frame::data(bytes))))
             }
@@ -38,7 +45,6 @@ impl http_body::Body for RequestBody {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Unary(bytes) => bytes.is_none(),
-            Self::Client(body) => body.is_end_stream(),
             Self::Stream(_) => false,
         }
     }
@@ -46,7 +52,7 @@ impl http_body::Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Unary(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
-            _ => SizeHint::default(),
+            Self::Stream(_) => SizeHint::default(),
         }
     }
 }

@@ -7,24 +7,32 @@ use bytes::{Bytes, BytesMut};
 use grpc::{PREFIX, Status, percent};
 use http::{HeaderMap, Response};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use node::requests::Code;
 use prost::Message;
 use proto::etcdserverpb::ResponseHeader;
+
+use super::connection::ResponseBody;
+use super::upstream::Moved;
 
 /// Bytes at the beginning of a response that have its header.
 const HEADER_BYTES: usize = 64;
 
 /// The messages of one call, in order.
 pub(super) struct Responses {
-    body: Incoming,
+    body: ResponseBody,
     bytes_max: usize,
     held: BytesMut,
+    /// Set for a stream that ends when the proxy moves to another member.
+    moved: Option<Moved>,
 }
 
 impl Responses {
     /// Reads messages of at most `bytes_max`. Fails with the member's status where it refuses.
-    pub(super) fn of(response: Response<Incoming>, bytes_max: usize) -> Result<Self, Status> {
+    pub(super) fn of(
+        response: Response<ResponseBody>,
+        bytes_max: usize,
+        moved: Option<Moved>,
+    ) -> Result<Self, Status> {
         let (head, body) = response.into_parts();
         if head.status != http::StatusCode::OK {
             let code = head.status;
@@ -33,7 +41,7 @@ impl Responses {
         }
         match status(&head.headers) {
             Some(Err(status)) => Err(status),
-            _ => Ok(Self { body, bytes_max, held: BytesMut::new() }),
+            _ => Ok(Self { body, bytes_max, held: BytesMut::new(), moved }),
         }
     }
 
@@ -52,7 +60,14 @@ impl Responses {
 
     /// Reads the next frame of the body; false after a successful end.
     async fn receive(&mut self) -> Result<bool, Status> {
-        let Some(frame) = self.body.frame().await else { return Err(lost("EOF")) };
+        let frame = match &mut self.moved {
+            None => self.body.frame().await,
+            Some(moved) => tokio::select! {
+                frame = self.body.frame() => frame,
+                status = moved.wait() => return Err(status),
+            },
+        };
+        let Some(frame) = frame else { return Err(lost("EOF")) };
         match frame.map_err(|error| lost(&error))?.into_data() {
             Ok(data) => {
                 self.held.extend_from_slice(&data);
@@ -87,7 +102,7 @@ impl Responses {
     }
 
     /// What was received and not consumed, and the rest of the body.
-    pub(super) fn into_rest(self) -> (Bytes, Incoming) {
+    pub(super) fn into_rest(self) -> (Bytes, ResponseBody) {
         (self.held.freeze(), self.body)
     }
 

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! *Invariants.* At most [`QUEUE_BYTES_MAX`] wait, or one longer message; every message counts for
-//! [`MESSAGE_COST`] more than it has.
+//! [`MESSAGE_COST`] more than it has. Beside them, up to [`SHORT_MESSAGES_MAX`] responses to the
+//! client's own requests wait, so that a backlog of events does not delay the next request.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -18,6 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// Bytes that may wait for a client that reads slowly.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
+
+/// Responses to requests that may wait for a client that reads slowly.
+const SHORT_MESSAGES_MAX: usize = 1_024;
 
 /// The memory that a message takes beside its bytes, about.
 const MESSAGE_COST: usize = 128;
@@ -66,6 +70,7 @@ pub(super) enum Refused {
 pub(super) struct MessageSender {
     items: mpsc::UnboundedSender<Item>,
     capacity: Arc<Semaphore>,
+    short_capacity: Arc<Semaphore>,
 }
 
 /// The receiving half, which its connection reads.
@@ -80,7 +85,9 @@ pub(super) struct Queue {
 pub(super) fn queue() -> (MessageSender, Queue) {
     let (sender, items) = mpsc::unbounded_channel();
     let capacity = Arc::new(Semaphore::new(QUEUE_BYTES_MAX));
-    (MessageSender { items: sender, capacity }, Queue { items, next: None, tail: Bytes::new() })
+    let short_capacity = Arc::new(Semaphore::new(SHORT_MESSAGES_MAX));
+    let sender = MessageSender { items: sender, capacity, short_capacity };
+    (sender, Queue { items, next: None, tail: Bytes::new() })
 }
 
 /// The right to queue one message.
@@ -98,17 +105,21 @@ impl MessageSender {
 
     /// Waits for capacity for a message.
     pub(super) async fn reserve(&self, message: &Framed) -> Result<Permit, Disconnected> {
+        self.acquire(&self.capacity, message.cost()).await
+    }
+
+    /// Waits for capacity for a short response to a request. Events do not use this capacity.
+    pub(super) async fn reserve_short(&self) -> Result<Permit, Disconnected> {
+        self.acquire(&self.short_capacity, 1).await
+    }
+
+    async fn acquire(&self, capacity: &Arc<Semaphore>, cost: u32) -> Result<Permit, Disconnected> {
         tokio::select! {
-            permit = Arc::clone(&self.capacity).acquire_many_owned(message.cost()) => {
+            permit = Arc::clone(capacity).acquire_many_owned(cost) => {
                 permit.map(Permit).map_err(|_| Disconnected)
             }
             () = self.items.closed() => Err(Disconnected),
         }
-    }
-
-    /// The same for a message that is not known yet, and will be short.
-    pub(super) async fn reserve_short(&self) -> Result<Permit, Disconnected> {
-        self.reserve(&Bytes::new().into()).await
     }
 
     /// Queues a message.

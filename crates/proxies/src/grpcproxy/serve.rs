@@ -4,7 +4,7 @@
 //!  gRPC ─► early (headers) ─► Method ─┬─ kv: cache, namespace
 //!                                     ├─ watch, lease: merged
 //!                                     ├─ cluster: the list of proxies
-//!                                     └─ forward: the rest, as it comes
+//!                                     └─ forward: the rest, as `route` lists it
 //! ```
 
 use std::future::pending;
@@ -18,12 +18,10 @@ use http::{HeaderMap, Response, header};
 use net::Stream;
 use node::requests::{Code, Rejected};
 use peer::BoxFuture;
-use proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use telemetry::log;
 
 use super::body::Body;
-use super::forward::Translation;
-use super::kv::WriteKind;
+use super::route::{Rare, Route, route};
 use super::settings::Settings;
 use super::{Proxy, cluster, forward, http as plain, kv, lease, watch};
 
@@ -132,65 +130,38 @@ async fn dispatch(
     headers: HeaderMap,
     body: Source,
 ) -> Result<Response<Body>, Status> {
-    use Method as M;
-    let kind = match method {
-        M::Range => return kv::range(proxy, headers, body).await,
-        M::Put => WriteKind::of::<pb::PutRequest, pb::PutResponse>(),
-        M::DeleteRange => WriteKind::of::<pb::DeleteRangeRequest, pb::DeleteRangeResponse>(),
-        M::Txn => WriteKind::of::<pb::TxnRequest, pb::TxnResponse>(),
-        // A future is as large as its largest branch: that of the frequent calls stays small.
-        _ => return rare(proxy, method, headers, body).await,
-    };
-    kv::write(proxy, method, headers, body, kind).await
+    // A future is as large as its largest branch: that of the frequent calls stays small.
+    match route(method) {
+        Route::Range => kv::range(proxy, headers, body).await,
+        Route::Write(kind) => kv::write(proxy, method, headers, body, kind).await,
+        Route::Rare(route) => rare(proxy, method, route, headers, body).await,
+    }
 }
 
 /// Serves a call of a kind that is not frequent.
 fn rare(
     proxy: &Arc<Proxy>,
     method: Method,
+    route: Rare,
     headers: HeaderMap,
     body: Source,
 ) -> BoxFuture<'_, Result<Response<Body>, Status>> {
     Box::pin(async move {
-        let result = dispatch_rare(proxy, method, headers, body).await;
+        let result = match route {
+            Rare::Watch => watch::serve(proxy, headers, body).await,
+            Rare::KeepAlive => lease::keep_alive(proxy, headers, body).await,
+            Rare::MemberList => cluster::list(proxy, headers, body).await,
+            Rare::Namespaced(kind) => forward::namespaced(proxy, method, headers, body, kind).await,
+            Rare::NamespacedStream(kind) => {
+                forward::namespaced_stream(proxy, method, headers, body, kind).await
+            }
+            Rare::Unchanged => forward::passthrough(proxy, method, headers, body).await,
+        };
         if may_change_any_key(method) {
             proxy.cache.clear();
         }
         result
     })
-}
-
-async fn dispatch_rare(
-    proxy: &Arc<Proxy>,
-    method: Method,
-    headers: HeaderMap,
-    body: Source,
-) -> Result<Response<Body>, Status> {
-    use Method as M;
-    let unary = match method {
-        M::Watch => return watch::serve(proxy, headers, body).await,
-        M::LeaseKeepAlive => return lease::keep_alive(proxy, headers, body).await,
-        M::MemberList => return cluster::list(proxy, headers, body).await,
-        M::RangeStream => {
-            let kind = Translation::of::<pb::RangeRequest, pb::RangeStreamResponse>();
-            return forward::namespaced_stream(proxy, method, headers, body, kind).await;
-        }
-        M::Observe => {
-            let kind = Translation::of::<election::LeaderRequest, election::LeaderResponse>();
-            return forward::namespaced_stream(proxy, method, headers, body, kind).await;
-        }
-        M::LeaseTimeToLive => {
-            Translation::of::<pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse>()
-        }
-        M::Lock => Translation::of::<lock::LockRequest, lock::LockResponse>(),
-        M::Unlock => Translation::of::<lock::UnlockRequest, lock::UnlockResponse>(),
-        M::Campaign => Translation::of::<election::CampaignRequest, election::CampaignResponse>(),
-        M::Proclaim => Translation::of::<election::ProclaimRequest, election::ProclaimResponse>(),
-        M::Leader => Translation::of::<election::LeaderRequest, election::LeaderResponse>(),
-        M::Resign => Translation::of::<election::ResignRequest, election::ResignResponse>(),
-        _ => return forward::passthrough(proxy, method, headers, body).await,
-    };
-    forward::namespaced(proxy, method, headers, body, unary).await
 }
 
 /// Whether a call that is forwarded without decoding may change keys, or permissions.

@@ -1,49 +1,38 @@
-//! The members behind the proxy, and the connection to the current one.
+//! The members behind the proxy, and which of them gets the calls.
 //!
 //! ```text
-//!  call ─► the current member ─► its connection ─► response
-//!             ▲      └── cannot be reached, or has no leader: the next one, for all
+//!  call ─► the current member ─► one of its connections ─► response
+//!             ▲      └── unreachable, a learner, or without a leader: the next one, for all
 //! ```
 //!
-//! One member is used as long as it responds, so that revisions never go backwards while it does.
+//! One member is used as long as it serves, so that revisions never go backwards while it does. A
+//! member under repair refuses calls as a learner does, and is left in the same way.
 //!
-//! *Invariants.* 1. A call that was not sent is tried with every member, [`ROUNDS_MAX`] times at
-//! most; one that was sent is only repeated by callers that know it to be safe. 2. Reaching a
-//! member ends within [`CONNECT_MAX`], and is under way once at a time for each.
+//! *Invariants.* 1. A call that was not sent, or that a learner refused, is tried with every
+//! member, [`ROUNDS_MAX`] times at most; any other is only repeated by callers that know it to be
+//! safe. 2. A stream that has no end of its own fails when the proxy moves to another member.
 //!
 //! *Absent.* The meaning of calls. Generated clients: responses are forwarded unchanged, with codes
 //! and fields that this proxy does not know.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::go::error_text;
 use bytes::Bytes;
-use config::Discovery;
-use discovery::Connector;
-use discovery::upstream::root;
 use grpc::method::Method;
 use grpc::{Status, wire};
-use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use node::requests::Code;
-use parking_lot::{Mutex, RwLock};
+use http::{HeaderMap, HeaderValue, header};
+use node::requests::{Code, Rejected};
+use parking_lot::Mutex;
 use prost::Message;
 use telemetry::log;
 use tokio::sync::{mpsc, watch};
 
-use super::http::collect_body;
+use super::connection::{Connection, Unanswered};
+use super::member::{ConnectError, Dialer, Member, Priority};
 use super::request_body::RequestBody;
 use super::responses::{Responses, decode, lost};
 use super::settings::Settings;
-
-/// How long a connection to a member may take to open: what etcd's proxy gives its client.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// The least time between two log lines about a change of members.
 const LINES_PAUSE: Duration = Duration::from_secs(1);
@@ -54,206 +43,239 @@ const ROUNDS_MAX: usize = 2;
 /// Repetitions of a read whose member was lost.
 const RESENDS_MAX: usize = 3;
 
-/// Bytes of one response that a member may send before they are read.
-const STREAM_WINDOW: u32 = 1 << 20;
-
-/// The same for all responses of a connection: so many that a slow client does not block others.
-const CONNECTION_WINDOW: u32 = i32::MAX as u32;
-
-/// Bytes of a request that wait for the connection.
-const SEND_BUFFER: usize = 512 * 1024;
-
-/// The interval of pings is raised to this, as gRPC for Go does.
-const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
+/// Why a stream ends when the proxy moves. Clients retry, because the code is `Unavailable`.
+const MOVED: &str = "grpc-proxy: the proxy has moved to another member";
 
 const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 const TRAILERS: HeaderValue = HeaderValue::from_static("trailers");
 
-/// One member.
-struct Member {
-    endpoint: String,
-    connector: Connector,
-    scheme: Scheme,
-    authority: Authority,
-    sender: Mutex<Option<SendRequest<RequestBody>>>,
-    /// Held while connecting.
-    connecting: tokio::sync::Mutex<()>,
+/// The member that gets the calls.
+#[derive(Clone)]
+pub(super) struct Current {
+    pub member: Arc<Member>,
+    /// How often the proxy had moved before it chose this member.
+    moves: u64,
 }
 
-/// All of them.
+/// Signals that the proxy has moved on from a member.
+pub(super) struct Moved {
+    current: watch::Receiver<Current>,
+    moves: u64,
+}
+
+impl Moved {
+    /// Waits for the move, and returns the status for a stream that it ends.
+    pub(super) async fn wait(&mut self) -> Status {
+        let moves = self.moves;
+        // This fails only when the proxy is gone, which ends the stream as well.
+        let _is_gone = self.current.wait_for(|current| current.moves != moves).await.is_err();
+        Status::new(Code::Unavailable, MOVED)
+    }
+}
+
+/// How [`Upstream::set_endpoints`] has changed the endpoints.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct EndpointChanges {
+    pub added: Vec<String>,
+    pub removed: Vec<String>,
+}
+
+struct Members {
+    /// Never empty; the current member is among them.
+    listed: Vec<Arc<Member>>,
+    /// Members that were left, and may still have calls in progress.
+    former: Vec<Arc<Member>>,
+    /// When a move was logged last.
+    last_logged: Option<Instant>,
+}
+
+/// All members.
 pub(super) struct Upstream {
-    members: RwLock<Arc<[Arc<Member>]>>,
-    /// The number of the current member; grows.
-    current: watch::Sender<usize>,
-    /// When a change of members was logged last.
-    last_logged: Mutex<Option<Instant>>,
-    builder: Builder<TokioExecutor>,
-    discovery: Discovery,
+    /// Locked while `current` is changed.
+    members: Mutex<Members>,
+    current: watch::Sender<Current>,
+    dialer: Dialer,
     sent_bytes_max: usize,
     received_bytes_max: usize,
-}
-
-impl fmt::Debug for Upstream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Upstream").field("endpoints", &self.endpoints()).finish_non_exhaustive()
-    }
 }
 
 impl Upstream {
     /// Knows these members; connects to none yet.
     pub(super) fn new(settings: &Settings, endpoints: &[String]) -> Result<Self, String> {
-        if endpoints.is_empty() {
-            return Err("etcdclient: no available endpoints".to_owned());
-        }
-        let tls = &settings.member_tls;
-        let discovery = Discovery {
-            cert: tls.cert.clone(),
-            key: tls.key.clone(),
-            cacert: tls.cacert.clone(),
-            insecure_skip_tls_verify: tls.trusts_any_server,
-            insecure_transport: !tls.trusts_any_server,
-            ..Discovery::default()
-        };
-        let mut builder = Builder::new(TokioExecutor::new());
-        builder
-            .timer(TokioTimer::new())
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_send_buf_size(SEND_BUFFER);
-        if !settings.dial_keepalive_time.is_zero() {
-            builder
-                .keep_alive_interval(settings.dial_keepalive_time.max(PING_INTERVAL_MIN))
-                .keep_alive_timeout(settings.dial_keepalive_timeout)
-                .keep_alive_while_idle(settings.permit_without_stream);
-        }
-        let upstream = Self {
-            members: RwLock::new(Arc::new([])),
-            // Proxies that are started together use different members.
-            current: watch::Sender::new(std::process::id() as usize % endpoints.len()),
-            last_logged: Mutex::new(None),
-            builder,
-            discovery,
+        let dialer = Dialer::new(settings);
+        let listed = members_at(&dialer, endpoints)?;
+        // Proxies that are started together use different members.
+        let member = Arc::clone(&listed[std::process::id() as usize % listed.len()]);
+        Ok(Self {
+            members: Mutex::new(Members { listed, former: Vec::new(), last_logged: None }),
+            current: watch::Sender::new(Current { member, moves: 0 }),
+            dialer,
             sent_bytes_max: settings.sent_bytes_max(),
             received_bytes_max: settings.received_bytes_max(),
-        };
-        upstream.set_endpoints(endpoints)?;
-        Ok(upstream)
+        })
     }
 
-    /// The endpoints of the members.
-    pub(super) fn endpoints(&self) -> Vec<String> {
-        self.members.read().iter().map(|member| member.endpoint.clone()).collect()
+    /// Replaces the members. The proxy moves only if the current one is not among the new ones.
+    pub(super) fn set_endpoints(&self, endpoints: &[String]) -> Result<EndpointChanges, String> {
+        let mut listed = members_at(&self.dialer, endpoints)?;
+        let mut members = self.members.lock();
+        let mut changes = EndpointChanges::default();
+        for member in &mut listed {
+            match members.listed.iter().find(|known| known.has_address_of(member)) {
+                Some(known) => *member = Arc::clone(known),
+                None => changes.added.push(member.endpoint.clone()),
+            }
+        }
+        let removed = members.listed.iter().filter(|known| position(&listed, known).is_none());
+        changes.removed = removed.map(|member| member.endpoint.clone()).collect();
+        members.listed = listed;
+        if position(&members.listed, &self.current().member).is_none() {
+            let next = std::process::id() as usize % members.listed.len();
+            self.move_to(&mut members, next, "the endpoint is not in the member list");
+        }
+        Ok(changes)
     }
 
-    /// Replaces the members; connections to those that stay remain open.
-    pub(super) fn set_endpoints(&self, endpoints: &[String]) -> Result<(), String> {
-        let known = Arc::clone(&self.members.read());
-        let members: Result<Vec<_>, _> = endpoints
-            .iter()
-            .map(|endpoint| match known.iter().find(|member| member.endpoint == *endpoint) {
-                Some(member) => Ok(Arc::clone(member)),
-                None => Member::new(&self.discovery, endpoint).map(Arc::new),
-            })
-            .collect();
-        *self.members.write() = members?.into();
-        Ok(())
+    pub(super) fn current(&self) -> Current {
+        self.current.borrow().clone()
     }
 
-    /// The current member, and its number.
-    fn current(&self) -> (usize, Arc<Member>) {
-        let members = self.members.read();
-        let number = self.number();
-        (number, Arc::clone(&members[number % members.len()]))
-    }
-
-    /// The number of the current member. It changes with the member.
-    pub(super) fn number(&self) -> usize {
-        *self.current.borrow()
-    }
-
-    /// Notifies when the current member changes.
-    pub(super) fn moves(&self) -> watch::Receiver<usize> {
-        self.current.subscribe()
+    /// The signal that the proxy has moved on from a member.
+    pub(super) fn moved(&self, from: &Current) -> Moved {
+        Moved { current: self.current.subscribe(), moves: from.moves }
     }
 
     /// How many members there are.
     pub(super) fn len(&self) -> usize {
-        self.members.read().len()
+        self.members.lock().listed.len()
     }
 
-    /// Whether a change of members may be logged: while none can be reached they change all the
-    /// time.
-    fn may_log(&self) -> bool {
-        let mut last_logged = self.last_logged.lock();
-        let is_due = last_logged.is_none_or(|last_logged| last_logged.elapsed() >= LINES_PAUSE);
-        if is_due {
-            *last_logged = Some(Instant::now());
+    /// Moves to the next member, unless there is no other or the proxy has moved already.
+    pub(super) fn leave(&self, from: &Current, reason: &str) {
+        let mut members = self.members.lock();
+        let count = members.listed.len();
+        if count > 1 && self.current().moves == from.moves {
+            let next = position(&members.listed, &from.member).map_or(0, |at| (at + 1) % count);
+            self.move_to(&mut members, next, reason);
         }
-        is_due
     }
 
-    /// Changes to the next member, unless that was done since `number`.
-    pub(super) fn leave(&self, number: usize, reason: &str) {
-        let next = number.wrapping_add(1);
-        let is_left = |current: &mut usize| {
-            let is_it = *current == number;
-            *current = if is_it { next } else { *current };
-            is_it
-        };
-        let is_left = self.len() > 1 && self.current.send_if_modified(is_left);
-        if is_left && self.may_log() {
-            let members = self.members.read();
-            let endpoint = |number: usize| &members[number % members.len()].endpoint;
+    fn move_to(&self, members: &mut Members, next: usize, reason: &str) {
+        let (from, to) = (self.current(), Arc::clone(&members.listed[next]));
+        // While no member can be reached the proxy moves all the time.
+        if members.last_logged.is_none_or(|at| at.elapsed() >= LINES_PAUSE) {
+            members.last_logged = Some(Instant::now());
             log::warn("asking another member")
-                .field("from", endpoint(number))
-                .field("to", endpoint(next))
+                .field("from", &from.member.endpoint)
+                .field("to", &to.endpoint)
                 .field("reason", reason)
                 .emit();
         }
+        members.former.retain(|member| !Arc::ptr_eq(member, &to));
+        members.former.push(from.member);
+        self.current.send_replace(Current { member: to, moves: from.moves + 1 });
     }
 
-    /// Drops the connection to the current member, which no longer responds.
-    pub(super) fn disconnect(&self) {
-        *self.current().1.sender.lock() = None;
+    /// The members that were left and still have calls in progress. The others are forgotten.
+    pub(super) fn former_members(&self) -> Vec<Arc<Member>> {
+        let mut members = self.members.lock();
+        members.former.iter().for_each(|member| member.close_idle());
+        members.former.retain(|member| member.has_calls());
+        members.former.clone()
     }
 
-    /// Sends a call to the current member, or to the next that can be reached.
-    pub(super) async fn call(
+    /// Sends a call to the current member, or to the next that accepts it.
+    async fn call(
         &self,
         method: Method,
-        headers: HeaderMap,
+        headers: &HeaderMap,
         mut body: RequestBody,
-    ) -> Result<Response<Incoming>, Status> {
-        let path = PathAndQuery::from_static(method.info().path);
-        let mut reason = String::new();
-        for _ in 0..ROUNDS_MAX * self.len().max(1) {
-            let (number, member) = self.current();
-            let mut sender = match member.sender(&self.builder).await {
-                Ok(sender) => sender,
-                Err(error) => {
-                    reason = error;
-                    self.leave(number, &reason);
-                    continue;
-                }
+    ) -> Result<Responses, Status> {
+        let mut attempts = 0;
+        loop {
+            let current = self.current();
+            let (status, returned) = match self.attempt(&current, method, headers, body).await {
+                Ok(responses) => return Ok(responses),
+                Err(failed) => failed,
             };
-            let mut request = Request::new(body);
-            *request.headers_mut() = headers.clone();
-            *request.method_mut() = http::Method::POST;
-            *request.uri_mut() = member.uri(&path);
-            match sender.try_send_request(request).await {
-                Ok(response) => return Ok(response),
-                Err(mut error) => {
-                    let unsent = error.take_message();
-                    let text = root(error.error()).to_string();
-                    member.forget();
-                    let Some(unsent) = unsent else { return Err(lost(&text)) };
-                    body = unsent.into_body();
-                    reason = text;
-                }
+            attempts += 1;
+            match returned {
+                Some(returned) if attempts < ROUNDS_MAX * self.len() => body = returned,
+                _ => return Err(status),
             }
         }
-        let text = format!("last connection error: connection error: desc = \"{reason}\"");
-        Err(Status::new(Code::Unavailable, text))
+    }
+
+    /// Sends a call to one member. A failure returns the body if it is safe to send it again.
+    async fn attempt(
+        &self,
+        current: &Current,
+        method: Method,
+        headers: &HeaderMap,
+        body: RequestBody,
+    ) -> Result<Responses, (Status, Option<RequestBody>)> {
+        let priority = priority(method);
+        let connection = match current.member.free_connection(priority) {
+            Some(connection) => connection,
+            // Boxed, so that the future of every call does not have the size of a handshake.
+            None => match Box::pin(self.connect(current, priority)).await {
+                Ok(connection) => connection,
+                Err(error @ ConnectError::Full) => return Err((error.into(), None)),
+                Err(error) => return Err((error.into(), Some(body))),
+            },
+        };
+        let copy = body.try_clone();
+        let sent = connection.send(current.member.request(method.info().path, headers, body));
+        let mut moved = is_endless(method).then(|| self.moved(current));
+        let response = match &mut moved {
+            None => sent.await,
+            Some(moved) => tokio::select! {
+                response = sent => response,
+                status = moved.wait() => return Err((status, copy)),
+            },
+        };
+        let response = response.map_err(|Unanswered { reason, unsent }| match unsent {
+            Some(body) => (ConnectError::Unreachable(reason).into(), Some(body)),
+            None => (lost(&reason), None),
+        })?;
+        Responses::of(response, self.received_bytes_max, moved).map_err(|status| {
+            if !is_learner(&status) {
+                return (status, None);
+            }
+            // A learner refuses a call before it has any effect.
+            self.leave(current, &status.message);
+            (status, copy)
+        })
+    }
+
+    /// Connects to the current member, and leaves it if it cannot be reached.
+    async fn connect(
+        &self,
+        current: &Current,
+        priority: Priority,
+    ) -> Result<Arc<Connection>, ConnectError> {
+        let mut moved = self.moved(current);
+        let connected = tokio::select! {
+            connected = current.member.connect(priority) => connected,
+            _ = moved.wait() => return Err(ConnectError::Unreachable(MOVED.to_owned())),
+        };
+        if let Err(ConnectError::Unreachable(reason)) = &connected {
+            self.leave(current, reason);
+        }
+        connected
+    }
+
+    /// Sends a check of the proxy itself to one member, whether or not that is the current one.
+    pub(super) async fn call_at(
+        &self,
+        member: &Member,
+        method: Method,
+        headers: &HeaderMap,
+        body: RequestBody,
+    ) -> Result<Responses, Status> {
+        let connection = member.connect(Priority::High).await?;
+        let response = connection.send(member.request(method.info().path, headers, body)).await;
+        Responses::of(response.map_err(|error| lost(&error.reason))?, self.received_bytes_max, None)
     }
 
     /// Sends one framed message. `is_read`: it may be repeated when a member is lost.
@@ -271,11 +293,9 @@ impl Upstream {
         }
         let mut resends = 0;
         loop {
-            let sent =
-                self.call(method, headers.clone(), RequestBody::Unary(Some(framed.clone()))).await;
-            match sent {
+            match self.call(method, headers, RequestBody::Unary(Some(framed.clone()))).await {
                 Err(status) if is_read && is_lost(&status) && resends < RESENDS_MAX => resends += 1,
-                sent => return Responses::of(sent?, self.received_bytes_max),
+                sent => return sent,
             }
         }
     }
@@ -292,54 +312,65 @@ impl Upstream {
         decode(&responses.only().await?)
     }
 
-    /// Opens a stream of framed messages.
+    /// Opens a stream of framed messages. If a learner refuses it, the caller has to send its
+    /// messages again; the proxy has moved by then.
     pub(super) async fn converse(
         &self,
         method: Method,
-        headers: HeaderMap,
+        headers: &HeaderMap,
         messages: mpsc::Receiver<Bytes>,
     ) -> Result<Responses, Status> {
-        let response = self.call(method, headers, RequestBody::Stream(messages)).await?;
-        Responses::of(response, self.received_bytes_max)
+        self.call(method, headers, RequestBody::Stream(messages)).await
     }
 }
 
-impl Upstream {
-    /// The body of a plain `GET` from the current member: by HTTP/1 where its port is without TLS.
-    pub(super) async fn fetch(
-        &self,
-        path: &'static str,
-        within: Duration,
-        bytes_max: usize,
-    ) -> Result<Bytes, String> {
-        let (_, member) = self.current();
-        let mut request = Request::new(RequestBody::Unary(None));
-        let fetched = async {
-            let response = if member.connector.is_secure() {
-                *request.uri_mut() = member.uri(&PathAndQuery::from_static(path));
-                let mut sender = member.sender(&self.builder).await?;
-                sender.send_request(request).await
-            } else {
-                *request.uri_mut() = Uri::from_static(path);
-                let host = HeaderValue::from_str(member.authority.as_str());
-                request.headers_mut().insert(header::HOST, host.map_err(|e| e.to_string())?);
-                let stream = member.connector.open().await.map_err(|error| error_text(&error))?;
-                let opened = http1::handshake(TokioIo::new(stream)).await;
-                let (mut sender, connection) = opened.map_err(|error| error.to_string())?;
-                // The response reports how the connection ends.
-                tokio::spawn(connection);
-                sender.send_request(request).await
-            };
-            let response = response.map_err(|error| root(&error).to_string())?;
-            collect_body(response.into_body(), bytes_max).await
-        };
-        let timed_out = |_| format!("{} takes too long", member.endpoint);
-        tokio::time::timeout(within, fetched).await.map_err(timed_out)?
+/// The members at these endpoints, each address once.
+fn members_at(dialer: &Dialer, endpoints: &[String]) -> Result<Vec<Arc<Member>>, String> {
+    let mut members: Vec<Arc<Member>> = Vec::new();
+    for endpoint in endpoints {
+        let member = Member::new(dialer, endpoint)?;
+        if !members.iter().any(|known| known.has_address_of(&member)) {
+            members.push(Arc::new(member));
+        }
     }
+    if members.is_empty() {
+        return Err("etcdclient: no available endpoints".to_owned());
+    }
+    Ok(members)
+}
+
+fn position(members: &[Arc<Member>], member: &Arc<Member>) -> Option<usize> {
+    members.iter().position(|listed| Arc::ptr_eq(listed, member))
+}
+
+/// Whether a stream lasts until its client ends it. At a member that has lost touch with the
+/// cluster it would stay open and silent.
+pub(super) const fn is_endless(method: Method) -> bool {
+    use Method as M;
+    matches!(method, M::Watch | M::LeaseKeepAlive | M::Observe | M::HealthWatch)
+}
+
+const fn priority(method: Method) -> Priority {
+    use Method as M;
+    match method {
+        M::Watch | M::Observe | M::HealthWatch | M::Lock | M::Campaign => Priority::Low,
+        _ => Priority::High,
+    }
+}
+
+/// Whether a call was refused by a learner, or by a member under repair.
+pub(super) fn is_learner(status: &Status) -> bool {
+    // The code differs between versions of etcd.
+    status.message == Rejected::NotSupportedForLearner.status().1
+}
+
+/// Whether a stream ended because the proxy moved to another member.
+pub(super) fn is_moved(status: &Status) -> bool {
+    status.message == MOVED
 }
 
 /// Whether the connection to the member was lost during a call.
-fn is_lost(status: &Status) -> bool {
+pub(super) fn is_lost(status: &Status) -> bool {
     status.code == Code::Unavailable && status.message.starts_with("error reading from server")
 }
 
@@ -349,74 +380,4 @@ pub(super) fn headers() -> HeaderMap {
     headers.insert(header::CONTENT_TYPE, CONTENT_TYPE);
     headers.insert(header::TE, TRAILERS);
     headers
-}
-
-impl Member {
-    fn new(discovery: &Discovery, endpoint: &str) -> Result<Self, String> {
-        let connector = Connector::to(discovery, endpoint).map_err(|error| error.to_string())?;
-        let url = connector.endpoint();
-        let host = if url.scheme().is_unix() { "localhost" } else { url.authority() };
-        let authority = Authority::try_from(host)
-            .map_err(|error| format!("error parsing endpoint {endpoint:?}: {error}"))?;
-        Ok(Self {
-            endpoint: endpoint.to_owned(),
-            scheme: if connector.is_secure() { Scheme::HTTPS } else { Scheme::HTTP },
-            connector,
-            authority,
-            sender: Mutex::new(None),
-            connecting: tokio::sync::Mutex::new(()),
-        })
-    }
-
-    fn uri(&self, path: &PathAndQuery) -> Uri {
-        let mut parts = http::uri::Parts::default();
-        parts.scheme = Some(self.scheme.clone());
-        parts.authority = Some(self.authority.clone());
-        parts.path_and_query = Some(path.clone());
-        // The parts are complete.
-        Uri::from_parts(parts).unwrap_or_default()
-    }
-
-    fn open_sender(&self) -> Option<SendRequest<RequestBody>> {
-        self.sender.lock().as_ref().filter(|sender| !sender.is_closed()).cloned()
-    }
-
-    fn forget(&self) {
-        let mut sender = self.sender.lock();
-        if sender.as_ref().is_some_and(SendRequest::is_closed) {
-            *sender = None;
-        }
-    }
-
-    /// The connection, which is opened if there is none.
-    async fn sender(
-        &self,
-        builder: &Builder<TokioExecutor>,
-    ) -> Result<SendRequest<RequestBody>, String> {
-        if let Some(sender) = self.open_sender() {
-            return Ok(sender);
-        }
-        let _turn = self.connecting.lock().await;
-        if let Some(sender) = self.open_sender() {
-            return Ok(sender);
-        }
-        let connected = async {
-            let failed = |reason: String| format!("transport: Error while dialing: {reason}");
-            let stream = self.connector.open().await.map_err(|error| {
-                let address = self.connector.endpoint().authority();
-                failed(format!("dial tcp {address}: connect: {}", error_text(&error)))
-            })?;
-            let opened = builder.handshake(TokioIo::new(stream)).await;
-            opened.map_err(|error| failed(root(&error).to_string()))
-        };
-        let timed_out = |_| "transport: Error while dialing: i/o timeout".to_owned();
-        let (sender, connection) =
-            tokio::time::timeout(CONNECT_MAX, connected).await.map_err(timed_out)??;
-        tokio::spawn(async move {
-            // The responses report how the connection ends.
-            let _ended = connection.await;
-        });
-        *self.sender.lock() = Some(sender.clone());
-        Ok(sender)
-    }
 }

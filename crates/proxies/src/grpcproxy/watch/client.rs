@@ -20,14 +20,15 @@ use proto::etcdserverpb::{
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::follower::{Follower, NO_WATCH, Watched};
+use super::follower::{Follower, Watched};
 use super::group::{Group, Slot};
+use super::stream::NO_WATCH;
 use super::unsynced;
-use super::watcher::Watcher;
+use super::watcher::{NewestSent, Watcher};
 use crate::grpcproxy::body::Body;
 use crate::grpcproxy::cache::Range;
 use crate::grpcproxy::caller::Caller;
-use crate::grpcproxy::sender::{self, Disconnected, MessageSender};
+use crate::grpcproxy::sender::{self, Disconnected, MessageSender, Permit};
 use crate::grpcproxy::{Proxy, forward, leader};
 
 /// How often it is checked whether all watchers of a client are synced, when it requests progress.
@@ -52,6 +53,7 @@ pub(crate) async fn serve(
         sender: sender.clone(),
         watchers: Mutex::default(),
         header: Mutex::default(),
+        newest_sent: NewestSent::default(),
         progress: Notify::new(),
     };
     net::contain::spawn(async move {
@@ -117,6 +119,7 @@ struct Client {
     watchers: Mutex<Watchers>,
     /// Of the last response of a member.
     header: Mutex<ResponseHeader>,
+    newest_sent: NewestSent,
     progress: Notify,
 }
 
@@ -146,8 +149,13 @@ impl Client {
         }
     }
 
+    /// Reserves room for the response to a request, which does not wait for a backlog of events.
+    async fn reserve(&self) -> Result<Permit, Status> {
+        self.sender.reserve_short().await.map_err(|Disconnected| Rejected::WatchCanceled.into())
+    }
+
     async fn send(&self, response: &WatchResponse) -> Result<(), Status> {
-        let sent = self.sender.send(wire::frame(response).into()).await;
+        let sent = self.sender.put(wire::frame(response).into(), self.reserve().await?);
         sent.map_err(|Disconnected| Rejected::WatchCanceled.into())
     }
 
@@ -191,10 +199,13 @@ impl Client {
         });
         let slot = self.proxy.watches.slot(&watched);
         let number = self.proxy.watches.next_number();
-        let sender = self.sender.clone();
-        let watcher = Arc::new(Watcher::new(number, id, create.progress_notify, sender));
+        let (sender, newest_sent) = (self.sender.clone(), Arc::clone(&self.newest_sent));
+        let watcher = Watcher::new(number, id, create.progress_notify, sender, newest_sent);
+        let watcher = Arc::new(watcher);
         let start = create.start_revision;
         let entry = Entry { watcher, slot };
+        // Wait for room now, and not while other clients wait for this one to create the watch.
+        drop(self.reserve().await?);
         if start >= 0 && self.join(&entry, &watched, start, create.watch_id).await? {
             return Ok(());
         }
@@ -229,8 +240,7 @@ impl Client {
         if start != 0 && start <= header.revision {
             return Ok(false);
         }
-        let permit = self.sender.reserve_short().await;
-        let permit = permit.map_err(|Disconnected| Status::from(Rejected::WatchCanceled))?;
+        let permit = self.reserve().await?;
         let watcher = &entry.watcher;
         let send_created = |revision| {
             let header = Some(ResponseHeader { revision, ..header });
@@ -276,11 +286,12 @@ impl Client {
         let (follower, created) = Follower::begin(&self.proxy, &watched, start).await?;
         *self.header.lock() = created.header.unwrap_or_default();
         if created.canceled {
-            return self.send(&created).await;
+            return self.send(&WatchResponse { watch_id: NO_WATCH, ..created }).await;
         }
+        let permit = self.reserve().await?;
         self.watchers.lock().insert(asked_id, entry.clone());
         let Entry { watcher, slot } = entry;
-        let sent = watcher.send(created).await;
+        let sent = watcher.put(created, permit);
         sent.map_err(|Disconnected| Status::from(Rejected::WatchCanceled))?;
         let proxy = Arc::clone(&self.proxy);
         let follower = match start {
@@ -327,43 +338,77 @@ impl Client {
     async fn serve_progress(&self) -> Disconnected {
         loop {
             self.progress.notified().await;
-            let Some(revision) = self.synced_revision().await else { continue };
-            let header = Some(ResponseHeader { revision, ..*self.header.lock() });
-            let response = WatchResponse { header, watch_id: NO_WATCH, ..WatchResponse::default() };
-            if self.sender.send(wire::frame(&response).into()).await.is_err() {
-                return Disconnected;
+            for _ in 0..PROGRESS_CHECKS_MAX {
+                if let Some(groups) = self.groups() {
+                    if !ask_progress(&groups).await {
+                        break;
+                    }
+                    let Ok(permit) = self.sender.reserve_short().await else { return Disconnected };
+                    if self.send_progress(permit) {
+                        break;
+                    }
+                }
+                sleep(PROGRESS_PAUSE).await;
             }
         }
     }
 
-    /// The newest revision up to which all watchers have received everything; `None` while one of
-    /// them is behind.
-    async fn synced_revision(&self) -> Option<i64> {
-        for _ in 0..PROGRESS_CHECKS_MAX {
-            let entries: Vec<_> = self.watchers.lock().by_id.values().cloned().collect();
-            let groups: Option<Vec<_>> =
-                entries.iter().map(|entry| entry.delivered().map(|(group, _)| group)).collect();
-            if let Some(mut groups) = groups {
-                groups.sort_by_key(Arc::as_ptr);
-                groups.dedup_by(|a, b| Arc::ptr_eq(a, b));
-                let responses: Vec<_> = groups.iter().map(|group| group.ask_progress()).collect();
-                for response in responses {
-                    if !response.await {
-                        return None;
-                    }
-                }
-                let delivered: Option<Vec<_>> = entries
-                    .iter()
-                    .map(|entry| entry.delivered().map(|(_, delivered)| delivered))
-                    .collect();
-                if let Some(delivered) = delivered {
-                    return delivered.into_iter().min();
-                }
-            }
-            sleep(PROGRESS_PAUSE).await;
-        }
-        None
+    /// The watchers that have not ended.
+    fn entries(&self) -> Vec<Entry> {
+        let watchers = self.watchers.lock();
+        watchers.by_id.values().filter(|entry| !entry.watcher.is_over()).cloned().collect()
     }
+
+    /// The groups of all watchers; `None` while one of the watchers is behind.
+    fn groups(&self) -> Option<Vec<Arc<Group>>> {
+        let entries = self.entries();
+        let groups = entries.iter().map(|entry| entry.delivered().map(|(group, _)| group));
+        let mut groups: Vec<_> = groups.collect::<Option<_>>()?;
+        groups.sort_by_key(Arc::as_ptr);
+        groups.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        Some(groups)
+    }
+
+    /// Sends the revision up to which all watchers have received everything; false while one of
+    /// them is behind.
+    ///
+    /// The notification applies to every watcher that the client has when it arrives. Requests are
+    /// served by the same task, and this does not wait, so none is created in between.
+    fn send_progress(&self, permit: Permit) -> bool {
+        let entries = self.entries();
+        let delivered: Option<Vec<_>> = entries.iter().map(Entry::delivered).collect();
+        let Some(delivered) = delivered else { return false };
+        let Some(revision) = delivered.iter().map(|(_, revision)| *revision).min() else {
+            return true;
+        };
+        let header = ResponseHeader { revision, ..*self.header.lock() };
+        let newest_sent = self.newest_sent.lock();
+        if *newest_sent <= revision {
+            let header = Some(header);
+            let response = WatchResponse { header, watch_id: NO_WATCH, ..WatchResponse::default() };
+            // Where that fails the client is gone.
+            let _gone = self.sender.put(wire::frame(&response).into(), permit);
+            return true;
+        }
+        drop(newest_sent);
+        // Some watcher is further already. Clients resume after the revision of a notification, so
+        // a common one would make them receive events twice.
+        for (entry, (group, _)) in entries.iter().zip(delivered) {
+            group.notify_progress(&entry.watcher, header);
+        }
+        true
+    }
+}
+
+/// Asks the member for the progress of these groups; false if it does not respond for all of them.
+async fn ask_progress(groups: &[Arc<Group>]) -> bool {
+    let responses: Vec<_> = groups.iter().map(|group| group.ask_progress()).collect();
+    for response in responses {
+        if !response.await {
+            return false;
+        }
+    }
+    true
 }
 
 /// Whether a member refuses the caller, so that a retry would not help.

@@ -13,20 +13,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use grpc::method::Method;
-use grpc::{Status, wire};
+use grpc::Status;
 use node::requests::{Code, Rejected};
-use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
-use tokio::sync::{Notify, mpsc, watch};
+use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::position::Position;
-use crate::grpcproxy::Proxy;
+use super::stream::{Interrupted, MemberWatch, NO_WATCH};
 use crate::grpcproxy::cache::Range;
 use crate::grpcproxy::caller::Caller;
 use crate::grpcproxy::namespace::NamespacedResponse as _;
-use crate::grpcproxy::responses::{Responses, decode};
+use crate::grpcproxy::{Proxy, upstream};
 
 /// How long a member may take to create a watch.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,9 +39,6 @@ const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
 /// How often that pause doubles: a watch may start at a revision far in the future.
 const DOUBLINGS_MAX: u32 = 6;
-
-/// Requests that wait for the connection.
-const REQUESTS_MAX: usize = 4;
 
 /// What is watched, and by whom: watches that are equal in this may be merged.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -89,9 +84,17 @@ pub(super) enum Update {
     Ended(WatchResponse),
 }
 
+/// Why a watch is created at a member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// A client has asked for it, and is told of a refusal.
+    Begin,
+    /// A client has it already, and must not lose it to a refusal that will pass.
+    Resume,
+}
+
 struct Open {
-    requests: mpsc::Sender<Bytes>,
-    responses: Responses,
+    watch: MemberWatch,
     /// When progress was requested last, and how often without a response.
     asked: Option<(Instant, u32)>,
 }
@@ -102,15 +105,32 @@ pub(super) struct Follower {
     pub position: Position,
     pub pending_progress: Arc<PendingProgress>,
     open: Option<Open>,
-    moves: watch::Receiver<usize>,
+    /// Its next watch gets a stream of its own.
+    is_alone: bool,
+    /// Its responses are taken without waiting for any client.
+    is_prompt: bool,
 }
 
 impl Follower {
     /// Follows from a position on, without a connection yet.
     pub(super) fn at(proxy: &Arc<Proxy>, watched: &Arc<Watched>, position: Position) -> Self {
         let (proxy, watched) = (Arc::clone(proxy), Arc::clone(watched));
-        let moves = proxy.upstream.moves();
-        Self { proxy, watched, position, pending_progress: Arc::default(), open: None, moves }
+        let pending_progress = Arc::default();
+        let (is_alone, is_prompt) = (false, false);
+        Self { proxy, watched, position, pending_progress, open: None, is_alone, is_prompt }
+    }
+
+    /// The same follower with a stream of its own, for a client that is known to read slowly.
+    pub(super) fn alone(self) -> Self {
+        Self { is_alone: true, ..self }
+    }
+
+    /// Notes that a group takes the responses from now on, which never waits for a client.
+    pub(super) fn serve_group(&mut self) {
+        (self.is_alone, self.is_prompt) = (false, true);
+        if let Some(open) = &self.open {
+            open.watch.let_stream_wait();
+        }
     }
 
     /// Creates a watch from a revision on, or from now on where that is 0; returns the member's
@@ -121,7 +141,7 @@ impl Follower {
         start: i64,
     ) -> Result<(Box<Self>, WatchResponse), Status> {
         let mut follower = Box::new(Self::at(proxy, watched, Position::at(start)));
-        let created = follower.open().await?;
+        let created = follower.open(Purpose::Begin).await?;
         if start == 0 {
             let revision = created.header.unwrap_or_default().revision;
             follower.position = Position::at(revision + 1);
@@ -134,7 +154,7 @@ impl Follower {
         loop {
             if self.open.is_none() {
                 self.position = self.position.resumed();
-                let created = self.open().await?;
+                let created = self.open(Purpose::Resume).await?;
                 if created.canceled && is_of_token(&created.cancel_reason) {
                     // Clients log in again when their stream has ended so.
                     let text = "the token of the watch is not good any more";
@@ -146,36 +166,39 @@ impl Follower {
             }
             let Some(open) = &mut self.open else { continue };
             let response = tokio::select! {
-                response = open.responses.next() => response,
-                moved = self.moves.changed() => {
-                    // Its sender lives as long as the proxy.
-                    if moved.is_ok() {
-                        self.open = None;
-                    }
-                    continue;
-                }
+                response = open.watch.next() => response,
                 () = self.pending_progress.due(open.asked) => {
-                    let asked = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                    let asked = wire::frame(&WatchRequest { request_union: Some(asked) });
-                    // Where the queue is full the request is repeated later.
-                    let _full = open.requests.try_send(asked);
+                    open.watch.request_progress();
                     let times = open.asked.map_or(0, |(_, times)| times + 1);
                     open.asked = Some((Instant::now(), times));
                     continue;
                 }
             };
-            let response = match response {
-                Ok(Some(framed)) => decode::<WatchResponse>(&framed)?,
-                Err(status) if is_final(&status) => return Err(status),
-                Ok(None) | Err(_) => {
-                    self.open = None;
-                    continue;
+            match response {
+                Ok(response) => {
+                    if let Some(update) = self.interpret(response) {
+                        return Ok(update);
+                    }
                 }
-            };
-            if let Some(update) = self.interpret(response) {
-                return Ok(update);
+                Err(interrupted) => {
+                    self.open = None;
+                    self.recover(interrupted)?;
+                }
             }
         }
+    }
+
+    /// Prepares the next attempt after an interruption. Fails where a retry would not help.
+    fn recover(&mut self, interrupted: Interrupted) -> Result<(), Status> {
+        match interrupted {
+            Interrupted::Own(status) if is_final(&status) => return Err(status),
+            // One watch of the stream may have caused the error, such as by exceeding a rate limit,
+            // and would do so again. On separate streams only that watch is affected.
+            Interrupted::Shared(status) if !is_of_member(&status) => self.is_alone = true,
+            Interrupted::TooSlow => self.is_alone = true,
+            Interrupted::Own(_) | Interrupted::Shared(_) => {}
+        }
+        Ok(())
     }
 
     /// Interprets a response; `None` where it has nothing new.
@@ -214,24 +237,41 @@ impl Follower {
     }
 
     /// Creates the watch at a member, and retries until that succeeds.
-    async fn open(&mut self) -> Result<WatchResponse, Status> {
-        let mut pause = PAUSE_MIN;
+    async fn open(&mut self, purpose: Purpose) -> Result<WatchResponse, Status> {
+        let is_resumed = purpose == Purpose::Resume;
+        let (mut pause, mut learners) = (PAUSE_MIN, 0);
         loop {
-            self.moves.mark_unchanged();
-            match timeout(CREATE_TIMEOUT, self.create()).await {
-                Ok(Ok((open, created))) => {
-                    self.open = Some(open);
+            let mut watch = self.create();
+            match timeout(CREATE_TIMEOUT, watch.next()).await {
+                Ok(Ok(created)) if is_resumed && is_over_limit(&created.cancel_reason) => {}
+                Ok(Ok(created)) => {
+                    // A request for progress keeps other watches with history out of a shared
+                    // stream. The pause lets those that are created together get in first.
+                    let has_history = self.position.next > 0 && !self.is_alone;
+                    let asked = has_history.then(|| (Instant::now(), 0));
+                    self.open = Some(Open { watch, asked });
                     return Ok(created);
                 }
-                Ok(Err(status)) if is_final(&status) => return Err(status),
-                Ok(Err(_)) | Err(_) => {}
+                Ok(Err(Interrupted::Own(status) | Interrupted::Shared(status)))
+                    if upstream::is_learner(&status) =>
+                {
+                    learners += 1;
+                    if !is_resumed && learners > self.proxy.upstream.len() {
+                        return Err(status);
+                    }
+                }
+                Ok(Err(Interrupted::Own(status)))
+                    if is_resumed && status.code == Code::ResourceExhausted => {}
+                Ok(Err(interrupted)) => self.recover(interrupted)?,
+                Err(_) => {}
             }
+            drop(watch);
             sleep(pause).await;
             pause = (2 * pause).min(PAUSE_MAX);
         }
     }
 
-    async fn create(&self) -> Result<(Open, WatchResponse), Status> {
+    fn create(&self) -> MemberWatch {
         let Watched { range, prev_kv, fragment, filters, caller } = &*self.watched;
         let create = WatchCreateRequest {
             key: range.key.clone(),
@@ -243,20 +283,23 @@ impl Follower {
             fragment: *fragment,
             watch_id: 0,
         };
-        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let (requests, messages) = mpsc::channel(REQUESTS_MAX);
-        // The queue is empty.
-        let _sent = requests.try_send(wire::frame(&request));
-        let upstream = &self.proxy.upstream;
-        let mut responses = upstream.converse(Method::Watch, caller.headers(), messages).await?;
-        let closed = || Status::new(Code::Unavailable, "the member has closed the watch");
-        let created = decode(&responses.next().await?.ok_or_else(closed)?)?;
-        Ok((Open { requests, responses, asked: None }, created))
+        if self.is_alone {
+            return MemberWatch::alone(&self.proxy, caller, create);
+        }
+        MemberWatch::shared(&self.proxy, caller, create, self.is_prompt)
     }
 }
 
-/// The watch id of a response to all watches of a stream, or to none.
-pub(super) const NO_WATCH: i64 = -1;
+/// Whether a stream has ended because of its member, and not because of a request on it.
+fn is_of_member(status: &Status) -> bool {
+    status.code == Code::Unavailable || upstream::is_learner(status)
+}
+
+/// Whether a watch was refused by a limit of the member, which will pass.
+fn is_over_limit(reason: &str) -> bool {
+    reason.contains(&*Rejected::TooManyRequests.status().1)
+        || reason.starts_with("rpc error: code = ResourceExhausted")
+}
 
 /// Whether a watch was refused because its token is unknown or expired.
 fn is_of_token(reason: &str) -> bool {
@@ -268,13 +311,14 @@ fn is_of_token(reason: &str) -> bool {
 /// Whether a retry would end in the same way.
 fn is_final(status: &Status) -> bool {
     use Code as C;
-    matches!(
-        status.code,
-        C::Unauthenticated
-            | C::PermissionDenied
-            | C::Unimplemented
-            | C::InvalidArgument
-            | C::FailedPrecondition
-            | C::ResourceExhausted
-    )
+    !upstream::is_learner(status)
+        && matches!(
+            status.code,
+            C::Unauthenticated
+                | C::PermissionDenied
+                | C::Unimplemented
+                | C::InvalidArgument
+                | C::FailedPrecondition
+                | C::ResourceExhausted
+        )
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use grpc::Status;
 use parking_lot::Mutex;
-use proto::etcdserverpb::WatchResponse;
+use proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -72,7 +72,7 @@ impl Slot {
         proxy: &Arc<Proxy>,
         watched: &Arc<Watched>,
         watcher: &Arc<Watcher>,
-        follower: Box<Follower>,
+        mut follower: Box<Follower>,
     ) -> Result<(), Box<Follower>> {
         let position = follower.position;
         let member = Member { watcher: Arc::clone(watcher), from: position.next };
@@ -105,6 +105,7 @@ impl Slot {
             slot: Arc::clone(self),
             group,
         };
+        follower.serve_group();
         tokio::spawn(run.follow(follower));
         Ok(())
     }
@@ -179,6 +180,19 @@ impl Group {
         let state = self.state.lock();
         let member = state.members.get(&watcher.number)?;
         (member.from <= state.position.next).then_some(state.position.next - 1)
+    }
+
+    /// Notifies one watcher of the revision up to which it has received everything.
+    pub(super) fn notify_progress(&self, watcher: &Watcher, header: ResponseHeader) {
+        let state = self.state.lock();
+        let Some(member) = state.members.get(&watcher.number) else { return };
+        let next = state.position.next;
+        // In the middle of a revision the watcher has events beyond the last complete one.
+        if member.from <= next && Position::at(next).reaches(state.position) {
+            let header = Some(ResponseHeader { revision: next - 1, ..header });
+            // A client whose queue is full is not waiting for news.
+            let _full = watcher.offer(&Shared::of(WatchResponse { header, ..Default::default() }));
+        }
     }
 
     /// Requests progress from the member; the returned future waits for the response, up to a
@@ -298,7 +312,7 @@ impl Run {
     /// Lets a watcher continue unsynced from the group's position before its queue was full.
     fn leave_behind(&self, Member { watcher, from }: Member, before: Position) {
         let position = before.not_before(from);
-        let follower = Box::new(Follower::at(&self.proxy, &self.watched, position));
+        let follower = Box::new(Follower::at(&self.proxy, &self.watched, position).alone());
         let (proxy, watched) = (Arc::clone(&self.proxy), Arc::clone(&self.watched));
         let slot = Arc::clone(&self.slot);
         tokio::spawn(unsynced::catch_up(proxy, watched, slot, watcher, follower));

@@ -1,4 +1,5 @@
-//! Watches: those of many clients for the same keys share one at a member.
+//! Watches: those of many clients for the same keys share one at a member, and watches at a
+//! member share streams.
 //!
 //! ```text
 //!  client ─► create ─┬─ others watch this: permitted? ─► joins their group
@@ -9,7 +10,8 @@
 //!
 //! *Invariants.* 1. A watcher joins a group only after a member has checked the permissions of its
 //! own token. 2. Each watcher receives every event once and in order. 3. No client waits for
-//! another.
+//! another. 4. Watches and streams are shared only by callers with the same token, so the member
+//! applies the permissions and the expiry of a token to nobody else.
 //!
 //! *Contract.* Clients receive what `server/etcdserver/api/v3rpc/watch.go` of etcd v3.7 sends.
 
@@ -17,6 +19,7 @@ mod client;
 mod follower;
 mod group;
 mod position;
+mod stream;
 mod unsynced;
 mod watcher;
 
@@ -35,6 +38,7 @@ use super::caller::Caller;
 use follower::{Follower, Update, Watched};
 use group::Slot;
 use position::Position;
+use stream::Streams;
 
 pub(super) use client::serve;
 
@@ -45,6 +49,7 @@ const SLOTS_MIN: usize = 64;
 #[derive(Default)]
 pub(super) struct Watches {
     slots: Mutex<Slots>,
+    streams: Streams,
     watchers: AtomicU64,
 }
 

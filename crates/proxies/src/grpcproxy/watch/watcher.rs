@@ -1,5 +1,7 @@
 //! One watcher of a client: its responses, with its own id.
 
+use std::sync::Arc;
+
 use bytes::{BufMut as _, Bytes, BytesMut};
 use grpc::{PREFIX, Status, wire};
 use parking_lot::Mutex;
@@ -18,33 +20,41 @@ const WATCH_ID: u32 = 2;
 const COPIED_BYTES_MAX: usize = 4 * 1024;
 
 /// A response for many watchers: all of it but the watch id.
-pub(super) struct Shared(Bytes);
+pub(super) struct Shared {
+    bytes: Bytes,
+    /// Of its header.
+    revision: i64,
+}
 
 impl Shared {
     pub(super) fn of(mut response: WatchResponse) -> Self {
         response.watch_id = 0;
-        Self(response.encode_to_vec().into())
+        let revision = response.header.unwrap_or_default().revision;
+        Self { bytes: response.encode_to_vec().into(), revision }
     }
 
     /// The message for one watcher. Fields may come in any order.
     fn framed(&self, id: i64) -> Framed {
         let id = id.cast_unsigned();
         let field = if id == 0 { 0 } else { key_len(WATCH_ID) + encoded_len_varint(id) };
-        let is_copied = self.0.len() <= COPIED_BYTES_MAX;
-        let copied = if is_copied { self.0.len() } else { 0 };
+        let is_copied = self.bytes.len() <= COPIED_BYTES_MAX;
+        let copied = if is_copied { self.bytes.len() } else { 0 };
         let mut head = BytesMut::with_capacity(PREFIX + field + copied);
-        wire::put_prefix(&mut head, 0, field + self.0.len());
+        wire::put_prefix(&mut head, 0, field + self.bytes.len());
         if field > 0 {
             encode_key(WATCH_ID, WireType::Varint, &mut head);
             encode_varint(id, &mut head);
         }
         if is_copied {
-            head.put_slice(&self.0);
+            head.put_slice(&self.bytes);
             return head.freeze().into();
         }
-        Framed { head: head.freeze(), tail: self.0.clone() }
+        Framed { head: head.freeze(), tail: self.bytes.clone() }
     }
 }
+
+/// The newest revision in a response to any watcher of one client.
+pub(super) type NewestSent = Arc<Mutex<i64>>;
 
 /// A watcher. It stays the same when it moves between a group and a watch of its own.
 pub(super) struct Watcher {
@@ -54,43 +64,62 @@ pub(super) struct Watcher {
     pub id: i64,
     pub wants_progress: bool,
     sender: MessageSender,
+    newest_sent: NewestSent,
     /// Held while a response is queued: none is after its end.
     is_over: Mutex<bool>,
     over: Notify,
 }
 
 impl Watcher {
-    pub(super) fn new(number: u64, id: i64, wants_progress: bool, sender: MessageSender) -> Self {
+    pub(super) fn new(
+        number: u64,
+        id: i64,
+        wants_progress: bool,
+        sender: MessageSender,
+        newest_sent: NewestSent,
+    ) -> Self {
         let (is_over, over) = (Mutex::new(false), Notify::new());
-        Self { number, id, wants_progress, sender, is_over, over }
+        Self { number, id, wants_progress, sender, newest_sent, is_over, over }
     }
 
     /// Queues a response if the client's queue has capacity.
     pub(super) fn offer(&self, response: &Shared) -> Result<(), Refused> {
         let message = response.framed(self.id);
-        let is_over = self.is_over.lock();
-        if *is_over {
+        if self.is_over() {
             return Err(Refused::Disconnected);
         }
         let permit = self.sender.try_reserve(&message)?;
-        self.sender.put(message, permit).map_err(|Disconnected| Refused::Disconnected)
+        let queued = self.put_framed(message, response.revision, permit);
+        queued.map_err(|Disconnected| Refused::Disconnected)
     }
 
     /// Queues a response as soon as the client's queue has capacity.
     pub(super) async fn send(&self, response: WatchResponse) -> Result<(), Disconnected> {
-        let message = Shared::of(response).framed(self.id);
+        let response = Shared::of(response);
+        let message = response.framed(self.id);
         let permit = self.sender.reserve(&message).await?;
-        self.put_framed(message, permit)
+        self.put_framed(message, response.revision, permit)
     }
 
     /// Queues a response whose capacity is reserved already.
     pub(super) fn put(&self, response: WatchResponse, permit: Permit) -> Result<(), Disconnected> {
-        self.put_framed(Shared::of(response).framed(self.id), permit)
+        let response = Shared::of(response);
+        self.put_framed(response.framed(self.id), response.revision, permit)
     }
 
-    fn put_framed(&self, message: Framed, permit: Permit) -> Result<(), Disconnected> {
+    fn put_framed(
+        &self,
+        message: Framed,
+        revision: i64,
+        permit: Permit,
+    ) -> Result<(), Disconnected> {
         let is_over = self.is_over.lock();
-        if *is_over { Err(Disconnected) } else { self.sender.put(message, permit) }
+        if *is_over {
+            return Err(Disconnected);
+        }
+        let mut newest_sent = self.newest_sent.lock();
+        *newest_sent = revision.max(*newest_sent);
+        self.sender.put(message, permit)
     }
 
     /// Ends it: nothing more is sent. False where it had ended before.

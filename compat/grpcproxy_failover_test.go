@@ -1,0 +1,275 @@
+package compat
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	electionpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	lockpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"quorate/compat/harness"
+)
+
+// dial returns a plain gRPC connection to the proxy. Unlike etcd's client, it repeats no call.
+func (p *proxy) dial(options ...grpc.DialOption) *grpc.ClientConn {
+	p.t.Helper()
+	options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31-1)))
+	conn, err := grpc.NewClient("passthrough:///"+p.address, options...)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	p.t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// proxyContext bounds a test of the proxy, so that a call that hangs fails it.
+func proxyContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// succeeds returns a function that fails the test if the call whose results it gets has failed.
+func succeeds(t *testing.T) func(any, error) {
+	return func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// proxyWatch is a watch stream that is not resumed when it ends.
+type proxyWatch struct {
+	t      *testing.T
+	stream pb.Watch_WatchClient
+}
+
+func openProxyWatch(t *testing.T, ctx context.Context, conn *grpc.ClientConn) proxyWatch {
+	t.Helper()
+	stream, err := pb.NewWatchClient(conn).Watch(ctx)
+	succeeds(t)(stream, err)
+	return proxyWatch{t, stream}
+}
+
+// request asks for a watcher, and does not wait for the response.
+func (w proxyWatch) request(create *pb.WatchCreateRequest) {
+	w.t.Helper()
+	succeeds(w.t)(nil, w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}))
+}
+
+func (w proxyWatch) requestProgress() {
+	w.t.Helper()
+	progress := &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}
+	succeeds(w.t)(nil, w.stream.Send(&pb.WatchRequest{RequestUnion: progress}))
+}
+
+func (w proxyWatch) next() *pb.WatchResponse {
+	w.t.Helper()
+	response, err := w.stream.Recv()
+	succeeds(w.t)(response, err)
+	return response
+}
+
+// create adds a watcher of a key, from now on.
+func (w proxyWatch) create(key string) proxyWatch {
+	w.t.Helper()
+	w.request(&pb.WatchCreateRequest{Key: b(key)})
+	if response := w.next(); !response.Created || response.Canceled {
+		w.t.Fatalf("the watcher of %s is not created: %v", key, response)
+	}
+	return w
+}
+
+// expect fails the test unless the next response is one event of this key.
+func (w proxyWatch) expect(key string) {
+	w.t.Helper()
+	if response := w.next(); len(response.Events) != 1 || string(response.Events[0].Kv.Key) != key {
+		w.t.Fatalf("expected an event of %s, got %v", key, response)
+	}
+}
+
+// memberBehind returns the member that the proxy uses now.
+func memberBehind(t *testing.T, ctx context.Context, c *harness.Cluster, conn *grpc.ClientConn) *harness.Member {
+	t.Helper()
+	response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: b("k")})
+	succeeds(t)(response, err)
+	for _, m := range c.Running() {
+		if c.MustID(m) == response.Header.MemberId {
+			return m
+		}
+	}
+	t.Fatalf("no member has the id %x", response.Header.MemberId)
+	return nil
+}
+
+// TestGrpcProxyLearner has a learner as the endpoint that follows each voter. When the voter in use fails, the proxy
+// passes over the learner, and no client sees its refusal.
+func TestGrpcProxyLearner(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, false, mix("QQQ").kinds(), "--strict-reconfig-check=false")
+	learner := c.Join(harness.Real, true)
+	alias := strings.Replace(learner.Endpoint(), "127.0.0.1", "localhost", 1)
+	p := startProxy(t, gatewayBins(t)[1], []string{c.Members[0].Endpoint(), learner.Endpoint(), c.Members[1].Endpoint(), alias})
+	ctx, conn, must := proxyContext(t), p.dial(), succeeds(t)
+	c.MoveLeader(c.Members[2])
+	watch := openProxyWatch(t, ctx, conn).create("k")
+	memberBehind(t, ctx, c, conn).Kill()
+	eventually(t, "a call succeeds", func() bool {
+		_, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600})
+		// A call may still be sent on the connection to the member that was killed.
+		if err != nil && (status.Code(err) != codes.Unavailable || strings.Contains(err.Error(), "learner")) {
+			t.Fatal(err)
+		}
+		return err == nil
+	})
+	must(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: b("k")}))
+	watch.expect("k")
+}
+
+// repairingMember acts as a member that starts a repair on demand: from then on it refuses calls as a learner does,
+// and its open streams stay silent. A real repair is over too soon for a test.
+type repairingMember struct {
+	pb.UnimplementedKVServer
+	pb.UnimplementedWatchServer
+	pb.UnimplementedClusterServer
+	clientURLs  []string
+	isRepairing atomic.Bool
+}
+
+func (m *repairingMember) refusal() error {
+	if m.isRepairing.Load() {
+		return rpctypes.ErrGRPCNotSupportedForLearner
+	}
+	return nil
+}
+
+func (m *repairingMember) Txn(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: 1}}, m.refusal()
+}
+
+// MemberList responds during the repair too, so that only the proxy's periodic check can notice it.
+func (m *repairingMember) MemberList(context.Context, *pb.MemberListRequest) (*pb.MemberListResponse, error) {
+	return &pb.MemberListResponse{Members: []*pb.Member{{Name: "all", ClientURLs: m.clientURLs}}}, nil
+}
+
+func (m *repairingMember) Watch(stream pb.Watch_WatchServer) error {
+	if err := m.refusal(); err != nil {
+		return err
+	}
+	for {
+		request, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		if create := request.GetCreateRequest(); create != nil {
+			created := &pb.WatchResponse{Header: &pb.ResponseHeader{Revision: 1}, WatchId: create.WatchId, Created: true}
+			if err := stream.Send(created); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// TestGrpcProxyMemberUnderRepair has the proxy learn of a second member by auto-sync, and move a watch there when the
+// first one starts a repair. The endpoints that auto-sync adds and removes are logged.
+func TestGrpcProxyMemberUnderRepair(t *testing.T) {
+	t.Parallel()
+	m := harness.Launch(t, harness.Ours)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	succeeds(t)(listener, err)
+	address := listener.Addr().String()
+	repairing := &repairingMember{clientURLs: []string{m.ClientURL(), "http://" + address}}
+	server := grpc.NewServer()
+	pb.RegisterKVServer(server, repairing)
+	pb.RegisterWatchServer(server, repairing)
+	pb.RegisterClusterServer(server, repairing)
+	go server.Serve(listener)
+	t.Cleanup(server.Stop)
+
+	p := startProxy(t, gatewayBins(t)[1], []string{address}, "--endpoints-auto-sync-interval=100ms")
+	p.until(fmt.Sprintf(`"auto-sync added an endpoint","endpoint":%q`, m.ClientURL()))
+	watch := openProxyWatch(t, proxyContext(t), p.dial()).create("k")
+	if log, _ := os.ReadFile(p.log); strings.Contains(string(log), "asking another member") {
+		t.Fatal("auto-sync has moved the proxy away from a member that is still listed")
+	}
+	repairing.isRepairing.Store(true)
+	client := m.Client()
+	defer client.Close()
+	mustPut(t, client, "k", "v")
+	watch.expect("k")
+	p.until(fmt.Sprintf(`"auto-sync removed an endpoint","endpoint":%q`, address))
+}
+
+// TestGrpcProxyStreamsMove cuts the member in use off from the others, while its connections to the proxy stay open.
+// Watches and renewals continue at another member, and calls that only the client can repeat end.
+func TestGrpcProxyStreamsMove(t *testing.T) {
+	t.Parallel()
+	for _, namespace := range []string{"", "ns/"} {
+		t.Run("namespace="+namespace, func(t *testing.T) {
+			t.Parallel()
+			c := harness.LaunchCluster(t, true, mix("QQQ").kinds())
+			p := startProxy(t, gatewayBins(t)[1], harness.Endpoints(c.Members), "--namespace="+namespace)
+			ctx, conn, must := proxyContext(t), p.dial(), succeeds(t)
+			kv, leases, locks := pb.NewKVClient(conn), pb.NewLeaseClient(conn), lockpb.NewLockClient(conn)
+			used := memberBehind(t, ctx, c, conn)
+			// The others keep their leader, so the proxy has to move only once.
+			c.MoveLeader(c.Others(used)[0])
+			for id := range int64(2) {
+				must(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id + 1, TTL: 600}))
+			}
+			watch := openProxyWatch(t, ctx, conn).create("k")
+			renewals, err := leases.LeaseKeepAlive(ctx)
+			must(renewals, err)
+			must(nil, renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+			must(renewals.Recv())
+			elections := electionpb.NewElectionClient(conn)
+			must(elections.Campaign(ctx, &electionpb.CampaignRequest{Name: b("e"), Lease: 1}))
+			observer, err := elections.Observe(ctx, &electionpb.LeaderRequest{Name: b("e")})
+			must(observer, err)
+			must(observer.Recv())
+			must(locks.Lock(ctx, &lockpb.LockRequest{Name: b("l"), Lease: 1}))
+			waited := make(chan error, 1)
+			go func() {
+				_, err := locks.Lock(ctx, &lockpb.LockRequest{Name: b("l"), Lease: 2})
+				waited <- err
+			}()
+			eventually(t, "a second client waits for the lock", func() bool {
+				keys, err := kv.Range(ctx, &pb.RangeRequest{Key: b("l/"), RangeEnd: b("l0")})
+				return err == nil && keys.Count == 2
+			})
+
+			used = memberBehind(t, ctx, c, conn)
+			c.Net.Isolate(used, harness.Link{Cut: true})
+			if _, err := observer.Recv(); status.Code(err) != codes.Unavailable {
+				t.Errorf("the observer ends with %v", err)
+			}
+			must(nil, renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+			renewed, err := renewals.Recv()
+			if err != nil || renewed.TTL <= 0 || renewed.Header.MemberId == c.MustID(used) {
+				t.Errorf("the renewal gets %v, %v", renewed, err)
+			}
+			demanding := openProxyWatch(t, clientv3.WithRequireLeader(ctx), conn).create("k")
+			must(kv.Put(ctx, &pb.PutRequest{Key: b("k")}))
+			watch.expect("k")
+			demanding.expect("k")
+			if err := <-waited; status.Code(err) != codes.Unavailable {
+				t.Errorf("the wait for the lock ends with %v", err)
+			}
+		})
+	}
+}

@@ -1,0 +1,272 @@
+package compat
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	electionpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	lockpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"quorate/compat/harness"
+)
+
+// enableProxyUsers enables authentication with root, and with ann and bob, who may use the keys that begin with a.
+// Each password is the user's name.
+func enableProxyUsers(t *testing.T, ctx context.Context, m *harness.Member) {
+	t.Helper()
+	client, must := m.Client(), succeeds(t)
+	defer client.Close()
+	for _, user := range []string{"root", "ann", "bob"} {
+		must(client.UserAdd(ctx, user, user))
+		must(client.RoleAdd(ctx, user))
+		must(client.RoleGrantPermission(ctx, user, "a", "b", clientv3.PermissionType(clientv3.PermReadWrite)))
+		must(client.UserGrantRole(ctx, user, user))
+	}
+	must(client.AuthEnable(ctx))
+}
+
+// loggedIn returns a context with a new token of a user.
+func loggedIn(t *testing.T, ctx context.Context, conn *grpc.ClientConn, user string) context.Context {
+	t.Helper()
+	response, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: user, Password: user})
+	succeeds(t)(response, err)
+	return metadata.AppendToOutgoingContext(ctx, "token", response.Token)
+}
+
+// TestGrpcProxyStreamLimit has far more watches, tokens and observers than a connection to the member has streams.
+func TestGrpcProxyStreamLimit(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
+		t.Run(kind.String(), func(t *testing.T) {
+			t.Parallel()
+			const watchers, logins = 150, 12
+			m := harness.Launch(t, kind, append([]string{"--max-concurrent-streams=4"}, cheap...)...)
+			p := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()})
+			ctx, conn, must := proxyContext(t), p.dial(), succeeds(t)
+			kv, leases, elections := pb.NewKVClient(conn), pb.NewLeaseClient(conn), electionpb.NewElectionClient(conn)
+
+			var watches []proxyWatch
+			for n := range watchers {
+				watches = append(watches, openProxyWatch(t, ctx, conn).create(fmt.Sprint("k", n)))
+			}
+			// Two streams carry the watchers, and the proxy has one of its own.
+			if streams := metricOf(t, m.ClientURL()+"/metrics", "etcd_debugging_mvcc_watch_stream_total"); streams > 3 {
+				t.Errorf("%d watchers take %v streams", watchers, streams)
+			}
+			for _, n := range []int{0, watchers - 1} {
+				must(kv.Put(ctx, &pb.PutRequest{Key: b(fmt.Sprint("k", n))}))
+				watches[n].expect(fmt.Sprint("k", n))
+			}
+
+			must(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 600}))
+			must(elections.Campaign(ctx, &electionpb.CampaignRequest{Name: b("ae"), Lease: 1}))
+			enableProxyUsers(t, ctx, m)
+			watches = nil
+			for range logins {
+				ctx := loggedIn(t, ctx, conn, "root")
+				watches = append(watches, openProxyWatch(t, ctx, conn).create("a"))
+				renewals, err := leases.LeaseKeepAlive(ctx)
+				must(renewals, err)
+				must(nil, renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+				must(renewals.Recv())
+				observer, err := elections.Observe(ctx, &electionpb.LeaderRequest{Name: b("ae")})
+				must(observer, err)
+				must(observer.Recv())
+			}
+			must(kv.Put(loggedIn(t, ctx, conn, "ann"), &pb.PutRequest{Key: b("a")}))
+			for _, watch := range watches {
+				watch.expect("a")
+			}
+		})
+	}
+}
+
+// TestGrpcProxyHealthWithUsers has both health checks pass while authentication is enabled, and fail without the member.
+func TestGrpcProxyHealthWithUsers(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
+		m := harness.Launch(t, kind, cheap...)
+		enableProxyUsers(t, proxyContext(t), m)
+		p := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()})
+		reports := func(code int) {
+			t.Helper()
+			for _, path := range []string{"/health", "/proxy/health"} {
+				eventually(t, fmt.Sprintf("%s: %s has the status %d", kind, path, code), func() bool {
+					response, err := http.Get("http://" + p.address + path)
+					succeeds(t)(response, err)
+					response.Body.Close()
+					return response.StatusCode == code
+				})
+			}
+		}
+		reports(http.StatusOK)
+		m.Kill()
+		reports(http.StatusServiceUnavailable)
+	}
+}
+
+// TestGrpcProxyWatchPermissions has two users watch the same key. A watch outlives its token, and ends only for the
+// user who loses the permission.
+func TestGrpcProxyWatchPermissions(t *testing.T) {
+	t.Parallel()
+	m := harness.Launch(t, harness.Ours, cheap...)
+	ctx, must := proxyContext(t), succeeds(t)
+	enableProxyUsers(t, ctx, m)
+	conn := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()}).dial()
+	kv, auth, root := pb.NewKVClient(conn), pb.NewAuthClient(conn), loggedIn(t, ctx, conn, "root")
+	ann := openProxyWatch(t, loggedIn(t, ctx, conn, "ann"), conn).create("a")
+	bob := openProxyWatch(t, loggedIn(t, ctx, conn, "bob"), conn).create("a")
+
+	// A refusal leaves the other watchers on the stream to the member alone.
+	ann.request(&pb.WatchCreateRequest{Key: b("z")})
+	if response := ann.next(); !response.Created || !strings.Contains(response.CancelReason, "permission denied") {
+		t.Errorf("ann's watcher of z gets %v", response)
+	}
+	// A new password makes ann's token invalid, as its expiry would.
+	must(auth.UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "ann", Password: "new"}))
+	must(kv.Put(root, &pb.PutRequest{Key: b("a")}))
+	bob.expect("a")
+	ann.expect("a")
+
+	must(auth.UserRevokeRole(root, &pb.AuthUserRevokeRoleRequest{Name: "ann", Role: "ann"}))
+	must(kv.Put(root, &pb.PutRequest{Key: b("a")}))
+	bob.expect("a")
+	if response := ann.next(); !response.Canceled || len(response.Events) > 0 {
+		t.Errorf("without the permission, ann gets %v", response)
+	}
+}
+
+// TestGrpcProxyNamespace checks the methods with keys that etcdctl does not call, and one that the proxy does not know.
+func TestGrpcProxyNamespace(t *testing.T) {
+	t.Parallel()
+	m := harness.Launch(t, harness.Ours)
+	conn := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()}, "--namespace=ns/").dial()
+	ctx, must, direct := proxyContext(t), succeeds(t), m.Client()
+	defer direct.Close()
+	leases, locks, elections := pb.NewLeaseClient(conn), lockpb.NewLockClient(conn), electionpb.NewElectionClient(conn)
+	equal := func(what string, got any, want string) {
+		t.Helper()
+		if text := fmt.Sprintf("%s", got); text != want {
+			t.Errorf("%s: got %s, want %s", what, text, want)
+		}
+	}
+	stored := func() (keys []string) {
+		for _, kv := range mustGet(t, direct, "").Kvs {
+			keys = append(keys, string(kv.Key)+"="+string(kv.Value))
+		}
+		return keys
+	}
+	must(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 600}))
+	// These have the same names as the keys in the namespace.
+	must(direct.Put(ctx, "e/1", "outside", clientv3.WithLease(1)))
+	must(direct.Put(ctx, "l/1", "outside"))
+
+	lock, err := locks.Lock(ctx, &lockpb.LockRequest{Name: b("l"), Lease: 1})
+	must(lock, err)
+	equal("the key of the lock", lock.Key, "l/1")
+	lease, err := leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 1, Keys: true})
+	must(lease, err)
+	equal("the keys of the lease", lease.Keys, "[l/1]")
+	won, err := elections.Campaign(ctx, &electionpb.CampaignRequest{Name: b("e"), Lease: 1})
+	must(won, err)
+	equal("the leader's name and key", [][]byte{won.Leader.Name, won.Leader.Key}, "[e e/1]")
+	must(elections.Proclaim(ctx, &electionpb.ProclaimRequest{Leader: won.Leader, Value: b("inside")}))
+	equal("the stored keys", stored(), "[e/1=outside l/1=outside ns/e/1=inside ns/l/1=]")
+	leader, err := elections.Leader(ctx, &electionpb.LeaderRequest{Name: b("e")})
+	must(leader, err)
+	equal("the leader", [][]byte{leader.Kv.Key, leader.Kv.Value}, "[e/1 inside]")
+	observer, err := elections.Observe(ctx, &electionpb.LeaderRequest{Name: b("e")})
+	must(observer, err)
+	leader, err = observer.Recv()
+	must(leader, err)
+	equal("the observed leader", [][]byte{leader.Kv.Key, leader.Kv.Value}, "[e/1 inside]")
+
+	ranges, err := pb.NewKVClient(conn).RangeStream(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+	must(ranges, err)
+	var streamed []string
+	for part, err := ranges.Recv(); err != io.EOF; part, err = ranges.Recv() {
+		must(part, err)
+		for _, kv := range part.RangeResponse.Kvs {
+			streamed = append(streamed, string(kv.Key)+"="+string(kv.Value))
+		}
+	}
+	equal("the streamed keys", streamed, "[e/1=inside l/1=]")
+
+	must(locks.Unlock(ctx, &lockpb.UnlockRequest{Key: lock.Key}))
+	must(elections.Resign(ctx, &electionpb.ResignRequest{Leader: won.Leader}))
+	equal("the keys that remain", stored(), "[e/1=outside l/1=outside]")
+
+	// Without the member, only the proxy itself can give this status.
+	m.Kill()
+	err = conn.Invoke(ctx, "/etcdserverpb.KV/Future", &pb.RangeRequest{Key: b("e/1")}, &pb.RangeResponse{})
+	if status.Code(err) != codes.Unimplemented {
+		t.Errorf("an unknown method gets %v", err)
+	}
+}
+
+// TestGrpcProxyProgressAfterHistory requests progress just before it creates a watcher with history. A notification
+// that follows the creation must not overtake that history.
+func TestGrpcProxyProgressAfterHistory(t *testing.T) {
+	t.Parallel()
+	const rounds, writes = 20, 5
+	m := harness.Launch(t, harness.Ours)
+	conn := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()}).dial()
+	ctx := proxyContext(t)
+	for range writes {
+		succeeds(t)(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: b("old")}))
+	}
+	for range rounds {
+		ctx, cancel := context.WithCancel(ctx)
+		watch := openProxyWatch(t, ctx, conn).create("k")
+		watch.requestProgress()
+		watch.request(&pb.WatchCreateRequest{Key: b("old"), StartRevision: 1})
+		for isCreated, events := false, 0; events < writes; {
+			response := watch.next()
+			if isCreated && len(response.Events) == 0 {
+				t.Fatalf("progress to revision %d after %d of %d events", response.Header.Revision, events, writes)
+			}
+			isCreated = isCreated || response.Created
+			events += len(response.Events)
+		}
+		cancel()
+	}
+}
+
+// TestGrpcProxyCreateWithBacklog has a client that does not read. Its further watchers start when it asks for them.
+func TestGrpcProxyCreateWithBacklog(t *testing.T) {
+	t.Parallel()
+	const writes, added = 40, 3
+	m := harness.Launch(t, harness.Ours)
+	p := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()})
+	ctx, kv := proxyContext(t), pb.NewKVClient(p.dial())
+	// A fixed window keeps the client's library from buffering the events.
+	watch := openProxyWatch(t, ctx, p.dial(grpc.WithStaticStreamWindowSize(1<<16))).create("big")
+	quick := openProxyWatch(t, ctx, p.dial()).create("big")
+	for range writes {
+		succeeds(t)(kv.Put(ctx, &pb.PutRequest{Key: b("big"), Value: make([]byte, 100_000)}))
+		quick.expect("big")
+	}
+	// The proxy has one watcher of its own, and each of the clients has one now.
+	eventually(t, "the slow client has a backlog", func() bool { return watchersOf(t, m) == 3 })
+	for n := range added {
+		watch.request(&pb.WatchCreateRequest{Key: b(fmt.Sprint("k", n))})
+	}
+	eventually(t, "the watchers are created", func() bool { return watchersOf(t, m) == 3+added })
+	last := fmt.Sprint("k", added-1)
+	succeeds(t)(kv.Put(ctx, &pb.PutRequest{Key: b(last)}))
+	for {
+		if events := watch.next().Events; len(events) > 0 && string(events[0].Kv.Key) == last {
+			return
+		}
+	}
+}

@@ -1,0 +1,98 @@
+//! How the proxy treats each method, and in particular whether its keys enter the namespace.
+//!
+//! *Invariants.* Every method is listed by name, so a new one does not compile until it is decided
+//! here. A path that is not a known method is refused before it gets here.
+
+use grpc::method::Method;
+use proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
+
+use super::forward::Translation;
+use super::kv::WriteKind;
+
+/// What serves a method.
+pub(super) enum Route {
+    Range,
+    Write(WriteKind),
+    Rare(Rare),
+}
+
+/// What serves a method that is not called often.
+pub(super) enum Rare {
+    Watch,
+    KeepAlive,
+    MemberList,
+    Namespaced(Translation),
+    NamespacedStream(Translation),
+    /// Forwarded without regard to the namespace.
+    Unchanged,
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+pub(super) const fn route(method: Method) -> Route {
+    use Method as M;
+    use Rare::{Namespaced, NamespacedStream};
+    use Translation as T;
+    Route::Rare(match method {
+        M::Range => return Route::Range,
+        M::Put => return Route::Write(WriteKind::of::<pb::PutRequest, pb::PutResponse>()),
+        M::DeleteRange => {
+            return Route::Write(WriteKind::of::<pb::DeleteRangeRequest, pb::DeleteRangeResponse>());
+        }
+        M::Txn => return Route::Write(WriteKind::of::<pb::TxnRequest, pb::TxnResponse>()),
+        M::Watch => Rare::Watch,
+        M::LeaseKeepAlive => Rare::KeepAlive,
+        M::MemberList => Rare::MemberList,
+        M::RangeStream => NamespacedStream(T::of::<pb::RangeRequest, pb::RangeStreamResponse>()),
+        M::Observe => {
+            NamespacedStream(T::of::<election::LeaderRequest, election::LeaderResponse>())
+        }
+        M::LeaseTimeToLive => {
+            Namespaced(T::of::<pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse>())
+        }
+        M::Lock => Namespaced(T::of::<lock::LockRequest, lock::LockResponse>()),
+        M::Unlock => Namespaced(T::of::<lock::UnlockRequest, lock::UnlockResponse>()),
+        M::Campaign => Namespaced(T::of::<election::CampaignRequest, election::CampaignResponse>()),
+        M::Proclaim => Namespaced(T::of::<election::ProclaimRequest, election::ProclaimResponse>()),
+        M::Leader => Namespaced(T::of::<election::LeaderRequest, election::LeaderResponse>()),
+        M::Resign => Namespaced(T::of::<election::ResignRequest, election::ResignResponse>()),
+        // These name no keys.
+        M::LeaseGrant
+        | M::LeaseRevoke
+        | M::LeaseLeases
+        | M::HealthCheck
+        | M::HealthList
+        | M::HealthWatch => Rare::Unchanged,
+        // These administer the whole cluster, as through etcd's proxy: a snapshot has all keys, and
+        // the permissions of a role name keys as the members store them.
+        M::Compact
+        | M::MemberAdd
+        | M::MemberRemove
+        | M::MemberUpdate
+        | M::MemberPromote
+        | M::Alarm
+        | M::Status
+        | M::Defragment
+        | M::Hash
+        | M::HashKv
+        | M::Snapshot
+        | M::MoveLeader
+        | M::Downgrade
+        | M::AuthEnable
+        | M::AuthDisable
+        | M::AuthStatus
+        | M::Authenticate
+        | M::UserAdd
+        | M::UserGet
+        | M::UserList
+        | M::UserDelete
+        | M::UserChangePassword
+        | M::UserGrantRole
+        | M::UserRevokeRole
+        | M::RoleAdd
+        | M::RoleGet
+        | M::RoleList
+        | M::RoleDelete
+        | M::RoleGrantPermission
+        | M::RoleRevokePermission => Rare::Unchanged,
+    })
+}
