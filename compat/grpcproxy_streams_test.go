@@ -270,3 +270,34 @@ func TestGrpcProxyCreateWithBacklog(t *testing.T) {
 		}
 	}
 }
+
+// TestGrpcProxyFragments has two watchers of one stream whose responses the member splits. Nothing may come between
+// the fragments of a response, because etcd's client would drop it.
+func TestGrpcProxyFragments(t *testing.T) {
+	t.Parallel()
+	const keys = 8
+	m := harness.Launch(t, harness.Ours, "--max-request-bytes=500000")
+	conn := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()}).dial()
+	ctx, kv := proxyContext(t), pb.NewKVClient(conn)
+	for n := range keys {
+		succeeds(t)(kv.Put(ctx, &pb.PutRequest{Key: b(fmt.Sprint("k", n)), Value: make([]byte, 400_000)}))
+	}
+	watch := openProxyWatch(t, ctx, conn)
+	for _, end := range []string{"l", "m"} {
+		watch.request(&pb.WatchCreateRequest{Key: b("k"), RangeEnd: b(end), StartRevision: 1, Fragment: true})
+	}
+	previous, fragments := &pb.WatchResponse{}, 0
+	for events := 0; events < 2*keys; {
+		response := watch.next()
+		if previous.Fragment {
+			fragments++
+			if response.WatchId != previous.WatchId {
+				t.Fatalf("a response of watcher %d is between fragments of watcher %d", response.WatchId, previous.WatchId)
+			}
+		}
+		previous, events = response, events+len(response.Events)
+	}
+	if fragments == 0 {
+		t.Error("no response was split")
+	}
+}

@@ -8,6 +8,7 @@
 //! [`MESSAGE_COST`] more than it has. Beside them, up to [`SHORT_MESSAGES_MAX`] responses to the
 //! client's own requests wait, so that a backlog of events does not delay the next request.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -29,23 +30,25 @@ const MESSAGE_COST: usize = 128;
 /// Messages that wait already are sent together up to this many bytes.
 const GATHERED_BYTES: usize = 64 * 1024;
 
-/// A framed message in two parts: the second may be shared by many clients.
+/// One or more framed messages that are sent without any other in between. The pieces after the
+/// first may be shared by many clients.
 #[derive(Debug, Clone)]
 pub(super) struct Framed {
     pub head: Bytes,
-    pub tail: Bytes,
+    pub tail: Vec<Bytes>,
 }
 
 impl Framed {
     fn cost(&self) -> u32 {
-        let bytes = self.head.len() + self.tail.len() + MESSAGE_COST;
+        let bytes =
+            self.head.len() + self.tail.iter().map(Bytes::len).sum::<usize>() + MESSAGE_COST;
         u32::try_from(bytes.min(QUEUE_BYTES_MAX)).unwrap_or(u32::MAX)
     }
 }
 
 impl From<Bytes> for Framed {
     fn from(head: Bytes) -> Self {
-        Self { head, tail: Bytes::new() }
+        Self { head, tail: Vec::new() }
     }
 }
 
@@ -78,7 +81,7 @@ pub(super) struct Queue {
     items: mpsc::UnboundedReceiver<Item>,
     /// Received, and not yet sent.
     next: Option<Item>,
-    tail: Bytes,
+    tail: VecDeque<Bytes>,
 }
 
 /// An empty queue.
@@ -87,7 +90,7 @@ pub(super) fn queue() -> (MessageSender, Queue) {
     let capacity = Arc::new(Semaphore::new(QUEUE_BYTES_MAX));
     let short_capacity = Arc::new(Semaphore::new(SHORT_MESSAGES_MAX));
     let sender = MessageSender { items: sender, capacity, short_capacity };
-    (sender, Queue { items, next: None, tail: Bytes::new() })
+    (sender, Queue { items, next: None, tail: VecDeque::new() })
 }
 
 /// The right to queue one message.
@@ -148,8 +151,8 @@ impl MessageSender {
 impl Queue {
     /// The next frame for the connection.
     pub(super) fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
-        if !self.tail.is_empty() {
-            return Poll::Ready(Some(Frame::data(std::mem::take(&mut self.tail))));
+        if let Some(piece) = self.tail.pop_front() {
+            return Poll::Ready(Some(Frame::data(piece)));
         }
         let item = match self.next.take() {
             Some(item) => item,
@@ -174,7 +177,7 @@ impl Queue {
             }
         };
         if !first.tail.is_empty() {
-            self.tail = first.tail;
+            self.tail = first.tail.into();
             return Poll::Ready(Some(Frame::data(first.head)));
         }
         Poll::Ready(Some(Frame::data(self.gather(first.head, context))))
@@ -228,7 +231,7 @@ mod tests {
         assert_eq!(offer(&sender, message(3)), Ok(()));
         assert_eq!(offer(&sender, message(4)), Ok(()));
         let shared =
-            Framed { head: Bytes::from_static(b"head"), tail: Bytes::from_static(b"tail") };
+            Framed { head: Bytes::from_static(b"head"), tail: vec![Bytes::from_static(b"tail")] };
         assert_eq!(offer(&sender, shared), Ok(()));
         sender.end(Ok(()));
         assert_eq!(frame(&mut queue).await.unwrap().unwrap().len(), 7);

@@ -77,7 +77,8 @@ impl PendingProgress {
 
 /// A response of a member, in the namespace of the clients.
 pub(super) enum Update {
-    Events(WatchResponse),
+    /// All fragments of one response; there is only one unless the client allows more.
+    Events(Vec<WatchResponse>),
     /// There are no other events up to the revision of the header. True where this was requested.
     Progress(WatchResponse, bool),
     /// The watch is over.
@@ -95,6 +96,8 @@ enum Purpose {
 
 struct Open {
     watch: MemberWatch,
+    /// The fragments of one response whose last fragment has not arrived yet.
+    fragments: Vec<WatchResponse>,
     /// When progress was requested last, and how often without a response.
     asked: Option<(Instant, u32)>,
 }
@@ -153,7 +156,6 @@ impl Follower {
     pub(super) async fn next(&mut self) -> Result<Update, Status> {
         loop {
             if self.open.is_none() {
-                self.position = self.position.resumed();
                 let created = self.open(Purpose::Resume).await?;
                 if created.canceled && is_of_token(&created.cancel_reason) {
                     // Clients log in again when their stream has ended so.
@@ -217,10 +219,17 @@ impl Follower {
             self.position.progress(response.header.unwrap_or_default().revision);
             return Some(Update::Progress(response, is_asked));
         }
-        self.position.pass(&mut response.events, response.fragment);
-        self.update_cache(&response);
-        let is_new = !response.events.is_empty();
-        is_new.then_some(Update::Events(response))
+        let fragments = &mut self.open.as_mut()?.fragments;
+        let is_complete = !response.fragment;
+        fragments.push(response);
+        if !is_complete {
+            return None;
+        }
+        let mut fragments = std::mem::take(fragments);
+        self.position.pass(&mut fragments);
+        fragments.iter().for_each(|fragment| self.update_cache(fragment));
+        let is_new = !fragments.is_empty();
+        is_new.then_some(Update::Events(fragments))
     }
 
     /// Cached reads may not be older than what watchers have received.
@@ -249,7 +258,7 @@ impl Follower {
                     // stream. The pause lets those that are created together get in first.
                     let has_history = self.position.next > 0 && !self.is_alone;
                     let asked = has_history.then(|| (Instant::now(), 0));
-                    self.open = Some(Open { watch, asked });
+                    self.open = Some(Open { watch, fragments: Vec::new(), asked });
                     return Ok(created);
                 }
                 Ok(Err(Interrupted::Own(status) | Interrupted::Shared(status)))

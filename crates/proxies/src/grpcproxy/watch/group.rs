@@ -20,7 +20,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use super::follower::{Follower, PendingProgress, Update, Watched};
-use super::position::Position;
+use super::position::{Position, revision_of};
 use super::unsynced;
 use super::watcher::{Shared, Watcher};
 use crate::grpcproxy::Proxy;
@@ -88,9 +88,6 @@ impl Slot {
             state.add(proxy, member);
             return Ok(());
         }
-        if !position.reaches(position) {
-            return Err(follower);
-        }
         let group = Arc::new(Group {
             state: Mutex::new(State { position, members: BTreeMap::new() }),
             left: Notify::new(),
@@ -148,11 +145,7 @@ impl Group {
     ) -> bool {
         let mut state = self.state.lock();
         let now = Position::at(revision + 1).not_before(state.position.next);
-        let mut from = if start == 0 { now.next } else { start };
-        if start == 0 && !Position::at(from).reaches(state.position) {
-            // In the middle of a revision: the next one is the first that is complete.
-            from += 1;
-        }
+        let from = if start == 0 { now.next } else { start };
         if state.members.is_empty() || !Position::at(from).reaches(state.position) {
             return false;
         }
@@ -187,8 +180,7 @@ impl Group {
         let state = self.state.lock();
         let Some(member) = state.members.get(&watcher.number) else { return };
         let next = state.position.next;
-        // In the middle of a revision the watcher has events beyond the last complete one.
-        if member.from <= next && Position::at(next).reaches(state.position) {
+        if member.from <= next {
             let header = Some(ResponseHeader { revision: next - 1, ..header });
             // A client whose queue is full is not waiting for news.
             let _full = watcher.offer(&Shared::of(WatchResponse { header, ..Default::default() }));
@@ -208,18 +200,18 @@ impl Group {
     }
 
     /// Sends a response to all watchers, and returns those whose queue is full.
-    fn deliver(&self, proxy: &Proxy, response: WatchResponse, after: Position) -> Vec<Member> {
-        let first = first_revision(&response);
+    fn deliver(&self, proxy: &Proxy, fragments: &[WatchResponse], after: Position) -> Vec<Member> {
+        let first = fragments.first().and_then(|it| it.events.first()).map_or(0, revision_of);
         let mut state = self.state.lock();
         let count = state.members.len();
         let mut late = Vec::new();
-        let shared = Shared::of(response.clone());
+        let shared = Shared::of_fragments(fragments.iter().cloned());
         state.members.retain(|_, member| {
             let delivered = if member.from <= first {
                 member.watcher.offer(&shared)
             } else {
-                match member.part(&response) {
-                    Some(part) => member.watcher.offer(&Shared::of(part)),
+                match member.part(fragments) {
+                    Some(part) => member.watcher.offer(&part),
                     None => Ok(()),
                 }
             };
@@ -255,19 +247,12 @@ impl Group {
     }
 }
 
-/// The first revision of which a response has events.
-fn first_revision(response: &WatchResponse) -> i64 {
-    let first = response.events.first().and_then(|event| event.kv.as_ref());
-    first.map_or(0, |row| row.mod_revision)
-}
-
 impl Member {
     /// The part of a response from its first revision on.
-    fn part(&self, response: &WatchResponse) -> Option<WatchResponse> {
-        let mut part = response.clone();
-        part.events
-            .retain(|event| event.kv.as_ref().is_some_and(|row| row.mod_revision >= self.from));
-        (!part.events.is_empty()).then_some(part)
+    fn part(&self, fragments: &[WatchResponse]) -> Option<Shared> {
+        let mut part = fragments.to_vec();
+        Position::at(self.from).pass(&mut part);
+        (!part.is_empty()).then(|| Shared::of_fragments(part))
     }
 }
 
@@ -293,8 +278,8 @@ impl Run {
                 }
             };
             match update {
-                Ok(Update::Events(response)) => {
-                    let late = self.group.deliver(&self.proxy, response, follower.position);
+                Ok(Update::Events(fragments)) => {
+                    let late = self.group.deliver(&self.proxy, &fragments, follower.position);
                     late.into_iter().for_each(|member| self.leave_behind(member, before));
                     if self.slot.close_if_empty(&self.group) {
                         return;

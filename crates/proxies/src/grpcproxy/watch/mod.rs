@@ -107,7 +107,9 @@ impl Follow {
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Event>>, Status> {
         loop {
             match self.0.next().await? {
-                Update::Events(response) => return Ok(Some(response.events)),
+                Update::Events(fragments) => {
+                    return Ok(Some(fragments.into_iter().flat_map(|it| it.events).collect()));
+                }
                 Update::Progress(..) => {}
                 Update::Ended(_) => return Ok(None),
             }

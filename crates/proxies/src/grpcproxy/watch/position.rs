@@ -1,8 +1,9 @@
 //! The position of a watch, so that it can be resumed elsewhere without a gap or a duplicate.
 //!
-//! A response may end in the middle of a revision, if the client lets members split them. The
-//! events of one revision come in the same order from every member.
+//! A position is always between two revisions: a response has all events of its revisions, and its
+//! fragments are passed on only when all of them have arrived.
 
+use proto::etcdserverpb::WatchResponse;
 use proto::mvccpb::Event;
 
 /// The part of the history that was delivered.
@@ -10,54 +11,33 @@ use proto::mvccpb::Event;
 pub(super) struct Position {
     /// All below this revision.
     pub next: i64,
-    /// And so many events of it.
-    delivered: usize,
-    /// Those of them that a new watch repeats.
-    repeated: usize,
 }
 
 impl Position {
     /// Everything from a revision on is still to come.
     pub(super) const fn at(next: i64) -> Self {
-        Self { next, delivered: 0, repeated: 0 }
-    }
-
-    /// The same for a watch that is created anew with `next`.
-    pub(super) const fn resumed(self) -> Self {
-        Self { repeated: self.delivered, ..self }
+        Self { next }
     }
 
     /// The later of two positions.
     pub(super) fn not_before(self, next: i64) -> Self {
-        if next > self.next { Self::at(next) } else { self }
+        Self::at(self.next.max(next))
     }
 
     /// Whether a watcher at this position misses nothing after `other`.
     pub(super) const fn reaches(self, other: Self) -> bool {
-        self.delivered == 0
-            && (self.next > other.next || self.next == other.next && other.delivered == 0)
+        self.next >= other.next
     }
 
-    /// Retains the events of a response that were not delivered, and moves behind them. `is_split`:
-    /// the rest of it follows.
-    pub(super) fn pass(&mut self, events: &mut Vec<Event>, is_split: bool) {
-        events.retain(|event| {
-            let revision = event.kv.as_ref().map_or(0, |row| row.mod_revision);
-            if revision < self.next {
-                return false;
-            }
-            if revision > self.next {
-                *self = Self::at(revision);
-            }
-            if self.repeated > 0 {
-                self.repeated -= 1;
-                return false;
-            }
-            self.delivered += 1;
-            true
+    /// Retains the events in the fragments of a response that were not delivered, and moves behind
+    /// them. Fragments without such events are removed.
+    pub(super) fn pass(&mut self, fragments: &mut Vec<WatchResponse>) {
+        fragments.retain_mut(|fragment| {
+            fragment.events.retain(|event| revision_of(event) >= self.next);
+            !fragment.events.is_empty()
         });
-        if !is_split && self.delivered > 0 {
-            *self = Self::at(self.next + 1);
+        if let Some(last) = fragments.last().and_then(|fragment| fragment.events.last()) {
+            self.progress(revision_of(last));
         }
     }
 
@@ -67,50 +47,42 @@ impl Position {
     }
 }
 
+/// The revision at which an event happened.
+pub(super) fn revision_of(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |row| row.mod_revision)
+}
+
 #[cfg(test)]
 mod tests {
     use proto::mvccpb::KeyValue;
 
     use super::*;
 
-    fn events(revisions: &[i64]) -> Vec<Event> {
+    fn passed(position: &mut Position, fragments: &[&[i64]]) -> Vec<Vec<i64>> {
         let row = |mod_revision| KeyValue { mod_revision, ..KeyValue::default() };
-        revisions.iter().map(|r| Event { kv: Some(row(*r)), ..Event::default() }).collect()
-    }
-
-    fn passed(position: &mut Position, revisions: &[i64], is_split: bool) -> Vec<i64> {
-        let mut events = events(revisions);
-        position.pass(&mut events, is_split);
-        events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect()
+        let fragment = |revisions: &&[i64]| {
+            let events = revisions.iter().map(|r| Event { kv: Some(row(*r)), ..Event::default() });
+            WatchResponse { events: events.collect(), ..WatchResponse::default() }
+        };
+        let mut fragments = fragments.iter().map(fragment).collect();
+        position.pass(&mut fragments);
+        fragments.iter().map(|it| it.events.iter().map(revision_of).collect()).collect()
     }
 
     #[test]
-    fn a_watch_goes_on_in_the_middle_of_a_revision() {
+    fn a_revision_may_span_fragments() {
         let mut position = Position::at(5);
-        assert_eq!(passed(&mut position, &[5, 6, 6], true), [5, 6, 6]);
-        assert_eq!((position.next, position.delivered), (6, 2));
-        position = position.resumed();
-        assert_eq!(passed(&mut position, &[6, 6, 6, 6, 7], true), [6, 6, 7]);
-        assert_eq!(passed(&mut position, &[7], false), [7]);
-        assert_eq!(position, Position::at(8));
+        assert_eq!(passed(&mut position, &[&[4], &[4, 5, 6], &[6, 6]]), [[5, 6], [6, 6]]);
+        assert_eq!(position, Position::at(7));
     }
 
     #[test]
     fn no_event_is_delivered_twice() {
         let mut position = Position::at(5);
-        assert_eq!(passed(&mut position, &[3, 4, 5], false), [5]);
+        assert_eq!(passed(&mut position, &[&[3, 4, 5]]), [[5]]);
         position.progress(9);
         position.progress(2);
         assert_eq!(position.next, 10);
-        assert_eq!(passed(&mut position.resumed(), &[9, 10, 10], false), [10, 10]);
-    }
-
-    #[test]
-    fn only_a_watcher_that_is_as_far_may_join() {
-        let mut split = Position::at(5);
-        passed(&mut split, &[5], true);
-        assert!(Position::at(5).reaches(Position::at(5)) && Position::at(6).reaches(split));
-        assert!(!Position::at(4).reaches(Position::at(5)) && !Position::at(5).reaches(split));
-        assert!(!split.reaches(Position::at(4)));
+        assert_eq!(passed(&mut position, &[&[9, 10, 10]]), [[10, 10]]);
     }
 }

@@ -6,7 +6,7 @@ use proto::etcdserverpb::WatchResponse;
 
 use super::follower::{Follower, Update, Watched};
 use super::group::Slot;
-use super::watcher::Watcher;
+use super::watcher::{Shared, Watcher};
 use crate::grpcproxy::Proxy;
 
 /// Sends a watcher all that it has missed, as fast as its client reads.
@@ -26,11 +26,11 @@ pub(super) async fn catch_up(
             () = watcher.ended() => return,
         };
         let sent = match update {
-            Ok(Update::Events(response)) => watcher.send(response).await,
+            Ok(Update::Events(fragments)) => watcher.send(Shared::of_fragments(fragments)).await,
             Ok(Update::Progress(response, is_asked)) => {
                 has_caught_up |= is_asked;
                 match watcher.wants_progress && !is_asked {
-                    true => watcher.send(response).await,
+                    true => watcher.send(Shared::of(response)).await,
                     false => Ok(()),
                 }
             }
@@ -54,6 +54,6 @@ pub(super) async fn end(watcher: Arc<Watcher>, mut response: WatchResponse) {
     // For the client it was created before, also when this response is to another attempt.
     response.created = false;
     // Where that fails the client is gone.
-    let _gone = watcher.send(response).await;
+    let _gone = watcher.send(Shared::of(response)).await;
     watcher.end();
 }

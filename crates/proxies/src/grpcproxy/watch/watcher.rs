@@ -21,36 +21,57 @@ const COPIED_BYTES_MAX: usize = 4 * 1024;
 
 /// A response for many watchers: all of it but the watch id.
 pub(super) struct Shared {
-    bytes: Bytes,
+    first: Bytes,
+    /// The further fragments, if the member has split the response.
+    rest: Vec<Bytes>,
     /// Of its header.
     revision: i64,
 }
 
 impl Shared {
-    pub(super) fn of(mut response: WatchResponse) -> Self {
-        response.watch_id = 0;
-        let revision = response.header.unwrap_or_default().revision;
-        Self { bytes: response.encode_to_vec().into(), revision }
+    pub(super) fn of(response: WatchResponse) -> Self {
+        Self::of_fragments([response])
     }
 
-    /// The message for one watcher. Fields may come in any order.
-    fn framed(&self, id: i64) -> Framed {
-        let id = id.cast_unsigned();
-        let field = if id == 0 { 0 } else { key_len(WATCH_ID) + encoded_len_varint(id) };
-        let is_copied = self.bytes.len() <= COPIED_BYTES_MAX;
-        let copied = if is_copied { self.bytes.len() } else { 0 };
-        let mut head = BytesMut::with_capacity(PREFIX + field + copied);
-        wire::put_prefix(&mut head, 0, field + self.bytes.len());
-        if field > 0 {
-            encode_key(WATCH_ID, WireType::Varint, &mut head);
-            encode_varint(id, &mut head);
-        }
-        if is_copied {
-            head.put_slice(&self.bytes);
-            return head.freeze().into();
-        }
-        Framed { head: head.freeze(), tail: self.bytes.clone() }
+    /// A response in the fragments of the member. They are queued together, because etcd's client
+    /// drops a response of another watcher that arrives between them.
+    pub(super) fn of_fragments(fragments: impl IntoIterator<Item = WatchResponse>) -> Self {
+        let mut revision = 0;
+        let mut encoded = fragments.into_iter().map(|fragment| {
+            revision = fragment.header.unwrap_or_default().revision;
+            Bytes::from(WatchResponse { watch_id: 0, ..fragment }.encode_to_vec())
+        });
+        let (first, rest) = (encoded.next().unwrap_or_default(), encoded.collect());
+        Self { first, rest, revision }
     }
+
+    /// The messages for one watcher.
+    fn framed(&self, id: i64) -> Framed {
+        if self.rest.is_empty() && self.first.len() <= COPIED_BYTES_MAX {
+            let mut message = head(id, &self.first, self.first.len());
+            message.put_slice(&self.first);
+            return message.freeze().into();
+        }
+        let mut tail = vec![self.first.clone()];
+        for fragment in &self.rest {
+            tail.extend([head(id, fragment, 0).freeze(), fragment.clone()]);
+        }
+        Framed { head: head(id, &self.first, 0).freeze(), tail }
+    }
+}
+
+/// The prefix of a message and its watch id, with room for `spare` more bytes. Fields may come in
+/// any order, so the other `fields` follow.
+fn head(id: i64, fields: &[u8], spare: usize) -> BytesMut {
+    let id = id.cast_unsigned();
+    let field = if id == 0 { 0 } else { key_len(WATCH_ID) + encoded_len_varint(id) };
+    let mut head = BytesMut::with_capacity(PREFIX + field + spare);
+    wire::put_prefix(&mut head, 0, field + fields.len());
+    if field > 0 {
+        encode_key(WATCH_ID, WireType::Varint, &mut head);
+        encode_varint(id, &mut head);
+    }
+    head
 }
 
 /// The newest revision in a response to any watcher of one client.
@@ -94,8 +115,7 @@ impl Watcher {
     }
 
     /// Queues a response as soon as the client's queue has capacity.
-    pub(super) async fn send(&self, response: WatchResponse) -> Result<(), Disconnected> {
-        let response = Shared::of(response);
+    pub(super) async fn send(&self, response: Shared) -> Result<(), Disconnected> {
         let message = response.framed(self.id);
         let permit = self.sender.reserve(&message).await?;
         self.put_framed(message, response.revision, permit)
@@ -167,7 +187,7 @@ mod tests {
             let shared = Shared::of(response.clone());
             for watch_id in [0, 1, 300, -1] {
                 let Framed { head, tail } = shared.framed(watch_id);
-                let message = [&head[..], &tail].concat();
+                let message = [&head[..], &tail.concat()].concat();
                 let decoded = WatchResponse::decode(&message[PREFIX..]).unwrap();
                 assert_eq!(decoded, WatchResponse { watch_id, ..response.clone() });
                 assert_eq!(message[..PREFIX], wire::frame(&decoded)[..PREFIX]);
