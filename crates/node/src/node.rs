@@ -152,6 +152,9 @@ pub struct Node {
     compacted_at: LogIndex,
     /// Snapshots on their way to other members (`None`), and those that arrived not long ago.
     sending: BTreeMap<MemberId, Option<Moment>>,
+    /// This member led when its process was paused, and may have been replaced. Until then it
+    /// waits to hear from a follower or from the new leader.
+    doubts_lead_until: Option<Moment>,
     /// Proposals without a leader.
     held: Held,
     forwarded: Forwarded,
@@ -242,6 +245,7 @@ impl Node {
             changed_at: snapshot,
             compacted_at: snapshot,
             sending: BTreeMap::new(),
+            doubts_lead_until: None,
             held: Held::default(),
             forwarded: Forwarded::default(),
             changes: VecDeque::new(),
@@ -337,6 +341,13 @@ impl Node {
 
     fn tick(&mut self, now: Moment) {
         self.now = self.now.max(now);
+        if self.now >= self.next_tick + self.election()
+            && self.leads()
+            && !self.raft.is_sole_voter()
+        {
+            self.doubts_lead_until = Some(self.now + self.election());
+        }
+        self.doubts_lead_until.take_if(|until| *until <= self.now);
         if self.now >= self.next_tick {
             // Ticks that a stalled process missed are not made up for: time without a leader counts
             // only while this member could have received messages of one.
@@ -415,6 +426,11 @@ impl Node {
                 MessageType::MsgAppResp if !message.reject() => {
                     let (from, index) = (MemberId(message.from()), LogIndex(message.index()));
                     self.placement.acknowledged(from, index, self.now);
+                }
+                MessageType::MsgHeartbeatResp
+                    if message.term() == self.raft.status().term.get() =>
+                {
+                    self.doubts_lead_until = None;
                 }
                 MessageType::MsgTimeoutNow => {
                     self.placement.rest(self.now);

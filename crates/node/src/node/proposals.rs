@@ -57,7 +57,7 @@ impl Node {
             now => now,
         };
         let until = self.now + request_timeout(self.election());
-        if self.waits_for_disk() && self.held.push(id, proposal.clone(), until) {
+        if self.holds_proposals() && self.held.push(id, proposal.clone(), until) {
             return;
         }
         let bytes = proposal.bytes();
@@ -84,10 +84,16 @@ impl Node {
         self.completions.push(Completion::Refused { id, reason });
     }
 
-    /// A follower cannot answer a write before its own disk has it. While that disk is busy it
-    /// forwards none, as in etcd: a lock would be granted to a client that does not learn of it.
-    fn waits_for_disk(&self) -> bool {
-        self.stall.is_waiting(self.logged) && !self.leads()
+    /// Whether proposals of this member's clients wait although a leader is known.
+    ///
+    /// A leader that was paused may have been replaced: what it appends would be overwritten, and
+    /// its clients would wait until their requests time out. A follower whose disk is busy could
+    /// not respond: a lock would be granted, and its client would not learn of it.
+    fn holds_proposals(&self) -> bool {
+        match self.leads() {
+            true => self.doubts_lead_until.is_some(),
+            false => self.stall.is_waiting(self.logged),
+        }
     }
 
     /// Drops a proposal that has not left this member, so that it has no effect later.
@@ -135,7 +141,7 @@ impl Node {
         if !self.leads() {
             forwarded.for_each(|message| self.step(message));
         }
-        if self.waits_for_disk() {
+        if self.holds_proposals() {
             return;
         }
         for (id, proposal) in std::iter::from_fn(|| self.held.pop()).collect::<Vec<_>>() {
