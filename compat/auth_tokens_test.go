@@ -12,6 +12,7 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/pem"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -119,13 +120,86 @@ func TestSignedTokens(t *testing.T) {
 	}
 }
 
+// TestTokensOfOtherIssuers gives both products tokens that another program has signed.
+func TestTokensOfOtherIssuers(t *testing.T) {
+	t.Parallel()
+	options, _, private := signing(t, "PS256")
+	file, err := os.ReadFile(private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	block, _ := pem.Decode(file)
+	key, err := x509.ParsePKCS1PrivateKey(block.Bytes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The revision is that of the users below.
+	part := func(text []byte) string { return base64.RawURLEncoding.EncodeToString(text) }
+	sign := func(claim string, salt int) string {
+		token := part(b(`{"alg":"PS256"}`)) + "." + part(b(`{"revision":8,"username":"ann",`+claim+`}`))
+		digest := sha256.Sum256(b(token))
+		signature, err := rsa.SignPSS(rand.Reader, key, crypto.SHA256, digest[:], &rsa.PSSOptions{SaltLength: salt})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return token + "." + part(signature)
+	}
+	const usual, longest = rsa.PSSSaltLengthEqualsHash, rsa.PSSSaltLengthAuto
+	signed, other := sign(`"a":1`, longest), sign(`"a":2`, longest)
+	forged := signed[:strings.LastIndex(signed, ".")] + other[strings.LastIndex(other, "."):]
+	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
+		c := caller(t, harness.Launch(t, kind, "--bcrypt-cost=4", "--auth-token="+options))
+		c.Guarded("role grant r rw a")
+		for i, test := range []struct {
+			token   string
+			isValid bool
+		}{
+			{signed, true}, {sign(`"a":1`, 1), true}, {forged, false},
+			{sign(`"exp":0`, usual), true}, {sign(`"exp":null`, usual), false}, {sign(`"exp":-1`, usual), false},
+			{sign(fmt.Sprintf(`"nbf":%d.999`, time.Now().Unix()), usual), true}, {sign(`"nbf":"1"`, usual), false},
+			{sign(`"iat":99999999999,"aud":7`, usual), true}, {sign(`"a":"`+strings.Repeat("g", 50_000)+`"`, usual), true},
+		} {
+			if _, err := c.KV.Range(withToken(c.Ctx, test.token), &pb.RangeRequest{Key: b("a")}); (err == nil) != test.isValid {
+				t.Errorf("%s, token %d: %v", kind, i, err)
+			}
+		}
+	}
+}
+
+func TestShortSigningKey(t *testing.T) {
+	t.Parallel()
+	key, err := rsa.GenerateKey(rand.Reader, 1024)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wrapped, _ := x509.MarshalPKCS8PrivateKey(key)
+	public, _ := x509.MarshalPKIXPublicKey(key.Public())
+	for _, block := range []*pem.Block{
+		{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)},
+		{Type: "PRIVATE KEY", Bytes: wrapped}, {Type: "PUBLIC KEY", Bytes: public},
+	} {
+		option := map[bool]string{true: "pub-key=", false: "priv-key="}[block.Type == "PUBLIC KEY"]
+		path := write(t, filepath.Join(t.TempDir(), "key"), string(pem.EncodeToMemory(block)))
+		m := harness.Prepare(t, harness.Ours, "--auth-token=jwt,sign-method=RS256,"+option+path)
+		if err := m.Spawn(); err != nil {
+			t.Fatal(err)
+		}
+		refusal(t, m, path, "has 1024 bits, and at least 2048 are needed")
+	}
+}
+
 // unsigned makes a token for root or another user that no member has made.
 func unsigned(method, user string, secret []byte) string {
 	if user == "" {
 		user = "root"
 	}
+	return signedToken(method, `{"exp":99999999999,"revision":99,"username":"`+user+`"}`, secret)
+}
+
+// signedToken signs claims with HMAC-SHA256, whatever method its header names.
+func signedToken(method, claims string, secret []byte) string {
 	part := func(text string) string { return base64.RawURLEncoding.EncodeToString([]byte(text)) }
-	token := part(`{"alg":"`+method+`","typ":"JWT"}`) + "." + part(`{"exp":99999999999,"revision":99,"username":"`+user+`"}`)
+	token := part(`{"alg":"`+method+`","typ":"JWT"}`) + "." + part(claims)
 	signature := hmac.New(sha256.New, secret)
 	signature.Write([]byte(token))
 	if secret == nil {

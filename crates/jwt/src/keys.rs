@@ -9,8 +9,8 @@ use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use crate::Error;
 use crate::method::{Family, Method, RsaKeyPair};
+use crate::{Error, rsa};
 
 enum Signer {
     Secret(Box<hmac::Key>),
@@ -87,6 +87,15 @@ impl Keys {
             [] => None,
             file => Some(read_public(file).ok_or(Error::Key("public"))?),
         };
+        if let Family::Rsa(..) = family {
+            let private_bits = sections(private).find_map(|pem| rsa::private_bits(&pem.contents));
+            let public_bits = given.as_deref().and_then(rsa::public_bits);
+            for (kind, bits) in [("private", private_bits), ("public", public_bits)] {
+                if let Some(bits) = bits.filter(|bits| *bits < rsa::BITS_MIN) {
+                    return Err(Error::ShortKey(kind, bits));
+                }
+            }
+        }
         let signer = match private {
             [] => Signer::None,
             file => read_private(&family, file).ok_or(Error::Key("private"))?,
@@ -135,7 +144,13 @@ impl Keys {
                 hmac::verify(key, message, signature).is_ok()
             }
             (Family::Secret(_), _) => false,
-            (Family::Rsa(_, by) | Family::Curve(_, by), _) => verifies(by),
+            (Family::Rsa(_, by), _) => {
+                verifies(by)
+                    || self.method.pss_digest().is_some_and(|digest| {
+                        rsa::is_pss_signature(&self.public, digest, message, signature)
+                    })
+            }
+            (Family::Curve(_, by), _) => verifies(by),
             (Family::Edwards, _) => verifies(&ED25519),
         }
     }

@@ -17,6 +17,7 @@
 mod fuzz;
 mod keys;
 mod method;
+mod rsa;
 
 use base64::Engine as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -27,7 +28,7 @@ pub use keys::Keys;
 pub use method::Method;
 
 /// Bytes of a token; longer ones are not looked at.
-pub const TOKEN_BYTES_MAX: usize = 16 * 1024;
+pub const TOKEN_BYTES_MAX: usize = 1 << 20;
 
 /// The claims of a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +53,9 @@ pub enum Error {
     /// A key cannot be used.
     #[error("the {0} key is none for this signature method")]
     Key(&'static str),
+    /// An RSA key, public or private, has too few bits.
+    #[error("the {0} key has {1} bits, and at least {min} are needed", min = rsa::BITS_MIN)]
+    ShortKey(&'static str, u64),
     /// Two keys that are none pair.
     #[error("auth: public and private keys don't match")]
     Mismatch,
@@ -82,15 +86,15 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 fn read_part(part: &str) -> Result<Map<String, Value>, Error> {
     let bytes = BASE64.decode(part).map_err(|_| Error::Malformed)?;
-    serde_json::from_slice(&bytes).map_err(|_| Error::Malformed)
+    serde_json::from_str(&String::from_utf8_lossy(&bytes)).map_err(|_| Error::Malformed)
 }
 
-/// Whether a moment that a token names has come; one that is no number has not.
-fn has_come(claims: &Map<String, Value>, name: &str, now: u64) -> Result<Option<bool>, Error> {
-    match claims.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(at) => at.as_f64().map(|at| Some(at <= now as f64)).ok_or(Error::Claims),
-    }
+/// The time in a claim, in whole seconds. As in Go, 0 means none, and a number that does not fit a
+/// signed 64-bit integer is in the past.
+fn seconds(claims: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error> {
+    let Some(value) = claims.get(name) else { return Ok(None) };
+    let at = value.as_f64().ok_or(Error::Claims)?;
+    Ok((at != 0.0).then_some(if at < i64::MAX as f64 { at as u64 } else { 0 }))
 }
 
 impl Keys {
@@ -127,16 +131,14 @@ impl Keys {
         if !self.is_by_us(signed.as_bytes(), &signature) {
             return Err(Error::Signature);
         }
-        if has_come(&claims, "exp", now)? == Some(true)
-            || has_come(&claims, "nbf", now)? == Some(false)
-        {
+        let (expires, begins) = (seconds(&claims, "exp")?, seconds(&claims, "nbf")?);
+        if expires.is_some_and(|at| at <= now) || begins.is_some_and(|at| now < at) {
             return Err(Error::Expired);
         }
         let user = claims.get("username").and_then(Value::as_str).ok_or(Error::Claims)?;
         let revision = claims.get("revision").and_then(Value::as_f64).ok_or(Error::Claims)?;
         // As Go turns a number of JSON into one without a sign.
         let (user, revision) = (user.to_owned(), revision as u64);
-        let expires = claims.get("exp").and_then(Value::as_f64).map(|at| at as u64);
         Ok(Claims { user, revision, expires })
     }
 }

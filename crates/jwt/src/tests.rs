@@ -97,9 +97,19 @@ fn only_tokens_of_etcds_form_count() {
         (r#"{"revision":"3","username":"a"}"#, Error::Claims),
         (r#"{"revision":3,"username":"a","exp":"x"}"#, Error::Claims),
         (r#"{"revision":3,"username":"a","nbf":9}"#, Error::Expired),
+        (r#"{"revision":3,"username":"a","exp":null}"#, Error::Claims),
+        (r#"{"revision":3,"username":"a","nbf":null}"#, Error::Claims),
+        (r#"{"revision":3,"username":"a","exp":8.9}"#, Error::Expired),
+        (r#"{"revision":3,"username":"a","exp":-1}"#, Error::Expired),
+        (r#"{"revision":3,"username":"a","exp":1e19}"#, Error::Expired),
         ("[]", Error::Malformed),
     ] {
         assert_eq!(keys.check(&token(by, body), 8), Err(why), "{body}");
+    }
+    let long = format!(r#""groups":"{}""#, "g".repeat(20_000));
+    for claim in [r#""exp":0"#, r#""nbf":8.9"#, r#""nbf":0"#, r#""iat":null"#, &long] {
+        let body = format!(r#"{{"revision":3,"username":"a",{claim}}}"#);
+        assert_eq!(keys.check(&token(by, &body), 8).map(|it| it.expires), Ok(None), "{claim:.20}");
     }
     for text in ["", ".", "..", "a.b.c.d", "\u{e4}.b.c", &"x".repeat(TOKEN_BYTES_MAX + 1)] {
         assert_eq!(keys.check(text, 0), Err(Error::Malformed), "{text:.20}");

@@ -22,6 +22,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Tokens that are known to be good, so that their signature is checked once.
 const KNOWN_MAX: usize = 65_536;
 
+/// The longest token that is remembered.
+const KNOWN_BYTES_MAX: usize = 16 * 1024;
+
 /// The options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Options {
@@ -68,8 +71,11 @@ impl Options {
         };
         let (public, private) = (read(&self.public)?, read(&self.private)?);
         Keys::read(self.method, &public, &private).map_err(|error| {
-            let file =
-                if matches!(error, Error::Key("public")) { &self.public } else { &self.private };
+            let file = if matches!(error, Error::Key("public") | Error::ShortKey("public", _)) {
+                &self.public
+            } else {
+                &self.private
+            };
             if file.is_empty() { error.to_string() } else { format!("{file}: {error}") }
         })
     }
@@ -115,6 +121,9 @@ impl Signed {
         let keys = Arc::clone(&self.keys.read());
         let claims = keys.check(token, now).ok()?;
         let user = Arc::from(claims.user.as_str());
+        if token.len() > KNOWN_BYTES_MAX {
+            return auth_info(user, &claims);
+        }
         let mut known = self.known.write();
         if known.len() >= KNOWN_MAX {
             known.retain(|_, (_, claims)| claims.expires.is_none_or(|at| now < at));
