@@ -18,7 +18,7 @@ use net::Url;
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
 
-use super::flags::{FLAGS, set_cors, set_host_whitelist};
+use super::flags::{DROP_V2_DATA, FLAGS, set_cors, set_host_whitelist};
 use super::gates::set_feature_gates;
 use super::keys::{self, Flat, Texts};
 use super::parse::{Notice, Refusal};
@@ -123,6 +123,7 @@ impl Config {
             Refusal::Syntax(format!("new UniqueURLs should never fail: {reason} (cors)"))
         })?;
         set_host_whitelist(self, text("host-whitelist")).map_err(Refusal::Config)?;
+        self.drops_v2_data = text("v2-deprecation") == DROP_V2_DATA;
         match text("initial-cluster-state") {
             "" | "new" => self.initial_cluster_state = ClusterState::New,
             "existing" => self.initial_cluster_state = ClusterState::Existing,
@@ -188,14 +189,7 @@ pub enum Handling {
     Silent,
 }
 
-/// The value of a YAML file, read as the configuration is.
-pub fn read_yaml(path: &str) -> Result<Value, String> {
-    let with_path =
-        |reason: String| if reason.contains(path) { reason } else { format!("{path}: {reason}") };
-    read(path).and_then(|text| to_json(&text)).map_err(with_path)
-}
-
-fn read(path: &str) -> Result<String, String> {
+pub(super) fn read(path: &str) -> Result<String, String> {
     let fail = |what: &str, error: &std::io::Error| format!("{what} {path}: {}", error_text(error));
     let file = fs::File::open(path).map_err(|error| fail("open", &error))?;
     let mut bytes = Vec::new();
@@ -238,7 +232,7 @@ fn to_json(text: &str) -> Result<Value, String> {
 }
 
 /// The text up to where a second document begins.
-fn first_document(text: &str) -> &str {
+pub(super) fn first_document(text: &str) -> &str {
     let (mut at, mut has_content) = (0, false);
     for line in text.split_inclusive('\n') {
         let is_marker = line.starts_with("---") || line.starts_with("...");

@@ -291,7 +291,8 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Clustering "auto-move-leader" "true" set!(bool auto_move_leader), "A leader with a stalled disk or slow links asks a better placed member to lead. false: it stays. Not in etcd.";
     Clustering "auto-compaction-retention" "0" Effect::Value(set_retention), "History to keep: hours or a duration, or a count of revisions (0: all).";
     Clustering "auto-compaction-mode" "periodic" set!(text auto_compaction_mode), "periodic or revision: the meaning of --auto-compaction-retention.";
-    Clustering "v2-deprecation" "write-only" Effect::Value(set_v2_deprecation), "Without effect.";
+    Clustering "v2-deprecation" "write-only" Effect::Value(set_v2_deprecation),
+        "write-only-drop-data deletes the v2 keys that an older etcd has left.";
 
     Security "cert-file" "" set!(text client_tls.cert_file), "The certificate for clients.";
     Security "key-file" "" set!(text client_tls.key_file), "The key of --cert-file.";
@@ -390,9 +391,13 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Hidden "test.outputdir" "" Effect::Ignored, "";
 };
 
-fn set_v2_deprecation(_: &mut Config, text: &str) -> Set {
+/// The only value of `--v2-deprecation` that has an effect.
+pub(super) const DROP_V2_DATA: &str = "write-only-drop-data";
+
+fn set_v2_deprecation(config: &mut Config, text: &str) -> Set {
+    config.drops_v2_data = text == DROP_V2_DATA;
     match text {
-        "write-only" | "write-only-skip-check" | "write-only-drop-data" | "gone" => Ok(()),
+        "write-only" | "write-only-skip-check" | DROP_V2_DATA | "gone" => Ok(()),
         _ => Err(format!("invalid value {text:?}")),
     }
 }

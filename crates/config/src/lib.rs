@@ -28,6 +28,7 @@ mod keys;
 mod parse;
 mod reload;
 mod removed;
+pub mod rule_file;
 mod secret;
 mod text;
 mod value;
@@ -40,7 +41,6 @@ use base::limits;
 use net::Url;
 
 pub use cluster::InitialCluster;
-pub use file::read_yaml;
 pub use gates::Gate;
 pub use groups::{Discovery, Proxy, ProxyMode, Tls};
 pub use help::{flag_listing, usage};
@@ -101,6 +101,8 @@ pub struct Config {
     pub socket_reuse_address: bool,
     pub enable_grpc_gateway: bool,
     pub enable_v2: bool,
+    /// `--v2-deprecation=write-only-drop-data`.
+    pub drops_v2_data: bool,
     pub raft_read_timeout: Duration,
     pub raft_write_timeout: Duration,
     pub max_snapshots: u64,
@@ -235,6 +237,7 @@ impl Default for Config {
             socket_reuse_address: false,
             enable_grpc_gateway: true,
             enable_v2: false,
+            drops_v2_data: false,
             raft_read_timeout: RAFT_TIMEOUT,
             raft_write_timeout: RAFT_TIMEOUT,
             max_snapshots: 5,

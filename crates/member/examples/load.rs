@@ -96,6 +96,7 @@ fn config(dir: PathBuf, name: &str, members: &[InitialMember], network: Network)
         learners_max: 1,
         token_ttl: Duration::from_secs(300),
         serves_v2: false,
+        drops_v2: false,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Clock, MemberId};
+use base::{Clock, LeaseId, MemberId};
 use node::{CommitPace, DroppedChange, NodeConfig, Relocation};
 use proto::membershippb::Attributes;
 use proto::raftpb::Entry;
@@ -83,6 +83,8 @@ pub struct MemberConfig {
     pub token_ttl: Duration,
     /// Whether the v2 API is served.
     pub serves_v2: bool,
+    /// Whether the v2 keys of an older etcd are deleted, unless they are served.
+    pub drops_v2: bool,
 }
 
 impl MemberConfig {
@@ -123,6 +125,7 @@ impl MemberConfig {
             omits_foreign_ranges: true,
             defers_long_rows: true,
             serves_v2: self.serves_v2,
+            drops_v2: self.drops_v2,
             join: restore::at_once,
         };
         let role = match (self.force_new_cluster, self.are_peers_confirmed) {
@@ -143,6 +146,9 @@ impl MemberConfig {
         if self.force_new_cluster {
             let forced = opened.leave_others()?;
             observer.forced(opened.identity, forced);
+        }
+        if let Some(census) = opened.dropped_v2() {
+            observer.dropping_v2(census);
         }
         if let Some(census) = opened.migrate_v2(clock.now())? {
             observer.took_up(census);
@@ -187,6 +193,8 @@ pub trait Observer: Send + Sync {
     fn slice_swept(&self, _swept: Swept, _took: Duration) {}
     /// A request that this member made by itself is applied.
     fn own_request(&self, _operation: Operation, _took: Duration) {}
+    /// This member leads, and has proposed to revoke an expired lease.
+    fn lease_expired(&self, _lease: LeaseId) {}
     /// A change of the members that another member asked for was dropped.
     fn change_dropped(&self, _dropped: DroppedChange) {}
     /// So many heartbeats of this leader left too late, and by how much.
@@ -221,6 +229,8 @@ pub trait Observer: Send + Sync {
     fn forced(&self, _identity: Identity, _what: Forced) {}
     /// The keys that an older etcd had for the v2 API are migrated.
     fn took_up(&self, _what: Census) {}
+    /// The v2 keys of an older etcd are about to be deleted.
+    fn dropping_v2(&self, _what: Census) {}
     /// An event of the connection with another member.
     fn peer_event(&self, _event: &peer::Event) {}
     /// The number of messages of other members that were dropped since the start.

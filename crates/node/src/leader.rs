@@ -98,6 +98,8 @@ pub(crate) struct OwnProposals {
     next_version: Moment,
     revokes: BTreeMap<RequestId, Moment>,
     expired: VecDeque<LeaseId>,
+    /// Leases whose revocation was proposed; not taken yet.
+    ended_leases: Vec<LeaseId>,
     next_expiry: Moment,
     /// When revocations were proposed last.
     revoked: Moment,
@@ -122,6 +124,7 @@ impl OwnProposals {
             next_version: Moment::default(),
             revokes: BTreeMap::new(),
             expired: VecDeque::new(),
+            ended_leases: Vec::new(),
             next_expiry: Moment::default(),
             revoked: Moment::default(),
             checkpointing: None,
@@ -133,6 +136,11 @@ impl OwnProposals {
     /// Takes the own requests that are done, and how long each took.
     pub(crate) fn take_done(&mut self) -> Vec<(Operation, Duration)> {
         std::mem::take(&mut self.done)
+    }
+
+    /// Takes the expired leases whose revocation was proposed.
+    pub(crate) fn take_ended_leases(&mut self) -> Vec<LeaseId> {
+        std::mem::take(&mut self.ended_leases)
     }
 
     fn note(&mut self, operation: Operation, until: Moment, now: Moment) {
@@ -321,6 +329,9 @@ impl OwnProposals {
                 }
             });
             self.revokes.insert(id, now + self.own.timeout);
+            if self.ended_leases.len() < REVOKES_MAX {
+                self.ended_leases.push(lease);
+            }
             proposals.push((id, data));
         }
     }

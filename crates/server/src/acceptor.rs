@@ -24,7 +24,7 @@ impl Acceptor {
     pub(crate) fn accept(&self, listener: Listener, port: Port) {
         let (service, executors) = (Arc::clone(&self.service), Arc::clone(&self.executors));
         let (gate, open, failed) = (self.gate.clone(), self.open.clone(), self.failed.clone());
-        let mut phase = service.api.phase.clone();
+        let mut phase = service.pipeline.phase();
         tokio::spawn(async move {
             loop {
                 let permit = gate.enter().await;

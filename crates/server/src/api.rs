@@ -1,5 +1,5 @@
 //! The state that handlers of clients share: the core, with authentication, the audit log and
-//! limits.
+//! limits. Entry points reach it only through `pipeline`.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const LOCK_WAITERS_MAX: usize = 65_536;
 /// The checks in front of the core.
 pub(crate) struct Guards {
     pub(crate) auth: Authenticator,
-    pub(crate) auditor: Option<Auditor>,
+    pub(crate) auditor: Option<Arc<Auditor>>,
     pub(crate) limits: Option<Limits>,
 }
 
@@ -32,7 +32,11 @@ impl Guards {
     /// By the flags. Reads the files that they name.
     pub(crate) fn new(config: &Config) -> Result<Self, String> {
         let auth = Authenticator::new(config)?;
-        Ok(Self { auth, auditor: Auditor::new(config)?, limits: Limits::new(config)? })
+        Ok(Self {
+            auth,
+            auditor: Auditor::new(config)?.map(Arc::new),
+            limits: Limits::new(config)?,
+        })
     }
 }
 
@@ -75,7 +79,7 @@ impl Api {
         executors: &[Executor],
     ) -> Self {
         let Guards { auth, auditor, limits } = guards;
-        let (auditor, limits) = (auditor.map(Arc::new), limits.map(Arc::new));
+        let limits = limits.map(Arc::new);
         let capacities = &core.options.capacities;
         let memory = Arc::new(Memory::new(memory_limit, capacities, Arc::clone(&core.store)));
         let scraped = Arc::new(Scraped {
@@ -117,6 +121,10 @@ fn show_guards(
         if let Some(limits) = &limits {
             let help = "Requests refused by a limit of their user or of a prefix.";
             page.counter("quorate_requests_limited_total", help, &limits.refused);
+            limits.each_account(|user, requests| {
+                let help = "Requests charged to a user with a limit.";
+                page.count("quorate_user_requests_total", help, &[("user", user)], requests);
+            });
             limits.stored.each(|prefix, keys, bytes| {
                 let labels = [("prefix", prefix)];
                 let (name, help) = ("quorate_prefix_keys", "Keys under a prefix with a limit.");

@@ -14,19 +14,22 @@ use crate::api::Api;
 use crate::auth::{BY_GATEWAY, Origin};
 use crate::core::Phase;
 use crate::gateway::Sockets;
-use crate::http::{self as plain, Offer};
+use crate::http::{self as plain, Offer, Probes, Site};
+use crate::pipeline::Pipeline;
 
 /// How connections are served; the same for all.
 pub(crate) struct Service {
-    pub(crate) api: Arc<Api>,
-    pub(crate) access: Arc<Access>,
+    pub(crate) pipeline: Pipeline,
+    site: Arc<Site>,
     limits: Limits,
 }
 
 impl Service {
     pub(crate) fn new(api: Arc<Api>, config: &Config) -> Self {
         let limits = ports::connection_limits(config);
-        Self { api, access: Arc::new(Access::of(config)), limits }
+        let (pipeline, access) = (Pipeline::new(Arc::clone(&api)), Access::of(config));
+        let site = Arc::new(Site { pipeline: pipeline.clone(), probes: Probes::new(api), access });
+        Self { pipeline, site, limits }
     }
 
     /// Serves a connection to its end.
@@ -43,7 +46,7 @@ impl Service {
             _ => connection::open(stream).await,
         };
         let (origin, sockets) = (Origin::new(peer, identity.as_ref()), Sockets::default());
-        let mut phase = self.api.phase.clone();
+        let mut phase = self.pipeline.phase();
         let stopping = async move {
             // An error means that the sender is gone, which is a stop, too.
             drop(phase.wait_for(|phase| *phase == Phase::Stopping).await);
@@ -55,8 +58,8 @@ impl Service {
             Ok(Opened::Http1(stream)) => {
                 let service = |mut request: http::Request<Source>| {
                     request.extensions_mut().insert(sockets.clone());
-                    let shared = (Arc::clone(&self.api), Arc::clone(&self.access));
-                    respond_plain(shared, request, origin.clone(), identity.clone(), port)
+                    let site = Arc::clone(&self.site);
+                    respond_plain(site, request, origin.clone(), identity.clone(), port)
                 };
                 http1::serve(stream, service, stopping).await;
             }
@@ -65,7 +68,7 @@ impl Service {
                 if port == Port::Grpc || port == Port::Client && !is_tls {
                     // All of it is for gRPC.
                     let service = |request| {
-                        crate::services::serve(Arc::clone(&self.api), origin.clone(), request)
+                        crate::services::serve(self.pipeline.clone(), origin.clone(), request)
                     };
                     http2::serve(stream, &first, &limits, service, stopping).await;
                 } else {
@@ -89,16 +92,19 @@ impl Service {
     ) -> impl Future<Output = Response<Body>> + Send + use<> {
         let handler = match port == Port::Client && has_grpc_type(&request) {
             true => {
-                let api = Arc::clone(&self.api);
                 let request = request.with_decoded_path();
-                Handler::Grpc(crate::services::serve(api, origin.clone(), request))
+                Handler::Grpc(crate::services::serve(
+                    self.pipeline.clone(),
+                    origin.clone(),
+                    request,
+                ))
             }
             // Boxed: the future of every request is as large as that of the largest kind.
             false => {
                 let request = request.into_plain();
-                let shared = (Arc::clone(&self.api), Arc::clone(&self.access));
+                let site = Arc::clone(&self.site);
                 let (origin, identity) = (origin.clone(), identity.clone());
-                Handler::Plain(Box::pin(respond_plain(shared, request, origin, identity, port)))
+                Handler::Plain(Box::pin(respond_plain(site, request, origin, identity, port)))
             }
         };
         async move {
@@ -112,7 +118,7 @@ impl Service {
 
 /// Responds to a request of plain HTTP.
 async fn respond_plain(
-    (api, access): (Arc<Api>, Arc<Access>),
+    site: Arc<Site>,
     mut request: http::Request<Source>,
     origin: Origin,
     identity: Option<RemoteIdentity>,
@@ -125,7 +131,7 @@ async fn respond_plain(
         request.extensions_mut().insert(identity);
     }
     let offer = if port == Port::Metrics { Offer::Metrics } else { Offer::Client };
-    plain::serve(api, access, offer, origin, request).await
+    plain::serve(&site, offer, origin, request).await
 }
 
 /// What responds to a request.

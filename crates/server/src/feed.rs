@@ -3,13 +3,15 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
 use base::Revision;
 use grpc::Status;
-use node::requests::watch::{Limits, WatchStream};
+use node::requests::watch::{Limits, Response, WatchStream};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use proto::mvccpb::Event;
+use store::ReadError;
 use telemetry::metrics::Metrics;
 
 use crate::core::Core;
@@ -22,6 +24,9 @@ pub(crate) struct Feed {
     damage: DamageReporter,
     /// Each with the revision of its response.
     events: VecDeque<(Event, Revision)>,
+    /// Of the last response with events.
+    revision: Revision,
+    is_over: bool,
 }
 
 impl Feed {
@@ -32,33 +37,57 @@ impl Feed {
         session.handle(WatchRequest { request_union });
         let metrics = Arc::clone(&core.metrics);
         metrics.watchers.increment();
-        Self { session, metrics, damage: core.damage.clone(), events: VecDeque::new() }
+        let (damage, events) = (core.damage.clone(), VecDeque::new());
+        Self { session, metrics, damage, events, revision: Revision(0), is_over: false }
     }
 
     /// The next event, with the revision of its response; `None` when the watch is over.
     pub(crate) async fn next(&mut self) -> Result<Option<(Event, Revision)>, Status> {
-        loop {
-            if let Some(event) = self.events.pop_front() {
-                return Ok(Some(event));
-            }
-            let session = &mut self.session;
-            let responses = poll_fn(|context| session.poll_responses(context.waker()));
-            for response in responses.await.map_err(|error| self.damage.status(error))? {
-                if response.canceled {
-                    return Ok(None);
-                }
-                for event in &response.events {
-                    self.events.push_back((
-                        grpc::wire::decode(
-                            &event.load().map_err(|error| self.damage.status(error))?,
-                        )?,
-                        response.revision,
-                    ));
-                }
-            }
-            // Catching up must not block the executor.
-            tokio::task::yield_now().await;
+        while self.events.is_empty() && !self.is_over {
+            self.receive().await?;
         }
+        Ok(self.events.pop_front())
+    }
+
+    /// The next event that has happened already; `None` when all events up to `revision` have been
+    /// returned, or the watch is over.
+    pub(crate) async fn next_until(&mut self, revision: Revision) -> Result<Option<Event>, Status> {
+        while self.events.is_empty()
+            && !self.is_over
+            && (self.revision < revision || self.session.is_behind())
+        {
+            let session = &mut self.session;
+            match poll_fn(|context| Poll::Ready(session.poll_responses(context.waker()))).await {
+                Poll::Ready(responses) => self.accept(responses).await?,
+                Poll::Pending => break,
+            }
+        }
+        Ok(self.events.pop_front().map(|(event, _)| event))
+    }
+
+    /// Whether the watch was cancelled by a compaction.
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    /// Waits for responses, and queues their events. May be dropped while it waits.
+    pub(crate) async fn receive(&mut self) -> Result<(), Status> {
+        let responses = poll_fn(|context| self.session.poll_responses(context.waker())).await;
+        self.accept(responses).await
+    }
+
+    async fn accept(&mut self, responses: Result<Vec<Response>, ReadError>) -> Result<(), Status> {
+        for response in responses.map_err(|error| self.damage.status(error))? {
+            self.is_over |= response.canceled;
+            for event in &response.events {
+                let event = event.load().map_err(|error| self.damage.status(error))?;
+                self.events.push_back((grpc::wire::decode(&event)?, response.revision));
+                self.revision = response.revision;
+            }
+        }
+        // Catching up must not block the executor.
+        tokio::task::yield_now().await;
+        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@
 //!                     ┌─────┘
 //!                    run ─► discovery, startup ─► member (threads: pump, log, apply, commit)
 //!                     │                      ▲   └─► peer ─► other members
-//!                     ├─► net ─► connection ─► services, http (gateway, v2) ─► api ─► core
+//!                     ├─► net ─► connection ─► services, http (gateway, v2) ─► pipeline ─► api
 //!                     ├─► background, corruption, cluster: tasks that need other members
 //!                     └─► proxies::httpproxy, where there is no member
 //!  SIGHUP ─► reload: the configuration file again
@@ -32,7 +32,6 @@ mod connection;
 mod core;
 mod corruption;
 mod damage;
-mod execute;
 mod feed;
 mod gateway;
 mod http;
@@ -41,6 +40,7 @@ mod limits;
 mod memory;
 mod native;
 mod peer_port;
+mod pipeline;
 mod pool;
 mod reclaim;
 mod reload;

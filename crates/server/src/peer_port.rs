@@ -36,18 +36,26 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::api::Api;
 use crate::auth::Origin;
 use crate::http as plain;
+use crate::pipeline::Pipeline;
 
 /// Bytes that one request's head may have.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// What all connections share.
 pub(crate) struct PeerPort {
-    member: OnceLock<Arc<Api>>,
+    member: OnceLock<Opened>,
     /// Whether `/version` is served before the member has started.
     reports_version: AtomicBool,
     /// The slots of connections without raft traffic.
     other_requests: Gate,
     timeouts: ConnectionTimeouts,
+}
+
+/// What serves the port once the member has started.
+struct Opened {
+    transport: Option<Transport>,
+    pipeline: Pipeline,
+    probes: plain::Probes,
 }
 
 impl PeerPort {
@@ -65,7 +73,9 @@ impl PeerPort {
     /// From now on requests are served by this member.
     pub(crate) fn open(&self, api: Arc<Api>) {
         // It is set once in a process.
-        drop(self.member.set(api));
+        let transport = api.member.transport().cloned();
+        let (pipeline, probes) = (Pipeline::new(Arc::clone(&api)), plain::Probes::new(api));
+        drop(self.member.set(Opened { transport, pipeline, probes }));
     }
 
     /// Accepts until the process ends. Before [`Self::open`] everything is refused, so that other
@@ -125,12 +135,12 @@ impl PeerPort {
         peer: RemoteAddress,
         permit: &OnceLock<OwnedSemaphorePermit>,
     ) -> Response<Body> {
-        let Some(api) = self.member.get() else {
+        let Some(Opened { transport, pipeline, probes }) = self.member.get() else {
             let is_reported = self.reports_version.load(Ordering::Relaxed);
             let is_asked = request.uri().path() == "/version";
             return if is_reported && is_asked { early_version() } else { busy() };
         };
-        match api.member.transport() {
+        match transport {
             Some(transport) if Transport::serves(request.uri().path()) => {
                 transport.serve(request).await.map(Body::Raft)
             }
@@ -142,7 +152,7 @@ impl PeerPort {
                 }
                 // The certificate of a member is no user's.
                 let origin = Origin::new(peer, None);
-                plain::serve_peer(api, origin, request.map(grpc::Source::from))
+                plain::serve_peer(pipeline, probes, origin, request.map(grpc::Source::from))
                     .await
                     .map(Body::Plain)
             }

@@ -213,8 +213,15 @@ impl Prepared {
         let metrics = Arc::new(Metrics::default());
         let thresholds = Arc::clone(&self.live.thresholds);
         let (changed, rights) = watch::channel(());
-        let observer =
-            Arc::new(Reporter { metrics: Arc::clone(&metrics), thresholds, rights: changed });
+        let auditor = self.guards.auditor.clone();
+        let observer = Arc::new(Reporter {
+            metrics: Arc::clone(&metrics),
+            thresholds,
+            rights: changed,
+            on_lease_expiry: Box::new(move |lease| {
+                auditor.iter().for_each(|it| it.lease_expired(lease))
+            }),
+        });
         let disk = Arc::new(Measured::new(Arc::new(Real), &directory, Arc::clone(&metrics)));
         let start = |plan| Member::start(plan, disk.clone(), clock.clone(), observer.clone());
         let member = tokio::select! {

@@ -153,6 +153,7 @@ pub(crate) fn member(
         retained: (size(config.max_wals), size(config.max_snapshots)),
         learners_max: size(config.max_learners),
         serves_v2: config.enable_v2,
+        drops_v2: config.drops_v2_data,
         token_ttl: match config.auth_token_ttl {
             0 => limits::TOKEN_TTL_DEFAULT,
             seconds => Duration::from_secs(seconds),
@@ -349,7 +350,7 @@ pub(crate) fn log_warnings(config: &Config) {
              is enforced, ignoring user input.",
         ),
     ] {
-        if config.given.contains(flag) {
+        if config.given.contains(flag) && !(flag == "v2-deprecation" && config.drops_v2_data) {
             log::warn(msg).emit();
         }
     }

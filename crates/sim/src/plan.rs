@@ -72,6 +72,7 @@ impl Settings {
             omits_foreign_ranges: false,
             defers_long_rows: false,
             serves_v2: false,
+            drops_v2: false,
             ..StoreOptions::default()
         }
     }

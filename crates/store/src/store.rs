@@ -64,6 +64,8 @@ pub struct StoreOptions {
     pub defers_long_rows: bool,
     /// Whether the v2 API is served: then the keys that an older etcd has for it are migrated.
     pub serves_v2: bool,
+    /// Whether such keys are deleted if the API is not served. Otherwise they prevent the start.
+    pub drops_v2: bool,
     /// Reads a database and builds the index of its keys, at the same time where there are threads.
     pub join: Join,
 }
@@ -81,6 +83,7 @@ impl Default for StoreOptions {
             omits_foreign_ranges: false,
             defers_long_rows: false,
             serves_v2: false,
+            drops_v2: false,
             join: in_turn,
         }
     }

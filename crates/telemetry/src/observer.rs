@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use base::MemberId;
+use base::{LeaseId, MemberId};
 use member::Observer;
 use node::{DroppedChange, Relocation};
 use peer::{Event, Value};
@@ -31,6 +31,8 @@ pub struct Reporter {
     pub thresholds: Arc<slow::Thresholds>,
     /// Notified when permissions may have changed.
     pub rights: watch::Sender<()>,
+    /// Called when this member, as the leader, revokes an expired lease.
+    pub on_lease_expiry: Box<dyn Fn(LeaseId) + Send + Sync>,
 }
 
 impl Observer for Reporter {
@@ -78,6 +80,10 @@ impl Observer for Reporter {
         if operation == Operation::LeaseRevoke {
             self.metrics.leases_expired.increment();
         }
+    }
+
+    fn lease_expired(&self, lease: LeaseId) {
+        (self.on_lease_expiry)(lease);
     }
 
     fn change_dropped(&self, dropped: DroppedChange) {
@@ -198,6 +204,12 @@ impl Observer for Reporter {
 
     fn took_up(&self, what: Census) {
         log::info("took up the v2 API's keys of an older etcd").text("what", &what).emit();
+    }
+
+    fn dropping_v2(&self, what: Census) {
+        log::warn("deleting the v2 keys of an older etcd, as --v2-deprecation demands")
+            .text("what", &what)
+            .emit();
     }
 
     fn forced(&self, identity: Identity, what: Forced) {

@@ -472,9 +472,9 @@ pub fn open(
         let entries = log.entries().iter().take_while(|entry| entry.index() <= commit);
         members_to_leave(identity.member, inspected.as_ref(), entries)?;
     }
-    let (state, serves_v2) = (inspected.as_ref(), store.serves_v2);
+    let (state, serves_v2, drops_v2) = (inspected.as_ref(), store.serves_v2, store.drops_v2);
     let v2_data = match &damage {
-        None => Inspection { files, log: &log, state, role, serves_v2 }.inspect()?,
+        None => Inspection { files, log: &log, state, role, serves_v2, drops_v2 }.inspect()?,
         // Whatever there was is in the database that comes.
         Some(_) => None,
     };

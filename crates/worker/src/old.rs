@@ -44,6 +44,8 @@ const PENDING_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct V2Data {
     /// The keys; none where only requests are left that have no effect any more.
     keys: Option<Box<Old>>,
+    /// The keys that are deleted instead.
+    dropped: Option<Census>,
     /// Whether this member alone decides what is committed.
     is_alone: bool,
 }
@@ -56,6 +58,7 @@ pub(crate) struct Inspection<'a> {
     pub(crate) state: Option<&'a Store>,
     pub(crate) role: Role,
     pub(crate) serves_v2: bool,
+    pub(crate) drops_v2: bool,
 }
 
 /// The position at which the log begins.
@@ -110,7 +113,7 @@ impl Inspection<'_> {
         let founders = old.members().map(|member| member.id).collect();
         let is_alone = members_after(self.state, founders, entries)?.len() <= 1;
         if is_native {
-            return Ok(Some(V2Data { keys: None, is_alone }));
+            return Ok(Some(V2Data { keys: None, dropped: None, is_alone }));
         }
         // None of several members knows what the others have committed since.
         let commit = if is_alone { u64::MAX } else { self.log.hard_state().commit() };
@@ -118,10 +121,13 @@ impl Inspection<'_> {
         let census = old.census();
         let is_wanted = self.serves_v2 && (is_alone || self.role == Role::Leaver);
         if is_wanted && old.was_used() {
-            return Ok(Some(V2Data { keys: Some(Box::new(old)), is_alone }));
+            return Ok(Some(V2Data { keys: Some(Box::new(old)), dropped: None, is_alone }));
         }
         if census.is_empty() {
-            return Ok(has_requests.then_some(V2Data { keys: None, is_alone }));
+            return Ok(has_requests.then_some(V2Data { keys: None, dropped: None, is_alone }));
+        }
+        if self.drops_v2 && !self.serves_v2 {
+            return Ok(Some(V2Data { keys: None, dropped: Some(census), is_alone }));
         }
         let dir = self.files.dir.root().to_owned();
         Err(match self.serves_v2 {
@@ -148,7 +154,7 @@ impl Opened {
         if self.v2_data.is_none() {
             let entries = &self.restored.entries;
             let members = members_after(Some(&self.store), BTreeSet::new(), entries)?;
-            self.v2_data = Some(V2Data { keys: None, is_alone: members.len() <= 1 });
+            self.v2_data = Some(V2Data { keys: None, dropped: None, is_alone: members.len() <= 1 });
         }
         self.migrate_v2(now).map(drop)
     }
@@ -156,6 +162,11 @@ impl Opened {
     /// The keys that an older etcd has left, and that are not migrated yet.
     pub fn old_keys(&self) -> Option<&Old> {
         self.v2_data.as_ref().and_then(|v2_data| v2_data.keys.as_deref())
+    }
+
+    /// The keys that [`Opened::migrate_v2`] will delete.
+    pub fn dropped_v2(&self) -> Option<Census> {
+        self.v2_data.as_ref()?.dropped
     }
 
     /// Commits what the store has that is not in the database.

@@ -23,7 +23,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{LogIndex, MemberId, Moment, Term};
+use base::{LeaseId, LogIndex, MemberId, Moment, Term};
 use node::{
     ApplyEffect, CommitEffect, Completion, DroppedChange, Effects, Input, LogEffect, Node,
     Relocation, RepairStep, Status,
@@ -75,6 +75,8 @@ pub enum Report {
     LogLost(raft::Lost),
     /// A request that this member made by itself is applied, after that time.
     OwnRequest(Operation, Duration),
+    /// This member leads, and has proposed to revoke an expired lease.
+    LeaseExpired(LeaseId),
     /// The database is damaged, and another member is asked for its own.
     Damaged(String),
     /// Another member's database has replaced it; the last entry that it has.
@@ -212,6 +214,9 @@ impl Pump {
         }
         for (operation, took) in self.node.take_own_done() {
             outputs.report(Report::OwnRequest(operation, took));
+        }
+        for lease in self.node.take_ended_leases() {
+            outputs.report(Report::LeaseExpired(lease));
         }
         Ok(())
     }

@@ -109,6 +109,7 @@ impl Outputs for Ports {
             Report::Line(line) => observer.consensus_line(&line),
             Report::LogLost(lost) => observer.log_lost(&lost),
             Report::OwnRequest(operation, took) => observer.own_request(operation, took),
+            Report::LeaseExpired(lease) => observer.lease_expired(lease),
             Report::Damaged(what) => observer.damaged(&what),
             Report::Repaired(index) => observer.repaired(index.get()),
         }

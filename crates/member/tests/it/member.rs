@@ -64,6 +64,7 @@ fn config() -> MemberConfig {
         learners_max: 1,
         token_ttl: Duration::from_secs(300),
         serves_v2: false,
+        drops_v2: false,
     }
 }
 

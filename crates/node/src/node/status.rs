@@ -127,6 +127,11 @@ impl Node {
         self.own_proposals.take_done()
     }
 
+    /// Takes the expired leases whose revocation this member has proposed.
+    pub fn take_ended_leases(&mut self) -> Vec<base::LeaseId> {
+        self.own_proposals.take_ended_leases()
+    }
+
     /// Takes the change of the members that was dropped last.
     pub fn take_dropped_change(&mut self) -> Option<DroppedChange> {
         self.dropped_change.take()

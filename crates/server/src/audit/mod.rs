@@ -1,82 +1,52 @@
 //! The audit log: user, time, operation and result, one line of JSON for each.
 //!
 //! ```text
-//!  Call::open ─► note (who, keys, from the plan's own walk) ─► … ─► end ─► policy ─► record
-//!                │ --audit-strict: refused when no line fits                           │
-//!                └─────────────────────────── file, rotated ◄── thread ◄── queue ◄─────┘
+//!  pipeline ─► Record ─► approve ─► (execute) ─► end ─► policy ─► line ─► queue ─► thread ─► file
+//!                           └─ strict mode: refuses, or makes a first line of a write durable
 //! ```
 //!
 //! *Invariants.*
-//! 1. No request waits for the file. A line that does not fit is counted, and the count is written
-//!    when the queue has capacity again; with `--audit-strict` its operation is refused before it
-//!    begins.
-//! 2. No password, token or secret is in a line, whatever the policy asks for.
+//! 1. By default no request waits for the file. A line that does not fit is counted, and the count
+//!    is written when the queue has capacity again.
+//! 2. With `--audit-strict`, a write is proposed only after a line about it is durable, and
+//!    operations are refused while the file takes no lines.
+//! 3. No password, token or secret is in a line, whatever the policy asks for.
 //!
 //! *Absent.* Responses: what was read can be read again.
 
+mod line;
 mod policy;
 mod record;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use base::LeaseId;
 use bytes::Bytes;
 use config::Config;
-use grpc::Status;
 use grpc::method::Method;
-use node::requests::Code;
-use node::requests::plan::{self, Request};
-use store::auth::{Need, Right};
+use node::requests::{Code, Rejected};
 use telemetry::log::{self, Entry, Level, Output, Overflow, Sink};
 
-use crate::auth::{Caller, Throttle};
+use crate::auth::Throttle;
 use policy::{Detail, Policy};
-use record::Record;
+
+pub(crate) use record::{Name, Outcome, Record, Source};
 
 /// How long the end of the process waits for the last lines.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
-/// Keys that a request reads or writes, or the lease that they belong to.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Access {
-    right: Right,
-    what: Target,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Target {
-    /// From a key on, to an end as in a range.
-    Keys(Box<[u8]>, Box<[u8]>),
-    Lease(i64),
-}
-
-/// An operation in progress.
-pub(crate) struct Operation {
-    at: SystemTime,
-    began: Instant,
-    method: Method,
-    user: Arc<str>,
-    accesses: Vec<Access>,
-    about_user: String,
-    about_role: String,
-    message: Bytes,
-}
-
-/// How an operation ended.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Ended<'a> {
-    /// The number of its code.
-    pub(crate) code: usize,
-    pub(crate) reason: &'a str,
-    /// Of the response header.
-    pub(crate) revision: i64,
-}
+/// Why operations are refused in strict mode.
+const REFUSAL: &str = "etcdserver: the audit log takes no more lines";
 
 /// Writes the audit log.
 pub(crate) struct Auditor {
     policy: Policy,
     output: Arc<Output>,
+    is_strict: bool,
+    next_id: AtomicU64,
 }
 
 impl Auditor {
@@ -103,48 +73,57 @@ impl Auditor {
         let sink = Box::new(ReportingSink { sink, throttle: Throttle::default() });
         let output = Output::start(sink, overflow, missing)
             .ok_or_else(|| refuse("--audit-log-path", "no thread can be started for it"))?;
-        Ok(Some(Self { policy, output }))
-    }
-
-    /// Records the beginning of an operation. Refuses it when it must be logged and cannot be.
-    pub(crate) fn note(
-        &self,
-        user: Arc<str>,
-        method: Method,
-        request: &dyn Request,
-        message: &Bytes,
-    ) -> Result<Box<Operation>, Status> {
-        if !self.output.has_capacity() {
-            let why = "etcdserver: the audit log takes no more lines";
-            return Err(Status::new(Code::Unavailable, why));
-        }
-        let mut accesses = Vec::new();
-        // It refuses nothing.
-        let _named = plan::rights(request, &mut |need| {
-            accesses.extend(Access::of(need));
-            Ok(())
-        });
-        let about = request.subject();
-        Ok(Box::new(Operation {
-            at: SystemTime::now(),
-            began: Instant::now(),
-            method,
-            user,
-            accesses,
-            about_user: about.user.to_owned(),
-            about_role: about.role.to_owned(),
-            message: message.clone(),
+        Ok(Some(Self {
+            policy,
+            output,
+            is_strict: config.audit_strict,
+            next_id: AtomicU64::new(1),
         }))
     }
 
-    /// Writes the line with the result, if the policy asks for one.
-    pub(crate) fn end(&self, operation: &Operation, caller: &Caller, ended: &Ended<'_>) {
-        let detail = self.policy.detail(&operation.user, operation.method, &operation.accesses);
+    /// Lets an authorized operation begin. In strict mode, refuses one that cannot be logged.
+    pub(crate) async fn approve(&self, record: &mut Record) -> Result<(), Rejected> {
+        let detail = if self.is_strict { self.policy.detail(record) } else { Detail::None };
+        if detail == Detail::None {
+            return Ok(());
+        }
+        let refusal = || Rejected::Other(Code::Unavailable, REFUSAL.to_owned());
+        self.check_ready().map_err(|_| refusal())?;
+        record.is_approved = true;
+        if record.is_write {
+            record.id = self.next_id.fetch_add(1, Ordering::Relaxed);
+            if !self.output.push_durably(entry(line::of(record, None, detail))).await {
+                return Err(refusal());
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails while operations are refused.
+    pub(crate) fn check_ready(&self) -> Result<(), &'static str> {
+        if self.output.has_capacity() { Ok(()) } else { Err(REFUSAL) }
+    }
+
+    /// Writes the line with the outcome, if the policy asks for one.
+    pub(crate) fn end(&self, record: &Record, outcome: &Outcome<'_>) {
+        let detail = self.policy.detail(record);
         if detail == Detail::None {
             return;
         }
-        let bytes = Record { operation, caller, ended, detail }.line();
-        self.output.push(Entry { level: Level::Info, package: Arc::from("audit"), bytes });
+        // Refusals can come without end, and would fill the memory.
+        if record.is_approved || self.output.has_capacity() {
+            self.output.push(entry(line::of(record, Some(outcome), detail)));
+        } else {
+            self.output.count_lost();
+        }
+    }
+
+    /// Writes the line of a lease that the leader revokes because it has expired.
+    pub(crate) fn lease_expired(&self, lease: LeaseId) {
+        let name = Name { source: Source::Expiry, method: Method::LeaseRevoke };
+        let record = Record::without_caller(name);
+        let record = Record { about_lease: lease.0, is_approved: true, ..record };
+        self.end(&record, &Outcome::default());
     }
 
     /// Lines that were lost since the start.
@@ -152,21 +131,23 @@ impl Auditor {
         self.output.lost_ever()
     }
 
-    /// Waits for the last lines, but not for long.
+    /// Waits for the last lines, but not for long, and reports those that are missing.
     pub(crate) fn flush(&self) {
-        self.output.flush(Instant::now() + FLUSH_MAX);
+        let missing = self.output.flush(Instant::now() + FLUSH_MAX);
+        if missing > 0 {
+            log_lost(missing);
+        }
     }
 }
 
-impl Access {
-    fn of(need: Need<'_>) -> Option<Self> {
-        let (right, what) = match need {
-            Need::Keys(right, key, end) => (right, Target::Keys(key.into(), end.into())),
-            Need::Leased(right, lease) if lease.0 != 0 => (right, Target::Lease(lease.0)),
-            _ => return None,
-        };
-        Some(Self { right, what })
+impl Drop for Auditor {
+    fn drop(&mut self) {
+        self.output.close();
     }
+}
+
+fn entry(bytes: Bytes) -> Entry {
+    Entry { level: Level::Info, package: Arc::from("audit"), bytes }
 }
 
 /// Reports in the log of the process that the audit log cannot be written.
@@ -175,20 +156,31 @@ struct ReportingSink {
     throttle: Throttle,
 }
 
+impl ReportingSink {
+    fn report(&self, error: &io::Error) {
+        let error = base::go::error_text(error);
+        if self.throttle.is_due(&error) {
+            log::error("cannot write the audit log").field("error", &error).emit();
+        }
+    }
+}
+
 impl Sink for ReportingSink {
     fn write(&mut self, entry: &Entry) -> io::Result<()> {
-        self.sink.write(entry).inspect_err(|error| {
-            let error = base::go::error_text(error);
-            if self.throttle.is_due(&error) {
-                log::error("cannot write the audit log").field("error", &error).emit();
-            }
-        })
+        self.sink.write(entry).inspect_err(|error| self.report(error))
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.sink.sync().inspect_err(|error| self.report(error))
     }
 }
 
 /// The line that reports how many are missing.
 fn missing(count: u64) -> Entry {
+    log_lost(count);
+    entry(line::missing(SystemTime::now(), count))
+}
+
+fn log_lost(count: u64) {
     log::warn("audit lines were lost").field("count", &count).emit();
-    let package = Arc::from("audit");
-    Entry { level: Level::Warn, package, bytes: record::missing(SystemTime::now(), count) }
 }

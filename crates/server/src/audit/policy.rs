@@ -7,14 +7,14 @@
 //! here.
 
 use base::key::prefix_end;
+use config::rule_file::{Node, RuleFile, Users};
 use grpc::method::{METHODS, Method};
-use serde::Deserialize;
-use serde_json::Value;
+use telemetry::log;
 
-use super::{Access, Target};
+use super::record::{Access, Record, Target};
 
 /// How much is logged of an operation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Detail {
     None,
     /// Everything but the request itself.
@@ -33,37 +33,12 @@ impl Detail {
     }
 }
 
-/// The file as it is written.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Text {
-    /// As a Kubernetes file begins, if it does.
-    #[serde(default, rename = "apiVersion")]
-    _api_version: Value,
-    #[serde(default, rename = "kind")]
-    _kind: Value,
-    #[serde(default, rename = "metadata")]
-    _metadata: Value,
-    rules: Vec<RuleText>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct RuleText {
-    level: Detail,
-    #[serde(default)]
-    users: Vec<String>,
-    #[serde(default)]
-    methods: Vec<String>,
-    #[serde(default)]
-    key_prefixes: Vec<String>,
-}
-
-/// What a rule asks for; an empty list fits everything.
+/// What a rule asks for. Empty lists of methods and prefixes fit everything.
 #[derive(Debug)]
 struct Rule {
+    line: usize,
     detail: Detail,
-    users: Vec<String>,
+    users: Users,
     methods: Vec<usize>,
     prefixes: Vec<String>,
 }
@@ -73,51 +48,113 @@ struct Rule {
 pub(super) struct Policy(Vec<Rule>);
 
 impl Policy {
+    /// Reads the file, and logs the warnings about it.
     pub(super) fn read(path: &str) -> Result<Self, String> {
-        Self::parse(config::read_yaml(path)?).map_err(|why| format!("{path}: {why}"))
+        let file = RuleFile::read(path)?;
+        let policy = Self::parse(&file)?;
+        for warning in file.take_warnings() {
+            log::warn("possible mistake in the audit policy").field("detail", &warning).emit();
+        }
+        Ok(policy)
     }
 
-    fn parse(file: Value) -> Result<Self, String> {
-        let text: Text = serde_json::from_value(file).map_err(|error| error.to_string())?;
-        let rules = text.rules.into_iter().map(|rule| {
-            let mut methods = Vec::new();
-            for pattern in &rule.methods {
-                let before = methods.len();
-                methods.extend((0..METHODS.len()).filter(|number| fits(pattern, *number)));
-                if methods.len() == before {
-                    return Err(format!("{pattern:?} is no method: Put, KV/Put or KV/* would be"));
-                }
+    fn parse(file: &RuleFile) -> Result<Self, String> {
+        // A policy may begin as one of Kubernetes does.
+        let [nodes, ..] = file.fields(file.root(), ["rules", "apiVersion", "kind", "metadata"])?;
+        let mut rules: Vec<Rule> = Vec::new();
+        for node in nodes.map_or(&[][..], Node::items) {
+            let Some(rule) = Rule::parse(file, node)? else { continue };
+            if let Some(earlier) = rules.iter().find(|earlier| earlier.hides(&rule)) {
+                let line = earlier.line;
+                file.warn(node, format!("this rule never applies: move it above line {line}"));
             }
-            let RuleText { level: detail, users, key_prefixes: prefixes, .. } = rule;
-            Ok(Rule { detail, users, methods, prefixes })
-        });
-        rules.collect::<Result<_, _>>().map(Self)
+            rules.push(rule);
+        }
+        Ok(Self(rules))
     }
 
-    pub(super) fn detail(&self, user: &str, method: Method, accesses: &[Access]) -> Detail {
+    pub(super) fn detail(&self, record: &Record) -> Detail {
+        self.detail_of(&record.user, record.name.method, &record.accesses)
+    }
+
+    fn detail_of(&self, user: &str, method: Method, accesses: &[Access]) -> Detail {
         let rule = self.0.iter().find(|rule| rule.fits(user, method, accesses));
         rule.map_or(Detail::Metadata, |rule| rule.detail)
     }
 }
 
 impl Rule {
+    /// `None` for a rule that fits nothing.
+    fn parse(file: &RuleFile, node: &Node) -> Result<Option<Self>, String> {
+        let [level, users, methods, prefixes] =
+            file.fields(node, ["level", "users", "methods", "keyPrefixes"])?;
+        let levels = "use None, Metadata or Request";
+        let level = level.ok_or_else(|| file.message(node, format!("no level: {levels}")))?;
+        let text = file.text(level)?;
+        let details = [Detail::None, Detail::Metadata, Detail::Request];
+        let detail = details.into_iter().find(|detail| detail.text() == text);
+        let detail =
+            detail.ok_or_else(|| file.message(level, format!("{text:?} is no level: {levels}")))?;
+        // Commenting out the last user of a rule must not extend the rule to all users.
+        if let Some(list) =
+            [users, methods, prefixes].into_iter().flatten().find(|it| it.is_empty())
+        {
+            file.warn(list, "this list has no entries, so its rule never applies");
+            return Ok(None);
+        }
+        let users = match users.filter(|list| !list.items().is_empty()) {
+            Some(list) => file.users(list)?,
+            None => Users::all(),
+        };
+        let mut numbers = Vec::new();
+        for pattern in methods.map_or(&[][..], Node::items) {
+            let (text, before) = (file.text(pattern)?, numbers.len());
+            numbers.extend((0..METHODS.len()).filter(|number| fits(text, *number)));
+            if numbers.len() == before {
+                let why = format!("{text:?} is no method: Put, KV/Put or KV/* would be");
+                return Err(file.message(pattern, why));
+            }
+        }
+        let prefixes = prefixes.map_or(&[][..], Node::items).iter().map(|node| file.prefix(node));
+        let prefixes = prefixes.collect::<Result<_, _>>()?;
+        Ok(Some(Self { line: node.line(), detail, users, methods: numbers, prefixes }))
+    }
+
+    /// Whether this rule fits every operation that a later one fits.
+    fn hides(&self, later: &Self) -> bool {
+        let has_method = |method| self.methods.is_empty() || self.methods.contains(&method);
+        let is_later_method =
+            |method: &usize| later.methods.is_empty() || later.methods.contains(method);
+        let has_prefix = |prefix: &String| self.prefixes.iter().any(|own| prefix.starts_with(own));
+        // A rule that hides operations needs all keys under its prefixes, any other only one.
+        let has_keys = self.prefixes.is_empty()
+            || !later.prefixes.is_empty()
+                && later.prefixes.iter().all(has_prefix)
+                && (self.detail != Detail::None || later.detail == Detail::None);
+        later.users.names().all(|user| self.users.contains(user))
+            && (0..METHODS.len()).filter(is_later_method).all(has_method)
+            && has_keys
+    }
+
     fn fits(&self, user: &str, method: Method, accesses: &[Access]) -> bool {
-        (self.users.is_empty() || self.users.iter().any(|known| known == user))
+        self.users.contains(user)
             && (self.methods.is_empty() || self.methods.contains(&(method as usize)))
             && (self.prefixes.is_empty() || self.fits_keys(accesses))
     }
 
+    /// The lease of a put does not count: the put changes no other key of that lease.
     fn fits_keys(&self, accesses: &[Access]) -> bool {
-        let under = |access: &Access| {
-            self.prefixes.iter().any(|prefix| match &access.what {
-                Target::Keys(key, end) if self.detail == Detail::None => covers(prefix, key, end),
-                Target::Keys(key, end) => meets(prefix, key, end),
-                Target::Lease(_) => false,
-            })
+        let ranges = accesses.iter().filter_map(|access| match &access.what {
+            Target::Keys(key, end) => Some((&**key, &**end)),
+            Target::Lease(_) => None,
+        });
+        let mut ranges = ranges.peekable();
+        let under = |test: fn(&str, &[u8], &[u8]) -> bool| {
+            move |(key, end)| self.prefixes.iter().any(|prefix| test(prefix, key, end))
         };
         match self.detail {
-            Detail::None => !accesses.is_empty() && accesses.iter().all(under),
-            _ => accesses.iter().any(under),
+            Detail::None => ranges.peek().is_some() && ranges.all(under(covers)),
+            _ => ranges.any(under(meets)),
         }
     }
 }
@@ -152,7 +189,6 @@ fn meets(prefix: &str, key: &[u8], end: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
     use store::auth::Right;
 
     use super::*;
@@ -162,18 +198,27 @@ mod tests {
         Access { right: Right::Read, what }
     }
 
+    fn parse(text: &str) -> Result<(Policy, Vec<String>), String> {
+        let file = RuleFile::parse("policy", text)?;
+        Ok((Policy::parse(&file)?, file.take_warnings()))
+    }
+
     #[test]
     fn the_first_rule_that_fits_decides() {
-        let policy =
-            Policy::parse(json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [
-                {"level": "None", "users": ["probe"], "methods": ["kv/range", "Maintenance/*"]},
-                {"level": "None", "keyPrefixes": ["/noise/"]},
-                {"level": "Metadata", "keyPrefixes": ["/secrets/"]},
-                {"level": "Request", "methods": ["Put", "Txn", "Range"]},
-            ]}))
-            .unwrap();
+        let (policy, warnings) = parse(
+            "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:
+            - {level: None, users: [probe], methods: [kv/range, Maintenance/*]}
+            - {level: None, keyPrefixes: [/noise/]}
+            - {level: Metadata, keyPrefixes: [/secrets/]}
+            - {level: Request, users: ['*'], methods: [Put, Txn, Range]}",
+        )
+        .unwrap();
+        assert_eq!(warnings, [""; 0]);
         let detail =
-            |user: &str, method, accesses: &[Access]| policy.detail(user, method, accesses);
+            |user: &str, method, accesses: &[Access]| policy.detail_of(user, method, accesses);
+        let lease = Access { right: Right::Write, what: Target::Lease(7) };
+        assert_eq!(detail("", Method::Put, &[keys("/noise/a", ""), lease.clone()]), Detail::None);
+        assert_eq!(detail("ann", Method::LeaseRevoke, &[lease]), Detail::Metadata);
         assert_eq!(detail("probe", Method::Range, &[keys("a", "")]), Detail::None);
         assert_eq!(detail("probe", Method::Status, &[]), Detail::None);
         assert_eq!(detail("ann", Method::Range, &[keys("a", "")]), Detail::Request);
@@ -192,15 +237,33 @@ mod tests {
 
     #[test]
     fn an_invalid_policy_is_refused_with_the_reason() {
-        for (file, part) in [
-            (json!({"rules": [{"level": "RequestResponse"}]}), "RequestResponse"),
-            (json!({"rules": [{"level": "None", "verbs": ["get"]}]}), "verbs"),
-            (json!({"rules": [{"level": "None", "methods": ["Get"]}]}), "\"Get\" is no method"),
-            (json!({}), "rules"),
-            (Value::Null, "null"),
+        for (text, part) in [
+            ("rules:\n- level: RequestResponse", "policy:2: \"RequestResponse\" is no level"),
+            ("rules:\n- level: None\n  verbs: [get]", "policy:3: unknown key \"verbs\""),
+            ("rules: [{level: None, methods: [Get]}]", "policy:1: \"Get\" is no method"),
+            ("rules: [{users: [a]}]", "policy:1: no level"),
         ] {
-            let why = Policy::parse(file).unwrap_err();
-            assert!(why.contains(part), "{why}");
+            let why = parse(text).unwrap_err();
+            assert!(why.starts_with(part), "{why}");
+        }
+    }
+
+    #[test]
+    fn rules_without_effect_are_reported() {
+        for (text, expected) in [
+            ("rules:\n# - level: None\n", None),
+            ("rules:\n- level: None\n  users:\n  # - a\n", Some("has no entries")),
+            (
+                "rules:\n- {level: Metadata, users: ['*']}\n- {level: None, users: [a]}",
+                Some("line 2"),
+            ),
+            ("rules:\n- {level: Request, users: [a]}\n- {level: None, users: ['*']}", None),
+            ("rules:\n- {level: None, keyPrefixes: [/a/*]}", Some("write \"/a/\"")),
+        ] {
+            let (policy, warnings) = parse(text).unwrap();
+            assert_eq!(warnings.len(), usize::from(expected.is_some()), "{text}: {warnings:?}");
+            assert!(expected.is_none_or(|part| warnings[0].contains(part)), "{warnings:?}");
+            assert_ne!(policy.detail_of("a", Method::Put, &[keys("/a/b", "")]), Detail::None);
         }
     }
 }

@@ -1,220 +1,208 @@
-//! One line of the audit log.
-//!
-//! *Invariants.* A line is one JSON object, whatever keys and names hold: bytes that are not UTF-8
-//! are in a field of their own, in base64.
+//! What the audit log knows about an operation before it ends.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
 
-use base::grpc::Code;
 use bytes::Bytes;
+use grpc::Status;
 use grpc::method::Method;
-use proto::json::{Form, METHODS, Writer, put_base64};
-use serde::Serialize;
-use store::auth::Right;
+use net::RemoteAddress;
+use node::requests::plan::{Request, Way};
+use store::auth::{Need, Right};
 
-use super::{Access, Detail, Ended, Operation, Target};
 use crate::auth::Caller;
 
-/// Keys that are listed; further ones are counted.
-const KEYS_LISTED_MAX: usize = 128;
-
-/// Bytes of a request that are written; of a longer one only the length is.
-const REQUEST_BYTES_MAX: usize = 2 << 20;
-
-/// What one line is made of.
-pub(super) struct Record<'a> {
-    pub(super) operation: &'a Operation,
-    pub(super) caller: &'a Caller,
-    pub(super) ended: &'a Ended<'a>,
-    pub(super) detail: Detail,
+/// Where an operation comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// gRPC, JSON or a websocket.
+    V3,
+    V2,
+    /// The peer port.
+    Peer,
+    /// The leader ends a lease.
+    Expiry,
 }
 
-/// A JSON object that is being written.
-struct Object(Vec<u8>);
+/// The name of an operation. Other sources use the gRPC method with the same effect, so that one
+/// rule of the policy covers all of them.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Name {
+    pub(crate) source: Source,
+    pub(crate) method: Method,
+}
 
-impl Object {
-    fn new() -> Self {
-        Self(vec![b'{'])
+impl Name {
+    pub(crate) fn is_v3(self) -> bool {
+        self.source == Source::V3
     }
 
-    fn name(&mut self, name: &str) {
-        if self.0.last() != Some(&b'{') {
-            self.0.push(b',');
-        }
-        self.value(name);
-        self.0.push(b':');
-    }
-
-    fn value(&mut self, value: &(impl Serialize + ?Sized)) {
-        // Texts and numbers can be written, and memory takes them.
-        drop(serde_json::to_writer(&mut self.0, value));
-    }
-
-    fn put(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
-        self.name(name);
-        self.value(value);
-    }
-
-    fn put_some(&mut self, name: &str, text: &str) {
-        if !text.is_empty() {
-            self.put(name, text);
-        }
-    }
-
-    /// Bytes as text, or in base64 under another name.
-    fn put_bytes(&mut self, name: &str, bytes: &[u8]) {
-        if let Ok(text) = std::str::from_utf8(bytes) {
-            return self.put(name, text);
-        }
-        self.name(&format!("{name}Base64"));
-        self.0.push(b'"');
-        put_base64(&mut self.0, bytes);
-        self.0.push(b'"');
-    }
-
-    fn put_access(&mut self, access: &Access) {
-        let right = match access.right {
-            Right::Read => "read",
-            Right::Write => "write",
+    pub(super) fn text(self) -> String {
+        let info = self.method.info();
+        let service = match self.source {
+            Source::V3 => info.service,
+            Source::V2 => "v2",
+            Source::Peer => "peer",
+            Source::Expiry => "expiry",
         };
-        self.0.push(b'{');
-        self.put("right", right);
-        match &access.what {
-            Target::Lease(lease) => self.put("lease", &format!("{lease:x}")),
-            Target::Keys(key, end) => {
-                self.put_bytes("key", key);
-                if !end.is_empty() {
-                    self.put_bytes("rangeEnd", end);
-                }
-            }
-        }
-        self.0.push(b'}');
-    }
-
-    fn end(mut self) -> Bytes {
-        self.0.extend_from_slice(b"}\n");
-        self.0.into()
+        format!("{service}/{}", info.name)
     }
 }
 
-impl Record<'_> {
-    /// The line, with its end.
-    pub(super) fn line(&self) -> Bytes {
-        let Self { operation, caller, ended, detail } = self;
-        let info = operation.method.info();
-        let mut line = Object::new();
-        line.put("ts", &time(operation.at));
-        line.put("level", detail.text());
-        line.put("method", info.path.trim_start_matches('/'));
-        line.put_some("user", &operation.user);
-        if let Some(certificate) = caller.certificate() {
-            line.put("certificate", &**certificate);
-        }
-        line.put("remoteAddress", &caller.address().to_string());
-        line.put_some("aboutUser", &operation.about_user);
-        line.put_some("aboutRole", &operation.about_role);
-        let accesses = &operation.accesses;
-        if !accesses.is_empty() {
-            line.name("keys");
-            line.0.push(b'[');
-            for (index, access) in accesses.iter().take(KEYS_LISTED_MAX).enumerate() {
-                if index > 0 {
-                    line.0.push(b',');
-                }
-                line.put_access(access);
-            }
-            line.0.push(b']');
-        }
-        if accesses.len() > KEYS_LISTED_MAX {
-            line.put("keysOmitted", &(accesses.len() - KEYS_LISTED_MAX));
-        }
-        line.put("code", Code::ALL.get(ended.code).unwrap_or(&Code::Unknown).name());
-        line.put_some("error", ended.reason);
-        if ended.revision != 0 {
-            line.put("revision", &ended.revision);
-        }
-        line.put("took", &operation.began.elapsed().as_secs_f64());
-        if *detail == Detail::Request && !has_secret(operation.method) {
-            put_request(&mut line, operation);
-        }
-        line.end()
-    }
+/// Keys that a request reads or writes, or the lease that they belong to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Access {
+    pub(super) right: Right,
+    pub(super) what: Target,
 }
 
-/// Whether a request has a password.
-fn has_secret(method: Method) -> bool {
-    matches!(method, Method::Authenticate | Method::UserAdd | Method::UserChangePassword)
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Target {
+    /// From a key on, to an end as in a range.
+    Keys(Box<[u8]>, Box<[u8]>),
+    Lease(i64),
 }
 
-/// The request in the JSON of the gateway.
-fn put_request(line: &mut Object, operation: &Operation) {
-    let (path, message) = (operation.method.info().path, &operation.message);
-    let Some(method) = METHODS.iter().find(|method| method.path == path) else { return };
-    if message.len() > REQUEST_BYTES_MAX {
-        return line.put("requestBytesOmitted", &message.len());
-    }
-    line.name("request");
-    let begun = line.0.len();
-    let mut writer = Writer::new(method.request, Form::Plain, &mut line.0);
-    let written = writer.push(message, &mut line.0).and_then(|()| writer.end(&mut line.0));
-    if written.is_err() {
-        line.0.truncate(begun);
-        line.0.extend_from_slice(b"null");
-    }
-}
-
-/// The line that reports how many are missing.
-pub(super) fn missing(now: SystemTime, count: u64) -> Bytes {
-    let mut line = Object::new();
-    line.put("ts", &time(now));
-    line.put("lost", &count);
-    line.end()
-}
-
-fn time(at: SystemTime) -> String {
-    let at = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    base::go::timestamp(at, 0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn whatever_keys_hold_a_line_is_one_object() {
-        let key = |key: &[u8], end: &[u8]| Access {
-            right: Right::Write,
-            what: Target::Keys(key.into(), end.into()),
+impl Access {
+    fn of(need: Need<'_>) -> Option<Self> {
+        let (right, what) = match need {
+            Need::Keys(right, key, end) => (right, Target::Keys(key.into(), end.into())),
+            Need::Leased(right, lease) if lease.0 != 0 => (right, Target::Lease(lease.0)),
+            _ => return None,
         };
-        let mut line = Object::new();
-        line.name("keys");
-        line.put_access(&key(b"a\"\n\x1b", b""));
-        line.name("more");
-        line.put_access(&key(b"\xff", "\u{202e}".as_bytes()));
-        line.name("leased");
-        line.put_access(&Access { right: Right::Read, what: Target::Lease(-1) });
-        let text = line.end();
-        assert_eq!(text.iter().filter(|byte| **byte == b'\n').count(), 1);
-        let expected = serde_json::json!({
-            "keys": {"right": "write", "key": "a\"\n\u{1b}"},
-            "more": {"right": "write", "keyBase64": "/w==", "rangeEnd": "\u{202e}"},
-            "leased": {"right": "read", "lease": "ffffffffffffffff"},
+        Some(Self { right, what })
+    }
+}
+
+/// An operation in progress. Names are empty and ids are 0 where it has none.
+pub(crate) struct Record {
+    pub(super) at: SystemTime,
+    pub(super) began: Instant,
+    pub(crate) name: Name,
+    pub(crate) user: Arc<str>,
+    pub(super) certificate: Option<Arc<str>>,
+    pub(super) address: Option<RemoteAddress>,
+    pub(super) accesses: Vec<Access>,
+    pub(super) about_user: String,
+    pub(super) about_role: String,
+    pub(crate) about_member: u64,
+    pub(crate) about_lease: i64,
+    pub(super) message: Bytes,
+    pub(super) is_write: bool,
+    /// The log has accepted the operation, and must not drop its line in strict mode.
+    pub(super) is_approved: bool,
+    /// Connects the two lines of a write in strict mode.
+    pub(super) id: u64,
+}
+
+impl Record {
+    pub(crate) fn new(name: Name, caller: &Caller, request: &dyn Request, message: &Bytes) -> Self {
+        let mut accesses = Vec::new();
+        // This walk refuses nothing.
+        let _complete = request.accesses(&mut |need| {
+            accesses.extend(Access::of(need));
+            Ok(())
         });
-        assert_eq!(serde_json::from_slice::<serde_json::Value>(&text).unwrap(), expected);
+        let subject = request.subject();
+        Self {
+            certificate: caller.certificate().cloned(),
+            address: Some(*caller.address()),
+            accesses,
+            about_user: subject.user.to_owned(),
+            about_role: subject.role.to_owned(),
+            about_member: subject.member,
+            about_lease: subject.lease,
+            message: message.clone(),
+            is_write: is_write(name.method, request),
+            ..Self::without_caller(name)
+        }
     }
 
-    #[test]
-    fn passwords_are_in_no_request_that_is_written() {
-        let secret: Vec<_> = METHODS
-            .iter()
-            .filter(|method| {
-                method.request.fields.iter().any(|field| field.name.contains("assword"))
-            })
-            .map(|method| method.path)
-            .collect();
-        assert!(secret.len() >= 3, "{secret:?}");
-        for path in secret {
-            assert!(Method::find(path).is_some_and(has_secret), "{path}");
+    pub(super) fn without_caller(name: Name) -> Self {
+        Self {
+            at: SystemTime::now(),
+            began: Instant::now(),
+            name,
+            user: Arc::default(),
+            certificate: None,
+            address: None,
+            accesses: Vec::new(),
+            about_user: String::new(),
+            about_role: String::new(),
+            about_member: 0,
+            about_lease: 0,
+            message: Bytes::new(),
+            is_write: false,
+            is_approved: false,
+            id: 0,
         }
+    }
+}
+
+/// Whether a request may change stored data or the cluster. A new method counts as one that does.
+fn is_write(method: Method, request: &dyn Request) -> bool {
+    match method {
+        Method::Txn => request.way() == Way::Propose,
+        Method::Range
+        | Method::RangeStream
+        | Method::Watch
+        | Method::LeaseKeepAlive
+        | Method::LeaseTimeToLive
+        | Method::LeaseLeases
+        | Method::MemberList
+        | Method::Status
+        | Method::Hash
+        | Method::HashKv
+        | Method::Snapshot
+        | Method::AuthStatus
+        | Method::Authenticate
+        | Method::UserGet
+        | Method::UserList
+        | Method::RoleGet
+        | Method::RoleList
+        | Method::Leader
+        | Method::Observe
+        | Method::HealthCheck
+        | Method::HealthList
+        | Method::HealthWatch => false,
+        _ => true,
+    }
+}
+
+/// How an operation ended. The default is success.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Outcome<'a> {
+    /// The number of its gRPC code.
+    pub(crate) code: usize,
+    pub(crate) reason: &'a str,
+    /// Of the response header.
+    pub(crate) revision: i64,
+    /// Whether the comparisons of a transaction held.
+    pub(crate) succeeded: Option<bool>,
+    /// The status of a response that is not gRPC's.
+    pub(crate) http_status: Option<u16>,
+}
+
+impl<'a> Outcome<'a> {
+    pub(crate) fn failed(status: &'a Status) -> Self {
+        Self { code: status.number(), reason: &status.message, ..Self::default() }
+    }
+
+    pub(crate) fn of<T>(result: &'a Result<T, Status>) -> Self {
+        result.as_ref().map_or_else(Self::failed, |_| Self::default())
+    }
+
+    /// Of a response of plain HTTP. `refusal` is the reason if the pipeline has refused it.
+    pub(crate) fn of_http(status: http::StatusCode, refusal: Option<&'a Status>) -> Self {
+        use node::requests::Code;
+        let code = match status.as_u16() {
+            ..400 => 0,
+            404 | 410 => Code::NotFound as usize,
+            403 | 409 | 412 => Code::FailedPrecondition as usize,
+            400..500 => Code::InvalidArgument as usize,
+            _ => Code::Unavailable as usize,
+        };
+        let outcome = refusal.map_or(Self { code, ..Self::default() }, Self::failed);
+        Self { http_status: Some(status.as_u16()), ..outcome }
     }
 }

@@ -63,10 +63,9 @@ impl Caller {
         Self { origin, token, is_by_other_gateway, admitted_user: None }
     }
 
-    /// This caller as a user whose credentials are not checked again. The name is empty while
-    /// authentication is disabled, and then the credentials are still unchecked.
-    pub(crate) fn admitted_as(&self, user: Arc<str>) -> Self {
-        Self { admitted_user: Some(user).filter(|user| !user.is_empty()), ..self.clone() }
+    /// The same caller, whose credentials have been checked and belong to `user`.
+    pub(crate) fn admitted_as(&self, user: &Arc<str>) -> Self {
+        Self { admitted_user: (!user.is_empty()).then(|| Arc::clone(user)), ..self.clone() }
     }
 
     pub(super) fn admitted_user(&self) -> Option<&Arc<str>> {

@@ -81,13 +81,23 @@ impl Authenticator {
         Err(Rejected::Other(Code::FailedPrecondition, ROOT_LOCKED_OUT.to_owned()))
     }
 
-    /// Gives a user who knows the password a token.
+    /// Checks the password of a login against the newest users.
+    pub(crate) async fn check_login(
+        &self,
+        core: &Core,
+        request: &AuthenticateRequest,
+    ) -> Result<(), Rejected> {
+        core.read_index().await?;
+        self.check_password(core, &request.name, request.password.clone()).await.map(drop)
+    }
+
+    /// Issues a token after [`Self::check_login`]. The password is compared again in case it has
+    /// changed since, which is cheap if it has not.
     pub(crate) async fn log_in(
         &self,
         core: &Core,
         request: AuthenticateRequest,
     ) -> Result<AuthenticateResponse, Rejected> {
-        core.read_index().await?;
         let AuthenticateRequest { name, password } = request;
         for _ in 0..TRIES_MAX {
             let checked = self.check_password(core, &name, password.clone()).await?;

@@ -1,40 +1,20 @@
 //! Membership changes: checked here, proposed to the log; promotions at the leader.
-//!
-//! *Invariants.* Every change needs an [`Admin`], whichever entry point asks for it.
 
 use std::borrow::Cow;
 
 use base::MemberId;
 use node::requests::Rejected;
 use node::requests::membership::{self, Sight};
-use proto::etcdserverpb::MemberUpdateRequest;
 use proto::raftpb::ConfChange;
 use store::Member;
 use telemetry::log;
 use tokio::time::Instant;
 
 use super::{RETRY_INTERVAL, client, leader_urls, wait_applied};
-use crate::api::Api;
-use crate::auth::Caller;
 use crate::core::Core;
+use crate::pipeline::Permit;
 
 type Changed = Result<Vec<Member>, Rejected>;
-
-/// A caller that may change the members.
-pub(crate) struct Admin<'a> {
-    core: &'a Core,
-    /// What shows that to the leader.
-    token: Option<String>,
-}
-
-impl<'a> Admin<'a> {
-    /// Fails unless the caller has the role root, or authentication is disabled.
-    pub(crate) async fn authorize(api: &'a Api, caller: &Caller) -> Result<Self, Rejected> {
-        // All changes need the same permission.
-        api.authorize(caller, &MemberUpdateRequest::default()).await?;
-        Ok(Self { core: api, token: caller.token().map(str::to_owned) })
-    }
-}
 
 /// Runs one of the strict checks, if they are enabled.
 fn check(
@@ -92,11 +72,11 @@ async fn propose(core: &Core, change: ConfChange) -> Changed {
 
 /// Adds a member; returns it and all members.
 pub(crate) async fn add(
-    Admin { core, .. }: &Admin<'_>,
+    permit: &Permit,
     urls: &[String],
     is_learner: bool,
 ) -> Result<(Member, Vec<Member>), Rejected> {
-    let peer_urls = membership::addresses(urls)?;
+    let (core, peer_urls) = (&permit.core, membership::addresses(urls)?);
     // The time keeps an id from coming back with the addresses of a member that was removed.
     let seconds = (core.clock.unix_ms() / 1_000).to_string();
     let id = worker::bootstrap::member_id(&peer_urls, &seconds);
@@ -108,25 +88,26 @@ pub(crate) async fn add(
 }
 
 /// Removes a member.
-pub(crate) async fn remove(Admin { core, .. }: &Admin<'_>, id: MemberId) -> Changed {
+pub(crate) async fn remove(permit: &Permit, id: MemberId) -> Changed {
+    let core = &permit.core;
     log_refused(core, "remove", id, check(core, |sight| membership::may_remove(sight, id)))?;
     propose(core, membership::remove(id)).await
 }
 
 /// Changes the addresses of a member. They are stored as they were given, as in etcd.
-pub(crate) async fn update(admin: &Admin<'_>, id: MemberId, urls: Vec<String>) -> Changed {
-    propose(admin.core, membership::update(id, urls)).await
+pub(crate) async fn update(permit: &Permit, id: MemberId, urls: Vec<String>) -> Changed {
+    propose(&permit.core, membership::update(id, urls)).await
 }
 
 /// Promotes a learner; at the leader, which alone knows its progress.
-pub(crate) async fn promote(admin: &Admin<'_>, id: MemberId) -> Changed {
-    let core = admin.core;
+pub(crate) async fn promote(permit: &Permit, id: MemberId) -> Changed {
+    let core = &permit.core;
     let promote_here = async {
         check_promotion(core, id).await?;
         propose(core, membership::promote(id)).await
     };
     match promote_here.await {
-        Err(Rejected::NotLeader) => promote_there(admin, id).await,
+        Err(Rejected::NotLeader) => promote_there(permit, id).await,
         Err(error) => {
             core.metrics.promotion_failed(peer_error_text(&error).to_string());
             Err(error)
@@ -164,7 +145,8 @@ pub(crate) async fn check_promotion(core: &Core, id: MemberId) -> Result<(), Rej
     log_refused(core, "promote", id, check(core, membership::may_promote))
 }
 
-async fn promote_there(Admin { core, token }: &Admin<'_>, id: MemberId) -> Changed {
+async fn promote_there(permit: &Permit, id: MemberId) -> Changed {
+    let (core, token) = (&permit.core, permit.token());
     let client = client(core)?;
     let until = Instant::now() + core.options.request_timeout;
     loop {
@@ -178,7 +160,7 @@ async fn promote_there(Admin { core, token }: &Admin<'_>, id: MemberId) -> Chang
                     Err(_) => {}
                 }
             }
-            match client.promote(&url, id, token.as_deref(), until - Instant::now()).await {
+            match client.promote(&url, id, token, until - Instant::now()).await {
                 Ok(members) => return Ok(members.into_iter().map(from_peer).collect()),
                 Err(NotFound) => return Err(Rejected::MemberNotFound),
                 Err(NotLearner) => return Err(Rejected::MemberNotLearner),

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::response::Failure;
 use super::{BODY_TIME_MAX, JSON_BYTES_PER_BYTE};
-use crate::api::Api;
+use crate::pipeline::Pipeline;
 
 /// Where a body comes from.
 pub(super) enum Input {
@@ -36,15 +36,15 @@ impl Input {
     }
 
     /// The first JSON value of a body, after all of it was received; `None` when there is none.
-    pub(super) async fn value(&mut self, api: &Api) -> Result<Option<Bytes>, Failure> {
-        match timeout(BODY_TIME_MAX, self.first(api)).await {
+    pub(super) async fn value(&mut self, pipeline: &Pipeline) -> Result<Option<Bytes>, Failure> {
+        match timeout(BODY_TIME_MAX, self.first(pipeline)).await {
             Ok(value) => value,
             Err(_) => Err(Failure::REQUEST_TIMEOUT),
         }
     }
 
-    async fn first(&mut self, api: &Api) -> Result<Option<Bytes>, Failure> {
-        let bytes_max = bytes_max(api);
+    async fn first(&mut self, pipeline: &Pipeline) -> Result<Option<Bytes>, Failure> {
+        let bytes_max = bytes_max(pipeline);
         let (mut values, mut first, mut is_over) = (Values::new(), None, false);
         while let Some(bytes) = self.next().await.map_err(|Broken| Failure::GONE)? {
             if first.is_some() || is_over {
@@ -62,7 +62,7 @@ impl Input {
             }
         }
         if is_over {
-            return Err(too_long(api));
+            return Err(too_long(pipeline));
         }
         let value = match first {
             Some(value) => value.map(Some),
@@ -73,13 +73,13 @@ impl Input {
 }
 
 /// Bytes that one JSON value may have.
-pub(super) fn bytes_max(api: &Api) -> usize {
-    api.options.receive_bytes_max.saturating_mul(JSON_BYTES_PER_BYTE)
+pub(super) fn bytes_max(pipeline: &Pipeline) -> usize {
+    pipeline.options().receive_bytes_max.saturating_mul(JSON_BYTES_PER_BYTE)
 }
 
 /// The refusal of a value that is longer.
-pub(super) fn too_long(api: &Api) -> Failure {
-    let (json, max) = (bytes_max(api), api.options.receive_bytes_max);
+pub(super) fn too_long(pipeline: &Pipeline) -> Failure {
+    let (json, max) = (bytes_max(pipeline), pipeline.options().receive_bytes_max);
     Failure::exhausted(format!(
         "grpc: received message larger than max (more than {json} bytes of JSON vs. {max})"
     ))

@@ -32,14 +32,13 @@ mod socket;
 mod stream;
 mod unary;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use grpc::{Body, Source};
 use http::{HeaderMap, Method, Request, Response, Uri, header};
 
-use crate::api::Api;
 use crate::auth::Origin;
+use crate::pipeline::Pipeline;
 use input::Input;
 use response::Failure;
 
@@ -71,13 +70,13 @@ struct RequestHead {
 }
 
 /// The gateway's target of a request, if it has one.
-pub(crate) fn target(api: &Api, uri: &Uri) -> Option<Target> {
-    if api.options.enable_grpc_gateway { path::target(uri) } else { None }
+pub(crate) fn target(pipeline: &Pipeline, uri: &Uri) -> Option<Target> {
+    if pipeline.options().enable_grpc_gateway { path::target(uri) } else { None }
 }
 
 /// Serves a request whose [`target`] was found.
 pub(crate) async fn serve(
-    api: &Arc<Api>,
+    pipeline: &Pipeline,
     target: Target,
     origin: &Origin,
     request: Request<Source>,
@@ -99,13 +98,13 @@ pub(crate) async fn serve(
     if let Some(sockets) = request.extensions().get::<Sockets>().cloned()
         && socket::is_asked_for(request.headers())
     {
-        return socket::upgrade(api, head, request, &sockets);
+        return socket::upgrade(pipeline, head, request, &sockets);
     }
-    respond(api, head, Input::Connection(request.into_body())).await
+    respond(pipeline, head, Input::Connection(request.into_body())).await
 }
 
 /// Serves a request.
-async fn respond(api: &Arc<Api>, head: RequestHead, mut input: Input) -> Response<Body> {
+async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Input) -> Response<Body> {
     let mut method = head.method;
     if let Some(other) = overridden(&method, &head.headers) {
         // Reading the form has taken the body.
@@ -129,8 +128,8 @@ async fn respond(api: &Arc<Api>, head: RequestHead, mut input: Input) -> Respons
         }
     };
     match route.is_client_stream || route.is_server_stream {
-        false => unary::serve(api, route, call, head.origin, input).await,
-        true => stream::serve(api, route, call, head.origin, input).await,
+        false => unary::serve(pipeline, route, call, head.origin, input).await,
+        true => stream::serve(pipeline, route, call, head.origin, input).await,
     }
 }
 

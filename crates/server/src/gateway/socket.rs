@@ -38,8 +38,8 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::input::{self, Input};
 use super::{PIECES_AHEAD, RequestHead};
-use crate::api::Api;
 use crate::core::Phase;
+use crate::pipeline::Pipeline;
 
 /// What RFC 6455 has a server add to a client's key.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -88,7 +88,7 @@ fn has_word(headers: &HeaderMap, name: header::HeaderName, word: &str) -> bool {
 
 /// Upgrades a connection to a websocket, and serves it.
 pub(super) fn upgrade(
-    api: &Arc<Api>,
+    pipeline: &Pipeline,
     head: RequestHead,
     mut request: Request<Source>,
     sockets: &Sockets,
@@ -100,7 +100,7 @@ pub(super) fn upgrade(
     let is_bearer = protocol(&head.headers).is_some_and(|given| given.starts_with(BEARER));
     let head = RequestHead { method: Method::POST, headers: forwarded(&head.headers), ..head };
     let upgraded = hyper::upgrade::on(&mut request);
-    let task = net::contain::spawn(run(Arc::clone(api), head, upgraded));
+    let task = net::contain::spawn(run(pipeline.clone(), head, upgraded));
     *sockets.0.lock() = Some(task);
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -292,15 +292,15 @@ fn line(message: &[u8]) -> Bytes {
     Bytes::from([message, b"\n"].concat())
 }
 
-async fn run(api: Arc<Api>, head: RequestHead, upgraded: OnUpgrade) {
+async fn run(pipeline: Pipeline, head: RequestHead, upgraded: OnUpgrade) {
     let Ok(upgraded) = upgraded.await else { return };
-    let mut phase = api.phase.clone();
-    let frame_bytes = if api.memory.is_limited() { FRAME_BYTES_LIMITED } else { FRAME_BYTES };
-    let frames = Frames::new(input::bytes_max(&api), frame_bytes);
+    let mut phase = pipeline.phase();
+    let frame_bytes = if pipeline.is_memory_limited() { FRAME_BYTES_LIMITED } else { FRAME_BYTES };
+    let frames = Frames::new(input::bytes_max(&pipeline), frame_bytes);
     let (sender, messages) = mpsc::channel(1);
     let (parts, lines) = mpsc::channel(PIECES_AHEAD);
     let responding = async move {
-        let response = super::respond(&api, head, Input::Socket(messages)).await;
+        let response = super::respond(&pipeline, head, Input::Socket(messages)).await;
         let mut body = response.into_body();
         while let Some(Ok(frame)) = body.frame().await {
             if let Ok(data) = frame.into_data()

@@ -3,8 +3,6 @@
 //! *Invariants.* One task runs the call: when the client disconnects, in either direction, it ends,
 //! and the call with it. The status is that of the first line, so it waits for it.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use grpc::{Body, Item, Source};
 use http::{HeaderMap, Response, header};
@@ -17,8 +15,8 @@ use super::input::{self, Broken, Input};
 use super::response::{self, Failure, Messages, Part};
 use super::unary::{before, framed, grpc_request, request};
 use super::{PIECE_BYTES, PIECES_AHEAD, convert};
-use crate::api::Api;
 use crate::auth::Origin;
+use crate::pipeline::Pipeline;
 use crate::pool::Pool;
 
 /// Messages of the client that wait for the call.
@@ -72,7 +70,7 @@ impl ResponseSender {
 
 /// Serves a streaming call.
 pub(super) async fn serve(
-    api: &Arc<Api>,
+    pipeline: &Pipeline,
     method: &'static Method,
     call: Call,
     origin: Origin,
@@ -82,9 +80,9 @@ pub(super) async fn serve(
     let (request, feeding) = if method.is_client_stream {
         let (sender, messages) = mpsc::channel(MESSAGES_AHEAD);
         let request = grpc_request(method, metadata, Source::Stream(messages));
-        (request, Some(feed(input, method, input::bytes_max(api), sender)))
+        (request, Some(feed(input, method, input::bytes_max(pipeline), sender)))
     } else {
-        match request(api, method, metadata, input).await {
+        match request(pipeline, method, metadata, input).await {
             Ok(request) => (request, None),
             Err(failure) if takes_trailers => {
                 return response::failure_with_trailers(&failure, false);
@@ -95,13 +93,13 @@ pub(super) async fn serve(
     let (head, first_head) = oneshot::channel();
     let (pieces, body) = mpsc::channel(PIECES_AHEAD);
     let sender = ResponseSender {
-        pool: api.pool.clone(),
+        pool: pipeline.pool().clone(),
         head: Some(head),
         pieces,
         out: Vec::new(),
         is_line_open: false,
     };
-    let called = crate::services::serve(Arc::clone(api), origin, request);
+    let called = crate::services::serve(pipeline.clone(), origin, request);
     net::contain::spawn(async move {
         let gone = sender.pieces.clone();
         let feeding = async {

@@ -13,8 +13,8 @@ use super::headers::Call;
 use super::input::Input;
 use super::response::{self, Failure, Messages, Part};
 use super::{PIECE_BYTES, PIECES_AHEAD, convert};
-use crate::api::Api;
 use crate::auth::Origin;
+use crate::pipeline::Pipeline;
 use crate::pool::Pool;
 
 /// A longer response is sent in chunks, as by Go's server.
@@ -33,17 +33,17 @@ enum Outcome {
 
 /// Serves a call with one message each way.
 pub(super) async fn serve(
-    api: &Arc<Api>,
+    pipeline: &Pipeline,
     method: &'static Method,
     call: Call,
     origin: Origin,
     input: Input,
 ) -> Response<Body> {
     let (deadline, takes_trailers) = (call.deadline, call.takes_trailers);
-    let outcome = match request(api, method, call.metadata, input).await {
+    let outcome = match request(pipeline, method, call.metadata, input).await {
         Err(failure) => Outcome::Refused(failure),
         Ok(request) => {
-            let asked = ask(api, method, origin, request);
+            let asked = ask(pipeline, method, origin, request);
             before(deadline, asked).await.unwrap_or(Outcome::Failed(Failure::DEADLINE))
         }
     };
@@ -65,12 +65,12 @@ pub(super) async fn serve(
 
 /// Reads a body with one message, and makes the gRPC request of it.
 pub(super) async fn request(
-    api: &Api,
+    pipeline: &Pipeline,
     method: &'static Method,
     metadata: HeaderMap,
     mut input: Input,
 ) -> Result<grpc::Request, Failure> {
-    let message = match input.value(api).await? {
+    let message = match input.value(pipeline).await? {
         None => Vec::new(),
         Some(value) => json::decode(method.request, &value)
             .map_err(|error| Failure::invalid(error.to_string()))?,
@@ -120,12 +120,12 @@ pub(super) async fn before<T>(
 }
 
 async fn ask(
-    api: &Arc<Api>,
+    pipeline: &Pipeline,
     method: &'static Method,
     origin: Origin,
     request: grpc::Request,
 ) -> Outcome {
-    let response = crate::services::serve(Arc::clone(api), origin, request).await;
+    let response = crate::services::serve(pipeline.clone(), origin, request).await;
     let mut messages = match Messages::of(response) {
         Ok(messages) => messages,
         Err(failure) => return Outcome::Failed(failure),
@@ -135,13 +135,13 @@ async fn ask(
     loop {
         match messages.next().await {
             Part::Piece(piece) => {
-                (writer, out) = match convert::push(&api.pool, writer, piece, out).await {
+                (writer, out) = match convert::push(pipeline.pool(), writer, piece, out).await {
                     Ok(converted) => converted,
                     Err(failure) => return Outcome::Failed(failure),
                 };
                 if out.len() > UNCHUNKED_BYTES_MAX {
                     return Outcome::Long(Box::new(Long {
-                        pool: api.pool.clone(),
+                        pool: pipeline.pool().clone(),
                         messages,
                         writer,
                         out,

@@ -3,25 +3,30 @@
 //! *Contract.* `server/lease/leasehttp/http.go`, `server/etcdserver/corrupt.go`,
 //! `server/etcdserver/api/etcdhttp/peer.go` of etcd v3.7: every code and text.
 
-use std::sync::Arc;
-
 use base::{LeaseId, MemberId, Revision};
 use bytes::Bytes;
+use grpc::method::Method as Rpc;
 use grpc::plain::response::{self, JSON};
-use grpc::{Body, Source};
+use grpc::{Body, Source, Status};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
+use node::requests::plan::{self, RateClass, Subject, Way};
 use node::requests::{Rejected, lease};
-use proto::etcdserverpb::{LeaseKeepAliveRequest, ResponseHeader};
+use proto::etcdserverpb::{
+    LeaseKeepAliveRequest, LeaseTimeToLiveRequest, MemberPromoteRequest, ResponseHeader,
+};
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
+use store::auth::need::Judge;
+use store::{ApplyError, Shared};
 use telemetry::log;
 
-use super::peer::{CLUSTER_ID, signed};
+use super::peer::{CLUSTER_ID, refused_promotion, signed};
 use crate::api::Api;
+use crate::audit::{self, Name, Outcome};
 use crate::auth::{Caller, Origin};
 use crate::cluster::leases::{self, Renewed};
-use crate::cluster::members::{self, Admin};
-use crate::cluster::wait_applied;
+use crate::cluster::{members, wait_applied};
+use crate::pipeline::{Operation, Permit, Pipeline};
 
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 
@@ -29,43 +34,107 @@ const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
 const PROMOTE: &str = "/members/promote/";
-/// Quorate only: whether the leader would promote a learner. It changes nothing.
-const PROMOTABLE: &str = "/members/promotable/";
 
 type PlainResponse = Response<Body>;
 
-/// Serves one request of another member that [`super::peer`] does not.
+/// A request that another member has authorized already, about this lease if it is not 0.
+struct OfMember(i64);
+
+impl plan::Request for OfMember {
+    fn way(&self) -> Way {
+        Way::Here
+    }
+
+    fn needs(&self, _: &mut Judge<'_>) -> Result<(), ApplyError> {
+        Ok(())
+    }
+
+    fn ignores_credentials(&self) -> bool {
+        true
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject::lease(self.0)
+    }
+
+    fn rate_class(&self, _: &Shared) -> RateClass {
+        RateClass::Exempt
+    }
+}
+
+/// The caller of a request on the peer port.
+struct Call<'a> {
+    pipeline: &'a Pipeline,
+    caller: Caller,
+}
+
+impl Call<'_> {
+    fn operation(self, method: Rpc) -> Operation {
+        let name = Name { source: audit::Source::Peer, method };
+        Operation::new(self.pipeline.clone(), self.caller, name)
+    }
+
+    /// Admits a request of another member, and responds to it.
+    async fn run<F: Future<Output = PlainResponse>>(
+        self,
+        method: Rpc,
+        lease: i64,
+        respond: impl FnOnce(Permit) -> F,
+    ) -> PlainResponse {
+        let mut operation = self.operation(method);
+        let admitted = operation.admit(&OfMember(lease), &Bytes::new()).await.cloned();
+        let (response, refusal) = match admitted.map_err(Status::from) {
+            Ok(permit) => (respond(permit).await, None),
+            Err(status) => {
+                (response::error(StatusCode::SERVICE_UNAVAILABLE, &status.message), Some(status))
+            }
+        };
+        operation.end(&Outcome::of_http(response.status(), refusal.as_ref()));
+        response
+    }
+}
+
+/// Serves one request of another member that is no probe.
 pub(super) async fn serve(
-    api: &Arc<Api>,
+    pipeline: &Pipeline,
     origin: Origin,
     request: Request<Source>,
 ) -> PlainResponse {
     let (head, body) = request.into_parts();
+    let call = Call { pipeline, caller: Caller::new(origin, &head.headers) };
     match head.uri.path() {
         "/leases" | "/leases/internal" if head.method != Method::POST => {
             response::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed")
         }
-        path @ ("/leases" | "/leases/internal") => match read(body).await {
+        "/leases" => match read(body).await.map(proto::decode::<LeaseKeepAliveRequest>) {
             Err(refusal) => refusal,
-            Ok(body) if path == "/leases" => renew(api, body).await,
-            Ok(body) => time_to_live(api, body).await,
+            Ok(Err(_)) => unreadable(),
+            Ok(Ok(LeaseKeepAliveRequest { id })) => {
+                call.run(Rpc::LeaseKeepAlive, id, |permit| renew(permit, LeaseId(id))).await
+            }
+        },
+        "/leases/internal" => match read(body).await.map(proto::decode::<LeaseInternalRequest>) {
+            Err(refusal) => refusal,
+            Ok(Err(_)) => unreadable(),
+            Ok(Ok(body)) => {
+                let asked = body.lease_time_to_live_request.unwrap_or_default();
+                call.run(Rpc::LeaseTimeToLive, asked.id, |permit| time_to_live(permit, asked)).await
+            }
         },
         "/members/hashkv" if head.method != Method::GET => response::method_not_allowed("GET"),
         "/members/hashkv" => match head.headers.get(CLUSTER_ID) {
-            Some(id) if *id != *api.member.cluster_id().to_string() && !id.is_empty() => {
+            Some(id) if *id != *pipeline.cluster_id().to_string() && !id.is_empty() => {
                 response::error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch")
             }
-            _ => match read(body).await {
+            _ => match read(body).await.map(|body| read_revision(&body)) {
                 Err(_) => response::error(StatusCode::BAD_REQUEST, "error reading body"),
-                Ok(body) => hash_kv(api, &body).await,
+                Ok(None) => unreadable(),
+                Ok(Some(at)) => call.run(Rpc::HashKv, 0, |permit| hash_kv(permit, at)).await,
             },
         },
-        path if path.starts_with(PROMOTABLE) && head.method == Method::GET => {
-            check_promotion(api, path).await
-        }
         path if !path.starts_with(PROMOTE) => response::not_found(),
         _ if head.method != Method::POST => response::method_not_allowed("POST"),
-        path => signed(api, promote(api, &Caller::new(origin, &head.headers), path).await),
+        path => signed(pipeline.cluster_id(), promote(call, path).await),
     }
 }
 
@@ -99,16 +168,12 @@ fn no_lease() -> PlainResponse {
     response::error(StatusCode::NOT_FOUND, "lease not found")
 }
 
-async fn renew(api: &Api, body: Bytes) -> PlainResponse {
-    let Ok(body) = proto::decode::<LeaseKeepAliveRequest>(body) else {
-        return unreadable();
-    };
-    let id = LeaseId(body.id);
-    leases::extend_while_waiting(api, id);
-    if let Err(late) = catch_up(api).await {
+async fn renew(api: Permit, id: LeaseId) -> PlainResponse {
+    leases::extend_while_waiting(&api, id);
+    if let Err(late) = catch_up(&api).await {
         return late;
     }
-    match leases::renew_here(api, id).await {
+    match leases::renew_here(&api, id).await {
         Ok(Renewed::Seconds(0)) => no_lease(),
         Ok(Renewed::Seconds(seconds)) => protobuf(&lease::renewed(id, seconds)),
         Ok(Renewed::NotPrimary) => {
@@ -118,13 +183,11 @@ async fn renew(api: &Api, body: Bytes) -> PlainResponse {
     }
 }
 
-async fn time_to_live(api: &Api, body: Bytes) -> PlainResponse {
-    let Ok(body) = proto::decode::<LeaseInternalRequest>(body) else { return unreadable() };
-    let body = body.lease_time_to_live_request.unwrap_or_default();
-    if let Err(late) = catch_up(api).await {
+async fn time_to_live(api: Permit, body: LeaseTimeToLiveRequest) -> PlainResponse {
+    if let Err(late) = catch_up(&api).await {
         return late;
     }
-    match leases::time_to_live_here(api, &body).await {
+    match leases::time_to_live_here(&api, &body).await {
         Ok(remaining) if remaining.ttl == lease::NO_LEASE_TTL && remaining.granted_ttl == 0 => {
             no_lease()
         }
@@ -154,8 +217,7 @@ pub(super) fn read_revision(body: &[u8]) -> Option<Revision> {
     }
 }
 
-async fn hash_kv(api: &Arc<Api>, body: &[u8]) -> PlainResponse {
-    let Some(at) = read_revision(body) else { return unreadable() };
+async fn hash_kv(api: Permit, at: Revision) -> PlainResponse {
     let (hash, revision) = match crate::corruption::hash(&api.core, at).await {
         Ok(hashed) => hashed,
         Err(refused) => {
@@ -180,20 +242,10 @@ async fn hash_kv(api: &Arc<Api>, body: &[u8]) -> PlainResponse {
         }
     }
     json.push('}');
-    signed(api, response::with_type(JSON, json))
+    signed(api.member.cluster_id(), response::with_type(JSON, json))
 }
 
-async fn check_promotion(api: &Api, path: &str) -> PlainResponse {
-    let Some(Ok(id)) = path.strip_prefix(PROMOTABLE).map(str::parse) else {
-        return response::not_found();
-    };
-    match members::check_promotion(api, MemberId(id)).await {
-        Ok(()) => Response::new(Body::Empty),
-        Err(error) => refused_promotion(&error),
-    }
-}
-
-async fn promote(api: &Api, caller: &Caller, path: &str) -> PlainResponse {
+async fn promote(call: Call<'_>, path: &str) -> PlainResponse {
     let id = path.strip_prefix(PROMOTE).unwrap_or_default();
     // Go reads digits alone.
     let number = id.parse::<u64>().ok().filter(|_| !id.starts_with('+'));
@@ -201,8 +253,14 @@ async fn promote(api: &Api, caller: &Caller, path: &str) -> PlainResponse {
         let text = format!("member {id} not found in cluster");
         return response::error(StatusCode::NOT_FOUND, &text);
     };
-    let promoted = async { members::promote(&Admin::authorize(api, caller).await?, id).await };
-    let members = match promoted.await {
+    let (mut operation, request) =
+        (call.operation(Rpc::MemberPromote), MemberPromoteRequest { id: id.get() });
+    let promoted = match operation.admit(&request, &Bytes::new()).await {
+        Ok(permit) => members::promote(permit, id).await,
+        Err(reason) => Err(reason),
+    };
+    operation.end_with(&promoted);
+    let members = match promoted {
         Ok(members) => members,
         Err(error) => {
             log::warn("failed to promote a member")
@@ -214,23 +272,6 @@ async fn promote(api: &Api, caller: &Caller, path: &str) -> PlainResponse {
     };
     let members: Vec<_> = members.iter().map(store::Member::to_json).collect();
     response::with_type(JSON, format!("[{}]\n", members.join(",")))
-}
-
-/// The other member distinguishes these refusals by their texts.
-fn refused_promotion(error: &Rejected) -> PlainResponse {
-    let text = members::peer_error_text(error);
-    match error {
-        Rejected::MemberNotFound => response::error(StatusCode::NOT_FOUND, &text),
-        Rejected::MemberNotLearner | Rejected::LearnerNotReady => {
-            response::error(StatusCode::PRECONDITION_FAILED, &text)
-        }
-        _ => {
-            let text = r#"{"message":"Internal Server Error"}"#.to_owned();
-            let mut response = response::with_type(JSON, text);
-            *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
-            response
-        }
-    }
 }
 
 #[cfg(test)]

@@ -33,6 +33,8 @@ enum Check {
     Disk,
     /// Queued reads make progress.
     Progress,
+    /// A strict audit log takes lines.
+    AuditLog,
 }
 
 impl Check {
@@ -44,12 +46,13 @@ impl Check {
             Self::NonLearner => "non_learner",
             Self::Disk => "disk",
             Self::Progress => "progress",
+            Self::AuditLog => "audit_log",
         }
     }
 
     /// Whether the check is listed: one that etcd does not have is not while it succeeds.
     const fn is_listed(self, is_ok: bool) -> bool {
-        !(is_ok && matches!(self, Self::Disk | Self::Progress))
+        !(is_ok && matches!(self, Self::Disk | Self::Progress | Self::AuditLog))
     }
 
     async fn run(self, api: &Arc<Api>) -> Result<(), String> {
@@ -65,6 +68,9 @@ impl Check {
             Self::Disk => disk(api)
                 .map_err(|took| format!("a write has been under way for {} s", took.as_secs())),
             Self::Progress => progress(api),
+            Self::AuditLog => {
+                api.auditor.as_ref().map_or(Ok(()), |it| it.check_ready().map_err(str::to_owned))
+            }
             Self::DataCorruption | Self::NonLearner => Ok(()),
         }
     }
@@ -129,6 +135,7 @@ const PROBES: [(&str, &str, &[Check]); 2] = [
             Check::NonLearner,
             Check::Disk,
             Check::Progress,
+            Check::AuditLog,
         ],
     ),
 ];
@@ -227,7 +234,7 @@ mod tests {
     #[test]
     fn probes_have_their_checks_by_name() {
         assert_eq!(find("/livez").map(|(_, checks)| checks.len()), Some(2));
-        assert_eq!(find("/readyz").map(|(_, checks)| checks.len()), Some(6));
+        assert_eq!(find("/readyz").map(|(_, checks)| checks.len()), Some(7));
         assert_eq!(find("/readyz/non_learner"), Some(("readyz", &[Check::NonLearner][..])));
         for path in ["/livez/linearizable_read", "/readyz/", "/livez/", "/readyzz", "/readyz/x"] {
             assert!(!is_check(path), "{path}");

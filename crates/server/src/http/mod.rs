@@ -9,28 +9,28 @@ mod forwarded;
 mod fuzz;
 pub(crate) mod health;
 mod peer;
+mod probes;
 mod vars;
 
-use std::sync::Arc;
-
-use base::etcd::VERSION;
-use grpc::plain::response::JSON;
-use grpc::plain::{Query, response};
 use grpc::{Body, Source};
-use http::{HeaderValue, Method, Response, StatusCode, Version, header};
+use http::{HeaderValue, Method, Response, StatusCode, Version};
 use hyper::Request;
 use process::Access;
-use telemetry::{metrics, profiles};
 
-use crate::api::Api;
 use crate::auth::Origin;
+use crate::pipeline::Pipeline;
 use crate::{gateway, v2};
 
-pub(crate) use peer::serve as serve_peer;
+pub(crate) use probes::Probes;
 
 const JSON_UTF8: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
-const METRICS: HeaderValue =
-    HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
+
+/// What serves plain HTTP on the ports of clients.
+pub(crate) struct Site {
+    pub(crate) pipeline: Pipeline,
+    pub(crate) probes: Probes,
+    pub(crate) access: Access,
+}
 
 /// What a port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,14 +43,13 @@ pub(crate) enum Offer {
 
 /// Serves one HTTP request of a client.
 pub(crate) async fn serve(
-    api: Arc<Api>,
-    access: Arc<Access>,
+    Site { pipeline, probes, access }: &Site,
     offer: Offer,
     origin: Origin,
     mut request: Request<Source>,
 ) -> Response<Body> {
     if offer == Offer::Metrics {
-        return route(&api, offer, &mut request).await;
+        return probes.serve(offer, &mut request).await;
     }
     // With TLS the certificate has proved the host name.
     if request.extensions().get::<net::RemoteIdentity>().is_none()
@@ -60,73 +59,42 @@ pub(crate) async fn serve(
     }
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Empty)
-    } else if let Some(target) = gateway::target(&api, request.uri()) {
+    } else if let Some(target) = gateway::target(pipeline, request.uri()) {
         let headers = request.headers().clone();
         // Boxed, because the future of every request is as large as that of the largest kind.
-        let mut response = Box::pin(gateway::serve(&api, target, &origin, request)).await;
+        let mut response = Box::pin(gateway::serve(pipeline, target, &origin, request)).await;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             access.allow(&headers, response.headers_mut());
         }
         return response;
-    } else if api.options.enable_v2 && v2::serves(request.uri().path()) {
+    } else if pipeline.options().enable_v2 && v2::serves(request.uri().path()) {
         let headers = request.headers().clone();
-        let mut response = Box::pin(v2::serve(&api, origin, request)).await;
+        let mut response = Box::pin(v2::serve(pipeline, origin, request)).await;
         access.allow(&headers, response.headers_mut());
         return response;
+    } else if v2::is_own_path(request.uri().path()) {
+        if request.version() == Version::HTTP_2 {
+            request.body_mut().drain().await;
+        }
+        v2::not_enabled()
     } else {
-        route(&api, offer, &mut request).await
+        probes.serve(offer, &mut request).await
     };
     access.allow(request.headers(), response.headers_mut());
     response
 }
 
-async fn route(api: &Arc<Api>, offer: Offer, request: &mut Request<Source>) -> Response<Body> {
-    if request.version() == Version::HTTP_2 {
-        // No body has a meaning here, but a malformed one is refused for that.
-        request.body_mut().drain().await;
+/// Serves one request on the peer port that is not raft's.
+pub(crate) async fn serve_peer(
+    pipeline: &Pipeline,
+    probes: &Probes,
+    origin: Origin,
+    request: Request<Source>,
+) -> Response<Body> {
+    match probes.serve_peer(request.method(), request.uri().path()).await {
+        Some(response) => response,
+        None => forwarded::serve(pipeline, origin, request).await,
     }
-    let path = request.uri().path();
-    let get_only = request.method() != Method::GET;
-    let query = Query::of(request.uri().query());
-    match path {
-        "/metrics" => show_metrics(api).await,
-        "/health" if get_only => response::method_not_allowed("GET"),
-        "/health" => health::health(api, &query).await,
-        _ if health::is_check(path) && get_only => response::method_not_allowed("GET"),
-        _ if health::is_check(path) => health::check(api, path, &query).await,
-        "/version" | "/debug/vars" if offer == Offer::Metrics => response::not_found(),
-        "/version" | "/debug/vars" if get_only => response::method_not_allowed("GET"),
-        "/version" => version(api),
-        "/debug/vars" => vars::variables(api).await,
-        _ if api.options.profiles && offer == Offer::Client && profiles::is_profile(path) => {
-            profiles::serve(request).await
-        }
-        _ => response::not_found(),
-    }
-}
-
-/// `/metrics`.
-async fn show_metrics(api: &Arc<Api>) -> Response<Body> {
-    let Some(text) = metrics::scrape(&api.scraped).await else {
-        return response::error(StatusCode::SERVICE_UNAVAILABLE, "the server stops");
-    };
-    let mut response = Response::new(Body::Text(text));
-    response.headers_mut().insert(header::CONTENT_TYPE, METRICS);
-    response
-}
-
-/// `/version` on the client port.
-fn version(api: &Api) -> Response<Body> {
-    response::with_type(JSON, version_text(api))
-}
-
-/// The versions of server, cluster and data directory.
-fn version_text(api: &Api) -> String {
-    let cluster = api.store.cluster_version().unwrap_or_else(|| "not_decided".to_owned());
-    let storage = api.store.storage_version().unwrap_or_else(|| "unknown".to_owned());
-    format!(
-        "{{\"etcdserver\":\"{VERSION}\",\"etcdcluster\":\"{cluster}\",\"storage\":\"{storage}\"}}"
-    )
 }
 
 /// Whether a path is a probe that is served; for tests of manifests.

@@ -1,49 +1,63 @@
-//! Requests between members beside raft.
+//! What members ask each other about their state. None of it changes anything.
 //!
 //! *Contract.* `server/etcdserver/api/etcdhttp/peer.go` and `version.go`, and
 //! `DowngradeEnabledHandler` of `server/etcdserver/server.go` of etcd v3.7.
 
-use std::sync::Arc;
-
+use base::etcd::VERSION;
+use base::{ClusterId, MemberId};
+use grpc::Body;
 use grpc::plain::response::{self, JSON};
-use grpc::{Body, Source};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
-use hyper::Request;
+use node::requests::Rejected;
 use peer::Transport;
 use peer::client::{KNOWS_V2, MARKED, show_round_trips};
 
-use super::version_text;
 use crate::api::Api;
-use crate::auth::Origin;
+use crate::cluster::members;
 
 pub(super) const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 const PLAIN: HeaderValue = HeaderValue::from_static("text/plain");
 
-/// Serves one request on the peer port that is not raft's.
-pub(crate) async fn serve(
-    api: &Arc<Api>,
-    origin: Origin,
-    request: Request<Source>,
-) -> Response<Body> {
-    let get_only = request.method() != Method::GET;
-    match request.uri().path() {
-        "/members" | "/version" | "/downgrade/enabled" if get_only => {
+/// Quorate only: whether the leader would promote a learner.
+const PROMOTABLE: &str = "/members/promotable/";
+
+/// Serves a request; `None` for another path.
+pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Response<Body>> {
+    let cluster = api.member.cluster_id();
+    Some(match path {
+        "/members" | "/version" | "/downgrade/enabled" if method != Method::GET => {
             response::method_not_allowed("GET")
         }
-        "/members" => signed(api, members(api)),
+        "/members" => signed(cluster, members(api)),
         "/version" => version(api),
-        "/downgrade/enabled" => signed(api, downgrade_enabled(api).await),
-        _ => super::forwarded::serve(api, origin, request).await,
-    }
+        "/downgrade/enabled" => signed(cluster, downgrade_enabled(api).await),
+        _ if method == Method::GET => {
+            let id = MemberId(path.strip_prefix(PROMOTABLE)?.parse().ok()?);
+            match members::check_promotion(api, id).await {
+                Ok(()) => Response::new(Body::Empty),
+                Err(error) => refused_promotion(&error),
+            }
+        }
+        _ => return None,
+    })
 }
 
 /// Adds the cluster's id.
-pub(super) fn signed(api: &Api, mut response: Response<Body>) -> Response<Body> {
+pub(super) fn signed(cluster: ClusterId, mut response: Response<Body>) -> Response<Body> {
     // An id is printable.
-    if let Ok(id) = HeaderValue::from_str(&api.member.cluster_id().to_string()) {
+    if let Ok(id) = HeaderValue::from_str(&cluster.to_string()) {
         response.headers_mut().insert(CLUSTER_ID, id);
     }
     response
+}
+
+/// The versions of server, cluster and data directory.
+pub(super) fn version_text(api: &Api) -> String {
+    let cluster = api.store.cluster_version().unwrap_or_else(|| "not_decided".to_owned());
+    let storage = api.store.storage_version().unwrap_or_else(|| "unknown".to_owned());
+    format!(
+        "{{\"etcdserver\":\"{VERSION}\",\"etcdcluster\":\"{cluster}\",\"storage\":\"{storage}\"}}"
+    )
 }
 
 fn members(api: &Api) -> Response<Body> {
@@ -69,6 +83,23 @@ async fn downgrade_enabled(api: &Api) -> Response<Body> {
         Err(error) => {
             let text = format!("failed linearized read: {error}");
             response::error(StatusCode::INTERNAL_SERVER_ERROR, &text)
+        }
+    }
+}
+
+/// The other member distinguishes these refusals by their texts.
+pub(super) fn refused_promotion(error: &Rejected) -> Response<Body> {
+    let text = members::peer_error_text(error);
+    match error {
+        Rejected::MemberNotFound => response::error(StatusCode::NOT_FOUND, &text),
+        Rejected::MemberNotLearner | Rejected::LearnerNotReady => {
+            response::error(StatusCode::PRECONDITION_FAILED, &text)
+        }
+        _ => {
+            let text = r#"{"message":"Internal Server Error"}"#.to_owned();
+            let mut response = response::with_type(JSON, text);
+            *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+            response
         }
     }
 }

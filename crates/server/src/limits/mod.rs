@@ -3,48 +3,61 @@
 //!
 //! ```text
 //!  --limits ─► rules, read again when the file changes
-//!  Call::open ─► account of the user ─► at once │ after a short wait │ too many requests
-//!  Api::plan ──► what is stored (counted by a watch) + the request ──► fits │ no space
+//!  pace ──────────► account of the user ─► at once │ after a wait │ too many requests
+//!  reserve_space ─► stored (counted by a watch) + writes in progress + this one ─► fits │ no space
 //! ```
 //!
 //! *Invariants.*
 //! 1. Without the flag nothing is limited and nothing counted, as in etcd.
-//! 2. Requests that keep leases, locks and leaders alive, and those for the member's status, are
-//!    served whatever the user's rate is (`plan::Urgency`).
+//! 2. Too many ordinary requests cost their user no lease, lock, watch or login (`RateClass`).
 //! 3. A full prefix accepts deletions, and new values that are not longer.
 //!
-//! *Absent.* Cluster-wide limits: each member counts its own requests.
+//! *Absent.* Cluster-wide rates: each member counts its own requests.
 
+mod counter;
 mod rate;
 mod rules;
 mod stored;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::LeaseId;
 use config::Config;
-use node::requests::Rejected;
-use node::requests::plan::{Request, Urgency};
+use node::requests::plan::{RateClass, Request};
+use node::requests::{Code, Rejected};
 use parking_lot::RwLock;
-use store::Shared;
 use telemetry::log;
 use telemetry::metrics::Counter;
 
-use crate::auth::{Authenticator, Caller, Throttle};
+use crate::auth::Throttle;
 use crate::core::Core;
 use crate::ticker::Ticker;
+use rate::{Account, Cost};
 use rules::Rules;
-use stored::Stored;
-
-pub(crate) use rate::Account;
+use stored::{Reservation, Stored};
+use usage::Refusal;
 
 /// How often the file is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Users with an account. Idle ones are removed beyond it.
 const ACCOUNTS_MAX: usize = 65_536;
+
+/// The account that a response is charged to.
+#[derive(Clone)]
+pub(crate) struct Meter {
+    account: Arc<Account>,
+    class: RateClass,
+}
+
+impl Meter {
+    /// Charges bytes that were sent.
+    pub(crate) fn charge(&self, bytes: usize) {
+        self.account.charge(self.class, bytes);
+    }
+}
 
 /// The rules of the file, and how much of them is used.
 pub(crate) struct Limits {
@@ -73,93 +86,86 @@ impl Limits {
         }))
     }
 
-    /// Admits a request of so many bytes, perhaps after a delay. The rest of the call's traffic is
-    /// charged to the returned account.
-    pub(crate) async fn enter(
+    /// Admits a permitted request of so many bytes, perhaps after a delay.
+    pub(crate) async fn pace(
         &self,
         core: &Core,
-        (auth, caller): (&Authenticator, &Caller),
+        user: &Arc<str>,
         request: &dyn Request,
         bytes: usize,
-    ) -> Result<Option<Arc<Account>>, Rejected> {
-        let urgency = request.urgency();
-        if urgency == Urgency::Always {
-            return Ok(None);
+    ) -> Result<Option<Meter>, Rejected> {
+        let class = request.rate_class(&core.store);
+        let account = if class == RateClass::Exempt { None } else { self.account(user) };
+        let Some(account) = account else { return Ok(None) };
+        if account.pace(class, Cost { requests: request.weight(), bytes }).await {
+            return Ok(Some(Meter { account, class }));
         }
-        let user = auth.known_user(core, caller);
-        let user =
-            if user.is_empty() { caller.certificate().cloned().unwrap_or(user) } else { user };
-        let Some(account) = self.account(&user, core) else { return Ok(None) };
-        let now = core.now().as_nanos();
-        if is_urgent(urgency, &core.store) {
-            account.charge(1, bytes, now);
-            return Ok(Some(account));
+        self.refused.increment();
+        if self.log_throttle.is_due(user) {
+            log::warn("too many requests").field("user-name", &**user).emit();
         }
-        let Some(wait) = account.reserve(bytes, now) else {
-            self.refused.increment();
-            if self.log_throttle.is_due(&user) {
-                log::warn("too many requests").field("user-name", &*user).emit();
-            }
-            account.refuse().await;
-            return Err(Rejected::TooManyRequests);
-        };
-        if wait > Duration::ZERO {
-            tokio::time::sleep(wait).await;
+        account.delay_refusal().await;
+        Err(Rejected::TooManyRequests)
+    }
+
+    /// Delays the refusal of a request that is invalid or not permitted, if there are too many.
+    pub(crate) async fn slow_refusal(&self, core: &Core, user: &Arc<str>, request: &dyn Request) {
+        if request.rate_class(&core.store) != RateClass::Exempt
+            && let Some(account) = self.account(user)
+        {
+            account.pace_refused().await;
         }
-        Ok(Some(account))
     }
 
     /// The account of a user whom the rules limit.
-    fn account(&self, user: &Arc<str>, core: &Core) -> Option<Arc<Account>> {
+    fn account(&self, user: &Arc<str>) -> Option<Arc<Account>> {
         if let Some(account) = self.accounts.read().get(user) {
             return Some(Arc::clone(account));
         }
-        let rates = self.rules.read().rates(user)?;
+        // The rules stay locked, so that no account is created with rates that were just replaced.
+        let rules = self.rules.read();
+        let rates = rules.rates(user)?;
         let mut accounts = self.accounts.write();
         if accounts.len() >= ACCOUNTS_MAX {
-            let now = core.now().as_nanos();
-            accounts.retain(|_, account| !account.is_idle(now));
+            accounts.retain(|_, account| !account.is_idle());
         }
         let account =
             accounts.entry(Arc::clone(user)).or_insert_with(|| Arc::new(Account::new(rates)));
         Some(Arc::clone(account))
     }
 
-    /// Whether what a request may store fits under its prefixes.
-    pub(crate) fn check(&self, store: &Shared, request: &dyn Request) -> Result<(), Rejected> {
-        let Some(prefix) = self.stored.full(store, request) else { return Ok(()) };
-        self.refused.increment();
-        if self.log_throttle.is_due(&prefix) {
-            log::warn("no space under a prefix").field("prefix", &prefix).emit();
-        }
-        Err(Rejected::NoSpace)
+    /// Calls `visit` with each limited user that has sent requests, and their number.
+    pub(crate) fn each_account(&self, mut visit: impl FnMut(&str, u64)) {
+        self.accounts.read().iter().for_each(|(user, account)| visit(user, account.requests.get()));
+    }
+
+    /// Reserves what a write may add under its prefixes.
+    pub(crate) async fn reserve_space(
+        &self,
+        core: &Core,
+        request: &dyn Request,
+    ) -> Result<Reservation, Rejected> {
+        self.stored.reserve(core, request).await.map_err(|refusal| {
+            let Refusal::Full { prefix, limit } = refusal else { return Rejected::Timeout };
+            self.refused.increment();
+            if self.log_throttle.is_due(&prefix) {
+                log::warn("no space under a prefix").field("prefix", &prefix).emit();
+            }
+            let text = format!("{}: prefix {prefix:?} is limited to {limit}", Rejected::NoSpace);
+            Rejected::Other(Code::ResourceExhausted, text)
+        })
     }
 
     fn adopt(&self, rules: Rules, core: &Arc<Core>) {
         self.stored.limit(&rules.prefixes, core);
         let rules = Arc::new(rules);
         *self.rules.write() = Arc::clone(&rules);
-        self.accounts.write().retain(|user, account| match rules.rates(user) {
-            Some(rates) => {
-                account.set(rates);
-                true
-            }
-            None => false,
+        self.accounts.write().retain(|user, account| {
+            // Also for a user who is no longer limited, whose requests may be waiting.
+            let rates = rules.rates(user);
+            account.set(rates.unwrap_or_default());
+            rates.is_some()
         });
-    }
-}
-
-/// Whether a request is about a lock or an election: its key ends with the id of a live lease.
-fn is_urgent(urgency: Urgency<'_>, store: &Shared) -> bool {
-    match urgency {
-        Urgency::None => false,
-        Urgency::Always | Urgency::Counted => true,
-        Urgency::Leased(key) => {
-            let name = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-            let lease = std::str::from_utf8(name).ok().filter(|_| name.len() < key.len());
-            let lease = lease.and_then(|name| i64::from_str_radix(name, 16).ok());
-            lease.is_some_and(|lease| store.lessor().exists(LeaseId(lease)))
-        }
     }
 }
 
@@ -176,13 +182,15 @@ async fn follow(core: Weak<Core>, limits: Weak<Limits>, path: String) {
     loop {
         ticker.tick().await;
         let asked = path.clone();
-        let read_file = move || (std::fs::read(&asked).ok(), Rules::read(&asked));
+        let known = before.clone();
+        let read_file = move || {
+            let seen = std::fs::read(&asked).ok();
+            (seen != known).then(|| (seen, Rules::read(&asked)))
+        };
         // Only a stop of the process takes the work away.
-        let Ok((seen, read)) = tokio::task::spawn_blocking(read_file).await else { return };
+        let Ok(changed) = tokio::task::spawn_blocking(read_file).await else { return };
         let (Some(core), Some(limits)) = (core.upgrade(), limits.upgrade()) else { return };
-        if seen == before {
-            continue;
-        }
+        let Some((seen, read)) = changed else { continue };
         before = seen;
         match read {
             Ok(rules) => {

@@ -1,116 +1,219 @@
 //! The request rate of one user.
 //!
-//! *Invariants.* Requests within the rate never wait; those beyond it wait up to [`WAIT_MAX`], and
-//! are refused if that is not enough.
+//! *Invariants.* Requests within the rate never wait. Each [`RateClass`] has the full rate, and its
+//! own answer to requests beyond it, which depends on what a refusal would cost the client.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use node::requests::plan::RateClass;
 use parking_lot::Mutex;
+use telemetry::metrics::Counter;
 use tokio::sync::Semaphore;
-
-const SECOND: u64 = 1_000_000_000;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Unused capacity accumulates for this long.
-const BURST: u64 = SECOND;
+const BURST: Duration = Duration::from_secs(1);
 
-/// The longest wait of a request.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The longest wait of an ordinary request, a login or a refusal.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The longest debt for what a user was sent.
-const DEBT_MAX: u64 = 60 * SECOND;
+/// The longest wait of a lock or a new watcher.
+const QUEUE_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// What a user may ask for; 0 is without limit.
+/// The longest debt for a large request or response.
+const DEBT_MAX: Duration = Duration::from_secs(60);
+
+/// Refusals of a user that are delayed at once: a client that is refused at once retries at once.
+const SLOW_REFUSALS_MAX: usize = 4_096;
+
+/// Logins beyond the rate that are delayed at once; further ones are refused.
+const SLOW_LOGINS_MAX: usize = 1_024;
+
+/// Multiples of it are spread evenly over all numbers (Knuth's multiplicative hash).
+const SPREAD: u32 = 2_654_435_769;
+
+/// What a user may ask for in a second; 0 is without limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Rates {
     pub(super) requests: f64,
     pub(super) bytes: f64,
 }
 
-/// The moments in nanoseconds up to which the user's capacity is used, by requests and by bytes.
-#[derive(Debug, Clone, Copy, Default)]
-struct UsedUntil {
-    requests: u64,
-    bytes: u64,
+/// What a request or a response is charged.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Cost {
+    pub(super) requests: usize,
+    pub(super) bytes: usize,
 }
 
-/// Requests of a user whose refusal is delayed: a client that is refused at once retries at once.
-const REFUSED_SLOWLY_MAX: usize = 4_096;
+/// The moments up to which the capacity of one class is used, by requests and by bytes.
+#[derive(Debug, Default)]
+struct Bucket(Mutex<[Option<Instant>; 2]>);
 
-/// Multiples of it are spread evenly over all numbers (Knuth's multiplicative hash).
-const SPREAD: u32 = 2_654_435_769;
+impl Bucket {
+    /// When the next request may run.
+    fn free_at(&self, now: Instant) -> Instant {
+        self.0.lock().iter().flatten().fold(now, |latest, used| latest.max(*used))
+    }
+
+    /// Charges the cost, and returns how long the request waits. Charges nothing and returns
+    /// `None` if that is longer than `wait_max`.
+    fn reserve(
+        &self,
+        cost: Cost,
+        rates: Rates,
+        wait_max: Duration,
+        now: Instant,
+    ) -> Option<Duration> {
+        let mut used = self.0.lock();
+        let wait = used.iter().flatten().map(|used| *used - now).max().unwrap_or_default();
+        if wait > wait_max {
+            return None;
+        }
+        let earliest = now.checked_sub(BURST).unwrap_or(now);
+        let costs = [(cost.requests, rates.requests), (cost.bytes, rates.bytes)];
+        for (used, (amount, rate)) in used.iter_mut().zip(costs) {
+            let seconds = if rate > 0.0 { amount as f64 / rate } else { 0.0 };
+            let time = Duration::from_secs_f64(seconds.min(DEBT_MAX.as_secs_f64()));
+            *used = Some((used.unwrap_or(earliest).max(earliest) + time).min(now + DEBT_MAX));
+        }
+        Some(wait)
+    }
+}
+
+/// A bucket whose requests wait in order, and are charged only when it is their turn, so that one
+/// whose client has given up delays no other.
+#[derive(Debug, Default)]
+struct Queue {
+    bucket: Bucket,
+    turn: tokio::sync::Mutex<()>,
+}
 
 /// The account of a user.
 #[derive(Debug)]
-pub(crate) struct Account {
-    state: Mutex<(Rates, UsedUntil)>,
-    refusals: Semaphore,
-    refused: AtomicU32,
-}
-
-/// The time that so much takes.
-fn time(much: usize, rate: f64) -> u64 {
-    // The conversion saturates, which is long enough.
-    if rate > 0.0 { (much as f64 / rate * SECOND as f64) as u64 } else { 0 }
-}
-
-/// When the next request may run.
-fn next_start(used: u64, now: u64) -> u64 {
-    used.max(now.saturating_sub(BURST))
+pub(super) struct Account {
+    rates: Mutex<Rates>,
+    ordinary: Bucket,
+    locks: Queue,
+    watches: Queue,
+    sessions: Bucket,
+    /// Requests that are invalid or not permitted.
+    refused: Bucket,
+    slow_logins: Semaphore,
+    slow_refusals: Semaphore,
+    refusal_count: AtomicU32,
+    /// The requests that were charged to it, served or not.
+    pub(super) requests: Counter,
 }
 
 impl Account {
     pub(super) fn new(rates: Rates) -> Self {
-        let refusals = Semaphore::new(REFUSED_SLOWLY_MAX);
-        let state = Mutex::new((rates, UsedUntil::default()));
-        Self { state, refusals, refused: AtomicU32::new(0) }
-    }
-
-    pub(super) fn set(&self, rates: Rates) {
-        self.state.lock().0 = rates;
-    }
-
-    pub(super) fn is_idle(&self, now: u64) -> bool {
-        let used = self.state.lock().1;
-        used.requests.max(used.bytes) < now
-    }
-
-    /// How long a request waits; nothing when it is refused.
-    pub(super) fn reserve(&self, bytes: usize, now: u64) -> Option<Duration> {
-        let (rates, used) = &mut *self.state.lock();
-        let (requests_start, bytes_start) =
-            (next_start(used.requests, now), next_start(used.bytes, now));
-        let wait = Duration::from_nanos(requests_start.max(bytes_start).saturating_sub(now));
-        if wait > WAIT_MAX {
-            return None;
+        Self {
+            rates: Mutex::new(rates),
+            ordinary: Bucket::default(),
+            locks: Queue::default(),
+            watches: Queue::default(),
+            sessions: Bucket::default(),
+            refused: Bucket::default(),
+            slow_logins: Semaphore::new(SLOW_LOGINS_MAX),
+            slow_refusals: Semaphore::new(SLOW_REFUSALS_MAX),
+            refusal_count: AtomicU32::new(0),
+            requests: Counter::default(),
         }
-        used.requests = requests_start.saturating_add(time(1, rates.requests));
-        used.bytes = bytes_start.saturating_add(time(bytes, rates.bytes));
-        Some(wait)
+    }
+
+    /// Changes the rates. Debts at the old rates are forgiven, so a raised limit holds at once.
+    pub(super) fn set(&self, rates: Rates) {
+        if std::mem::replace(&mut *self.rates.lock(), rates) != rates {
+            self.buckets().iter().for_each(|bucket| *bucket.0.lock() = [None; 2]);
+        }
+    }
+
+    fn buckets(&self) -> [&Bucket; 5] {
+        [&self.ordinary, &self.locks.bucket, &self.watches.bucket, &self.sessions, &self.refused]
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        let now = Instant::now();
+        self.buckets().iter().all(|bucket| bucket.free_at(now) == now)
+    }
+
+    /// Waits until a request may run. Returns false if it is to be refused.
+    pub(super) async fn pace(&self, class: RateClass, cost: Cost) -> bool {
+        self.requests.add(cost.requests as u64);
+        match class {
+            RateClass::Exempt => true,
+            RateClass::Ordinary => self.wait_briefly(&self.ordinary, cost).await,
+            RateClass::Lock => self.wait_in(&self.locks, cost).await,
+            RateClass::Watch => self.wait_in(&self.watches, cost).await,
+            // A client that must log in to renew a lease can neither wait long nor be refused.
+            RateClass::Session => {
+                if self.wait_briefly(&self.sessions, cost).await {
+                    return true;
+                }
+                let Ok(_permit) = self.slow_logins.try_acquire() else { return false };
+                sleep(WAIT_MAX).await;
+                true
+            }
+        }
+    }
+
+    /// Charges a request that is invalid or not permitted, and delays it beyond the rate.
+    pub(super) async fn pace_refused(&self) {
+        self.requests.increment();
+        if !self.wait_briefly(&self.refused, Cost { requests: 1, bytes: 0 }).await {
+            self.delay_refusal().await;
+        }
+    }
+
+    /// Charges bytes that were sent.
+    pub(super) fn charge(&self, class: RateClass, bytes: usize) {
+        let bucket = match class {
+            RateClass::Exempt => return,
+            RateClass::Ordinary => &self.ordinary,
+            RateClass::Lock => &self.locks.bucket,
+            RateClass::Watch => &self.watches.bucket,
+            RateClass::Session => &self.sessions,
+        };
+        let rates = *self.rates.lock();
+        bucket.reserve(Cost { requests: 0, bytes }, rates, Duration::MAX, Instant::now());
+    }
+
+    async fn wait_briefly(&self, bucket: &Bucket, cost: Cost) -> bool {
+        let rates = *self.rates.lock();
+        let Some(wait) = bucket.reserve(cost, rates, WAIT_MAX, Instant::now()) else {
+            return false;
+        };
+        if !wait.is_zero() {
+            sleep(wait).await;
+        }
+        true
+    }
+
+    async fn wait_in(&self, queue: &Queue, cost: Cost) -> bool {
+        let waiting = async {
+            let _turn = queue.turn.lock().await;
+            loop {
+                let (rates, now) = (*self.rates.lock(), Instant::now());
+                if queue.bucket.reserve(cost, rates, Duration::ZERO, now).is_some() {
+                    return;
+                }
+                // In steps, because the rates may change.
+                sleep_until(queue.bucket.free_at(now).min(now + WAIT_MAX)).await;
+            }
+        };
+        timeout(QUEUE_WAIT_MAX, waiting).await.is_ok()
     }
 
     /// Waits as long as a request that is refused must.
-    pub(super) async fn refuse(&self) {
-        if let Ok(_permit) = self.refusals.try_acquire() {
+    pub(super) async fn delay_refusal(&self) {
+        if let Ok(_permit) = self.slow_refusals.try_acquire() {
             // The delays differ, so that concurrent requests are not retried at once.
-            let number = self.refused.fetch_add(1, Ordering::Relaxed);
+            let number = self.refusal_count.fetch_add(1, Ordering::Relaxed);
             let part = f64::from(number.wrapping_mul(SPREAD)) / f64::from(u32::MAX);
-            tokio::time::sleep(WAIT_MAX.mul_f64(0.5 + part / 2.0)).await;
+            sleep(WAIT_MAX.mul_f64(0.5 + part / 2.0)).await;
         }
-    }
-
-    /// Charges the account for what is not delayed.
-    pub(super) fn charge(&self, requests: usize, bytes: usize, now: u64) {
-        let (rates, used) = &mut *self.state.lock();
-        let debt = now + DEBT_MAX;
-        used.requests =
-            next_start(used.requests, now).saturating_add(time(requests, rates.requests)).min(debt);
-        used.bytes = next_start(used.bytes, now).saturating_add(time(bytes, rates.bytes)).min(debt);
-    }
-
-    /// The same for what the user is sent.
-    pub(crate) fn sent(&self, bytes: usize, now: u64) {
-        self.charge(0, bytes, now);
     }
 }
 
@@ -118,32 +221,58 @@ impl Account {
 mod tests {
     use super::*;
 
+    const ONE: Cost = Cost { requests: 1, bytes: 10 };
+
+    /// The moments of a test, by their milliseconds.
+    fn clock() -> impl Fn(u64) -> Instant {
+        let begun = Instant::now() + BURST;
+        move |ms| begun + Duration::from_millis(ms)
+    }
+
     #[test]
     fn a_user_gets_its_rate_and_no_more() {
-        let account = Account::new(Rates { requests: 100.0, bytes: 0.0 });
-        // Ten seconds of asking once a millisecond, and of taking turns.
-        let begun = 100 * SECOND;
-        let asked = (0..10_000).map(|ms| (ms, account.reserve(1, begun + ms * SECOND / 1_000)));
-        let served: Vec<_> = asked.filter_map(|(ms, wait)| Some((ms, wait?))).collect();
+        let (bucket, rates, at) =
+            (Bucket::default(), Rates { requests: 100.0, bytes: 0.0 }, clock());
+        // Ten seconds of asking once a millisecond.
+        let waits: Vec<_> =
+            (0..10_000).filter_map(|ms| bucket.reserve(ONE, rates, WAIT_MAX, at(ms))).collect();
         // A second's worth in advance, ten by the rate, and one that waits.
-        assert!((1_195..=1_205).contains(&served.len()), "{}", served.len());
-        assert!(served[..100].iter().all(|(_, wait)| wait.is_zero()));
-        assert!(served.iter().all(|(_, wait)| *wait <= WAIT_MAX));
+        assert!((1_195..=1_205).contains(&waits.len()), "{}", waits.len());
+        assert!(waits[..100].iter().all(Duration::is_zero));
+        assert!(waits.iter().all(|wait| *wait <= WAIT_MAX));
     }
 
     #[test]
     fn requests_within_the_rate_never_wait() {
-        let account = Account::new(Rates { requests: 100.0, bytes: 1_000.0 });
-        for number in 1..2_000 {
-            assert_eq!(
-                account.reserve(10, 10 * SECOND + number * SECOND / 100),
-                Some(Duration::ZERO)
-            );
+        let (bucket, rates, at) =
+            (Bucket::default(), Rates { requests: 100.0, bytes: 1e3 }, clock());
+        let ask = |ms| bucket.reserve(ONE, rates, WAIT_MAX, at(ms));
+        let send =
+            |bytes, ms| bucket.reserve(Cost { requests: 0, bytes }, rates, Duration::MAX, at(ms));
+        for number in 0..2_000 {
+            assert_eq!(ask(10 * number), Some(Duration::ZERO));
         }
-        account.sent(5_000, 30 * SECOND);
-        assert_eq!(account.reserve(10, 30 * SECOND), None, "what it was sent is to be paid");
-        assert!(account.reserve(10, 35 * SECOND).is_some());
-        account.sent(usize::MAX, 40 * SECOND);
-        assert!(account.reserve(10, 100 * SECOND).is_some(), "but not for ever");
+        send(5_000, 30_000);
+        assert_eq!(ask(30_000), None, "what it was sent is to be paid");
+        assert!(ask(35_000).is_some());
+        send(usize::MAX, 40_000);
+        assert!(ask(100_000).is_some(), "but not for ever");
+    }
+
+    #[tokio::test]
+    async fn each_class_has_its_own_capacity_and_its_own_answer_to_excess() {
+        // One request uses the capacity of a minute.
+        let account = Account::new(Rates { requests: 0.01, bytes: 0.0 });
+        for class in [RateClass::Ordinary, RateClass::Lock, RateClass::Watch, RateClass::Session] {
+            assert!(account.pace(class, ONE).await, "{class:?}");
+        }
+        assert!(!account.pace(RateClass::Ordinary, ONE).await);
+        assert!(account.pace(RateClass::Exempt, ONE).await);
+        for class in [RateClass::Lock, RateClass::Watch] {
+            assert!(timeout(Duration::ZERO, account.pace(class, ONE)).await.is_err(), "it waits");
+        }
+        assert!(account.pace(RateClass::Session, ONE).await);
+        account.set(Rates { requests: 100.0, bytes: 0.0 });
+        assert!(account.pace(RateClass::Ordinary, ONE).await, "a raised limit holds at once");
     }
 }

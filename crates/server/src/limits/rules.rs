@@ -1,164 +1,198 @@
 //! The file of `--limits`.
 
-use serde::Deserialize;
-use serde_json::Value;
+use std::collections::BTreeMap;
+
+use config::rule_file::{Node, RuleFile, Users};
+use telemetry::log;
 
 use super::rate::Rates;
 
-/// Matches every user.
-const ANY_USER: &str = "*";
+/// The units of Kubernetes' quantities, each a thousand or 1,024 times the one before.
+const UNITS: &str = "kmgtp";
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct UserRule {
-    users: Vec<String>,
-    #[serde(default)]
-    requests_per_second: Option<Quantity>,
-    #[serde(default)]
-    bytes_per_second: Option<Quantity>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct PrefixRule {
-    prefix: String,
-    #[serde(default)]
-    keys: Option<Quantity>,
-    #[serde(default)]
-    bytes: Option<Quantity>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Text {
-    #[serde(default)]
-    users: Vec<UserRule>,
-    #[serde(default)]
-    prefixes: Vec<PrefixRule>,
-}
-
-/// A number, or one with a unit as Kubernetes has them: `10Mi`.
-#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
-#[serde(try_from = "Value")]
-struct Quantity(f64);
-
-impl TryFrom<Value> for Quantity {
-    type Error = String;
-
-    fn try_from(value: Value) -> Result<Self, String> {
-        let given = value.to_string();
-        let text = value.as_str().map_or_else(|| given.clone(), str::to_owned);
-        let text = text.trim();
-        let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-        let unit = match text[digits.len()..].trim_end_matches(['B', 'b']) {
-            "" => 1_f64,
-            "k" | "K" => 1e3,
-            "M" => 1e6,
-            "G" => 1e9,
-            "Ki" | "ki" => 1_024_f64,
-            "Mi" | "mi" => 1_048_576_f64,
-            "Gi" | "gi" => 1_073_741_824_f64,
-            _ => return Err(format!("{given} has no unit that is known: 10Mi would be one")),
-        };
-        let number = digits.trim().parse::<f64>().ok().map(|number| number * unit);
-        let is_good = |number: &f64| number.is_finite() && *number > 0.0;
-        number.filter(is_good).map(Self).ok_or_else(|| format!("{given} is no number above 0"))
-    }
-}
-
-/// What may be stored under a prefix.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Prefix {
-    pub(super) prefix: String,
-    pub(super) keys_max: i64,
-    pub(super) bytes_max: i64,
+/// A number of keys, and their bytes with those of their values.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Amount {
+    pub(super) keys: i64,
+    pub(super) bytes: i64,
 }
 
 /// The contents of the file.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Rules {
-    users: Vec<(Vec<String>, Rates)>,
-    pub(super) prefixes: Vec<Prefix>,
+    users: Vec<UserRule>,
+    /// What may be stored under each prefix.
+    pub(super) prefixes: BTreeMap<String, Amount>,
+}
+
+#[derive(Debug)]
+struct UserRule {
+    line: usize,
+    users: Users,
+    rates: Rates,
 }
 
 impl Rules {
+    /// Reads the file, and logs the warnings about it.
     pub(super) fn read(path: &str) -> Result<Self, String> {
-        Self::parse(config::read_yaml(path)?).map_err(|why| format!("{path}: {why}"))
+        let file = RuleFile::read(path)?;
+        let rules = Self::parse(&file)?;
+        for warning in file.take_warnings() {
+            log::warn("possible mistake in the limits file").field("detail", &warning).emit();
+        }
+        Ok(rules)
     }
 
-    fn parse(file: Value) -> Result<Self, String> {
-        let file = match file {
-            Value::Null => Value::Object(Default::default()),
-            Value::Object(_) => file,
-            other => {
-                return Err(format!(
-                    "{} where users and prefixes belong",
-                    telemetry::log::kind(&other)
-                ));
+    fn parse(file: &RuleFile) -> Result<Self, String> {
+        let [users, prefixes] = file.fields(file.root(), ["users", "prefixes"])?;
+        let mut rules = Self::default();
+        for node in users.map_or(&[][..], Node::items) {
+            rules.add_users(file, node)?;
+        }
+        for node in prefixes.map_or(&[][..], Node::items) {
+            rules.add_prefix(file, node)?;
+        }
+        if rules.users.is_empty() && rules.prefixes.is_empty() {
+            file.warn(file.root(), "the file has no rules, so nothing is limited");
+        }
+        Ok(rules)
+    }
+
+    fn add_users(&mut self, file: &RuleFile, node: &Node) -> Result<(), String> {
+        let [list, requests, bytes] =
+            file.fields(node, ["users", "requestsPerSecond", "bytesPerSecond"])?;
+        let list = list.ok_or_else(|| file.message(node, "the rule needs \"users\""))?;
+        let users = file.users(list)?;
+        if list.items().is_empty() {
+            file.warn(list, "this list has no entries, so its rule never applies");
+        }
+        for name in users.names() {
+            if let Some(UserRule { line, .. }) = self.rule_of(name) {
+                let why = format!("the rule in line {line} comes first, and applies instead");
+                file.warn(list, format!("this rule never applies to {name:?}: {why}"));
             }
+        }
+        let rate = |node: Option<&Node>| match (quantity(file, node)?, node) {
+            (Some(0.0), Some(node)) => {
+                Err(file.message(node, "a rate must be above 0: omit it for no limit"))
+            }
+            (rate, _) => Ok(rate.unwrap_or(0.0)),
         };
-        let text: Text = serde_json::from_value(file).map_err(|error| error.to_string())?;
-        let rate = |limit: Option<Quantity>| limit.map_or(0.0, |limit| limit.0);
-        let users = text.users.into_iter().map(|rule| {
-            let (requests, bytes) = (rate(rule.requests_per_second), rate(rule.bytes_per_second));
-            (rule.users, Rates { requests, bytes })
-        });
-        // More than that many is without limit, too.
-        let most = |limit: Option<Quantity>| limit.map_or(i64::MAX, |limit| limit.0 as i64);
-        let prefixes = text.prefixes.into_iter().map(|rule| {
-            let (keys_max, bytes_max) = (most(rule.keys), most(rule.bytes));
-            Prefix { prefix: rule.prefix, keys_max, bytes_max }
-        });
-        Ok(Self { users: users.collect(), prefixes: prefixes.collect() })
+        let rates = Rates { requests: rate(requests)?, bytes: rate(bytes)? };
+        self.users.push(UserRule { line: node.line(), users, rates });
+        Ok(())
+    }
+
+    fn add_prefix(&mut self, file: &RuleFile, node: &Node) -> Result<(), String> {
+        let [prefix, keys, bytes] = file.fields(node, ["prefix", "keys", "bytes"])?;
+        let prefix = prefix.ok_or_else(|| file.message(node, "the rule needs \"prefix\""))?;
+        let prefix = file.prefix(prefix)?;
+        // The conversion saturates, and so much is no limit either.
+        let most = |node| quantity(file, node).map(|it| it.map_or(i64::MAX, |it| it as i64));
+        let mut limit = Amount { keys: most(keys)?, bytes: most(bytes)? };
+        if let Some(Amount { keys, bytes }) = self.prefixes.get(&prefix) {
+            file.warn(
+                node,
+                format!("the prefix {prefix:?} is given twice: the lower limits apply"),
+            );
+            limit = Amount { keys: limit.keys.min(*keys), bytes: limit.bytes.min(*bytes) };
+        }
+        self.prefixes.insert(prefix, limit);
+        Ok(())
+    }
+
+    fn rule_of(&self, user: &str) -> Option<&UserRule> {
+        self.users.iter().find(|rule| rule.users.contains(user))
     }
 
     /// What a user may ask for; the first rule that names it decides.
     pub(super) fn rates(&self, user: &str) -> Option<Rates> {
-        let is_meant = |name: &String| name == ANY_USER || name == user;
-        let rule = self.users.iter().find(|(names, _)| names.iter().any(is_meant));
-        rule.map(|(_, rates)| *rates).filter(|rates| *rates != Rates::default())
+        self.rule_of(user).map(|rule| rule.rates).filter(|rates| *rates != Rates::default())
     }
+}
+
+/// A number, or one with a unit as Kubernetes has them: `10Mi`. `None` without a value.
+fn quantity(file: &RuleFile, node: Option<&Node>) -> Result<Option<f64>, String> {
+    let Some(node) = node.filter(|node| !node.is_empty()) else { return Ok(None) };
+    let text = file.text(node)?;
+    let why = || format!("{text:?} is no quantity: write 500, 2k or 10Mi");
+    parse_quantity(text).map(Some).ok_or_else(|| file.message(node, why()))
+}
+
+fn parse_quantity(text: &str) -> Option<f64> {
+    let text = text.trim();
+    let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    let factor = match text[digits.len()..].trim_end_matches(['B', 'b']) {
+        "" => 1.0,
+        // To Kubernetes this is a thousandth.
+        "m" => return None,
+        unit => {
+            let (unit, base) = unit.strip_suffix('i').map_or((unit, 1e3), |unit| (unit, 1024_f64));
+            let mut powers = UNITS.chars().zip(1..);
+            base.powi(powers.find(|(name, _)| unit.eq_ignore_ascii_case(&name.to_string()))?.1)
+        }
+    };
+    let number = digits.trim().replace('_', "").parse::<f64>().ok()? * factor;
+    (number.is_finite() && number >= 0.0).then_some(number)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
-    #[test]
-    fn the_first_rule_that_names_a_user_decides() {
-        let rules = Rules::parse(json!({
-            "users": [
-                {"users": ["root"]},
-                {"users": ["a", "b"], "requestsPerSecond": 10, "bytesPerSecond": "1.5Mi"},
-                {"users": ["*"], "requestsPerSecond": "2k"},
-            ],
-            "prefixes": [{"prefix": "/a/", "keys": 3}, {"prefix": "/b/", "bytes": "1GiB"}],
-        }))
-        .unwrap();
-        assert_eq!(rules.rates("root"), None);
-        assert_eq!(rules.rates("b"), Some(Rates { requests: 10.0, bytes: 1_572_864.0 }));
-        assert_eq!(rules.rates(""), Some(Rates { requests: 2_000.0, bytes: 0.0 }));
-        let limits: Vec<_> = rules.prefixes.iter().map(|it| (it.keys_max, it.bytes_max)).collect();
-        assert_eq!(limits, [(3, i64::MAX), (i64::MAX, 1 << 30)]);
-        assert!(Rules::parse(Value::Null).is_ok_and(|rules| rules.rates("a").is_none()));
+    fn parse(text: &str) -> Result<(Rules, Vec<String>), String> {
+        let file = RuleFile::parse("limits", text)?;
+        Ok((Rules::parse(&file)?, file.take_warnings()))
     }
 
     #[test]
-    fn an_invalid_file_is_refused_with_the_reason() {
-        for (file, part) in [
-            (json!({"users": [{"users": ["a"], "requestsPerSecond": "many"}]}), "\"many\""),
-            (
-                json!({"users": [{"users": ["a"], "requestsPerSecond": 0}]}),
-                "0 is no number above 0",
-            ),
-            (json!({"users": [{"users": ["a"], "requests": 1}]}), "requests"),
-            (json!({"prefixes": [{"keys": 1}]}), "prefix"),
-            (json!([]), "array where users"),
+    fn the_first_rule_that_names_a_user_decides() {
+        let (rules, warnings) = parse(
+            "users:
+            - {users: [root]}
+            - {users: [a, 007], requestsPerSecond: 10, bytesPerSecond: 1.5Mi}
+            - {users: ['*'], requestsPerSecond: 2k}\nprefixes:
+            - {prefix: /a/, keys: 0}
+            - {prefix: /b/, bytes: 1TiB, keys: 100_000}",
+        )
+        .unwrap();
+        assert_eq!(warnings, [""; 0]);
+        assert_eq!(rules.rates("root"), None);
+        assert_eq!(rules.rates("007"), Some(Rates { requests: 10.0, bytes: 1_572_864.0 }));
+        assert_eq!(rules.rates(""), Some(Rates { requests: 2_000.0, bytes: 0.0 }));
+        let limits: Vec<_> = rules.prefixes.values().map(|it| (it.keys, it.bytes)).collect();
+        assert_eq!(limits, [(0, i64::MAX), (100_000, 1 << 40)]);
+    }
+
+    #[test]
+    fn an_invalid_file_is_refused_with_the_line_and_the_reason() {
+        for (text, part) in [
+            ("users:\n- {users: [a], requestsPerSecond: many}", "2: \"many\" is no quantity"),
+            ("users:\n- {users: [a], requestsPerSecond: 0}", "2: a rate must be above 0"),
+            ("users:\n- users: [a]\n  requests: 1", "3: unknown key \"requests\""),
+            ("prefixes: [{prefix: a, bytes: 10m}]", "1: \"10m\" is no quantity"),
+            ("prefixes: [{prefix: a, keys: -1}]", "1: \"-1\" is no quantity"),
+            ("prefixes: [{keys: 1}]", "1: the rule needs \"prefix\""),
+            ("[]", "1: expected keys: users, prefixes"),
         ] {
-            let why = Rules::parse(file).unwrap_err();
-            assert!(why.contains(part), "{why}");
+            let why = parse(text).unwrap_err();
+            assert!(why.starts_with(&format!("limits:{part}")), "{why}");
+        }
+    }
+
+    #[test]
+    fn rules_without_effect_are_reported() {
+        for (text, part) in [
+            ("", "1: the file has no rules"),
+            ("users:\n# - {users: [a]}\nprefixes:\n", "1: the file has no rules"),
+            ("users:\n- users: ['*']\n- users: [a]", "3: this rule never applies to \"a\""),
+            ("users:\n- users: [team-*]", "2: \"team-*\" names one user"),
+            ("prefixes:\n- prefix: /a/\n- prefix: /a/", "3: the prefix \"/a/\" is given twice"),
+            ("prefixes:\n- prefix: /a/*", "2: the prefix \"/a/*\" matches only"),
+        ] {
+            let (_, warnings) = parse(text).unwrap();
+            assert_eq!(warnings.len(), 1, "{warnings:?}");
+            assert!(warnings[0].starts_with(&format!("limits:{part}")), "{warnings:?}");
         }
     }
 }

@@ -1,64 +1,69 @@
-//! The usage of each prefix with a limit: counted once, then updated by a watch.
-//!
-//! *Invariants.* The count is that of the newest revision that the watch has delivered, without
-//! requests in progress. When it may be wrong, because the value before a change was compacted, it
-//! starts anew.
+//! The prefixes with a limit, and what a write would add to each.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use base::key::prefix_end;
 use bytes::Bytes;
-use grpc::Status;
-use node::requests::plan::Request;
+use node::requests::plan::{RateClass, Request};
 use parking_lot::RwLock;
 use prost::Message;
-use proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
-use proto::mvccpb::event::EventType;
-use proto::mvccpb::{Event, KeyValue};
-use store::{ReadError, Shared, View};
+use proto::etcdserverpb::RangeRequest;
+use proto::mvccpb::KeyValue;
+use store::{Shared, View};
 
-use super::CHECK_INTERVAL;
-use super::rules::Prefix;
+use super::counter::{self, size};
+use super::rules::Amount;
+use super::usage::{Claim, Refusal, Usage};
 use crate::core::Core;
-use crate::feed::Feed;
 
-/// The pause before a failed count is repeated.
-const PAUSE: Duration = Duration::from_secs(1);
+/// How long the space of a write remains reserved after its client has gone: it may still be
+/// applied.
+const ABANDONED_HOLD: Duration = Duration::from_millis(500);
 
-/// What is stored under one prefix.
-#[derive(Debug)]
-pub(crate) struct Usage {
-    limit: Prefix,
-    keys: AtomicI64,
-    bytes: AtomicI64,
-    /// Until then nothing is refused.
-    is_counted: AtomicBool,
-}
-
-/// Every prefix with a limit.
+/// Every prefix with a limit, in the order of the prefixes.
 #[derive(Default)]
 pub(crate) struct Stored(RwLock<Vec<Arc<Usage>>>);
 
-fn size(row: &KeyValue) -> i64 {
-    i64::try_from(row.key.len() + row.value.len()).unwrap_or(i64::MAX)
+/// The space of a write in progress.
+#[must_use]
+#[derive(Default)]
+pub(crate) struct Reservation(Vec<(Arc<Usage>, Amount)>);
+
+impl Reservation {
+    /// The write has ended, or will not be proposed.
+    pub(crate) fn finish(mut self) {
+        self.0.drain(..).for_each(|(usage, amount)| usage.release(amount));
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        if !self.0.is_empty()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let held = std::mem::take(&mut self.0);
+            runtime.spawn(async move {
+                tokio::time::sleep(ABANDONED_HOLD).await;
+                held.into_iter().for_each(|(usage, amount)| usage.release(amount));
+            });
+        }
+    }
 }
 
 impl Stored {
     /// From now on these are limited.
-    pub(super) fn limit(&self, prefixes: &[Prefix], core: &Arc<Core>) {
+    pub(super) fn limit(&self, prefixes: &BTreeMap<String, Amount>, core: &Arc<Core>) {
         let mut all = self.0.write();
         let before = std::mem::take(&mut *all);
-        for limit in prefixes {
-            let same = before.iter().find(|usage| usage.limit == *limit);
+        for (prefix, limit) in prefixes {
+            let same = before.iter().find(|usage| usage.prefix == *prefix);
             let usage = same.map(Arc::clone).unwrap_or_else(|| {
-                let (keys, bytes, is_counted) = Default::default();
-                let usage = Arc::new(Usage { limit: limit.clone(), keys, bytes, is_counted });
-                tokio::spawn(follow(Arc::downgrade(core), Arc::downgrade(&usage)));
+                let usage = Arc::new(Usage::new(prefix.clone()));
+                tokio::spawn(counter::run(Arc::downgrade(core), Arc::downgrade(&usage)));
                 usage
             });
+            usage.set_limit(*limit);
             all.push(usage);
         }
     }
@@ -66,40 +71,64 @@ impl Stored {
     /// Calls `visit` with the keys and bytes of each prefix.
     pub(crate) fn each(&self, mut visit: impl FnMut(&str, i64, i64)) {
         for usage in &*self.0.read() {
-            let number = |of: &AtomicI64| of.load(Ordering::Relaxed);
-            visit(&usage.limit.prefix, number(&usage.keys), number(&usage.bytes));
+            let Amount { keys, bytes } = usage.stored();
+            visit(&usage.prefix, keys, bytes);
         }
     }
 
-    /// The first prefix under which a request does not fit any more.
-    pub(super) fn full(&self, store: &Shared, request: &dyn Request) -> Option<String> {
-        let all = self.0.read();
-        if all.is_empty() {
-            return None;
-        }
-        // Of a key that is written in several ways the longest value counts.
-        let mut written: BTreeMap<Bytes, usize> = BTreeMap::new();
-        request.stores(&mut |key, value| {
-            if all.iter().any(|usage| key.starts_with(usage.limit.prefix.as_bytes())) {
-                let longest = written.entry(Bytes::copy_from_slice(key)).or_default();
-                *longest = value.len().max(*longest);
+    /// Reserves what a write may add under each prefix. All writes take their prefixes in the same
+    /// order, so none waits for another that waits for it.
+    pub(super) async fn reserve(
+        &self,
+        core: &Core,
+        request: &dyn Request,
+    ) -> Result<Reservation, Refusal> {
+        let mut reservation = Reservation::default();
+        for (usage, written) in self.affected(request) {
+            let growth = || growth(&core.store, &written);
+            let is_lock = request.rate_class(&core.store) == RateClass::Lock;
+            let claim = Claim { growth: &growth, members: core.store.members().len(), is_lock };
+            let reserved = tokio::time::timeout(core.options.request_timeout, usage.reserve(claim));
+            match reserved.await.unwrap_or(Err(Refusal::Busy)) {
+                Ok(amount) if amount == Amount::default() => {}
+                Ok(amount) => reservation.0.push((usage, amount)),
+                Err(refusal) => {
+                    reservation.finish();
+                    return Err(refusal);
+                }
             }
-        });
-        if written.is_empty() {
-            return None;
         }
-        let view = store.view();
-        let change = |(key, value): (&Bytes, &usize)| {
-            let now = i64::try_from(key.len() + value).unwrap_or(i64::MAX);
-            match row(&view, key) {
-                Some(before) => (key.clone(), 0, now - size(&before)),
-                None => (key.clone(), 1, now),
-            }
-        };
-        let changes: Vec<_> = written.iter().map(change).collect();
-        let full = all.iter().find(|usage| !usage.fits(&changes));
-        full.map(|usage| usage.limit.prefix.clone())
+        Ok(reservation)
     }
+
+    /// The prefixes under which a request writes, each with the keys and the lengths of the values.
+    fn affected(&self, request: &dyn Request) -> Vec<(Arc<Usage>, BTreeMap<Bytes, usize>)> {
+        let under = |usage: &Arc<Usage>| {
+            let mut written: BTreeMap<Bytes, usize> = BTreeMap::new();
+            request.stores(&mut |key, value| {
+                if key.starts_with(usage.prefix.as_bytes()) {
+                    // Of a key that is written in several branches the longest value counts.
+                    let longest = written.entry(Bytes::copy_from_slice(key)).or_default();
+                    *longest = value.len().max(*longest);
+                }
+            });
+            (!written.is_empty()).then(|| (Arc::clone(usage), written))
+        };
+        self.0.read().iter().filter_map(under).collect()
+    }
+}
+
+/// What these writes add at most. One that shrinks its key makes no room for the others, because
+/// it may be in a branch that is not taken.
+fn growth(store: &Shared, written: &BTreeMap<Bytes, usize>) -> Amount {
+    let (view, mut growth) = (store.view(), Amount::default());
+    for (key, value_bytes) in written {
+        let before = row(&view, key).as_ref().map(size);
+        let after = i64::try_from(key.len() + value_bytes).unwrap_or(i64::MAX);
+        growth.keys += i64::from(before.is_none());
+        growth.bytes += (after - before.unwrap_or_default()).max(0);
+    }
+    growth
 }
 
 /// The newest value of a key.
@@ -109,91 +138,4 @@ fn row(view: &View, key: &Bytes) -> Option<KeyValue> {
     // A read error is reported by the request itself.
     view.range(&request, &mut |row| found = KeyValue::decode(row).ok()).ok()?;
     found
-}
-
-impl Usage {
-    fn fits(&self, changes: &[(Bytes, i64, i64)]) -> bool {
-        let is_under =
-            |(key, ..): &&(Bytes, i64, i64)| key.starts_with(self.limit.prefix.as_bytes());
-        let changes = || changes.iter().filter(is_under);
-        let keys: i64 = changes().map(|(_, keys, _)| keys).sum();
-        let bytes: i64 = changes().map(|(_, _, bytes)| bytes).sum();
-        let is_within = |used: &AtomicI64, more: i64, max: i64| {
-            more <= 0 || used.load(Ordering::Relaxed).saturating_add(more) <= max
-        };
-        !self.is_counted.load(Ordering::Acquire)
-            || is_within(&self.keys, keys, self.limit.keys_max)
-                && is_within(&self.bytes, bytes, self.limit.bytes_max)
-    }
-
-    fn add(&self, keys: i64, bytes: i64) {
-        self.keys.fetch_add(keys, Ordering::Relaxed);
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    /// Applies a change to the count. False when that is not possible.
-    fn note(&self, event: &Event) -> bool {
-        let (Some(row), before) = (&event.kv, event.prev_kv.as_ref().map(size)) else {
-            return true;
-        };
-        if event.r#type == EventType::Delete as i32 {
-            self.add(-1, -before.unwrap_or_default());
-            before.is_some()
-        } else if row.version == 1 {
-            self.add(1, size(row));
-            true
-        } else {
-            self.add(0, size(row) - before.unwrap_or_default());
-            before.is_some()
-        }
-    }
-}
-
-/// Counts until the limit is removed.
-async fn follow(core: Weak<Core>, usage: Weak<Usage>) {
-    while let (Some(core), Some(counted)) = (core.upgrade(), usage.upgrade()) {
-        // It is repeated after errors, too.
-        drop(count(core, counted, &usage).await);
-        tokio::time::sleep(PAUSE).await;
-    }
-}
-
-async fn count(core: Arc<Core>, usage: Arc<Usage>, wanted: &Weak<Usage>) -> Result<(), Status> {
-    let key = Bytes::copy_from_slice(usage.limit.prefix.as_bytes());
-    let range_end = Bytes::from(prefix_end(&key));
-    let key = if key.is_empty() { Bytes::from_static(&[0]) } else { key };
-    let request =
-        RangeRequest { key: key.clone(), range_end: range_end.clone(), ..RangeRequest::default() };
-    let store = Arc::clone(&core.store);
-    let (revision, keys, bytes) = grpc::blocking(move || {
-        let view = store.view();
-        let (mut keys, mut bytes) = (0, 0);
-        view.range(&request, &mut |row| {
-            keys += 1;
-            bytes += KeyValue::decode(row).map_or(0, |row| size(&row));
-        })?;
-        Ok((view.revision(), keys, bytes))
-    })
-    .await?
-    .map_err(|error: ReadError| core.damage.status(error))?;
-    usage.keys.store(keys, Ordering::Relaxed);
-    usage.bytes.store(bytes, Ordering::Relaxed);
-    usage.is_counted.store(true, Ordering::Release);
-    drop(usage);
-    let start_revision = revision.next().get();
-    let create =
-        WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
-    let mut feed = Feed::new(&core, create);
-    drop(core);
-    loop {
-        let next = tokio::time::timeout(CHECK_INTERVAL, feed.next()).await;
-        let Some(usage) = wanted.upgrade() else { return Ok(()) };
-        match next {
-            Ok(event) => match event? {
-                Some((event, _)) if usage.note(&event) => {}
-                _ => return Ok(()),
-            },
-            Err(_quiet) => {}
-        }
-    }
 }

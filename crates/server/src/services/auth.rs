@@ -1,10 +1,9 @@
 //! The service Auth: users, roles, and whether authentication is enabled.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use grpc::method::Method;
 use grpc::{EncodedResponse, Status};
+use peer::BoxFuture;
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest,
     AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleGrantPermissionRequest, AuthRoleListRequest,
@@ -15,40 +14,44 @@ use proto::etcdserverpb::{
 };
 
 use super::call::Call;
+use crate::api::Api;
+use crate::auth::Caller;
+use crate::pipeline::{Authority, Verdict};
+
+/// The password of a login is what permits it.
+impl Authority for AuthenticateRequest {
+    fn authorize<'a>(&'a self, api: &'a Api, _: &'a Caller) -> BoxFuture<'a, Verdict> {
+        Box::pin(async {
+            Verdict { user: Default::default(), result: api.auth.check_login(api, self).await }
+        })
+    }
+}
 
 /// Serves a unary call of the service Auth.
 pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
-    match call.method {
+    match call.method() {
         Method::AuthEnable => {
-            let request: AuthEnableRequest = call.open(message).await?;
-            call.api.auth.check_enable(&call.api, &request)?;
-            call.api
-                .write(&call.caller, request)
-                .await
-                .map(|response| EncodedResponse::of(&response))
+            let (permit, request) = call.open::<AuthEnableRequest>(message).await?;
+            permit.auth.check_enable(permit, &request)?;
+            Ok(EncodedResponse::of(&permit.write(request).await?))
         }
         Method::AuthDisable => call.write::<AuthDisableRequest>(message).await,
         Method::Authenticate => {
-            let request: AuthenticateRequest = call.open(message).await?;
-            let mut response = call.api.auth.log_in(&call.api, request).await?;
-            call.api.fill(&mut response.header);
+            let request: AuthenticateRequest = call.decode(&message)?;
+            let permit = call.operation.admit_by(Some(&request), &request, &message).await?;
+            let mut response = permit.auth.log_in(permit, request).await?;
+            permit.fill(&mut response.header);
             Ok(EncodedResponse::of(&response))
         }
         Method::UserAdd => {
-            let mut request: AuthUserAddRequest = call.open(message).await?;
-            call.api.auth.hash_new(&mut request).await?;
-            call.api
-                .write(&call.caller, request)
-                .await
-                .map(|response| EncodedResponse::of(&response))
+            let (permit, mut request) = call.open::<AuthUserAddRequest>(message).await?;
+            permit.auth.hash_new(&mut request).await?;
+            Ok(EncodedResponse::of(&permit.write(request).await?))
         }
         Method::UserChangePassword => {
-            let mut request: AuthUserChangePasswordRequest = call.open(message).await?;
-            call.api.auth.hash_changed(&mut request).await?;
-            call.api
-                .write(&call.caller, request)
-                .await
-                .map(|response| EncodedResponse::of(&response))
+            let (permit, mut request) = call.open::<AuthUserChangePasswordRequest>(message).await?;
+            permit.auth.hash_changed(&mut request).await?;
+            Ok(EncodedResponse::of(&permit.write(request).await?))
         }
         Method::UserDelete => call.write::<AuthUserDeleteRequest>(message).await,
         Method::UserGrantRole => call.write::<AuthUserGrantRoleRequest>(message).await,
@@ -65,37 +68,36 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
 
 /// Serves calls that only read.
 async fn read(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
-    let api = Arc::clone(&call.api);
-    let auth = api.store.auth();
-    Ok(match call.method {
+    Ok(match call.method() {
         Method::AuthStatus => {
-            let AuthStatusRequest {} = call.ready(message).await?;
-            let (enabled, auth_revision) = auth.read(|auth| (auth.is_enabled(), auth.revision()));
+            let (permit, AuthStatusRequest {}) = call.ready(message).await?;
+            let (enabled, auth_revision) =
+                permit.store.auth().read(|auth| (auth.is_enabled(), auth.revision()));
             EncodedResponse::of(&AuthStatusResponse {
-                header: Some(api.header()),
+                header: Some(permit.header()),
                 enabled,
                 auth_revision,
             })
         }
         Method::UserGet => {
-            let AuthUserGetRequest { name } = call.ready(message).await?;
-            let roles = auth.read(|auth| auth.roles_of(&name))?;
-            EncodedResponse::of(&AuthUserGetResponse { header: Some(api.header()), roles })
+            let (permit, AuthUserGetRequest { name }) = call.ready(message).await?;
+            let roles = permit.store.auth().read(|auth| auth.roles_of(&name))?;
+            EncodedResponse::of(&AuthUserGetResponse { header: Some(permit.header()), roles })
         }
         Method::UserList => {
-            let AuthUserListRequest {} = call.ready(message).await?;
-            let users = auth.read(store::auth::Auth::users);
-            EncodedResponse::of(&AuthUserListResponse { header: Some(api.header()), users })
+            let (permit, AuthUserListRequest {}) = call.ready(message).await?;
+            let users = permit.store.auth().read(store::auth::Auth::users);
+            EncodedResponse::of(&AuthUserListResponse { header: Some(permit.header()), users })
         }
         Method::RoleGet => {
-            let AuthRoleGetRequest { role } = call.ready(message).await?;
-            let perm = auth.read(|auth| auth.permissions_of(&role))?;
-            EncodedResponse::of(&AuthRoleGetResponse { header: Some(api.header()), perm })
+            let (permit, AuthRoleGetRequest { role }) = call.ready(message).await?;
+            let perm = permit.store.auth().read(|auth| auth.permissions_of(&role))?;
+            EncodedResponse::of(&AuthRoleGetResponse { header: Some(permit.header()), perm })
         }
         Method::RoleList => {
-            let AuthRoleListRequest {} = call.ready(message).await?;
-            let roles = auth.read(store::auth::Auth::roles);
-            EncodedResponse::of(&AuthRoleListResponse { header: Some(api.header()), roles })
+            let (permit, AuthRoleListRequest {}) = call.ready(message).await?;
+            let roles = permit.store.auth().read(store::auth::Auth::roles);
+            EncodedResponse::of(&AuthRoleListResponse { header: Some(permit.header()), roles })
         }
         other => return Err(super::unimplemented(other)),
     })

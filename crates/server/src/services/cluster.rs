@@ -1,6 +1,7 @@
 //! The service Cluster: members.
 
 use base::MemberId;
+use bytes::Bytes;
 use grpc::{EncodedResponse, Status};
 use proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -8,9 +9,10 @@ use proto::etcdserverpb::{
     MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
 };
 
+use super::Admitted;
+use super::call::Call;
 use crate::api::Api;
-use crate::auth::Caller;
-use crate::cluster::members::{self, Admin};
+use crate::cluster::members;
 
 /// etcd sends no revision here.
 fn header(api: &Api) -> Option<ResponseHeader> {
@@ -31,52 +33,40 @@ fn show_all(members: Vec<store::Member>) -> Vec<Member> {
     members.into_iter().map(show).collect()
 }
 
-pub(super) fn list(api: &Api, _: &MemberListRequest) -> EncodedResponse {
-    let members = show_all(api.store.members());
-    EncodedResponse::of(&MemberListResponse { header: header(api), members })
+pub(super) fn list((permit, _): Admitted<'_, MemberListRequest>) -> EncodedResponse {
+    let members = show_all(permit.store.members());
+    EncodedResponse::of(&MemberListResponse { header: header(permit), members })
 }
 
-pub(super) async fn add(
-    api: &Api,
-    caller: &Caller,
-    request: MemberAddRequest,
-) -> Result<EncodedResponse, Status> {
-    let admin = Admin::authorize(api, caller).await?;
-    let (member, members) = members::add(&admin, &request.peer_ur_ls, request.is_learner).await?;
-    Ok(EncodedResponse::of(&MemberAddResponse {
-        header: header(api),
-        member: Some(show(member)),
-        members: show_all(members),
-    }))
+pub(super) async fn add(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
+    let (permit, request) = call.ready::<MemberAddRequest>(message).await?;
+    let (member, members) = members::add(permit, &request.peer_ur_ls, request.is_learner).await?;
+    let header = header(permit);
+    if let Some(record) = call.operation.record() {
+        record.about_member = member.id.get();
+    }
+    let (member, members) = (Some(show(member)), show_all(members));
+    Ok(EncodedResponse::of(&MemberAddResponse { header, member, members }))
 }
 
 pub(super) async fn remove(
-    api: &Api,
-    caller: &Caller,
-    request: MemberRemoveRequest,
+    (permit, request): Admitted<'_, MemberRemoveRequest>,
 ) -> Result<EncodedResponse, Status> {
-    let admin = Admin::authorize(api, caller).await?;
-    let members = show_all(members::remove(&admin, MemberId(request.id)).await?);
-    Ok(EncodedResponse::of(&MemberRemoveResponse { header: header(api), members }))
+    let members = show_all(members::remove(permit, MemberId(request.id)).await?);
+    Ok(EncodedResponse::of(&MemberRemoveResponse { header: header(permit), members }))
 }
 
 pub(super) async fn update(
-    api: &Api,
-    caller: &Caller,
-    request: MemberUpdateRequest,
+    (permit, request): Admitted<'_, MemberUpdateRequest>,
 ) -> Result<EncodedResponse, Status> {
-    let admin = Admin::authorize(api, caller).await?;
-    let members = members::update(&admin, MemberId(request.id), request.peer_ur_ls).await?;
+    let members = members::update(permit, MemberId(request.id), request.peer_ur_ls).await?;
     let members = show_all(members);
-    Ok(EncodedResponse::of(&MemberUpdateResponse { header: header(api), members }))
+    Ok(EncodedResponse::of(&MemberUpdateResponse { header: header(permit), members }))
 }
 
 pub(super) async fn promote(
-    api: &Api,
-    caller: &Caller,
-    request: MemberPromoteRequest,
+    (permit, request): Admitted<'_, MemberPromoteRequest>,
 ) -> Result<EncodedResponse, Status> {
-    let admin = Admin::authorize(api, caller).await?;
-    let members = show_all(members::promote(&admin, MemberId(request.id)).await?);
-    Ok(EncodedResponse::of(&MemberPromoteResponse { header: header(api), members }))
+    let members = show_all(members::promote(permit, MemberId(request.id)).await?);
+    Ok(EncodedResponse::of(&MemberPromoteResponse { header: header(permit), members }))
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use grpc::wire::{self, Encoding};
 use grpc::{Body, EncodedResponse, Status};
 
-use crate::api::Api;
+use crate::pipeline::Pipeline;
 
 /// An executor compresses up to this many bytes itself.
 const ON_EXECUTOR_BYTES_MAX: usize = 32 * 1024;
@@ -16,14 +16,14 @@ const SHORT_JOB_BYTES_MAX: usize = 2 << 20;
 
 /// Compresses a framed message.
 pub(super) async fn compress(
-    api: &Api,
+    pipeline: &Pipeline,
     pieces: VecDeque<Bytes>,
 ) -> Result<VecDeque<Bytes>, Status> {
     let bytes: usize = pieces.iter().map(Bytes::len).sum();
     if bytes <= ON_EXECUTOR_BYTES_MAX {
         return Ok(wire::compress(pieces.iter()));
     }
-    let pool = if bytes <= SHORT_JOB_BYTES_MAX { &api.pool } else { &api.scans };
+    let pool = if bytes <= SHORT_JOB_BYTES_MAX { pipeline.pool() } else { pipeline.scans() };
     let reporting = pool.clone();
     pool.run(move || wire::compress(pieces.into_iter().inspect(|_| reporting.report_progress())))
         .await
@@ -31,7 +31,7 @@ pub(super) async fn compress(
 
 /// The body of a unary response in the encoding that the client has asked for.
 pub(super) async fn body(
-    api: &Api,
+    pipeline: &Pipeline,
     response: EncodedResponse,
     encoding: Encoding,
 ) -> Result<Body, Status> {
@@ -42,5 +42,5 @@ pub(super) async fn body(
         response => return Ok(response.into_body()),
     };
     // Boxed, because this future is part of every call's.
-    Box::pin(compress(api, pieces)).await.map(Body::Chunks)
+    Box::pin(compress(pipeline, pieces)).await.map(Body::Chunks)
 }

@@ -28,7 +28,7 @@ pub(super) fn list(_: &HealthListRequest) -> Result<EncodedResponse, Status> {
 
 pub(super) async fn watch(stream: &mut Stream, message: Bytes) -> Result<(), Status> {
     let request: HealthCheckRequest = wire::decode_streamed(&message)?;
-    stream.call.enter(&request, &message).await?;
+    stream.call.operation.sibling().subscribe(&request, &message).await?;
     let status = if request.service.is_empty() {
         ServingStatus::Serving
     } else {

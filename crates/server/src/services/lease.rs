@@ -4,53 +4,48 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::LeaseId;
+use bytes::Bytes;
 use grpc::wire::{self, Messages};
 use grpc::{EncodedResponse, Status};
 use node::requests::{Rejected, lease};
 use proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
-    ResponseHeader,
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
+    LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader,
 };
 use telemetry::metrics::Broken;
 use tokio::task::JoinHandle;
 
+use super::Admitted;
+use super::call::Call;
 use super::stream::Stream;
 use crate::api::Api;
-use crate::auth::Caller;
 use crate::cluster::leases;
+use crate::pipeline::{Operation, Permit, Pipeline};
 
-/// Grants a lease.
-pub(crate) async fn grant(
-    api: &Api,
-    caller: &Caller,
-    mut request: LeaseGrantRequest,
-) -> Result<LeaseGrantResponse, Status> {
-    lease::choose_id(&mut request, &api.lease_ids);
-    api.write::<LeaseGrantRequest>(caller, request).await
+pub(super) async fn grant(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
+    let (permit, mut request) = call.open::<LeaseGrantRequest>(message).await?;
+    lease::choose_id(&mut request, &permit.lease_ids);
+    let (id, permit) = (request.id, permit.clone());
+    if let Some(record) = call.operation.record() {
+        record.about_lease = id;
+    }
+    Ok(EncodedResponse::of(&permit.write(request).await?))
 }
 
 pub(super) async fn time_to_live(
-    api: &Api,
-    caller: &Caller,
-    request: &LeaseTimeToLiveRequest,
+    (permit, request): Admitted<'_, LeaseTimeToLiveRequest>,
 ) -> Result<EncodedResponse, Status> {
-    let reader = api.admit_reader(caller, request).await?;
-    let remaining = leases::time_to_live(api, request).await?;
-    reader.check(api, caller, request).await?;
-    Ok(EncodedResponse::of(&LeaseTimeToLiveResponse { header: Some(api.header()), ..remaining }))
+    let remaining = leases::time_to_live(permit, &request).await?;
+    permit.recheck(&request).await?;
+    Ok(EncodedResponse::of(&LeaseTimeToLiveResponse { header: Some(permit.header()), ..remaining }))
 }
 
 pub(super) async fn list(
-    api: &Api,
-    caller: &Caller,
-    request: &LeaseLeasesRequest,
+    (permit, request): Admitted<'_, LeaseLeasesRequest>,
 ) -> Result<EncodedResponse, Status> {
-    let reader = api.admit_reader(caller, request).await?;
-    let leases = lease::leases(api.store.lessor());
-    reader.check(api, caller, request).await?;
-    let header = Some(api.header());
-    Ok(EncodedResponse::of(&LeaseLeasesResponse { header, ..leases }))
+    let leases = lease::leases(permit.store.lessor());
+    permit.recheck(&request).await?;
+    Ok(EncodedResponse::of(&LeaseLeasesResponse { header: Some(permit.header()), ..leases }))
 }
 
 /// Renewals of one stream that may be under way at once: one that waits for the log, or for the
@@ -59,6 +54,8 @@ const RENEWALS_MAX: usize = 256;
 
 /// A renewal under way.
 struct Renewal {
+    operation: Operation,
+    permit: Permit,
     /// From before the renewal, so that a lease seen alive at a revision was alive at it.
     header: Option<ResponseHeader>,
     id: i64,
@@ -84,11 +81,8 @@ impl Drop for Task {
 }
 
 /// Waits for the first renewal, and takes it out. May be dropped while it waits.
-async fn first(
-    api: &Arc<Api>,
-    renewals: &mut VecDeque<Renewal>,
-) -> Result<LeaseKeepAliveResponse, Status> {
-    let Some(Renewal { header, id, task }) = renewals.front_mut() else {
+async fn first(renewals: &mut VecDeque<Renewal>) -> Result<LeaseKeepAliveResponse, Status> {
+    let Some(Renewal { operation, permit: api, header, id, task }) = renewals.front_mut() else {
         return std::future::pending().await;
     };
     // Those behind one that waited for the log need not wait any more.
@@ -100,31 +94,29 @@ async fn first(
             (&mut task.0).await.unwrap_or(Err(Rejected::Stopped))
         }
     };
+    operation.end_with(&ttl);
     let (id, header) = (*id, header.take());
     renewals.pop_front();
     Ok(LeaseKeepAliveResponse { header, id, ttl: ttl? })
 }
 
 pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> Result<(), Status> {
-    let api = Arc::clone(&stream.call.api);
     let mut renewals = VecDeque::new();
-    // The audit log records one operation of a stream at a time.
-    let renewals_max = if api.auditor.is_some() { 1 } else { RENEWALS_MAX };
     let ended = loop {
         let request = tokio::select! {
             biased;
-            response = first(&api, &mut renewals), if !renewals.is_empty() => {
-                answer(stream, response?).await?;
+            response = first(&mut renewals), if !renewals.is_empty() => {
+                stream.message(&response?).await?;
                 continue;
             }
             status = stream.output.interrupted() => return Err(status),
-            request = requests.next(), if renewals.len() < renewals_max => request,
+            request = requests.next(), if renewals.len() < RENEWALS_MAX => request,
         };
         let message = match request {
             Ok(Some(message)) => message,
             Ok(None) => break Ok(()),
             Err(status) => {
-                count_broken(&api, &status);
+                count_broken(stream.call.pipeline(), &status);
                 break Err(status);
             }
         };
@@ -132,41 +124,39 @@ pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> R
         let request: LeaseKeepAliveRequest = match wire::decode_streamed(&message) {
             Ok(request) => request,
             Err(status) => {
-                count_broken(&api, &status);
+                count_broken(stream.call.pipeline(), &status);
                 stream.call.received_invalid();
                 break Err(status);
             }
         };
-        stream.call.enter(&request, &message).await?;
-        api.authorize(&stream.call.caller, &request).await?;
-        let (id, header) = (request.id, Some(api.header()));
-        let at_once = leases::renew_at_once(&api, LeaseId(id));
+        let mut operation = stream.call.operation.sibling();
+        let admitted = operation.admit(&request, &message).await.cloned();
+        let permit =
+            admitted.inspect_err(|reason| operation.end_with(&Err::<(), _>(reason.clone())))?;
+        let (id, header) = (request.id, Some(permit.header()));
+        let at_once = leases::renew_at_once(&permit, LeaseId(id));
         if let Some(ttl) = at_once.filter(|_| renewals.is_empty()) {
-            answer(stream, LeaseKeepAliveResponse { header, id, ttl }).await?;
+            operation.end_with(&Ok(()));
+            stream.message(&LeaseKeepAliveResponse { header, id, ttl }).await?;
             continue;
         }
-        let task = (!api.member.is_leader()).then(|| Task::start(&api, id));
-        renewals.push_back(Renewal { header, id, task });
+        let task = (!permit.member.is_leader()).then(|| Task::start(&permit, id));
+        renewals.push_back(Renewal { operation, permit, header, id, task });
     };
     while !renewals.is_empty() {
         let response = tokio::select! {
             biased;
-            response = first(&api, &mut renewals) => response?,
+            response = first(&mut renewals) => response?,
             status = stream.output.interrupted() => return Err(status),
         };
-        answer(stream, response).await?;
+        stream.message(&response).await?;
     }
     ended
 }
 
-async fn answer(stream: &mut Stream, response: LeaseKeepAliveResponse) -> Result<(), Status> {
-    stream.call.leave_with(Ok(()));
-    stream.message(&response).await
-}
-
 /// Counts a broken stream; a disconnect is none.
-fn count_broken(api: &Api, status: &Status) {
+fn count_broken(pipeline: &Pipeline, status: &Status) {
     if *status != Rejected::Canceled.into() {
-        api.metrics.broken(Broken::Lease);
+        pipeline.metrics().broken(Broken::Lease);
     }
 }

@@ -1,48 +1,50 @@
 //! The Lock and Election services.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use grpc::method::Method;
 use grpc::{EncodedResponse, Status, wire};
+use node::requests::plan::Request;
+use proto::Shaped;
 use proto::v3electionpb::LeaderRequest;
 
+use super::Admitted;
 use super::call::Call;
 use super::stream::Stream;
-use crate::services::concurrency::{Client, Observer, election, lock, without_inner_code};
+use crate::services::concurrency::{Observer, election, lock, without_inner_code};
 
 /// Serves a unary call of them.
 pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
-    let client = Client { api: Arc::clone(&call.api), caller: call.caller.clone() };
-    let response = match call.method {
-        Method::Lock => lock::lock(&client, call.open(message).await?)
-            .await
-            .map(|response| EncodedResponse::of(&response)),
-        Method::Unlock => lock::unlock(&client, call.open(message).await?)
-            .await
-            .map(|response| EncodedResponse::of(&response)),
-        Method::Campaign => election::campaign(&client, call.open(message).await?)
-            .await
-            .map(|response| EncodedResponse::of(&response)),
-        Method::Proclaim => election::proclaim(&client, call.open(message).await?)
-            .await
-            .map(|response| EncodedResponse::of(&response)),
-        Method::Leader => election::leader(&client, call.open(message).await?)
-            .await
-            .map(|response| EncodedResponse::of(&response)),
-        _ => election::resign(&client, call.open(message).await?)
-            .await
-            .map(|response| EncodedResponse::of(&response)),
+    let response = match call.method() {
+        Method::Lock => lock::lock(open(call, message).await?).await.map(encode),
+        Method::Unlock => lock::unlock(open(call, message).await?).await.map(encode),
+        Method::Campaign => election::campaign(open(call, message).await?).await.map(encode),
+        Method::Proclaim => election::proclaim(open(call, message).await?).await.map(encode),
+        Method::Leader => election::leader(open(call, message).await?).await.map(encode),
+        _ => election::resign(open(call, message).await?).await.map(encode),
     };
     response.map_err(without_inner_code)
+}
+
+/// Opens a request. etcd checks permissions inside the recipe, so a refusal has no code.
+async fn open<M: Shaped + Request>(
+    call: &mut Call,
+    message: Bytes,
+) -> Result<Admitted<'_, M>, Status> {
+    let request: M = call.decode(&message)?;
+    let permit = call.operation.admit(&request, &message).await;
+    Ok((permit.map_err(|reason| without_inner_code(reason.into()))?, request))
+}
+
+fn encode(response: impl prost::Message) -> EncodedResponse {
+    EncodedResponse::of(&response)
 }
 
 /// Sends an observer every leader until it disconnects.
 pub(super) async fn observe(stream: &mut Stream, message: Bytes) -> Result<(), Status> {
     let request: LeaderRequest = wire::decode_streamed(&message)?;
-    stream.call.enter(&request, &message).await?;
-    let client = Client { api: Arc::clone(&stream.call.api), caller: stream.call.caller.clone() };
-    let mut observer = Observer::start(client, request).await.map_err(without_inner_code)?;
+    let permit = stream.call.operation.sibling().subscribe(&request, &message).await;
+    let permit = permit.map_err(|reason| without_inner_code(reason.into()))?;
+    let mut observer = Observer::new(permit, request);
     drop(message);
     loop {
         let leader = tokio::select! {

@@ -15,6 +15,7 @@ use proto::etcdserverpb::{
 };
 use telemetry::log;
 
+use super::Admitted;
 use super::range::with_newest_view;
 use crate::api::Api;
 use crate::cluster::downgrade;
@@ -31,7 +32,7 @@ pub(crate) fn alarm_text(alarm: &AlarmMember) -> String {
     }
 }
 
-pub(super) fn status(api: &Api, _: &StatusRequest) -> EncodedResponse {
+pub(super) fn status((api, _): Admitted<'_, StatusRequest>) -> EncodedResponse {
     let status = api.member.status();
     let downgrade = api.store.downgrade();
     let mut errors = Vec::new();
@@ -67,8 +68,7 @@ pub(super) fn status(api: &Api, _: &StatusRequest) -> EncodedResponse {
 /// No request stops for it: the file shrinks by a slice with each commit. It goes on to its end
 /// also when the caller disconnects.
 pub(super) async fn defragment(
-    api: &Arc<Api>,
-    _: &DefragmentRequest,
+    (api, _): Admitted<'_, DefragmentRequest>,
 ) -> Result<EncodedResponse, Status> {
     let api = Arc::clone(api);
     let work = tokio::spawn(async move { api.metrics.defragment(shrink(&api)).await });
@@ -90,7 +90,7 @@ async fn shrink(api: &Api) -> Result<(), Rejected> {
     Ok(())
 }
 
-pub(super) async fn hash(api: &Arc<Api>, _: &HashRequest) -> Result<EncodedResponse, Status> {
+pub(super) async fn hash((api, _): Admitted<'_, HashRequest>) -> Result<EncodedResponse, Status> {
     api.member.commit_now().await?;
     let reading = Arc::clone(api);
     let (hash, revision) = api
@@ -108,8 +108,7 @@ pub(super) async fn hash(api: &Arc<Api>, _: &HashRequest) -> Result<EncodedRespo
 }
 
 pub(super) async fn hash_kv(
-    api: &Arc<Api>,
-    request: &HashKvRequest,
+    (api, request): Admitted<'_, HashKvRequest>,
 ) -> Result<EncodedResponse, Status> {
     let (hash, revision) = corruption::hash(&api.core, Revision(request.revision)).await?;
     Ok(EncodedResponse::of(&HashKvResponse {
@@ -121,8 +120,7 @@ pub(super) async fn hash_kv(
 }
 
 pub(super) async fn move_leader(
-    api: &Api,
-    request: &MoveLeaderRequest,
+    (api, request): Admitted<'_, MoveLeaderRequest>,
 ) -> Result<EncodedResponse, Status> {
     if !api.member.is_leader() {
         return Err(Rejected::NotLeader.into());
@@ -147,8 +145,7 @@ pub(super) async fn move_leader(
 }
 
 pub(super) async fn downgrade(
-    api: &Api,
-    request: &DowngradeRequest,
+    (api, request): Admitted<'_, DowngradeRequest>,
 ) -> Result<EncodedResponse, Status> {
     // VALIDATE returns the version from before it waits, which cannot change meanwhile.
     match DowngradeAction::try_from(request.action) {

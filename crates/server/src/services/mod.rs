@@ -1,9 +1,9 @@
 //! Serves etcd's gRPC API.
 //!
 //! ```text
-//!  request ─► early (headers) ─► Method ─► wire::Messages ─► Call::open (checks of every call)
-//!                                                               │
-//!  response ◄── Body ◄── EncodedResponse ◄─────── crate::execute ◄┘
+//!  request ─► early (headers) ─► Method ─► wire::Messages ─► Call::open ─► crate::pipeline
+//!                                                                              │
+//!  response ◄── Body ◄── EncodedResponse ◄── handler ◄── Permit ◄──────────────┘
 //! ```
 //!
 //! *Invariants.* A handler decodes, executes, encodes; what a request means is decided in
@@ -17,7 +17,7 @@ mod cluster;
 mod compression;
 pub(crate) mod concurrency;
 mod health;
-pub(crate) mod lease;
+mod lease;
 mod locks;
 mod long_read;
 mod maintenance;
@@ -32,7 +32,6 @@ mod watch_response;
 
 use std::cell::Cell;
 use std::pin::pin;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use grpc::method::{self, Kind, Method};
@@ -49,13 +48,14 @@ use proto::etcdserverpb::{
 use telemetry::trace::span::{self, SampledCall};
 use telemetry::trace::timing::{self, Timing};
 
-use crate::api::Api;
+use crate::audit::Outcome;
 use crate::auth::Origin;
+use crate::pipeline::{Permit, Pipeline};
 use call::Call;
 use stream::Stream;
 
 /// Serves one HTTP/2 request, or one of the gateway.
-pub(crate) async fn serve(api: Arc<Api>, origin: Origin, request: Request) -> Response<Body> {
+pub(crate) async fn serve(pipeline: Pipeline, origin: Origin, request: Request) -> Response<Body> {
     let Request { head, mut body } = request;
     let early::Head { timeout, content_type } = match early::check(&head) {
         Ok(head) => head,
@@ -72,9 +72,9 @@ pub(crate) async fn serve(api: Arc<Api>, origin: Origin, request: Request) -> Re
         Ok(encoding) => encoding,
         Err(status) => return failure(&status),
     };
-    let messages = Messages::new(body, encoding, api.options.receive_bytes_max);
+    let messages = Messages::new(body, encoding, pipeline.options().receive_bytes_max);
     let sampled = span::begin(&head.headers, &head.authority, method.info().path);
-    let call = Call::new(api, method, origin, &head.headers, timeout);
+    let call = Call::new(pipeline, method, origin, &head.headers, timeout);
     drop(head);
     let mut result = pin!(async {
         match method.info().kind {
@@ -105,7 +105,7 @@ async fn unary(
             call.received(received.len());
             // Shares the bytes, for the log line and the spans after the call. Calls that wait for
             // other clients may take long, and do without.
-            let message = match call.method {
+            let message = match call.method() {
                 Method::Lock | Method::Campaign => Bytes::new(),
                 _ => received.clone(),
             };
@@ -115,7 +115,7 @@ async fn unary(
         }
         Err(status) => (Err(status), Timing::default(), Bytes::new()),
     };
-    if call.is_noted() {
+    if call.operation.record().is_some() {
         stats::audit_unary(&mut call, &result);
     }
     let took = call.began.elapsed();
@@ -128,7 +128,7 @@ async fn unary(
         Ok(response) => {
             call.sent(response.message_bytes());
             call.finish(0);
-            match compression::body(&call.api, response, encoding).await {
+            match compression::body(call.pipeline(), response, encoding).await {
                 Ok(body) => success(body, encoding),
                 Err(status) => failure(&status),
             }
@@ -147,21 +147,21 @@ async fn dispatch(
     message: Bytes,
     encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
-    match call.method {
+    match call.method() {
         Method::Range => {
-            let request = call.open(message).await?;
-            range::range(&call.api, &call.caller, &request, encoding).await
+            let (permit, request) = call.open(message).await?;
+            range::range(permit, &request, encoding).await
         }
         Method::Put => call.write::<PutRequest>(message).await,
         Method::DeleteRange => {
-            let request: DeleteRangeRequest = call.open(message).await?;
-            let response = call.api.carry_out(&call.caller, Box::new(request)).await?;
-            long_read::written::encode::<DeleteRangeRequest>(&call.api, response, encoding)
+            let (permit, request) = call.open::<DeleteRangeRequest>(message).await?;
+            let response = permit.carry_out(Box::new(request)).await?;
+            long_read::written::encode::<DeleteRangeRequest>(permit, response, encoding)
         }
         Method::Txn => {
             wire::check_depth(&message)?;
-            let request = call.open(message).await?;
-            txn::txn(&call.api, &call.caller, request, encoding).await
+            let (permit, request) = call.open(message).await?;
+            txn::txn(permit, request, encoding).await
         }
         // A future is as large as its largest branch: that of the frequent calls stays small.
         _ => {
@@ -173,38 +173,26 @@ async fn dispatch(
 
 /// The response to a unary request of a kind that is not frequent.
 async fn rare(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
-    let (api, caller) = (Arc::clone(&call.api), call.caller.clone());
-    match call.method {
+    match call.method() {
         Method::Compact => call.write::<CompactionRequest>(message).await,
-        Method::LeaseGrant => {
-            let request = call.open(message).await?;
-            lease::grant(&api, &call.caller, request)
-                .await
-                .map(|result| EncodedResponse::of(&result))
-        }
+        Method::LeaseGrant => lease::grant(call, message).await,
         Method::LeaseRevoke => call.write::<LeaseRevokeRequest>(message).await,
-        Method::LeaseTimeToLive => {
-            let request = call.open(message).await?;
-            lease::time_to_live(&api, &call.caller, &request).await
-        }
-        Method::LeaseLeases => {
-            let request = call.open(message).await?;
-            lease::list(&api, &call.caller, &request).await
-        }
-        Method::MemberAdd => cluster::add(&api, &caller, call.ready(message).await?).await,
-        Method::MemberRemove => cluster::remove(&api, &caller, call.ready(message).await?).await,
-        Method::MemberUpdate => cluster::update(&api, &caller, call.ready(message).await?).await,
-        Method::MemberList => Ok(cluster::list(&api, &call.ready(message).await?)),
-        Method::MemberPromote => cluster::promote(&api, &caller, call.ready(message).await?).await,
+        Method::LeaseTimeToLive => lease::time_to_live(call.open(message).await?).await,
+        Method::LeaseLeases => lease::list(call.open(message).await?).await,
+        Method::MemberAdd => cluster::add(call, message).await,
+        Method::MemberRemove => cluster::remove(call.ready(message).await?).await,
+        Method::MemberUpdate => cluster::update(call.ready(message).await?).await,
+        Method::MemberList => Ok(cluster::list(call.ready(message).await?)),
+        Method::MemberPromote => cluster::promote(call.ready(message).await?).await,
         Method::Alarm => call.write::<AlarmRequest>(message).await,
-        Method::Status => Ok(maintenance::status(&api, &call.ready(message).await?)),
-        Method::Defragment => maintenance::defragment(&api, &call.ready(message).await?).await,
-        Method::Hash => maintenance::hash(&api, &call.ready(message).await?).await,
-        Method::HashKv => maintenance::hash_kv(&api, &call.ready(message).await?).await,
-        Method::MoveLeader => maintenance::move_leader(&api, &call.ready(message).await?).await,
-        Method::Downgrade => maintenance::downgrade(&api, &call.ready(message).await?).await,
-        Method::HealthCheck => health::check(&call.open(message).await?),
-        Method::HealthList => health::list(&call.open(message).await?),
+        Method::Status => Ok(maintenance::status(call.ready(message).await?)),
+        Method::Defragment => maintenance::defragment(call.ready(message).await?).await,
+        Method::Hash => maintenance::hash(call.ready(message).await?).await,
+        Method::HashKv => maintenance::hash_kv(call.ready(message).await?).await,
+        Method::MoveLeader => maintenance::move_leader(call.ready(message).await?).await,
+        Method::Downgrade => maintenance::downgrade(call.ready(message).await?).await,
+        Method::HealthCheck => health::check(&call.open(message).await?.1),
+        Method::HealthList => health::list(&call.open(message).await?.1),
         Method::Lock
         | Method::Unlock
         | Method::Campaign
@@ -239,9 +227,12 @@ async fn rare(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status
         | Method::LeaseKeepAlive
         | Method::Snapshot
         | Method::Observe
-        | Method::HealthWatch => Err(unimplemented(call.method)),
+        | Method::HealthWatch => Err(unimplemented(call.method())),
     }
 }
+
+/// A request that has passed the pipeline.
+type Admitted<'a, R> = (&'a Permit, R);
 
 fn unimplemented(method: Method) -> Status {
     Status::new(Code::Unimplemented, method::unknown(method.info().path))
@@ -254,7 +245,7 @@ async fn streaming(
     encoding: Encoding,
     sampled: Option<Box<SampledCall>>,
 ) -> Response<Body> {
-    let method = call.method;
+    let method = call.method();
     if let Err(status) = call.check(method == Method::Snapshot) {
         call.finish(status.number());
         stats::report_stream(sampled, &Bytes::new(), Err(&status));
@@ -304,7 +295,7 @@ async fn streaming(
             stream.call.received_end();
         }
         stats::report_stream(sampled, &message, ended.as_ref().copied());
-        stream.call.leave_with(ended.as_ref().copied());
+        stream.call.operation.end(&Outcome::of(&ended));
         stream.end(ended).await;
     });
     success(Body::Stream(items), encoding)

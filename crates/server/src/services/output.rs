@@ -2,7 +2,6 @@
 //! handled while it waits for the client.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use grpc::encoded::EncodedResponse;
@@ -11,8 +10,8 @@ use grpc::{Item, Status};
 use node::requests::{Code, Rejected};
 use tokio::sync::{mpsc, watch};
 
-use crate::api::Api;
 use crate::core::Phase;
+use crate::pipeline::Pipeline;
 
 /// Items that may wait for the connection. Each holds one message, or small ones together.
 const ITEMS_MAX: usize = 4;
@@ -23,7 +22,7 @@ pub(super) const ITEM_BYTES: usize = 16 * 1024;
 
 /// The messages of a stream on their way to the connection.
 pub(super) struct Output {
-    api: Arc<Api>,
+    pipeline: Pipeline,
     wants_leader: bool,
     encoding: Encoding,
     items: mpsc::Sender<Item>,
@@ -37,18 +36,18 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn new(
-        api: Arc<Api>,
+        pipeline: Pipeline,
         wants_leader: bool,
         encoding: Encoding,
     ) -> (Self, mpsc::Receiver<Item>) {
         let (items, receiver) = mpsc::channel(ITEMS_MAX);
-        let mut leaderless = api.leaderless.clone();
+        let mut leaderless = pipeline.leaderless();
         leaderless.mark_unchanged();
-        let phase = api.phase.clone();
+        let phase = pipeline.phase();
         let gathered = BytesMut::new();
         (
             Self {
-                api,
+                pipeline,
                 wants_leader,
                 encoding,
                 items,
@@ -77,7 +76,7 @@ impl Output {
 
     /// Adds a framed message that is in pieces.
     async fn push_compressed(&mut self, pieces: VecDeque<Bytes>) -> Result<(), Status> {
-        for piece in super::compression::compress(&self.api, pieces).await? {
+        for piece in super::compression::compress(&self.pipeline, pieces).await? {
             self.push_bytes(piece).await?;
         }
         Ok(())

@@ -11,7 +11,7 @@ use grpc::Status;
 use grpc::encoded::{EncodedResponse, Rows};
 use grpc::wire::{self, Encoding};
 use node::requests::Rejected;
-use node::requests::plan::{Streamed, Way};
+use node::requests::plan::{Request as _, Streamed, Way};
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use store::{RangeSummary, ReadError, View};
@@ -21,7 +21,7 @@ use super::long_read::{self, Chunk, Query};
 use super::stats::ResponseCounts;
 use super::stream::Stream;
 use crate::api::Api;
-use crate::auth::Caller;
+use crate::pipeline::Permit;
 
 /// What an executor reads for one request before the pool takes over.
 const SLICE_ROWS: usize = 128;
@@ -70,41 +70,36 @@ where
 
 /// Serves a range.
 pub(super) async fn range(
-    api: &Arc<Api>,
-    caller: &Caller,
+    permit: &Permit,
     request: &RangeRequest,
     encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
-    let way = api.plan(request).await?;
     let asked = Instant::now();
-    let result = range_planned(api, caller, request, way, encoding).await;
+    let result = range_planned(permit, request, encoding).await;
     let took = asked.elapsed();
-    api.metrics.read_seconds.observe(result.is_ok(), took);
-    if took > api.options.live.thresholds.apply() {
+    permit.metrics.read_seconds.observe(result.is_ok(), took);
+    if took > permit.options.live.thresholds.apply() {
         let outcome = result.as_ref().map_err(|status| &*status.message).map(|response| {
             let counts = ResponseCounts::of(response).unwrap_or_default();
             (counts.rows, response.message_bytes() - counts.identity)
         });
-        slow::log_range((&api.options.live.thresholds, &api.metrics), request, took, outcome);
+        slow::log_range((&permit.options.live.thresholds, &permit.metrics), request, took, outcome);
     }
     result
 }
 
 async fn range_planned(
-    api: &Arc<Api>,
-    caller: &Caller,
+    permit: &Permit,
     request: &RangeRequest,
-    way: Way,
     encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
-    if way == Way::ConfirmedView {
-        api.read_index().await?;
+    if request.way() == Way::ConfirmedView {
+        permit.read_index().await?;
     }
     let began = Instant::now();
-    let reader = api.admit_reader(caller, request).await?;
-    let result = read(api, request, encoding).await;
-    reader.check(api, caller, request).await?;
-    api.metrics.ranged(result.is_ok(), began.elapsed());
+    let result = read(permit, request, encoding).await;
+    permit.recheck(request).await?;
+    permit.metrics.ranged(result.is_ok(), began.elapsed());
     result
 }
 
@@ -170,13 +165,9 @@ fn first_slice(
 /// Serves a range with a stream.
 pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), Status> {
     let asked = Streamed(wire::decode_streamed(&message)?);
-    let api = Arc::clone(&stream.call.api);
-    stream.call.enter(&asked, &message).await?;
-    if api.plan(&asked).await? == Way::ConfirmedView {
-        api.read_index().await?;
-    }
+    let permit = stream.call.operation.admit(&asked, &message).await?.for_long_call();
     // The rest is read at the revision of this moment, or at the requested one.
-    let caller = api.authorize_long_call(&stream.call.caller, &asked).await?;
+    permit.catch_up(&asked).await?;
     let (mut request, encoding) = (asked.0.clone(), stream.output.encoding());
     let limit = if request.limit == 0 { i64::MAX } else { request.limit };
     request.limit = STREAM_ROWS_FIRST.min(limit);
@@ -186,12 +177,12 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
         let query = Query::Chunk(Chunk { request: request.clone(), revision, sent, limit });
         let found = tokio::select! {
             biased;
-            found = long_read::read(&api, query, encoding) => found,
+            found = long_read::read(&permit, query, encoding) => found,
             status = stream.output.interrupted() => return Err(status),
         };
-        api.metrics.ranged(found.is_ok(), began.elapsed());
+        permit.metrics.ranged(found.is_ok(), began.elapsed());
         let found = found?;
-        api.authorize(&caller, &asked).await?;
+        permit.authorize(&asked).await?;
         let bytes = found.response.message_bytes();
         stream.respond(found.response).await?;
         let Some(last_key) = found.continues_after else { return Ok(()) };
@@ -201,7 +192,7 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
             request.revision = revision.get();
         }
         request.key = [&last_key[..], &[0]].concat().into();
-        request.limit = adjusted(request.limit, bytes, api.options.request_bytes_max);
+        request.limit = adjusted(request.limit, bytes, permit.options.request_bytes_max);
         // A negative limit is none in etcd, and one response has everything then.
         request.limit = request.limit.min(limit - sent);
     }

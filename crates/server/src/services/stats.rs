@@ -12,7 +12,7 @@ use telemetry::trace::span::{Ended, SampledCall};
 use telemetry::trace::timing::Timing;
 
 use super::call::Call;
-use crate::audit;
+use crate::audit::Outcome;
 
 /// Field numbers of responses.
 const HEADER: u64 = 1;
@@ -117,13 +117,12 @@ pub(super) struct Finished<'a> {
 
 /// Records in the audit log how a unary request has ended.
 pub(super) fn audit_unary(call: &mut Call, result: &Result<EncodedResponse, Status>) {
-    match result {
-        Ok(response) => {
-            let revision = ResponseCounts::of(response).map_or(0, |counts| counts.revision);
-            call.leave(&audit::Ended { code: 0, reason: "", revision });
-        }
-        Err(status) => call.leave_with(Err(status)),
+    let mut outcome = Outcome::of(result);
+    if let Some(counts) = result.as_ref().ok().and_then(ResponseCounts::of) {
+        outcome.revision = counts.revision;
+        outcome.succeeded = (call.method() == Method::Txn).then_some(counts.outcome != 0);
     }
+    call.operation.end(&outcome);
 }
 
 /// Reports a unary call that has ended.
@@ -133,18 +132,18 @@ pub(super) fn report_unary(
     finished: &Finished<'_>,
 ) {
     let Finished { message, result, took, timing } = *finished;
-    if call.api.options.live.thresholds.is_slow(took) {
+    if call.pipeline().options().live.thresholds.is_slow(took) {
         let result = result
             .as_ref()
             .ok()
             .map(|response| (ResponseCounts::of(response), response.message_bytes()));
         let counts = result.and_then(|(counts, _)| counts);
-        let count_of = |counts: ResponseCounts| match call.method {
+        let count_of = |counts: ResponseCounts| match call.method() {
             Method::DeleteRange => counts.outcome,
             _ => counts.count,
         };
         let request = slow::Request {
-            method: call.method,
+            method: call.method(),
             remote: call.peer(),
             message: Some(message),
             result: result.map(|(counts, bytes)| (counts.map_or(-1, count_of), bytes)),
@@ -152,7 +151,7 @@ pub(super) fn report_unary(
             took,
             timing,
         };
-        request.log(&call.api.member, call.api.now());
+        call.pipeline().log_slow(&request);
     }
     finish(sampled, message, timing, result.as_ref().map(|_| ()));
 }
@@ -160,9 +159,9 @@ pub(super) fn report_unary(
 /// Reports a unary call that ends without a response, because its client is gone or its deadline
 /// has passed.
 pub(super) fn report_abandoned(call: &Call, took: Duration) {
-    if call.api.options.live.thresholds.is_slow(took) {
+    if call.pipeline().options().live.thresholds.is_slow(took) {
         let request = slow::Request {
-            method: call.method,
+            method: call.method(),
             remote: call.peer(),
             message: None,
             result: None,
@@ -170,7 +169,7 @@ pub(super) fn report_abandoned(call: &Call, took: Duration) {
             took,
             timing: Timing::default(),
         };
-        request.log(&call.api.member, call.api.now());
+        call.pipeline().log_slow(&request);
     }
 }
 

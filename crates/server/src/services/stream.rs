@@ -1,7 +1,5 @@
 //! A streaming call: its accounting and its output.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use grpc::encoded::EncodedResponse;
 use grpc::wire::{self, Encoding};
@@ -20,7 +18,8 @@ pub(super) struct Stream {
 
 impl Stream {
     pub(super) fn new(call: Call, encoding: Encoding) -> (Self, mpsc::Receiver<Item>) {
-        let (output, receiver) = Output::new(Arc::clone(&call.api), call.wants_leader(), encoding);
+        let (output, receiver) =
+            Output::new(call.pipeline().clone(), call.wants_leader(), encoding);
         (Self { call, output }, receiver)
     }
 

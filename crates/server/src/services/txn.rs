@@ -9,7 +9,7 @@ use std::time::Instant;
 use grpc::encoded::TxnRows;
 use grpc::wire::Encoding;
 use grpc::{EncodedResponse, Status};
-use node::requests::plan::Way;
+use node::requests::plan::{Request as _, Way};
 use proto::etcdserverpb::{ResponseHeader, TxnRequest};
 use store::{Counts, TxnError, TxnPart, View, read_txn};
 use telemetry::trace::slow;
@@ -18,30 +18,34 @@ use super::long_read::{self, Query, txn_ranges};
 use super::range::{short_bytes_max, with_newest_view};
 use super::stats::ResponseCounts;
 use crate::api::Api;
-use crate::auth::Caller;
+use crate::pipeline::Permit;
 
 /// Runs a transaction.
 pub(super) async fn txn(
-    api: &Arc<Api>,
-    caller: &Caller,
+    permit: &Permit,
     request: TxnRequest,
     encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
-    let way = api.plan(&request).await?;
+    let way = request.way();
     if way == Way::Propose {
-        let response = api.carry_out_planned(caller, Box::new(request)).await?;
-        return long_read::written::encode::<TxnRequest>(api, response, encoding);
+        let response = permit.carry_out(Box::new(request)).await?;
+        return long_read::written::encode::<TxnRequest>(permit, response, encoding);
     }
     let asked = Instant::now();
-    let result = read_planned(api, caller, &request, way, encoding).await;
+    let result = read_planned(permit, &request, way, encoding).await;
     let took = asked.elapsed();
-    if took > api.options.live.thresholds.apply() {
+    if took > permit.options.live.thresholds.apply() {
         let result = result.as_ref().map_err(|status| &*status.message);
         let shown = result.map(|found| {
             let identity = ResponseCounts::of(&found.response).unwrap_or_default().identity;
             (&*found.rows, found.response.message_bytes() - identity)
         });
-        slow::log_read_txn((&api.options.live.thresholds, &api.metrics), &request, took, shown);
+        slow::log_read_txn(
+            (&permit.options.live.thresholds, &permit.metrics),
+            &request,
+            took,
+            shown,
+        );
     }
     result.map(|found| found.response)
 }
@@ -54,20 +58,18 @@ struct Found {
 }
 
 async fn read_planned(
-    api: &Arc<Api>,
-    caller: &Caller,
+    permit: &Permit,
     request: &TxnRequest,
     way: Way,
     encoding: Encoding,
 ) -> Result<Found, Status> {
     if way == Way::ConfirmedView {
-        api.read_index().await?;
+        permit.read_index().await?;
     }
     let began = Instant::now();
-    let reader = api.admit_reader(caller, request).await?;
-    let result = read(api, request, encoding).await;
-    reader.check(api, caller, request).await?;
-    api.metrics.read_txn_seconds.observe(result.is_ok(), began.elapsed());
+    let result = read(permit, request, encoding).await;
+    permit.recheck(request).await?;
+    permit.metrics.read_txn_seconds.observe(result.is_ok(), began.elapsed());
     result
 }
 

@@ -3,12 +3,13 @@
 //! *Invariants.* 1. An executor reads history only for watchers that lag by a few revisions; all
 //! other history is read in the pool. 2. History is read only when the client has taken the
 //! previous responses, and then without delay. 3. Requests are handled while the client is not
-//! reading, so a new watcher starts when it was requested.
+//! reading, so a new watcher starts when it was requested. 4. Existing watchers get their events
+//! while a new one waits for its admission.
 
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use base::Revision;
@@ -18,6 +19,7 @@ use grpc::wire::{self, Messages};
 use node::requests::Rejected;
 use node::requests::plan::WatchedKeys;
 use node::requests::watch::{Limits, Response, WatchStream};
+use peer::BoxFuture;
 use proto::etcdserverpb::WatchRequest;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use telemetry::metrics::{Broken, Metrics, WatchLoop};
@@ -28,7 +30,7 @@ use super::output::Output;
 use super::stream::Stream;
 use super::watch_response::{self, Header};
 use crate::api::Api;
-use crate::auth::Caller;
+use crate::pipeline::Permit;
 
 /// Slices of history that one job of the pool may scan without finding a response: a few
 /// milliseconds of work, after which other jobs and the stream's own requests get their turn.
@@ -67,59 +69,40 @@ impl Drop for Gauge {
 /// The reason of a refused watcher: as in etcd, with its code, as Go prints it.
 fn refusal(reason: &Rejected) -> String {
     let reason = match reason {
-        Rejected::InvalidAuthToken | Rejected::AuthOldRevision | Rejected::UserEmpty => reason,
+        Rejected::InvalidAuthToken
+        | Rejected::AuthOldRevision
+        | Rejected::UserEmpty
+        | Rejected::TooManyRequests
+        | Rejected::Other(..) => reason,
         _ => &Rejected::PermissionDenied,
     };
     let (code, text) = reason.status();
     format!("rpc error: code = {code:?} desc = {text}")
 }
 
-/// Whether the client may create a watcher; sends the refusal if not. As in etcd, each new watcher
-/// needs a valid token, whose user becomes the `owner` of the stream.
-async fn may_create(
-    api: &Api,
-    call: &mut Call,
-    owner: &mut Caller,
-    request: &WatchRequest,
-    message: &Bytes,
-    session: &mut WatchStream,
-) -> Result<bool, Status> {
-    let Some(RequestUnion::CreateRequest(create)) = &request.request_union else { return Ok(true) };
-    call.enter(&WatchedKeys::of(create), message).await?;
-    // The session refuses what is invalid otherwise.
-    if !api.store.auth().is_enabled() || create.start_revision < 0 {
-        call.leave_with(Ok(()));
-        return Ok(true);
-    }
-    match api.authorize_long_call(&call.caller, &WatchedKeys::of(create)).await {
-        Ok(admitted) => {
-            *owner = admitted;
-            call.leave_with(Ok(()));
-            Ok(true)
-        }
-        Err(reason) => {
-            session.refuse(&refusal(&reason));
-            call.leave_with(Err(&reason.into()));
-            Ok(false)
-        }
-    }
-}
-
 /// Ends the watchers whose keys the client may no longer read, and drops their pending responses.
 async fn recheck_permissions(
-    api: &Api,
-    caller: &Caller,
+    owner: &Permit,
     session: &mut WatchStream,
     responses: &mut Vec<Response>,
 ) {
     let watched: Vec<_> = session.watched().map(|(id, watched)| (id, watched.clone())).collect();
     for (id, watched) in watched {
         let keys = WatchedKeys { key: &watched.key, range_end: &watched.range_end };
-        if let Err(reason) = api.authorize(caller, &keys).await {
+        if let Err(reason) = owner.authorize(&keys).await {
             session.expel(id, &refusal(&reason));
             responses.retain(|response| response.watch != id || response.events.is_empty());
         }
     }
+}
+
+/// A request for a watcher, and whether it is admitted.
+type Admission = (WatchRequest, Result<Permit, Rejected>);
+
+/// What the requests of a stream lead to.
+enum Incoming {
+    Message(Result<Option<Bytes>, Status>),
+    Decided(Box<Admission>),
 }
 
 /// The requests of a stream.
@@ -127,21 +110,42 @@ struct Requests {
     messages: Messages,
     /// The client has not closed its half of the stream.
     is_open: bool,
-    /// Whose permissions the existing watchers depend on.
-    owner: Caller,
+    /// A request that waits in the pipeline. No other is read meanwhile, which keeps their order.
+    admission: Option<BoxFuture<'static, Admission>>,
+    /// Whose permissions the existing watchers depend on. As in etcd, each new watcher needs a
+    /// valid token, whose user becomes the owner.
+    owner: Permit,
+    /// The permissions of a watcher may be outdated.
+    needs_recheck: bool,
     gauge: Gauge,
 }
 
 impl Requests {
-    /// Passes a received message to the session.
-    async fn handle(
+    /// Waits for something to handle. May be dropped while it waits.
+    async fn next(&mut self) -> Incoming {
+        let Some(admission) = &mut self.admission else {
+            return Incoming::Message(self.messages.next().await);
+        };
+        let decided = admission.await;
+        self.admission = None;
+        Incoming::Decided(Box::new(decided))
+    }
+
+    /// Passes a request to the session, or to the pipeline first.
+    fn handle(
         &mut self,
         call: &mut Call,
         session: &mut WatchStream,
-        received: Result<Option<Bytes>, Status>,
+        incoming: Incoming,
     ) -> Result<(), Status> {
-        let api = Arc::clone(&call.api);
-        let received = received.inspect_err(|status| count_broken(&api, status));
+        let received = match incoming {
+            Incoming::Message(received) => received,
+            Incoming::Decided(decided) => {
+                self.create(session, *decided);
+                return Ok(());
+            }
+        };
+        let received = received.inspect_err(|status| count_broken(&self.owner, status));
         let Some(message) = received.map_err(canceled)? else {
             call.received_end();
             self.is_open = false;
@@ -149,20 +153,49 @@ impl Requests {
         };
         call.received(message.len());
         let request: WatchRequest = wire::decode_streamed(&message).inspect_err(|status| {
-            count_broken(&api, status);
+            count_broken(&self.owner, status);
             call.received_invalid();
         })?;
-        if may_create(&api, call, &mut self.owner, &request, &message, session).await? {
-            session.handle(request);
+        let create = match &request.request_union {
+            // The session refuses a negative revision, whoever sends it.
+            Some(RequestUnion::CreateRequest(create)) if create.start_revision >= 0 => {
+                create.clone()
+            }
+            _ => {
+                session.handle(request);
+                self.gauge.set(session.watchers());
+                return Ok(());
+            }
+        };
+        let operation = call.operation.sibling();
+        let mut admission = Box::pin(async move {
+            (request, operation.subscribe(&WatchedKeys::of(&create), &message).await)
+        });
+        // Most are decided at once. The next poll of any other leaves the real waker.
+        match admission.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(decided) => self.create(session, decided),
+            Poll::Pending => self.admission = Some(admission),
         }
-        self.gauge.set(session.watchers());
         Ok(())
+    }
+
+    fn create(&mut self, session: &mut WatchStream, (request, admitted): Admission) {
+        match admitted {
+            Ok(permit) => {
+                // Users or roles may have changed while it waited.
+                self.needs_recheck |= !permit.is_current();
+                self.owner = permit;
+                session.handle(request);
+                self.gauge.set(session.watchers());
+            }
+            Err(reason) => session.refuse(&refusal(&reason)),
+        }
     }
 }
 
 /// What the stream waits for.
 enum Next {
-    Request(Result<Option<Bytes>, Status>),
+    Request(Incoming),
     Responses(Vec<Response>),
     /// There is history to read.
     Slice,
@@ -172,7 +205,9 @@ enum Next {
 }
 
 pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), Status> {
-    let api = Arc::clone(&stream.call.api);
+    let operation = &stream.call.operation;
+    let owner = operation.admit_stream().ok_or_else(|| super::unimplemented(operation.method()))?;
+    let (api, owner) = (Arc::clone(owner), owner.clone());
     let status = api.member.status();
     let header = (api.member.cluster_id(), api.member.id(), status.term);
     let limits = Limits { header, ..api.options.watch };
@@ -180,8 +215,9 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
     let period = session.progress_interval();
     let mut ticks = interval_at(tokio::time::Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (owner, gauge) = (stream.call.caller.clone(), Gauge::new(&api.metrics));
-    let mut requests = Requests { messages, is_open: true, owner, gauge };
+    let gauge = Gauge::new(&api.metrics);
+    let mut requests =
+        Requests { messages, is_open: true, admission: None, needs_recheck: false, owner, gauge };
     let sender = stream.output.sender();
     let mut rights = api.rights.clone();
     let mut checked_at = api.store.auth().changes();
@@ -197,7 +233,7 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
             responses = responses => {
                 Next::Responses(responses.map_err(|error| api.damage.status(error))?)
             }
-            request = requests.messages.next(), if requests.is_open => Next::Request(request),
+            request = requests.next(), if requests.is_open => Next::Request(request),
             _ = ticks.tick() => Next::Tick,
             Ok(()) = rights.changed() => Next::Rights,
             () = sender.drained(), if is_behind => Next::Slice,
@@ -209,9 +245,7 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
         }
         match next {
             Next::Slice => {}
-            Next::Request(request) => {
-                requests.handle(&mut stream.call, &mut session, request).await?
-            }
+            Next::Request(request) => requests.handle(&mut stream.call, &mut session, request)?,
             Next::Tick => {
                 let begun = Instant::now();
                 session.tick();
@@ -219,13 +253,13 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
             }
             Next::Rights => {
                 checked_at = api.store.auth().changes();
-                recheck_permissions(&api, &requests.owner, &mut session, &mut Vec::new()).await;
+                recheck_permissions(&requests.owner, &mut session, &mut Vec::new()).await;
                 requests.gauge.set(session.watchers());
             }
             Next::Responses(mut responses) => {
                 let changes = api.store.auth().changes();
-                if changes != checked_at {
-                    recheck_permissions(&api, &requests.owner, &mut session, &mut responses).await;
+                if std::mem::take(&mut requests.needs_recheck) || changes != checked_at {
+                    recheck_permissions(&requests.owner, &mut session, &mut responses).await;
                     checked_at = changes;
                 }
                 send_beside_requests(stream, responses, &mut requests, &mut session).await?;
@@ -257,7 +291,7 @@ async fn send_beside_requests(
     requests: &mut Requests,
     session: &mut WatchStream,
 ) -> Result<(), Status> {
-    let api = Arc::clone(&call.api);
+    let api = Arc::clone(&requests.owner);
     let header = (api.member.cluster_id(), api.member.id(), api.member.status().term);
     let lengths: Vec<usize> = responses.iter().map(|it| it.encoded_len(header)).collect();
     call.sent_many(lengths.len() as u64, lengths.iter().sum());
@@ -267,9 +301,9 @@ async fn send_beside_requests(
         let request = tokio::select! {
             biased;
             sent = &mut sending => return sent.map_err(canceled),
-            request = requests.messages.next(), if has_room => request,
+            request = requests.next(), if has_room => request,
         };
-        if let Err(status) = requests.handle(call, session, request).await {
+        if let Err(status) = requests.handle(call, session, request) {
             // The status must not cut a message in two.
             return sending.await.map_err(canceled).and(Err(status));
         }

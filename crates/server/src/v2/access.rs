@@ -5,14 +5,40 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::{HeaderMap, header};
+use http::{HeaderMap, HeaderValue, header};
+use node::requests::{Code, Rejected};
+use peer::BoxFuture;
 use serde::de::DeserializeOwned;
 use telemetry::log;
 
-use super::Call;
 use super::auth::{GUEST, ROOT, Role, User};
 use crate::api::Api;
 use crate::auth::{Caller, Origin};
+use crate::pipeline::{Authority, Verdict};
+
+/// The text of a refusal.
+pub(super) const INSUFFICIENT: &str = "Insufficient credentials";
+
+/// What a request needs of its v2 user.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Permission<'a> {
+    None,
+    Root,
+    /// `key` is the client's name of it.
+    Key {
+        key: &'a [u8],
+        is_write: bool,
+        is_recursive: bool,
+    },
+}
+
+/// The credentials of a request, with what they must permit.
+pub(super) struct Credentials<'a> {
+    pub(super) header: Option<&'a HeaderValue>,
+    pub(super) permission: Permission<'a>,
+    /// The request waits until the tree is served.
+    pub(super) needs_tree: bool,
+}
 
 /// Reads a key of the users' store; `None` where it does not exist, or is invalid.
 pub(super) fn stored<T: DeserializeOwned>(api: &Api, path: &str) -> Option<T> {
@@ -64,17 +90,44 @@ pub(super) fn role(api: &Api, name: &str) -> Option<Role> {
     }
 }
 
-/// The user of a call: by name and password, or by certificate. `Err` for wrong credentials.
-async fn caller(call: &Call<'_>) -> Result<Option<User>, ()> {
-    let (api, headers) = (call.api, call.request.headers());
-    let Some(given) = headers.get(header::AUTHORIZATION).filter(|given| !given.is_empty()) else {
-        let name = call.caller.certificate().filter(|_| api.auth.takes_certificates());
-        return Ok(name.and_then(|name| user(api, name)));
-    };
-    let (name, password) = credentials(given.as_bytes()).ok_or(())?;
-    let user = user(api, &name).ok_or(())?;
-    let is_right = api.auth.is_password(password, user.password.clone().into()).await;
-    if is_right { Ok(Some(user)) } else { Err(()) }
+impl Authority for Credentials<'_> {
+    fn authorize<'a>(&'a self, api: &'a Api, caller: &'a Caller) -> BoxFuture<'a, Verdict> {
+        Box::pin(async {
+            let anonymous = |result| Verdict { user: Default::default(), result };
+            let ready = if self.needs_tree { api.native.ready().await } else { Ok(()) };
+            if ready.is_err() || !is_enabled(api) {
+                return anonymous(ready);
+            }
+            let user = self.identify(api, caller).await;
+            let is_permitted = match (self.permission, &user) {
+                (Permission::None, _) => true,
+                (permission, Ok(user)) => permits(api, user.as_ref(), permission),
+                (_, Err(())) => false,
+            };
+            let refusal = || Rejected::Other(Code::PermissionDenied, INSUFFICIENT.to_owned());
+            let user = user.ok().flatten().map(|user| user.user.into()).unwrap_or_default();
+            Verdict { user, result: is_permitted.then_some(()).ok_or_else(refusal) }
+        })
+    }
+}
+
+impl Credentials<'_> {
+    /// The user, by name and password or by certificate. `Err` for wrong credentials.
+    async fn identify(&self, api: &Api, caller: &Caller) -> Result<Option<User>, ()> {
+        let Some(given) = self.header.filter(|given| !given.is_empty()) else {
+            let name = caller.certificate().filter(|_| api.auth.takes_certificates());
+            return Ok(name.and_then(|name| user(api, name)));
+        };
+        let (name, password) = credentials(given.as_bytes()).ok_or(())?;
+        let user = user(api, &name).ok_or(())?;
+        let is_right = api.auth.is_password(password, user.password.clone().into()).await;
+        if is_right { Ok(Some(user)) } else { Err(()) }
+    }
+}
+
+/// Whether the pipeline has refused a request because of its v2 user.
+pub(super) fn is_refusal(reason: &Rejected) -> bool {
+    matches!(reason, Rejected::Other(Code::PermissionDenied, text) if text == INSUFFICIENT)
 }
 
 /// Name and password of a header.
@@ -85,33 +138,17 @@ fn credentials(header: &[u8]) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// Whether a request has root's permissions.
-pub(super) async fn is_root(call: &Call<'_>) -> bool {
-    !is_enabled(call.api) || matches!(caller(call).await, Ok(Some(user)) if user.has(ROOT))
-}
-
-/// Whether a request may read or write a key, by the client's name of it.
-pub(super) async fn may_key(call: &Call<'_>, key: &[u8], is_recursive: bool) -> bool {
-    may(call, key, !call.is_read(), is_recursive).await
-}
-
-/// Whether a request may create a key, whatever its method.
-pub(super) async fn may_create(call: &Call<'_>, key: &[u8]) -> bool {
-    may(call, key, true, false).await
-}
-
-async fn may(call: &Call<'_>, key: &[u8], is_write: bool, is_recursive: bool) -> bool {
-    if !is_enabled(call.api) {
-        return true;
-    }
-    let allows = |name: &str, is_recursive| {
-        role(call.api, name).is_some_and(|role| role.allows(key, is_write, is_recursive))
+fn permits(api: &Api, user: Option<&User>, permission: Permission<'_>) -> bool {
+    let Permission::Key { key, is_write, is_recursive } = permission else {
+        return user.is_some_and(|user| user.has(ROOT));
     };
-    match caller(call).await {
+    let allows = |name: &str, is_recursive| {
+        role(api, name).is_some_and(|role| role.allows(key, is_write, is_recursive))
+    };
+    match user {
         // As in etcd, `recursive` is ignored for a guest.
-        Ok(None) => allows(GUEST, false),
-        Ok(Some(user)) => user.roles.iter().flatten().any(|role| allows(role, is_recursive)),
-        Err(()) => false,
+        None => allows(GUEST, false),
+        Some(user) => user.roles.iter().flatten().any(|role| allows(role, is_recursive)),
     }
 }
 

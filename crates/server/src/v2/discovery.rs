@@ -3,14 +3,16 @@
 //! What members then write and read under it are keys like others.
 
 use grpc::Body;
+use grpc::method::Method as Rpc;
 use grpc::plain::response as plain;
 use http::{Response, StatusCode, header};
 use proto::etcdserverpb::Request as Change;
 
+use super::access::Permission;
 use super::form::Form;
 use super::keys::change;
 use super::response::Failure;
-use super::{Call, access, refuse_method};
+use super::{Call, Demand, refuse_method};
 
 const NEW: &str = "/new";
 
@@ -27,8 +29,8 @@ pub(super) fn serves(path: &str) -> bool {
 }
 
 /// Creates a token; the response is the URL for `--discovery`.
-pub(super) async fn create(mut call: Call<'_>) -> Response<Body> {
-    if let Some(refusal) = refuse_method(&call, "GET,PUT,POST") {
+pub(super) async fn create(call: &mut Call<'_>) -> Response<Body> {
+    if let Some(refusal) = refuse_method(call, "GET,PUT,POST") {
         return refusal;
     }
     let form = Form::read(&mut call.request).await.unwrap_or_default();
@@ -43,19 +45,15 @@ pub(super) async fn create(mut call: Call<'_>) -> Response<Body> {
     let token: String =
         crate::auth::random::<16>().iter().map(|byte| format!("{byte:02x}")).collect();
     let token = format!("{DIRECTORY}/{token}");
-    match write(&call, &token, size).await {
-        Ok(()) => plain::with_type(plain::PLAIN, format!("{}/v2/keys{token}", address(&call))),
-        Err(failure) => failure.into_response(call.api),
+    match write(call, &token, size).await {
+        Ok(()) => plain::with_type(plain::PLAIN, format!("{}/v2/keys{token}", address(call))),
+        Err(failure) => failure.into_response(call.pipeline.cluster_id()),
     }
 }
 
-async fn write(call: &Call<'_>, token: &str, size: u64) -> Result<(), Failure> {
-    let api = call.api;
-    api.native.ready().await?;
-    if !access::may_create(call, token.as_bytes()).await {
-        let cause = "Insufficient credentials";
-        return Err(Failure::wrong(store::v2::Code::Unauthorized, cause));
-    }
+async fn write(call: &mut Call<'_>, token: &str, size: u64) -> Result<(), Failure> {
+    let permission = Permission::Key { key: token.as_bytes(), is_write: true, is_recursive: false };
+    let api = &call.admit(Demand { permission, ..Demand::open(Rpc::Put) }).await?;
     let request = Change {
         method: Some("PUT".to_owned()),
         path: Some(format!("/1{token}/_config/size").into()),

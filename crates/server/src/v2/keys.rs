@@ -7,18 +7,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use grpc::Body;
+use grpc::method::Method as Rpc;
 use http::{Method, Response};
 use node::requests::Rejected;
 use node::requests::plan::Request as _;
 use prost::Message as _;
-use proto::etcdserverpb::{AlarmType, InternalRaftRequest, Request as Change};
+use proto::etcdserverpb::{AlarmType, InternalRaftRequest, PutRequest, Request as Change};
 use store::ApplyError;
 use store::v2::{Code, Event, Watched, clean};
 
+use super::access::Permission;
 use super::form::{Form, FormError};
 use super::response::{Failure, USERS_KEYS, changed};
-use super::{Call, KEYS, access, listing, refuse_method, watch};
+use super::{Call, Demand, KEYS, listing, refuse_method, watch};
 use crate::api::Api;
+use crate::pipeline::{Operation, Permit};
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
@@ -36,27 +39,22 @@ struct KeyRequest {
 }
 
 /// Serves one request.
-pub(super) async fn serve(mut call: Call<'_>) -> Response<Body> {
-    if let Some(refusal) = refuse_method(&call, "HEAD,GET,PUT,POST,DELETE") {
+pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
+    if let Some(refusal) = refuse_method(call, "HEAD,GET,PUT,POST,DELETE") {
         return refusal;
     }
-    let api = Arc::clone(call.api);
-    respond(&mut call).await.unwrap_or_else(|failure| failure.into_response(&api))
+    respond(call).await.unwrap_or_else(|failure| failure.into_response(call.pipeline.cluster_id()))
 }
 
 async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
-    let api = call.api;
     let form = Form::read(&mut call.request).await;
     let wrong = |(code, cause): FormError| Failure::wrong(code, cause);
-    let name = call.path.get(KEYS.len()..).unwrap_or_default();
-    let path = clean(&[USERS_KEYS, b"/", name].concat());
-    let parsed = read(&form.map_err(wrong)?, call.request.method(), &path, api.unix_ns());
+    let name = Bytes::copy_from_slice(call.path.get(KEYS.len()..).unwrap_or_default());
+    let path = clean(&[USERS_KEYS, b"/", &name].concat());
+    let parsed = read(&form.map_err(wrong)?, call.request.method(), &path, call.pipeline.unix_ns());
     let parsed = parsed.map_err(wrong)?;
-    api.native.ready().await?;
+    let api = &call.admit(demand(&parsed, call.request.method(), &name)).await?;
     api.store.preview_v2_index();
-    if !access::may_key(call, name, parsed.watched.is_recursive).await {
-        return Err(Failure::wrong(Code::Unauthorized, "Insufficient credentials"));
-    }
     if !call.is_read() {
         let event = change(api, parsed.change).await?;
         return Ok(changed(api, &event, parsed.is_short));
@@ -67,13 +65,29 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
         return watch::respond(api, &path, parsed.watched);
     }
     let found = api.store.v2().get(&path)?;
-    Ok(listing::respond(api, &path, &found, parsed.watched.is_recursive))
+    let meter = call.operation.as_ref().and_then(Operation::meter).cloned();
+    Ok(listing::respond(api, &path, &found, parsed.watched.is_recursive, meter))
+}
+
+fn demand<'a>(parsed: &KeyRequest, method: &Method, key: &'a Bytes) -> Demand<'a> {
+    let method = match *method {
+        Method::PUT | Method::POST => Rpc::Put,
+        Method::DELETE => Rpc::DeleteRange,
+        _ if parsed.is_wait && !parsed.is_quorum => Rpc::Watch,
+        _ => Rpc::Range,
+    };
+    let is_write = matches!(method, Rpc::Put | Rpc::DeleteRange);
+    let permission = Permission::Key { key, is_write, is_recursive: parsed.watched.is_recursive };
+    let message = parsed.change.val.clone().filter(|_| method == Rpc::Put).map(|value| {
+        PutRequest { key: key.clone(), value, ..PutRequest::default() }.encode_to_vec().into()
+    });
+    Demand { permission, message: message.unwrap_or_default(), ..Demand::open(method) }
 }
 
 /// Proposes a change, and waits for its result.
-pub(super) async fn change(api: &Api, change: Change) -> Result<Arc<Event>, Failure> {
+pub(super) async fn change(api: &Permit, change: Change) -> Result<Arc<Event>, Failure> {
     let _reserved = api.native.reserve_space(api, change.cost())?;
-    api.plan(&change).await?;
+    api.check_step(&change).await?;
     if !api.store.is_native() {
         check_first_write(api, &change).await?;
     }

@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 
 use super::response::{Fields, indexed};
 use crate::api::Api;
+use crate::limits::Meter;
 
 /// Bytes that are written at once.
 const PIECE_BYTES: usize = 64 << 10;
@@ -90,8 +91,14 @@ impl Listing {
     }
 }
 
-/// The response with a node that was found.
-pub(super) fn respond(api: &Api, path: &[u8], found: &Found, is_recursive: bool) -> Response<Body> {
+/// The response with a node that was found. One that is streamed is charged to `meter`.
+pub(super) fn respond(
+    api: &Api,
+    path: &[u8],
+    found: &Found,
+    is_recursive: bool,
+    meter: Option<Meter>,
+) -> Response<Body> {
     let now = api.unix_ns();
     let mut listing = Listing { open: Vec::new(), path: path.to_vec(), now, is_recursive };
     let mut text = "{\"action\":\"get\",\"node\":".to_owned();
@@ -104,6 +111,9 @@ pub(super) fn respond(api: &Api, path: &[u8], found: &Found, is_recursive: bool)
     net::contain::spawn(async move {
         let mut is_more = true;
         while is_more {
+            if let Some(meter) = &meter {
+                meter.charge(text.len());
+            }
             if pieces.send(Item::Message(std::mem::take(&mut text).into())).await.is_err() {
                 return;
             }

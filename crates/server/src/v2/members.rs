@@ -5,46 +5,48 @@
 use base::MemberId;
 use base::go::json_string;
 use grpc::Body;
+use grpc::method::Method as Rpc;
 use grpc::plain::response as plain;
 use grpc::plain::response::JSON;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use net::Url;
 use node::requests::Rejected;
+use node::requests::plan::Subject;
 use serde::Deserialize;
 use store::Member;
 
-use super::auth::{Refusal, failure};
+use super::access::Permission;
+use super::auth::{Refusal, failure, refusal_of};
 use super::response::show_list;
-use super::{Call, MEMBERS, access, refuse_method, sign};
+use super::{Call, Demand, MEMBERS, refuse_method, sign};
 use crate::api::Api;
-use crate::cluster::members::{self, Admin};
+use crate::cluster::members;
+use crate::pipeline::{Operation, Permit};
 
 /// Bytes of a request about a member.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// The addresses of all members, for clients.
-pub(super) fn machines(call: &Call<'_>) -> Response<Body> {
-    if let Some(refusal) = refuse_method(call, "GET,HEAD") {
-        return refusal;
-    }
-    let members = call.api.store.members();
+pub(super) fn machines(api: &Permit) -> Response<Body> {
+    let members = api.store.members();
     let mut urls: Vec<_> = members.into_iter().flat_map(|member| member.client_urls).collect();
     urls.sort();
     plain::with_type(plain::PLAIN, urls.join(", "))
 }
 
 /// Serves one request.
-pub(super) async fn serve(mut call: Call<'_>) -> Response<Body> {
-    if let Some(refusal) = refuse_method(&call, "GET,POST,DELETE,PUT") {
+pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
+    if let Some(refusal) = refuse_method(call, "GET,POST,DELETE,PUT") {
         return refusal;
-    }
-    if !call.is_read() && !access::is_root(&call).await {
-        return failure((StatusCode::UNAUTHORIZED, "Insufficient credentials".to_owned()));
     }
     let path = String::from_utf8_lossy(&call.path[MEMBERS.len()..]).into_owned();
     let name = path.trim_start_matches('/');
-    let mut response = match respond(&mut call, name).await {
+    let api = match call.admit(demand(call.request.method(), name)).await {
+        Ok(permit) => permit,
+        Err(reason) => return failure(refusal_of(&reason)),
+    };
+    let mut response = match respond(call, &api, name).await {
         Ok((StatusCode::NO_CONTENT, _)) => {
             let mut response = Response::new(Body::Empty);
             *response.status_mut() = StatusCode::NO_CONTENT;
@@ -59,29 +61,35 @@ pub(super) async fn serve(mut call: Call<'_>) -> Response<Body> {
         // There is no member without a name to change.
         Err(None) => plain::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed"),
     };
-    sign(call.api, &mut response);
+    sign(call.pipeline.cluster_id(), &mut response);
     response
+}
+
+fn demand(method: &Method, name: &str) -> Demand<'static> {
+    let method = match *method {
+        Method::POST => Rpc::MemberAdd,
+        Method::DELETE => Rpc::MemberRemove,
+        Method::PUT => Rpc::MemberUpdate,
+        _ => return Demand::open(Rpc::MemberList),
+    };
+    let subject = Subject::member(u64::from_str_radix(name, 16).unwrap_or_default());
+    Demand { permission: Permission::Root, subject, ..Demand::open(method) }
 }
 
 type Outcome = Result<(StatusCode, String), Option<Refusal>>;
 
-async fn respond(call: &mut Call<'_>, name: &str) -> Outcome {
-    let api = call.api;
+async fn respond(call: &mut Call<'_>, api: &Permit, name: &str) -> Outcome {
     if call.is_read() {
         return show_members(api, name).map_err(Some);
     }
-    // The members belong to both APIs, so a change needs root of both.
-    let admin = Admin::authorize(api, &call.caller).await.map_err(|reason| {
-        Some((
-            StatusCode::UNAUTHORIZED,
-            format!("Insufficient credentials of the v3 API: {reason}"),
-        ))
-    })?;
     match *call.request.method() {
         Method::POST => {
             let urls = urls(call).await?;
-            let added = members::add(&admin, &urls, false).await;
+            let added = members::add(api, &urls, false).await;
             let (member, _) = added.map_err(|error| refusal(error, MemberId::NONE))?;
+            if let Some(record) = call.operation.as_mut().and_then(Operation::record) {
+                record.about_member = member.id.get();
+            }
             Ok((StatusCode::CREATED, show(&member) + "\n"))
         }
         _ if name.is_empty() => Err(None),
@@ -89,10 +97,10 @@ async fn respond(call: &mut Call<'_>, name: &str) -> Outcome {
             let unknown = || (StatusCode::NOT_FOUND, format!("No such member: {name}"));
             let id = u64::from_str_radix(name, 16).map(MemberId).map_err(|_| Some(unknown()))?;
             let changed = match *method {
-                Method::DELETE => members::remove(&admin, id).await,
+                Method::DELETE => members::remove(api, id).await,
                 _ => {
                     let urls = urls(call).await?;
-                    members::update(&admin, id, urls).await
+                    members::update(api, id, urls).await
                 }
             };
             // The store distinguishes a removed member from an unknown one.

@@ -1,8 +1,8 @@
 //! The v2 API, for `--enable-v2`: keys, members, statistics and users over plain HTTP.
 //!
 //! ```text
-//!  /v2/… ─► clean path ─┬─ /keys ──► form ─► Request ─► may the caller? ─┬─► log ─► store::v2
-//!                       │                                                └─► a node, a watcher
+//!  /v2/… ─► clean path ─┬─ /keys ──► form ─► Request ─► pipeline ─┬─► log ─► store::v2
+//!                       │                                         └─► a node, a watcher
 //!                       ├─ /auth ──► users and roles: keys of the same tree
 //!                       └─ /members, /machines, /stats
 //! ```
@@ -16,6 +16,7 @@
 
 mod access;
 mod auth;
+mod call;
 mod discovery;
 mod form;
 mod keys;
@@ -25,16 +26,17 @@ mod response;
 mod stats;
 mod watch;
 
-use std::sync::Arc;
-
+use base::ClusterId;
+use grpc::method::Method as Rpc;
 use grpc::plain::response as plain;
 use grpc::{Body, Source, percent};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use hyper::Request;
 use store::v2::clean_path;
 
-use crate::api::Api;
-use crate::auth::{Caller, Origin};
+use crate::auth::Origin;
+use crate::pipeline::{Permit, Pipeline};
+use call::{Call, Demand};
 
 pub(crate) use access::warn_if_open;
 
@@ -43,30 +45,26 @@ const MEMBERS: &str = "/v2/members";
 const AUTH: &str = "/v2/auth";
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
-/// A request of the v2 API with its decoded path.
-struct Call<'a> {
-    api: &'a Arc<Api>,
-    /// The caller as the v3 API would see it.
-    caller: Caller,
-    path: Vec<u8>,
-    request: Request<Source>,
-}
-
-impl Call<'_> {
-    fn is_read(&self) -> bool {
-        matches!(*self.request.method(), Method::GET | Method::HEAD)
-    }
-}
-
-/// Whether a path belongs to this API.
+/// Whether a path is served with `--enable-v2`.
 pub(crate) fn serves(path: &str) -> bool {
+    is_own_path(path) || discovery::serves(path)
+}
+
+/// Whether a path is `/v2` or below it.
+pub(crate) fn is_own_path(path: &str) -> bool {
     let rest = path.trim_start_matches('/').strip_prefix("v2");
-    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) || discovery::serves(path)
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// The response to such a path without the flag.
+pub(crate) fn not_enabled() -> Response<Body> {
+    let text = "404 page not found: the v2 API is served only with --enable-v2";
+    plain::error(StatusCode::NOT_FOUND, text)
 }
 
 /// Serves one request.
 pub(crate) async fn serve(
-    api: &Arc<Api>,
+    pipeline: &Pipeline,
     origin: Origin,
     request: Request<Source>,
 ) -> Response<Body> {
@@ -80,17 +78,35 @@ pub(crate) async fn serve(
     let caller = access::v3_caller(origin, request.headers());
     // Keys may have any bytes. The lossy text only selects the handler.
     let route = String::from_utf8_lossy(&path).into_owned();
-    let (call, path) = (Call { api, caller, path, request }, route.as_str());
-    match path {
-        "/v2/machines" => members::machines(&call),
-        "/v2/stats/self" => stats::own(&call),
-        "/v2/stats/leader" => stats::leader(&call),
-        "/v2/stats/store" => stats::store(&call),
-        _ if discovery::serves(path) => discovery::create(call).await,
-        _ if is_in(path, KEYS) => keys::serve(call).await,
-        _ if is_in(path, MEMBERS) => members::serve(call).await,
-        _ if is_in(path, AUTH) => auth::serve(call).await,
+    let (mut call, path) = (Call::new(pipeline, caller, path, request), route.as_str());
+    let response = match path {
+        "/v2/machines" => describe(&mut call, "GET,HEAD", Rpc::MemberList, members::machines).await,
+        "/v2/stats/self" => describe(&mut call, "GET", Rpc::Status, stats::own).await,
+        "/v2/stats/leader" => describe(&mut call, "GET", Rpc::Status, stats::leader).await,
+        "/v2/stats/store" => describe(&mut call, "GET", Rpc::Status, stats::store).await,
+        _ if discovery::serves(path) => discovery::create(&mut call).await,
+        _ if is_in(path, KEYS) => keys::serve(&mut call).await,
+        _ if is_in(path, MEMBERS) => members::serve(&mut call).await,
+        _ if is_in(path, AUTH) => auth::serve(&mut call).await,
         _ => plain::not_found(),
+    };
+    call.end(&response);
+    response
+}
+
+/// Serves a description of the cluster that anybody may read.
+async fn describe(
+    call: &mut Call<'_>,
+    allowed: &'static str,
+    method: Rpc,
+    show: fn(&Permit) -> Response<Body>,
+) -> Response<Body> {
+    if let Some(refusal) = refuse_method(call, allowed) {
+        return refusal;
+    }
+    match call.admit(Demand::open(method)).await {
+        Ok(permit) => show(&permit),
+        Err(reason) => auth::failure(auth::refusal_of(&reason)),
     }
 }
 
@@ -134,9 +150,9 @@ fn refuse_method(call: &Call<'_>, allowed: &'static str) -> Option<Response<Body
 }
 
 /// Adds the cluster's id.
-fn sign(api: &Api, response: &mut Response<Body>) {
+fn sign(cluster: ClusterId, response: &mut Response<Body>) {
     // An id is printable.
-    if let Ok(id) = HeaderValue::from_str(&api.member.cluster_id().to_string()) {
+    if let Ok(id) = HeaderValue::from_str(&cluster.to_string()) {
         response.headers_mut().insert(CLUSTER_ID, id);
     }
 }

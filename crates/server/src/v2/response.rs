@@ -5,6 +5,7 @@
 
 use std::fmt::Write as _;
 
+use base::ClusterId;
 use base::calendar::DateTime;
 use base::go::json_string;
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use http::{HeaderName, HeaderValue, Response, StatusCode};
 use node::requests::Rejected;
 use store::v2::{Code, Event, Refused, Shown};
 
-use super::sign;
+use super::{access, sign};
 use crate::api::Api;
 
 const ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
@@ -55,9 +56,13 @@ impl Failure {
     }
 
     /// The response for the client.
-    pub(super) fn into_response(self, api: &Api) -> Response<Body> {
+    pub(super) fn into_response(self, cluster: ClusterId) -> Response<Body> {
+        let is_limited = matches!(self, Self::Rejected(Rejected::TooManyRequests));
         let refused = match self {
             Self::Refused(refused) => refused,
+            Self::Rejected(reason) if access::is_refusal(&reason) => {
+                Refused { code: Code::Unauthorized, cause: access::INSUFFICIENT.into(), index: 0 }
+            }
             Self::Rejected(rejected) => {
                 let cause = rejected.status().1.into_owned().into();
                 Refused { code: Code::RaftInternal, cause, index: 0 }
@@ -73,9 +78,10 @@ impl Failure {
         }
         let _ = writeln!(body, ",\"index\":{index}}}");
         let mut response = plain::with_type(JSON, body);
-        *response.status_mut() = status(code);
+        *response.status_mut() =
+            if is_limited { StatusCode::TOO_MANY_REQUESTS } else { status(code) };
         response.headers_mut().insert(ETCD_INDEX, HeaderValue::from(index));
-        sign(api, &mut response);
+        sign(cluster, &mut response);
         response
     }
 }
@@ -104,7 +110,7 @@ pub(super) fn indexed(api: &Api, body: Body, index: u64) -> Response<Body> {
     headers.insert(ETCD_INDEX, HeaderValue::from(index));
     headers.insert(RAFT_INDEX, HeaderValue::from(api.member.status().committed.get()));
     headers.insert(RAFT_TERM, HeaderValue::from(api.header().raft_term));
-    sign(api, &mut response);
+    sign(api.member.cluster_id(), &mut response);
     response
 }
 

@@ -16,7 +16,7 @@ use http::{Response, StatusCode};
 use store::v2::Counted;
 
 use super::auth::failure;
-use super::{Call, refuse_method};
+use crate::pipeline::Permit;
 
 /// etcd's names of the counts, in its order.
 const COUNTED: [(&str, Counted); 7] = [
@@ -30,11 +30,8 @@ const COUNTED: [(&str, Counted); 7] = [
 ];
 
 /// Counts of the requests to this member's store.
-pub(super) fn store(call: &Call<'_>) -> Response<Body> {
-    if let Some(refusal) = refuse_method(call, "GET") {
-        return refusal;
-    }
-    let stats = call.api.store.v2().stats();
+pub(super) fn store(api: &Permit) -> Response<Body> {
+    let stats = api.store.v2().stats();
     let mut out = "{".to_owned();
     for (name, counted) in COUNTED {
         for (end, is_ok) in [("Success", true), ("Fail", false)] {
@@ -46,11 +43,7 @@ pub(super) fn store(call: &Call<'_>) -> Response<Body> {
 }
 
 /// The statistics of this member.
-pub(super) fn own(call: &Call<'_>) -> Response<Body> {
-    if let Some(refusal) = refuse_method(call, "GET") {
-        return refusal;
-    }
-    let api = call.api;
+pub(super) fn own(api: &Permit) -> Response<Body> {
     let status = api.member.status();
     let name = api.store.member(api.member.id()).map(|member| member.name).unwrap_or_default();
     let mut out = "{\"name\":".to_owned();
@@ -81,11 +74,8 @@ fn time(unix_ms: u64) -> String {
 }
 
 /// The leader's statistics of its connections to followers.
-pub(super) fn leader(call: &Call<'_>) -> Response<Body> {
-    if let Some(refusal) = refuse_method(call, "GET") {
-        return refusal;
-    }
-    let member = &call.api.member;
+pub(super) fn leader(api: &Permit) -> Response<Body> {
+    let member = &api.member;
     if !member.is_leader() {
         return failure((StatusCode::FORBIDDEN, "not current leader".to_owned()));
     }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
+use tokio::sync::oneshot;
 
 use super::line::{self, Line};
 use super::sink::{self, Sink};
@@ -19,6 +20,9 @@ use super::{Format, Level};
 
 /// How often an output is tried again that must not lose a line.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// An output that must not lose a line counts as failing when one write takes longer.
+const STALL_MAX: Duration = Duration::from_secs(5);
 
 /// Lines that may wait for an output, and their bytes.
 pub(super) const LINES_MAX: usize = 8_192;
@@ -44,15 +48,19 @@ pub struct Entry {
     pub bytes: Bytes,
 }
 
+/// Tells a caller that its line is durable. Dropping it tells the caller that the output fails.
+type Receipt = oneshot::Sender<()>;
+
 #[derive(Default)]
 struct State {
-    entries: VecDeque<Entry>,
+    entries: VecDeque<(Entry, Option<Receipt>)>,
     bytes: usize,
     /// Lines that are missing and not reported yet.
     lost: u64,
     /// All that were ever missing.
     lost_ever: u64,
-    is_writing: bool,
+    /// Since when the thread has been busy with one line.
+    writing_since: Option<Instant>,
     /// The output does not take the line that is being written.
     is_failing: bool,
     is_closed: bool,
@@ -60,7 +68,8 @@ struct State {
 
 impl State {
     fn is_full(&self, more: usize) -> bool {
-        self.entries.len() >= LINES_MAX || self.bytes + more > BYTES_MAX
+        // A line that is longer than the queue must not be lost every time.
+        self.entries.len() >= LINES_MAX || self.bytes + more.min(BYTES_MAX / 2) > BYTES_MAX
     }
 
     fn lose(&mut self) {
@@ -159,7 +168,8 @@ impl Output {
             return true;
         }
         let state = self.state.lock();
-        !state.is_failing && !state.is_full(0)
+        let is_stalled = state.writing_since.is_some_and(|since| since.elapsed() >= STALL_MAX);
+        !state.is_failing && !is_stalled && !state.is_full(0)
     }
 
     /// Lines that were lost so far.
@@ -167,8 +177,31 @@ impl Output {
         self.state.lock().lost_ever
     }
 
+    /// Counts a line that was not queued.
+    pub fn count_lost(&self) {
+        self.state.lock().lose();
+    }
+
     /// Queues a line. Never waits.
     pub fn push(&self, entry: Entry) {
+        self.enqueue(entry, None);
+    }
+
+    /// Queues a line, and waits until it is durable. Returns false if the output fails or stalls;
+    /// the line then remains in the queue.
+    pub async fn push_durably(&self, entry: Entry) -> bool {
+        let (receipt, mut durable) = oneshot::channel();
+        self.enqueue(entry, Some(receipt));
+        loop {
+            match tokio::time::timeout(RETRY_INTERVAL, &mut durable).await {
+                Ok(received) => return received.is_ok(),
+                Err(_) if !self.has_capacity() => return false,
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn enqueue(&self, entry: Entry, receipt: Option<Receipt>) {
         let mut state = self.state.lock();
         // The last lines of a process are few, and those that had capacity when they were begun no
         // more than the calls in flight.
@@ -178,8 +211,8 @@ impl Output {
             return;
         }
         state.bytes += entry.bytes.len();
-        state.entries.push_back(entry);
-        if !state.is_writing {
+        state.entries.push_back((entry, receipt));
+        if state.writing_since.is_none() {
             self.arrived.notify_one();
         }
     }
@@ -190,20 +223,34 @@ impl Output {
         self.arrived.notify_one();
     }
 
-    /// Waits until everything is written, or until then.
-    pub fn flush(&self, deadline: Instant) {
+    /// Waits until everything is written, or until then. Returns how many lines are missing
+    /// without a report in the output.
+    pub fn flush(&self, deadline: Instant) -> u64 {
         let mut state = self.state.lock();
-        while state.is_writing || !state.entries.is_empty() {
+        while state.writing_since.is_some() || !state.entries.is_empty() {
             if self.written.wait_until(&mut state, deadline).timed_out() {
-                return;
+                break;
             }
         }
+        state.lost + state.entries.len() as u64 + u64::from(state.writing_since.is_some())
     }
 
     fn run(&self, mut sink: Box<dyn Sink>) {
         let mut reported: Option<Instant> = None;
-        while let Some(entry) = self.next() {
-            let is_written = self.write(&mut *sink, &entry);
+        // One sync serves all lines that were queued when the first of them was written.
+        let (mut receipts, mut lines_until_sync) = (Vec::new(), 0);
+        while let Some((entry, receipt)) = self.next() {
+            lines_until_sync = match receipts.is_empty() {
+                true => self.state.lock().entries.len(),
+                false => lines_until_sync - 1,
+            };
+            receipts.extend(receipt);
+            let is_written = self.retry(&mut receipts, || sink.write(&entry));
+            if lines_until_sync == 0 && !receipts.is_empty() {
+                self.retry(&mut receipts, || sink.sync());
+                // A caller may have gone.
+                receipts.drain(..).for_each(|receipt| receipt.send(()).unwrap_or_default());
+            }
             let missing = {
                 let mut state = self.state.lock();
                 state.bytes -= entry.bytes.len();
@@ -219,7 +266,7 @@ impl Output {
                 self.state.lock().lost -= missing;
             }
             let mut state = self.state.lock();
-            state.is_writing = false;
+            state.writing_since = None;
             if state.entries.is_empty() {
                 self.written.notify_all();
             }
@@ -227,12 +274,20 @@ impl Output {
         self.written.notify_all();
     }
 
-    /// Writes a line, again and again if it must not be lost and the process goes on.
-    fn write(&self, sink: &mut dyn Sink, entry: &Entry) -> bool {
+    /// Runs a write, again and again if no line may be lost and the process goes on. A failure
+    /// drops the receipts.
+    fn retry(
+        &self,
+        receipts: &mut Vec<Receipt>,
+        mut write: impl FnMut() -> io::Result<()>,
+    ) -> bool {
         loop {
-            let is_written = sink.write(entry).is_ok();
+            let is_written = write().is_ok();
             let mut state = self.state.lock();
             state.is_failing = !is_written && self.overflow == Overflow::Retain;
+            if !is_written {
+                receipts.clear();
+            }
             if !state.is_failing || state.is_closed {
                 return is_written;
             }
@@ -242,11 +297,11 @@ impl Output {
     }
 
     /// The next line, when there is one; `None` at the end.
-    fn next(&self) -> Option<Entry> {
+    fn next(&self) -> Option<(Entry, Option<Receipt>)> {
         let mut state = self.state.lock();
         loop {
             if let Some(entry) = state.entries.pop_front() {
-                state.is_writing = true;
+                state.writing_since = Some(Instant::now());
                 return Some(entry);
             }
             if state.is_closed {

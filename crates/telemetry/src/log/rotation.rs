@@ -6,7 +6,8 @@
 //!
 //! *Invariants.* 1. No line is split between two files. 2. A backup is only removed, or replaced by
 //! its compressed form, when that form is complete and on the disk. 3. Backups are compressed and
-//! removed on a thread of their own, one at a time: lines do not wait for it.
+//! removed on a thread of their own, one at a time: lines do not wait for it. 4. A pipe, a device
+//! or a stream of the process is never renamed.
 //!
 //! *Contract.* lumberjack v2.2: names, defaults, and which backups are retained.
 
@@ -130,6 +131,8 @@ pub(super) struct Open {
     lines: Lines<File>,
     bytes: u64,
     checked: Instant,
+    /// Whether it is a regular file, which can be rotated and synced.
+    is_file: bool,
 }
 
 impl Rotated {
@@ -161,8 +164,10 @@ impl Rotated {
             }
         };
         // A line that is larger than a file has one of its own.
-        let is_full = open.bytes > 0 && open.bytes + more > self.bytes_max;
+        let is_full = open.is_file && open.bytes > 0 && open.bytes + more > self.bytes_max;
         let open = if is_full {
+            // `sync` reaches only the current file.
+            open.file.sync_data()?;
             drop(open);
             fs::rename(&self.path, self.backup()?)?;
             let open = self.append()?;
@@ -179,9 +184,10 @@ impl Rotated {
             DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
         }
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.path)?;
-        let bytes = file.metadata()?.len();
+        let metadata = file.metadata()?;
+        let (bytes, is_file) = (metadata.len(), metadata.is_file() && !is_stream(&self.path));
         let lines = Lines::new(file.try_clone()?);
-        Ok(Open { file, lines, bytes, checked: Instant::now() })
+        Ok(Open { file, lines, bytes, checked: Instant::now(), is_file })
     }
 
     /// An unused name for the full file.
@@ -234,6 +240,19 @@ impl Sink for Rotated {
         };
         written
     }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.open.as_ref().filter(|open| open.is_file).map_or(Ok(()), |open| open.file.sync_data())
+    }
+}
+
+/// Whether a path such as `/dev/stdout` names a descriptor of the process, itself or by a link.
+fn is_stream(path: &Path) -> bool {
+    let is_descriptor = |path: &Path| {
+        let directories = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
+        directories.iter().any(|directory| path.starts_with(directory))
+    };
+    is_descriptor(path) || fs::read_link(path).is_ok_and(|target| is_descriptor(&target))
 }
 
 /// `etcd.log` is `etcd` and `.log`.

@@ -23,6 +23,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 pub trait Sink: Send {
     /// Writes a line. After an error the line is not there, or only its beginning.
     fn write(&mut self, entry: &Entry) -> io::Result<()>;
+
+    /// Makes the written lines durable, if they are in a file of its own.
+    fn sync(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Writes complete lines.

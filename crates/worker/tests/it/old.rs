@@ -185,6 +185,32 @@ fn members_that_would_lose_keys_or_differ_are_refused_unchanged() {
 }
 
 #[test]
+fn keys_are_dropped_on_request_whenever_the_power_goes() {
+    let start_dropping = |disk: &SimDisk| {
+        let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+        let store = |identity: Identity| StoreOptions {
+            member: identity.member,
+            drops_v2: true,
+            ..StoreOptions::default()
+        };
+        let now = Moment::default();
+        let mut opened =
+            bootstrap::open(&shared, &directory(), &files(), store, now, Role::Member)?;
+        let dropped = opened.dropped_v2();
+        opened.migrate_v2(now).map(|_| dropped)
+    };
+    let dropped = start_dropping(&used()).unwrap().unwrap();
+    assert_eq!(dropped.to_string(), "40 keys, 3 directories");
+    after_power_losses(used, start_dropping, |disk, when| {
+        start_dropping(disk).unwrap_or_else(|error| panic!("{when}: {error}"));
+        // The flag is not needed again, and the directory remains one for etcd.
+        let opened = open(disk, Role::Member, false);
+        let shared = opened.unwrap_or_else(|error| panic!("{when}: {error}")).store.handle();
+        assert!(shared.v2().census().is_empty() && !shared.is_native(), "{when}");
+    });
+}
+
+#[test]
 fn deleted_keys_do_not_prevent_the_start() {
     let delete = Request { method: Some("DELETE".into()), ..put("/1/a".into(), "") };
     let disk = left(&alone(), 3, &[put("/1/a".into(), "v"), delete]);

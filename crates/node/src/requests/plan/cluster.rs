@@ -7,11 +7,11 @@ use proto::etcdserverpb::{
     MemberUpdateRequest, MoveLeaderRequest, SnapshotRequest, StatusRequest,
 };
 use proto::health::{HealthCheckRequest, HealthListRequest};
-use store::ApplyError;
 use store::auth::Need;
 use store::auth::need::Judge;
+use store::{ApplyError, Shared};
 
-use super::{Request, Standing, Urgency, Way, plain};
+use super::{RateClass, Request, Standing, Subject, Way, plain};
 use crate::requests::error::Rejected;
 use crate::requests::membership;
 
@@ -27,8 +27,8 @@ impl Request for MemberListRequest {
         judge(Need::User)
     }
 
-    fn urgency(&self) -> Urgency<'_> {
-        Urgency::Always
+    fn rate_class(&self, _: &Shared) -> RateClass {
+        RateClass::Session
     }
 }
 
@@ -59,6 +59,10 @@ impl Request for AlarmRequest {
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
         judge(if self.action == AlarmAction::Get as i32 { Need::User } else { Need::Root })
     }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject::member(self.member_id)
+    }
 }
 
 impl Request for StatusRequest {
@@ -74,8 +78,8 @@ impl Request for StatusRequest {
         judge(Need::User)
     }
 
-    fn urgency(&self) -> Urgency<'_> {
-        Urgency::Always
+    fn rate_class(&self, _: &Shared) -> RateClass {
+        RateClass::Session
     }
 }
 
@@ -94,13 +98,13 @@ impl Request for SnapshotRequest {
 }
 
 plain! {
-    MemberRemoveRequest: Propose, |_| Need::Root;
-    MemberUpdateRequest: Propose, |_| Need::Root;
-    MemberPromoteRequest: AskLeader, |_| Need::Root;
+    MemberRemoveRequest: Propose, |_| Need::Root, |it| Subject::member(it.id);
+    MemberUpdateRequest: Propose, |_| Need::Root, |it| Subject::member(it.id);
+    MemberPromoteRequest: AskLeader, |_| Need::Root, |it| Subject::member(it.id);
     DefragmentRequest: Here, |_| Need::Root;
     HashRequest: Here, |_| Need::Root;
     HashKvRequest: Here, |_| Need::Root;
-    MoveLeaderRequest: Here, |_| Need::Root;
+    MoveLeaderRequest: Here, |_| Need::Root, |it| Subject::member(it.target_id);
     DowngradeRequest: Propose, |_| Need::Root;
 }
 
@@ -115,8 +119,12 @@ macro_rules! health {
                 judge(Need::Nothing)
             }
 
-            fn urgency(&self) -> Urgency<'_> {
-                Urgency::Always
+            fn ignores_credentials(&self) -> bool {
+                true
+            }
+
+            fn rate_class(&self, _: &Shared) -> RateClass {
+                RateClass::Exempt
             }
         })*
     };

@@ -2,7 +2,7 @@
 
 use base::LeaseId;
 use proto::etcdserverpb::compare::CompareTarget;
-use proto::etcdserverpb::range_request::SortTarget;
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
@@ -12,9 +12,9 @@ use proto::etcdserverpb::{
 use store::auth::need::{self, Judge};
 use store::auth::{Need, Right};
 use store::quota::{LEASE_COST, put_cost, txn_cost};
-use store::{ApplyError, is_read_only};
+use store::{ApplyError, Shared, is_read_only};
 
-use super::{Request, Standing, Urgency, Way, plain, read};
+use super::{RateClass, Request, Standing, Subject, Way, plain, read};
 use crate::requests::check::{
     check_delete_range, check_put, check_range, check_range_stream, check_txn, is_serializable,
 };
@@ -28,6 +28,25 @@ fn read_way(is_serializable: bool) -> Way {
 /// Whether it reads the first key in the line of a lock or election, or the one before its own.
 fn is_first_of(request: &RangeRequest) -> bool {
     request.limit == 1 && request.sort_target == SortTarget::Create as i32
+}
+
+/// Whether it names one key that ends with the id of a live lease, as keys of locks and elections
+/// do.
+fn is_lock_key(key: &[u8], range_end: &[u8], store: &Shared) -> bool {
+    let name = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    let name = str::from_utf8(name).ok().filter(|_| name.len() < key.len() && range_end.is_empty());
+    let lease = name.and_then(|name| i64::from_str_radix(name, 16).ok());
+    lease.is_some_and(|lease| store.lessor().exists(LeaseId(lease)))
+}
+
+/// The operations of the longer branch.
+fn operations(txn: &TxnRequest) -> usize {
+    let count = |op: &RequestOp| match &op.request {
+        Some(Op::RequestTxn(nested)) => operations(nested),
+        _ => 1,
+    };
+    let of = |branch: &[RequestOp]| branch.iter().map(count).sum::<usize>();
+    of(&txn.success).max(of(&txn.failure))
 }
 
 impl Request for RangeRequest {
@@ -47,8 +66,17 @@ impl Request for RangeRequest {
         need::range(self, judge)
     }
 
-    fn urgency(&self) -> Urgency<'_> {
-        if is_first_of(self) { Urgency::Counted } else { Urgency::None }
+    fn rate_class(&self, store: &Shared) -> RateClass {
+        let is_predecessor = is_first_of(self)
+            && self.sort_order == SortOrder::Descend as i32
+            && self.max_create_revision > 0;
+        if is_predecessor || is_lock_key(&self.key, &self.range_end, store) {
+            RateClass::Lock
+        } else if is_first_of(self) {
+            RateClass::Watch
+        } else {
+            RateClass::Ordinary
+        }
     }
 }
 
@@ -105,8 +133,9 @@ impl Request for DeleteRangeRequest {
         need::delete(self, judge)
     }
 
-    fn urgency(&self) -> Urgency<'_> {
-        if self.range_end.is_empty() { Urgency::Leased(&self.key) } else { Urgency::None }
+    fn rate_class(&self, store: &Shared) -> RateClass {
+        let is_release = is_lock_key(&self.key, &self.range_end, store);
+        if is_release { RateClass::Lock } else { RateClass::Ordinary }
     }
 }
 
@@ -127,7 +156,11 @@ impl Request for TxnRequest {
         need::txn(self, judge)
     }
 
-    fn urgency(&self) -> Urgency<'_> {
+    fn weight(&self) -> usize {
+        operations(self).max(1)
+    }
+
+    fn rate_class(&self, store: &Shared) -> RateClass {
         // A position in a line is taken, read and left by comparing its creation revision.
         match &self.compare[..] {
             [only] if only.target == CompareTarget::Create as i32 && only.range_end.is_empty() => {
@@ -141,9 +174,10 @@ impl Request for TxnRequest {
                     _ => false,
                 };
                 let mut ops = self.success.iter().chain(&self.failure);
-                if ops.all(is_about_it) { Urgency::Leased(key) } else { Urgency::None }
+                let is_lock = ops.all(is_about_it) && is_lock_key(key, &[], store);
+                if is_lock { RateClass::Lock } else { RateClass::Ordinary }
             }
-            _ => Urgency::None,
+            _ => RateClass::Ordinary,
         }
     }
 
@@ -183,6 +217,11 @@ impl Request for WatchedKeys<'_> {
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
         judge(read(self.key, self.range_end))
     }
+
+    fn rate_class(&self, store: &Shared) -> RateClass {
+        let waits_for_lock = is_lock_key(self.key, self.range_end, store);
+        if waits_for_lock { RateClass::Lock } else { RateClass::Watch }
+    }
 }
 
 impl Request for LeaseGrantRequest {
@@ -197,6 +236,10 @@ impl Request for LeaseGrantRequest {
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
         judge(Need::User)
     }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject::lease(self.id)
+    }
 }
 
 impl Request for LeaseRevokeRequest {
@@ -207,6 +250,15 @@ impl Request for LeaseRevokeRequest {
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
         judge(Need::User)?;
         judge(Need::Leased(Right::Write, LeaseId(self.id)))
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject::lease(self.id)
+    }
+
+    /// Closing a session releases its locks.
+    fn rate_class(&self, store: &Shared) -> RateClass {
+        if store.lessor().exists(LeaseId(self.id)) { RateClass::Lock } else { RateClass::Ordinary }
     }
 }
 
@@ -220,8 +272,12 @@ impl Request for LeaseKeepAliveRequest {
         judge(Need::Leased(Right::Write, LeaseId(self.id)))
     }
 
-    fn urgency(&self) -> Urgency<'_> {
-        Urgency::Always
+    fn subject(&self) -> Subject<'_> {
+        Subject::lease(self.id)
+    }
+
+    fn rate_class(&self, _: &Shared) -> RateClass {
+        RateClass::Exempt
     }
 }
 
@@ -233,6 +289,10 @@ impl Request for LeaseTimeToLiveRequest {
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
         judge(Need::User)?;
         if self.keys { judge(Need::Leased(Right::Read, LeaseId(self.id))) } else { Ok(()) }
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject::lease(self.id)
     }
 }
 

@@ -98,42 +98,84 @@ pub trait Request: Sync {
     /// Calls `judge` with each right that its caller needs.
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError>;
 
-    /// The user and the role that it is about.
+    /// Whether it is served even if the caller's token is invalid.
+    fn ignores_credentials(&self) -> bool {
+        false
+    }
+
+    /// Calls `visit` with the keys and leases that it may read or change, for the audit log.
+    fn accesses(&self, visit: &mut Judge<'_>) -> Result<(), ApplyError> {
+        self.needs(visit)
+    }
+
+    /// What it is about, apart from keys.
     fn subject(&self) -> Subject<'_> {
         Subject::default()
     }
 
-    /// Whether it may be throttled with the requests of others.
-    fn urgency(&self) -> Urgency<'_> {
-        Urgency::None
+    /// How the rate limit of its caller applies to it.
+    fn rate_class(&self, _: &Shared) -> RateClass {
+        RateClass::Ordinary
+    }
+
+    /// How many requests it counts as for the rate limit.
+    fn weight(&self) -> usize {
+        1
     }
 
     /// Calls the function with each key that it may write and the new value.
     fn stores(&self, _: &mut dyn FnMut(&[u8], &[u8])) {}
 }
 
-/// The user and the role that a request is about; empty where it has none.
+/// What a request is about, apart from keys. Names are empty and ids are 0 where it has none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Subject<'a> {
     /// A user's name.
     pub user: &'a str,
     /// A role's name.
     pub role: &'a str,
+    /// A member's id.
+    pub member: u64,
+    /// A lease's id.
+    pub lease: i64,
 }
 
-/// How the limits on its caller apply to a request.
+impl<'a> Subject<'a> {
+    /// Only this user.
+    pub fn user(user: &'a str) -> Self {
+        Self { user, ..Self::default() }
+    }
+
+    /// Only this role.
+    pub fn role(role: &'a str) -> Self {
+        Self { role, ..Self::default() }
+    }
+
+    /// Only this member.
+    pub fn member(member: u64) -> Self {
+        Self { member, ..Self::default() }
+    }
+
+    /// Only this lease.
+    pub fn lease(lease: i64) -> Self {
+        Self { lease, ..Self::default() }
+    }
+}
+
+/// Requests of one user that share a rate limit. Each class is counted separately, so that too
+/// many ordinary requests do not cost the user a lease, a lock or a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Urgency<'a> {
-    /// It waits, or is refused.
-    None,
-    /// It is never throttled: without it, leases of live clients would expire, or operators could
-    /// not look.
-    Always,
-    /// It is not throttled, but counted.
-    Counted,
-    /// It is not throttled if this key ends with the id of a live lease, as keys of locks and
-    /// elections do.
-    Leased(&'a [u8]),
+pub enum RateClass {
+    /// Everything that is in no other class.
+    Ordinary,
+    /// Taking, checking and releasing locks, and campaigning in elections.
+    Lock,
+    /// Creating watchers, and looking for the leader of an election.
+    Watch,
+    /// What a client needs to stay connected: logins, the list of members, and their status.
+    Session,
+    /// Never limited: renewals of leases, health checks, and requests of other members.
+    Exempt,
 }
 
 /// The metadata of a call.
@@ -212,9 +254,8 @@ macro_rules! plain {
             }
 
             $(fn subject(&self) -> super::Subject<'_> {
-                let about: fn(&Self) -> (&str, &str) = $about;
-                let (user, role) = about(self);
-                super::Subject { user, role }
+                let about: fn(&Self) -> super::Subject<'_> = $about;
+                about(self)
             })?
 
             fn needs(

@@ -6,10 +6,11 @@
 use bytes::Bytes;
 use proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
 use proto::v3lockpb::{LockRequest, UnlockRequest};
-use store::ApplyError;
+use store::auth::Need;
 use store::auth::need::Judge;
+use store::{ApplyError, Shared};
 
-use super::{Request, Urgency, Way, read, write};
+use super::{RateClass, Request, Subject, Way, read, write};
 
 /// The keys of all waiters in the line with this name: the first one, and the one after the last.
 pub fn line_of(name: &[u8]) -> (Bytes, Bytes) {
@@ -23,7 +24,7 @@ fn read_line(name: &[u8], judge: &mut Judge<'_>) -> Result<(), ApplyError> {
     judge(read(&first, &end))
 }
 
-macro_rules! named {
+macro_rules! waiting {
     ($($request:ident)*) => {
         $(impl Request for $request {
             fn way(&self) -> Way {
@@ -34,14 +35,38 @@ macro_rules! named {
                 read_line(&self.name, judge)
             }
 
-            fn urgency(&self) -> Urgency<'_> {
-                Urgency::Always
+            fn accesses(&self, visit: &mut Judge<'_>) -> Result<(), ApplyError> {
+                let (first, end) = line_of(&self.name);
+                visit(read(&first, &end))?;
+                visit(write(&first, &end))
+            }
+
+            fn subject(&self) -> Subject<'_> {
+                Subject::lease(self.lease)
+            }
+
+            fn rate_class(&self, _: &Shared) -> RateClass {
+                RateClass::Lock
             }
         })*
     };
 }
 
-named! { LockRequest CampaignRequest LeaderRequest }
+waiting! { LockRequest CampaignRequest }
+
+impl Request for LeaderRequest {
+    fn way(&self) -> Way {
+        Way::ConfirmedView
+    }
+
+    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
+        read_line(&self.name, judge)
+    }
+
+    fn rate_class(&self, _: &Shared) -> RateClass {
+        RateClass::Watch
+    }
+}
 
 macro_rules! led {
     ($($request:ident)*) => {
@@ -52,11 +77,15 @@ macro_rules! led {
 
             fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
                 // Without a leader it is refused for that.
-                self.leader.as_ref().map_or(Ok(()), |leader| judge(write(&leader.key, &[])))
+                judge(self.leader.as_ref().map_or(Need::Nothing, |leader| write(&leader.key, &[])))
             }
 
-            fn urgency(&self) -> Urgency<'_> {
-                Urgency::Always
+            fn subject(&self) -> Subject<'_> {
+                Subject::lease(self.leader.as_ref().map_or(0, |leader| leader.lease))
+            }
+
+            fn rate_class(&self, _: &Shared) -> RateClass {
+                RateClass::Lock
             }
         })*
     };
@@ -73,7 +102,7 @@ impl Request for UnlockRequest {
         judge(write(&self.key, &[]))
     }
 
-    fn urgency(&self) -> Urgency<'_> {
-        Urgency::Always
+    fn rate_class(&self, _: &Shared) -> RateClass {
+        RateClass::Lock
     }
 }

@@ -10,25 +10,53 @@ use proto::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest, AuthenticateRequest,
 };
 use store::auth::Need;
+use store::auth::need::Judge;
+use store::{ApplyError, Shared};
 
-use super::plain;
+use super::{RateClass, Request, Subject, Way, plain};
+
+fn membership<'a>(user: &'a str, role: &'a str) -> Subject<'a> {
+    Subject { user, role, ..Subject::default() }
+}
+
+impl Request for AuthenticateRequest {
+    fn way(&self) -> Way {
+        Way::Propose
+    }
+
+    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
+        judge(Need::Nothing)
+    }
+
+    /// Clients send their outdated token along when they log in again.
+    fn ignores_credentials(&self) -> bool {
+        true
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject::user(&self.name)
+    }
+
+    fn rate_class(&self, _: &Shared) -> RateClass {
+        RateClass::Session
+    }
+}
 
 plain! {
     AuthEnableRequest: Propose, |_| Need::Root;
     AuthDisableRequest: Propose, |_| Need::Root;
     AuthStatusRequest: ConfirmedView, |_| Need::Nothing;
-    AuthenticateRequest: Propose, |_| Need::Nothing, |it| (&it.name, "");
-    AuthUserAddRequest: Propose, |_| Need::Root, |it| (&it.name, "");
-    AuthUserDeleteRequest: Propose, |_| Need::Root, |it| (&it.name, "");
-    AuthUserChangePasswordRequest: Propose, |_| Need::Root, |it| (&it.name, "");
-    AuthUserGrantRoleRequest: Propose, |_| Need::Root, |it| (&it.user, &it.role);
-    AuthUserRevokeRoleRequest: Propose, |_| Need::Root, |it| (&it.name, &it.role);
-    AuthUserGetRequest: ConfirmedView, |it| Need::Itself(&it.name), |it| (&it.name, "");
+    AuthUserAddRequest: Propose, |_| Need::Root, |it| Subject::user(&it.name);
+    AuthUserDeleteRequest: Propose, |_| Need::Root, |it| Subject::user(&it.name);
+    AuthUserChangePasswordRequest: Propose, |_| Need::Root, |it| Subject::user(&it.name);
+    AuthUserGrantRoleRequest: Propose, |_| Need::Root, |it| membership(&it.user, &it.role);
+    AuthUserRevokeRoleRequest: Propose, |_| Need::Root, |it| membership(&it.name, &it.role);
+    AuthUserGetRequest: ConfirmedView, |it| Need::Itself(&it.name), |it| Subject::user(&it.name);
     AuthUserListRequest: ConfirmedView, |_| Need::Root;
-    AuthRoleAddRequest: Propose, |_| Need::Root, |it| ("", &it.name);
-    AuthRoleDeleteRequest: Propose, |_| Need::Root, |it| ("", &it.role);
-    AuthRoleGrantPermissionRequest: Propose, |_| Need::Root, |it| ("", &it.name);
-    AuthRoleRevokePermissionRequest: Propose, |_| Need::Root, |it| ("", &it.role);
-    AuthRoleGetRequest: ConfirmedView, |it| Need::Role(&it.role), |it| ("", &it.role);
+    AuthRoleAddRequest: Propose, |_| Need::Root, |it| Subject::role(&it.name);
+    AuthRoleDeleteRequest: Propose, |_| Need::Root, |it| Subject::role(&it.role);
+    AuthRoleGrantPermissionRequest: Propose, |_| Need::Root, |it| Subject::role(&it.name);
+    AuthRoleRevokePermissionRequest: Propose, |_| Need::Root, |it| Subject::role(&it.role);
+    AuthRoleGetRequest: ConfirmedView, |it| Need::Role(&it.role), |it| Subject::role(&it.role);
     AuthRoleListRequest: ConfirmedView, |_| Need::Root;
 }

@@ -8,27 +8,27 @@ use proto::v3electionpb::{
 };
 
 use super::queue::{Enqueued, KeyGuard, OwnKey, Queue};
-use super::{Client, lease, refused};
+use super::{lease, refused};
+use crate::services::Admitted;
 
 const NOT_LEADER: &str = "election: not leader";
 const NO_LEADER: &str = "election: no leader";
 const LEADER_MISSING: &str = "\"leader\" field must be provided";
 
 /// Waits until the caller is elected.
-pub(crate) async fn campaign(
-    client: &Client,
-    request: CampaignRequest,
+pub(in crate::services) async fn campaign(
+    (permit, request): Admitted<'_, CampaignRequest>,
 ) -> Result<CampaignResponse, Status> {
-    let client = &client.admit(&request).await?;
+    let permit = &permit.for_long_call();
     let CampaignRequest { name, lease: brought, value } = request;
     // Copied, so that the waiter does not hold the request's buffer.
     let name = Bytes::copy_from_slice(&name);
-    let lease = lease(client, brought).await?;
-    let enqueued = OwnKey::enqueue(client, Queue::of(&name), lease, value.clone()).await?;
-    let mut guard = KeyGuard::new(client, &enqueued);
+    let lease = lease(permit, brought).await?;
+    let enqueued = OwnKey::enqueue(permit, Queue::of(&name), lease, value.clone()).await?;
+    let mut guard = KeyGuard::new(permit, &enqueued);
     let Enqueued { own_key, header, before } = enqueued;
     if before.is_some_and(|before| before != value) {
-        match own_key.put(client, lease, value).await {
+        match own_key.put(permit, lease, value).await {
             Ok(response) if response.succeeded => {}
             // The key is another's, or gone.
             Ok(_) => return Err(refused(NOT_LEADER)),
@@ -40,7 +40,7 @@ pub(crate) async fn campaign(
     } else {
         drop(value);
     }
-    own_key.wait_deletes(client, &mut guard).await?;
+    own_key.wait_deletes(permit, &mut guard).await?;
     guard.disarm();
     let leader = LeaderKey { name, key: own_key.key, rev: own_key.created, lease };
     Ok(CampaignResponse { header, leader: Some(leader) })
@@ -52,13 +52,12 @@ fn own_key(leader: &LeaderKey) -> OwnKey {
 }
 
 /// Sets the value of the leader.
-pub(crate) async fn proclaim(
-    client: &Client,
-    request: ProclaimRequest,
+pub(in crate::services) async fn proclaim(
+    (permit, request): Admitted<'_, ProclaimRequest>,
 ) -> Result<ProclaimResponse, Status> {
     let leader = request.leader.ok_or_else(|| refused(LEADER_MISSING))?;
-    let lease = lease(client, leader.lease).await?;
-    let response = own_key(&leader).put(client, lease, request.value).await?;
+    let lease = lease(permit, leader.lease).await?;
+    let response = own_key(&leader).put(permit, lease, request.value).await?;
     if !response.succeeded {
         return Err(refused(NOT_LEADER));
     }
@@ -66,25 +65,22 @@ pub(crate) async fn proclaim(
 }
 
 /// Ends the leadership, so that the next candidate is elected.
-pub(crate) async fn resign(
-    client: &Client,
-    request: ResignRequest,
+pub(in crate::services) async fn resign(
+    (permit, request): Admitted<'_, ResignRequest>,
 ) -> Result<ResignResponse, Status> {
     let leader = request.leader.ok_or_else(|| refused(LEADER_MISSING))?;
     // etcd opens a session for it, and that has a lease.
-    lease(client, leader.lease).await?;
-    let response = own_key(&leader).leave(client).await?;
+    lease(permit, leader.lease).await?;
+    let response = own_key(&leader).leave(permit).await?;
     Ok(ResignResponse { header: response.header })
 }
 
 /// Returns the leader.
-pub(crate) async fn leader(
-    client: &Client,
-    request: LeaderRequest,
+pub(in crate::services) async fn leader(
+    (permit, request): Admitted<'_, LeaderRequest>,
 ) -> Result<LeaderResponse, Status> {
-    client.api.read_index().await?;
-    client.api.authorize(&client.caller, &request).await?;
-    let (view, first) = Queue::of(&request.name).first(client).await?;
+    permit.catch_up(&request).await?;
+    let (view, first) = Queue::of(&request.name).first(permit).await?;
     let kv = Some(first.ok_or_else(|| refused(NO_LEADER))?);
-    Ok(LeaderResponse { header: Some(client.api.member.header(view.revision())), kv })
+    Ok(LeaderResponse { header: Some(permit.member.header(view.revision())), kv })
 }

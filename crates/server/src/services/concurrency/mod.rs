@@ -25,35 +25,17 @@ pub(crate) mod lock;
 mod observe;
 mod queue;
 
-use std::sync::Arc;
-
 use grpc::Status;
-use node::requests::plan::Request;
+use node::requests::lease::choose_id;
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::LeaseGrantRequest;
 
-use crate::api::Api;
-use crate::auth::Caller;
+use crate::pipeline::Permit;
 
 pub(crate) use observe::Observer;
 
 /// The time to live in seconds of a lease for a caller that has none.
 const LEASE_SECONDS: i64 = 60;
-
-/// The caller of a recipe: each step is checked and executed for it.
-#[derive(Clone)]
-pub(crate) struct Client {
-    pub(crate) api: Arc<Api>,
-    pub(crate) caller: Caller,
-}
-
-impl Client {
-    /// Authorizes a call that may wait for longer than its token is valid.
-    async fn admit(&self, request: &dyn Request) -> Result<Self, Status> {
-        let caller = self.api.authorize_long_call(&self.caller, request).await?;
-        Ok(Self { api: Arc::clone(&self.api), caller })
-    }
-}
 
 /// An error of the recipe itself.
 fn refused(text: &'static str) -> Status {
@@ -72,12 +54,13 @@ pub(crate) fn without_inner_code(inside: Status) -> Status {
 }
 
 /// The caller's lease, or a new one.
-async fn lease(client: &Client, given: i64) -> Result<i64, Status> {
+async fn lease(permit: &Permit, given: i64) -> Result<i64, Status> {
     if given != 0 {
         return Ok(given);
     }
-    let request = LeaseGrantRequest { id: 0, ttl: LEASE_SECONDS };
-    Ok(super::lease::grant(&client.api, &client.caller, request).await?.id)
+    let mut request = LeaseGrantRequest { id: 0, ttl: LEASE_SECONDS };
+    choose_id(&mut request, &permit.lease_ids);
+    Ok(permit.write_step(request).await?.id)
 }
 
 #[cfg(test)]

@@ -19,9 +19,10 @@ use proto::mvccpb::{Event, KeyValue};
 use proto::v3electionpb::{LeaderRequest, LeaderResponse};
 
 use super::queue::Queue;
-use super::{Client, refused};
+use super::refused;
 use crate::api::Api;
 use crate::feed::Feed;
+use crate::pipeline::Permit;
 
 /// The error of an observer that may have missed an event.
 const CLOSED: &str = "election: observe closed early";
@@ -49,32 +50,30 @@ enum State {
 
 /// One observer of one election.
 pub(crate) struct Observer {
-    client: Client,
+    permit: Permit,
     request: LeaderRequest,
     queue: Queue,
     state: State,
 }
 
 impl Observer {
-    /// Fails if the client may not read the election.
-    pub(crate) async fn start(client: Client, request: LeaderRequest) -> Result<Self, Status> {
-        let (client, queue) = (client.admit(&request).await?, Queue::of(&request.name));
-        Ok(Self { client, request, queue, state: State::Looking })
+    pub(crate) fn new(permit: Permit, request: LeaderRequest) -> Self {
+        Self { permit, queue: Queue::of(&request.name), request, state: State::Looking }
     }
 
     /// Waits for the next event, for as long as the client may read the election.
     pub(crate) async fn next(&mut self) -> Result<LeaderResponse, Status> {
-        let (Client { api, caller }, request) = (self.client.clone(), self.request.clone());
-        api.while_permitted(&caller, &request, self.find_next()).await
+        let (permit, request) = (self.permit.clone(), self.request.clone());
+        permit.while_permitted(&request, self.find_next()).await
     }
 
     async fn find_next(&mut self) -> Result<LeaderResponse, Status> {
-        let api = Arc::clone(&self.client.api);
+        let api = Arc::clone(&self.permit);
         loop {
             match &mut self.state {
                 State::Looking => {
                     api.read_index().await.map_err(|_| refused(CLOSED))?;
-                    let (view, first) = self.queue.first(&self.client).await?;
+                    let (view, first) = self.queue.first(&self.permit).await?;
                     let next = view.revision().next();
                     if let Some(leader) = first {
                         let revision = view.revision();
@@ -106,7 +105,7 @@ impl Observer {
 
     fn follow(&mut self, leader: KeyValue, revision: Revision, from: Revision) -> LeaderResponse {
         let key = leader.key.clone();
-        self.state = State::Following(feed(&self.client.api, key, Bytes::new(), from));
-        LeaderResponse { header: Some(self.client.api.member.header(revision)), kv: Some(leader) }
+        self.state = State::Following(feed(&self.permit, key, Bytes::new(), from));
+        LeaderResponse { header: Some(self.permit.member.header(revision)), kv: Some(leader) }
     }
 }

@@ -22,9 +22,9 @@ use proto::mvccpb::KeyValue;
 use store::View;
 use store::watch::{Filter, SubscriptionId, Watched};
 
-use super::Client;
 use crate::api::Api;
 use crate::core::Phase;
+use crate::pipeline::Permit;
 
 /// Attempts to remove a key whose owner is gone, and the pause between: together about as long as
 /// an election.
@@ -60,15 +60,15 @@ impl Queue {
     /// queue may be long: it is read on the pool, where no connection waits.
     pub(super) async fn first(
         &self,
-        client: &Client,
+        permit: &Permit,
     ) -> Result<(Arc<View>, Option<KeyValue>), Status> {
-        let (reading, request) = (Arc::clone(&client.api), self.request(SortOrder::Ascend, 0));
+        let (reading, request) = (Arc::clone(permit), self.request(SortOrder::Ascend, 0));
         let look = move || {
             let view = reading.store.view();
             let first = one(&reading, &view, &request)?;
             Ok((view, first))
         };
-        client.api.pool.run(look).await?
+        permit.pool.run(look).await?
     }
 
     /// The newest key that was created before a revision.
@@ -145,7 +145,7 @@ pub(super) struct Enqueued {
 impl OwnKey {
     /// Puts a key at the end of the queue, unless the lease has one there already.
     pub(super) async fn enqueue(
-        client: &Client,
+        permit: &Permit,
         queue: Queue,
         lease: i64,
         value: Bytes,
@@ -159,8 +159,7 @@ impl OwnKey {
             success: vec![RequestOp { request: Some(Request::RequestPut(put)) }],
             failure: vec![RequestOp { request: Some(Request::RequestRange(range)) }],
         };
-        let TxnResponse { header, responses, succeeded } =
-            client.api.write(&client.caller, request).await?;
+        let TxnResponse { header, responses, succeeded } = permit.write_step(request).await?;
         let revision = header.as_ref().map_or(0, |header| header.revision);
         let there = responses.into_iter().find_map(|response| match response.response {
             Some(Response::ResponseRange(mut range)) => range.kvs.pop(),
@@ -186,31 +185,31 @@ impl OwnKey {
     }
 
     /// Changes the key, or removes it, if it is still the same. The response has whether it was.
-    async fn change(&self, client: &Client, op: Request) -> Result<TxnResponse, Status> {
+    async fn change(&self, permit: &Permit, op: Request) -> Result<TxnResponse, Status> {
         let request = TxnRequest {
             compare: vec![self.is_created_at(self.created)],
             success: vec![RequestOp { request: Some(op) }],
             failure: Vec::new(),
         };
-        client.api.write(&client.caller, request).await
+        permit.write_step(request).await
     }
 
     /// Gives the key another value.
     pub(super) async fn put(
         &self,
-        client: &Client,
+        permit: &Permit,
         lease: i64,
         value: Bytes,
     ) -> Result<TxnResponse, Status> {
         let put = PutRequest { key: self.key.clone(), value, lease, ..PutRequest::default() };
-        self.change(client, Request::RequestPut(put)).await
+        self.change(permit, Request::RequestPut(put)).await
     }
 
     /// Removes the key.
-    pub(super) async fn leave(&self, client: &Client) -> Result<TxnResponse, Status> {
+    pub(super) async fn leave(&self, permit: &Permit) -> Result<TxnResponse, Status> {
         let key = self.key.clone();
         let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
-        self.change(client, Request::RequestDeleteRange(delete)).await
+        self.change(permit, Request::RequestDeleteRange(delete)).await
     }
 
     /// Waits until all older keys are gone. Returns whether there were any. `guard` removes the key
@@ -219,25 +218,25 @@ impl OwnKey {
     /// What is read may be old, as long as the own key is in it: older keys only become fewer.
     pub(super) async fn wait_deletes(
         &self,
-        client: &Client,
+        permit: &Permit,
         guard: &mut KeyGuard,
     ) -> Result<bool, Status> {
-        let Some(first) = self.ahead(client).await? else { return Ok(false) };
+        let Some(first) = self.ahead(permit).await? else { return Ok(false) };
         guard.is_armed = true;
-        let waiter = client.api.lock_waiters.try_acquire();
+        let waiter = permit.lock_waiters.try_acquire();
         let _waiter = waiter.map_err(|_| Rejected::TooManyRequests)?;
-        let mut phase = client.api.phase.clone();
+        let mut phase = permit.phase.clone();
         let all_gone = async {
             let mut next = Some(first);
             while let Some(ahead) = next {
-                deletion(&client.api, &ahead).await?;
-                next = self.ahead(client).await?;
+                deletion(permit, &ahead).await?;
+                next = self.ahead(permit).await?;
             }
             Ok::<_, Status>(())
         };
         let keys = WatchedKeys { key: &self.queue.prefix, range_end: &self.queue.end };
         tokio::select! {
-            gone = client.api.while_permitted(&client.caller, &keys, all_gone) => gone?,
+            gone = permit.while_permitted(&keys, all_gone) => gone?,
             _ = phase.wait_for(|phase| *phase == Phase::Stopping) => {
                 return Err(Rejected::Stopped.into());
             }
@@ -246,10 +245,9 @@ impl OwnKey {
     }
 
     /// The next older key. A queue may be long: it is read on the pool, where no connection waits.
-    async fn ahead(&self, client: &Client) -> Result<Option<Predecessor>, Status> {
-        let (reading, own_key) = (Arc::clone(&client.api), self.clone());
-        client
-            .api
+    async fn ahead(&self, permit: &Permit) -> Result<Option<Predecessor>, Status> {
+        let (reading, own_key) = (Arc::clone(permit), self.clone());
+        permit
             .pool
             .run(move || {
                 own_key.queue.last_before(&reading, &reading.store.view(), own_key.created)
@@ -260,7 +258,7 @@ impl OwnKey {
 
 /// Removes a key when its owner gets no response about it.
 pub(super) struct KeyGuard {
-    client: Client,
+    permit: Permit,
     own_key: OwnKey,
     is_armed: bool,
 }
@@ -268,9 +266,9 @@ pub(super) struct KeyGuard {
 impl KeyGuard {
     /// Guards a key that was just created. One that existed before is not removed: the owner may
     /// hold the lock that it requests again.
-    pub(super) fn new(client: &Client, enqueued: &Enqueued) -> Self {
+    pub(super) fn new(permit: &Permit, enqueued: &Enqueued) -> Self {
         let is_armed = enqueued.before.is_none();
-        Self { client: client.clone(), own_key: enqueued.own_key.clone(), is_armed }
+        Self { permit: permit.clone(), own_key: enqueued.own_key.clone(), is_armed }
     }
 
     /// The owner gets its response now: the key stays.
@@ -291,15 +289,15 @@ impl Drop for KeyGuard {
         }
         // Without a runtime the process ends; the lease will remove the key.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(leave(self.client.clone(), self.own_key.clone()));
+            runtime.spawn(leave(self.permit.clone(), self.own_key.clone()));
         }
     }
 }
 
 /// Removes a key whose owner is gone. If all attempts fail, it goes with its lease.
-async fn leave(client: Client, own_key: OwnKey) {
+async fn leave(permit: Permit, own_key: OwnKey) {
     for _ in 0..LEAVE_TRIES_MAX {
-        match own_key.leave(&client).await {
+        match own_key.leave(&permit).await {
             Ok(_) => return,
             Err(status) if status == Rejected::Stopped.into() => return,
             // It is removed only as long as it is the same: another try does no harm.

@@ -17,7 +17,7 @@ use store::{DeferredRows, Response, Selection};
 
 use super::layout::{self, Layout, Part};
 use super::{reserve_at_once, transfer};
-use crate::api::Api;
+use crate::pipeline::Permit;
 use crate::services::range::short_bytes_max;
 
 /// Field numbers: `TxnResponse.responses`, the cases of `ResponseOp`, and
@@ -54,7 +54,7 @@ impl Missing {
 
 /// Encodes the response to a write of kind `E`.
 pub(in crate::services) fn encode<E>(
-    api: &Arc<Api>,
+    api: &Permit,
     response: Response,
     encoding: Encoding,
 ) -> Result<EncodedResponse, Status>

@@ -25,6 +25,7 @@ use telemetry::log;
 use tokio::sync::{mpsc, oneshot};
 
 use super::stream::Stream;
+use crate::api::Api;
 use crate::damage::DamageReporter;
 use crate::memory::Purpose;
 use producer::{Piece, Producer};
@@ -44,11 +45,17 @@ trait FrameSink: Send {
     fn push(&mut self, framed: Bytes) -> impl Future<Output = Result<(), Status>> + Send;
 }
 
-impl FrameSink for Stream {
+/// A client's stream.
+struct Receiver<'a> {
+    api: &'a Api,
+    stream: &'a mut Stream,
+}
+
+impl FrameSink for Receiver<'_> {
     async fn push(&mut self, framed: Bytes) -> Result<(), Status> {
-        let api = Arc::clone(&self.call.api);
+        let api = self.api;
         let stall_max = api.options.capacities.contended_stall_max;
-        let mut pushing = std::pin::pin!(Stream::push(self, framed));
+        let mut pushing = std::pin::pin!(self.stream.push(framed));
         loop {
             if let Ok(pushed) = tokio::time::timeout(stall_max, &mut pushing).await {
                 return pushed;
@@ -63,9 +70,11 @@ impl FrameSink for Stream {
 
 pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Status> {
     let request: SnapshotRequest = wire::decode_streamed(&message)?;
-    let api = Arc::clone(&stream.call.api);
-    stream.call.enter(&request, &message).await?;
-    api.authorize(&stream.call.caller, &request).await?;
+    let permit = stream.call.operation.admit(&request, &message).await?.for_long_call();
+    permit.while_permitted(&request, send_image(&permit, stream)).await
+}
+
+async fn send_image(api: &Api, stream: &mut Stream) -> Result<(), Status> {
     let waiting = api.waiting_snapshots.enter();
     let _turn = tokio::select! {
         biased;
@@ -85,7 +94,8 @@ pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Stat
     drop(view);
     let total = image.len();
     log::info("sending database snapshot to client").field("total-bytes", &total).emit();
-    copy(Arc::new(image), version, STALL_MAX, api.damage.clone(), stream).await?;
+    copy(Arc::new(image), version, STALL_MAX, api.damage.clone(), &mut Receiver { api, stream })
+        .await?;
     unless_stalled(STALL_MAX, stream.output.flush()).await?;
     api.metrics.snapshot_seconds.observe(began.elapsed());
     log::info("successfully sent database snapshot to client")

@@ -10,19 +10,23 @@ mod user;
 
 use bytes::Bytes;
 use grpc::Body;
+use grpc::method::Method as Rpc;
 use grpc::plain::response as plain;
 use grpc::plain::response::JSON;
 use http::{Method, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
+use node::requests::Rejected;
+use node::requests::plan::Subject;
 use proto::etcdserverpb::Request as Change;
 use serde::de::DeserializeOwned;
 use store::v2::Code;
 use telemetry::log;
 
+use super::access::{self, INSUFFICIENT, Permission};
 use super::keys::change;
 use super::response::Failure;
-use super::{AUTH, Call, access, refuse_method, sign};
-use crate::api::Api;
+use super::{AUTH, Call, Demand, refuse_method, sign};
+use crate::pipeline::Permit;
 
 pub(super) use role::Role;
 pub(super) use user::User;
@@ -43,6 +47,16 @@ fn refused<T>(code: StatusCode, text: impl Into<String>) -> Result<T, Refusal> {
     Err((code, text.into()))
 }
 
+/// A refusal by the pipeline.
+pub(super) fn refusal_of(reason: &Rejected) -> Refusal {
+    match reason {
+        _ if access::is_refusal(reason) => (StatusCode::UNAUTHORIZED, INSUFFICIENT.to_owned()),
+        Rejected::TooManyRequests => (StatusCode::TOO_MANY_REQUESTS, reason.to_string()),
+        Rejected::Other(..) => (StatusCode::SERVICE_UNAVAILABLE, reason.to_string()),
+        _ => (StatusCode::UNAUTHORIZED, format!("{INSUFFICIENT} of the v3 API: {reason}")),
+    }
+}
+
 /// An error in the form of this part of the API.
 pub(super) fn failure((code, text): Refusal) -> Response<Body> {
     let mut body = "{\"message\":".to_owned();
@@ -54,7 +68,7 @@ pub(super) fn failure((code, text): Refusal) -> Response<Body> {
 }
 
 /// Serves one request.
-pub(super) async fn serve(mut call: Call<'_>) -> Response<Body> {
+pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
     let path = String::from_utf8_lossy(&call.path).into_owned();
     let parts: Vec<&str> = path[AUTH.len()..].trim_matches('/').split('/').collect();
     let allowed = match parts[..] {
@@ -65,22 +79,20 @@ pub(super) async fn serve(mut call: Call<'_>) -> Response<Body> {
         }
         _ => return plain::not_found(),
     };
-    if let Some(refusal) = refuse_method(&call, allowed) {
+    if let Some(refusal) = refuse_method(call, allowed) {
         return refusal;
     }
-    if let Err(error) = call.api.native.ready().await {
-        return Failure::from(error).into_response(call.api);
-    }
-    let is_open = parts == ["enable"] && call.is_read();
-    if !is_open && !access::is_root(&call).await {
-        return failure((StatusCode::UNAUTHORIZED, "Insufficient credentials".to_owned()));
-    }
+    let api = &match call.admit(demand(call.request.method(), &parts)).await {
+        Ok(permit) => permit,
+        Err(reason) if access::is_refusal(&reason) => return failure(refusal_of(&reason)),
+        Err(reason) => return Failure::from(reason).into_response(call.pipeline.cluster_id()),
+    };
     let result = match parts[..] {
-        ["enable"] => enable(&call).await,
-        ["users"] => Ok((StatusCode::OK, user::list(call.api))),
-        ["roles"] => Ok((StatusCode::OK, role::list(call.api))),
-        ["users", name] => user::serve(&mut call, name).await,
-        [_, name] => role::serve(&mut call, name).await,
+        ["enable"] => enable(api, call.request.method()).await,
+        ["users"] => Ok((StatusCode::OK, user::list(api))),
+        ["roles"] => Ok((StatusCode::OK, role::list(api))),
+        ["users", name] => user::serve(call, api, name).await,
+        [_, name] => role::serve(call, api, name).await,
         _ => return plain::not_found(),
     };
     let mut response = match result {
@@ -91,14 +103,32 @@ pub(super) async fn serve(mut call: Call<'_>) -> Response<Body> {
         }
         Err(refusal) => failure(refusal),
     };
-    sign(call.api, &mut response);
+    sign(call.pipeline.cluster_id(), &mut response);
     response
 }
 
-async fn enable(call: &Call<'_>) -> Result<(StatusCode, String), Refusal> {
-    let (api, is_enabled) = (call.api, access::is_enabled(call.api));
+/// A `PUT` counts as an addition, although it may change a user or a role that exists.
+fn demand<'a>(method: &Method, parts: &[&'a str]) -> Demand<'a> {
+    let (subject, [get, put, delete]) = match *parts {
+        ["enable"] if method == Method::GET => return Demand::open(Rpc::AuthStatus),
+        ["enable"] => (Subject::default(), [Rpc::AuthStatus, Rpc::AuthEnable, Rpc::AuthDisable]),
+        ["users"] => (Subject::default(), [Rpc::UserList; 3]),
+        ["users", name] => (Subject::user(name), [Rpc::UserGet, Rpc::UserAdd, Rpc::UserDelete]),
+        [_, name] => (Subject::role(name), [Rpc::RoleGet, Rpc::RoleAdd, Rpc::RoleDelete]),
+        _ => (Subject::default(), [Rpc::RoleList; 3]),
+    };
+    let method = match *method {
+        Method::PUT => put,
+        Method::DELETE => delete,
+        _ => get,
+    };
+    Demand { permission: Permission::Root, subject, ..Demand::open(method) }
+}
+
+async fn enable(api: &Permit, method: &Method) -> Result<(StatusCode, String), Refusal> {
+    let is_enabled = access::is_enabled(api);
     let done = Ok((StatusCode::OK, String::new()));
-    match *call.request.method() {
+    match *method {
         Method::PUT if is_enabled => refused(StatusCode::CONFLICT, "auth: already enabled"),
         Method::PUT => {
             if access::user(api, ROOT).is_none() {
@@ -160,7 +190,7 @@ impl From<WriteError> for Refusal {
     }
 }
 
-async fn put(api: &Api, request: Change) -> Result<(), WriteError> {
+async fn put(api: &Permit, request: Change) -> Result<(), WriteError> {
     let request = Change { time: Some(api.unix_ns()), ..request };
     match change(api, request).await {
         Ok(_) => Ok(()),
@@ -173,7 +203,7 @@ async fn put(api: &Api, request: Change) -> Result<(), WriteError> {
 }
 
 /// Makes the directories of users and roles, as etcd does before their first change.
-async fn prepare(api: &Api) -> Result<(), WriteError> {
+async fn prepare(api: &Permit) -> Result<(), WriteError> {
     if api.store.v2().get(b"/2/enabled").is_ok() {
         return Ok(());
     }
@@ -197,7 +227,7 @@ async fn prepare(api: &Api) -> Result<(), WriteError> {
 }
 
 /// Writes a key of the users' store, which must exist or must not.
-async fn write(api: &Api, path: &str, value: String, is_there: bool) -> Result<(), WriteError> {
+async fn write(api: &Permit, path: &str, value: String, is_there: bool) -> Result<(), WriteError> {
     prepare(api).await?;
     let request = Change {
         method: Some("PUT".to_owned()),
@@ -210,7 +240,7 @@ async fn write(api: &Api, path: &str, value: String, is_there: bool) -> Result<(
 }
 
 /// Removes one.
-async fn delete(api: &Api, path: &str) -> Result<(), WriteError> {
+async fn delete(api: &Permit, path: &str) -> Result<(), WriteError> {
     // Before the first write there is nothing to remove, and that must not mark the directories.
     if api.store.is_native() {
         prepare(api).await?;
@@ -225,7 +255,7 @@ async fn delete(api: &Api, path: &str) -> Result<(), WriteError> {
 }
 
 /// The names of users or of roles.
-fn names(api: &Api, directory: &str) -> Vec<String> {
+fn names(api: &Permit, directory: &str) -> Vec<String> {
     let found = api.store.v2().get(directory.as_bytes());
     let found = found.ok().and_then(|found| {
         let children = found.node.children()?.keys();

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use store::v2::Code;
 
 use super::{ROOT, Refusal, WriteError, body_about, delete, names, refused, write};
-use crate::api::Api;
+use crate::pipeline::Permit;
 use crate::v2::response::show_list;
 use crate::v2::{Call, access};
 
@@ -76,7 +76,7 @@ impl Role {
     }
 }
 
-pub(super) fn list(api: &Api) -> String {
+pub(super) fn list(api: &Permit) -> String {
     let mut names = names(api, "/2/roles");
     names.push(ROOT.to_owned());
     names.sort();
@@ -86,19 +86,20 @@ pub(super) fn list(api: &Api) -> String {
 
 pub(super) async fn serve(
     call: &mut Call<'_>,
+    api: &Permit,
     name: &str,
 ) -> Result<(StatusCode, String), Refusal> {
     match *call.request.method() {
         Method::PUT => {
             let requested = body_about(call, ("Role", name), |role: &Role| &role.role).await?;
-            let (code, role) = change(call.api, requested).await?;
+            let (code, role) = change(api, requested).await?;
             Ok((code, role.show() + "\n"))
         }
         Method::DELETE => {
-            remove(call.api, name).await?;
+            remove(api, name).await?;
             Ok((StatusCode::OK, String::new()))
         }
-        _ => match access::role(call.api, name) {
+        _ => match access::role(api, name) {
             Some(role) => Ok((StatusCode::OK, role.show() + "\n")),
             None => refused(StatusCode::NOT_FOUND, format!("auth: Role {name} does not exist.")),
         },
@@ -115,7 +116,7 @@ fn check_root(name: &str) -> Result<(), Refusal> {
     }
 }
 
-async fn change(api: &Api, requested: Role) -> Result<(StatusCode, Role), Refusal> {
+async fn change(api: &Permit, requested: Role) -> Result<(StatusCode, Role), Refusal> {
     let is_empty = |given: &Option<Permissions>| given.as_ref().is_none_or(Permissions::is_empty);
     if is_empty(&requested.grant) && is_empty(&requested.revoke) {
         check_root(&requested.role)?;
@@ -165,7 +166,7 @@ async fn change(api: &Api, requested: Role) -> Result<(StatusCode, Role), Refusa
     Ok((StatusCode::OK, role))
 }
 
-async fn remove(api: &Api, name: &str) -> Result<(), Refusal> {
+async fn remove(api: &Permit, name: &str) -> Result<(), Refusal> {
     check_root(name)?;
     match delete(api, &format!("/roles/{name}")).await {
         Err(WriteError::Refused(Code::KeyNotFound)) => {

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use store::v2::Code;
 
 use super::{ROOT, Refusal, Role, WriteError, body_about, delete, merged, names, refused, write};
-use crate::api::Api;
+use crate::pipeline::Permit;
 use crate::v2::response::show_list;
 use crate::v2::{Call, access};
 
@@ -56,7 +56,7 @@ fn show_with_roles(out: &mut String, user: &User, roles: &[Role]) {
     out.push('}');
 }
 
-pub(super) fn list(api: &Api) -> String {
+pub(super) fn list(api: &Permit) -> String {
     let users: Vec<_> =
         names(api, "/2/users").iter().filter_map(|name| access::user(api, name)).collect();
     if users.is_empty() {
@@ -76,23 +76,24 @@ pub(super) fn list(api: &Api) -> String {
 
 pub(super) async fn serve(
     call: &mut Call<'_>,
+    api: &Permit,
     name: &str,
 ) -> Result<(StatusCode, String), Refusal> {
     match *call.request.method() {
         Method::PUT => {
             let requested = body_about(call, ("User", name), |user: &User| &user.user).await?;
-            let (code, user) = change(call.api, requested).await?;
+            let (code, user) = change(api, requested).await?;
             Ok((code, user.show(false) + "\n"))
         }
         Method::DELETE => {
-            remove(call.api, name).await?;
+            remove(api, name).await?;
             Ok((StatusCode::OK, String::new()))
         }
-        _ => show_one(call.api, name),
+        _ => show_one(api, name),
     }
 }
 
-fn show_one(api: &Api, name: &str) -> Result<(StatusCode, String), Refusal> {
+fn show_one(api: &Permit, name: &str) -> Result<(StatusCode, String), Refusal> {
     let missing = |what: &str, name: &str| {
         (StatusCode::NOT_FOUND, format!("auth: {what} {name} does not exist."))
     };
@@ -106,7 +107,7 @@ fn show_one(api: &Api, name: &str) -> Result<(StatusCode, String), Refusal> {
 }
 
 /// Creates or changes a user, by its fields.
-async fn change(api: &Api, requested: User) -> Result<(StatusCode, User), Refusal> {
+async fn change(api: &Permit, requested: User) -> Result<(StatusCode, User), Refusal> {
     let is_merged = !list_of(&requested.grant).is_empty() || !list_of(&requested.revoke).is_empty();
     let has_roles = !list_of(&requested.roles).is_empty();
     if is_merged && has_roles {
@@ -126,7 +127,7 @@ async fn change(api: &Api, requested: User) -> Result<(StatusCode, User), Refusa
     }
 }
 
-async fn create(api: &Api, mut user: User) -> Result<User, Refusal> {
+async fn create(api: &Permit, mut user: User) -> Result<User, Refusal> {
     if user.user == ROOT && !user.has(ROOT) {
         user.roles.get_or_insert_default().push(ROOT.to_owned());
     }
@@ -145,12 +146,12 @@ async fn create(api: &Api, mut user: User) -> Result<User, Refusal> {
     }
 }
 
-async fn hash(api: &Api, clear: String) -> Result<String, Refusal> {
+async fn hash(api: &Permit, clear: String) -> Result<String, Refusal> {
     let failed = |_| (StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error".to_owned());
     api.auth.hash_password(clear).await.map_err(failed)
 }
 
-async fn update(api: &Api, requested: User) -> Result<User, Refusal> {
+async fn update(api: &Permit, requested: User) -> Result<User, Refusal> {
     let Some(old) = access::user(api, &requested.user) else {
         return refused(
             StatusCode::NOT_FOUND,
@@ -180,7 +181,7 @@ async fn update(api: &Api, requested: User) -> Result<User, Refusal> {
     Ok(user)
 }
 
-async fn remove(api: &Api, name: &str) -> Result<(), Refusal> {
+async fn remove(api: &Permit, name: &str) -> Result<(), Refusal> {
     if name == ROOT && access::is_enabled(api) {
         let text = "auth: Cannot delete root user while auth is enabled.";
         return refused(StatusCode::FORBIDDEN, text);

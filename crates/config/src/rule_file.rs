@@ -1,0 +1,308 @@
+//! Reads the YAML files of rules that people write: the audit policy and the limits.
+//!
+//! *Invariants.* 1. Every value knows its line, and every error and warning names file and line.
+//! 2. A scalar is the text that was typed: a user may be called `007` or `no`.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::rc::Rc;
+
+use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
+
+use super::file;
+
+/// In a list of users, it stands for every user, and for callers without one.
+const ANY_USER: &str = "*";
+
+/// The key that merges another mapping into this one.
+const MERGE_KEY: &str = "<<";
+
+/// How deeply lists, mappings and merges may be nested.
+const DEPTH_MAX: usize = 32;
+
+/// A value in a file.
+#[derive(Debug, Clone)]
+pub struct Node {
+    line: usize,
+    content: Content,
+}
+
+/// Collections are shared, so that aliases cannot multiply the size of a file.
+#[derive(Debug, Clone)]
+enum Content {
+    /// No value, as in a section whose entries are all commented out.
+    Empty,
+    Text(Rc<str>),
+    List(Rc<[Node]>),
+    /// Keys and values in turn.
+    Map(Rc<[Node]>),
+}
+
+impl Node {
+    /// Its line, from 1 on.
+    pub fn line(&self) -> usize {
+        self.line
+    }
+
+    /// Whether there is no value at all.
+    pub fn is_empty(&self) -> bool {
+        matches!(self.content, Content::Empty)
+    }
+
+    /// The items of a list. A single value counts as a list of one.
+    pub fn items(&self) -> &[Self] {
+        match &self.content {
+            Content::Empty => &[],
+            Content::List(items) => items,
+            Content::Text(_) | Content::Map(_) => std::slice::from_ref(self),
+        }
+    }
+}
+
+/// The users that a rule names.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Users(Vec<String>);
+
+impl Users {
+    /// Every user.
+    pub fn all() -> Self {
+        Self(vec![ANY_USER.to_owned()])
+    }
+
+    /// Whether the rule applies to a user. The name is empty for a caller without one.
+    pub fn contains(&self, user: &str) -> bool {
+        self.0.iter().any(|name| name == ANY_USER || name == user)
+    }
+
+    /// The names as they are written.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
+    }
+}
+
+/// A file that is being interpreted, with the warnings about it.
+#[derive(Debug)]
+pub struct RuleFile {
+    path: String,
+    root: Node,
+    warnings: RefCell<Vec<String>>,
+}
+
+impl RuleFile {
+    /// Reads the first document of a file.
+    pub fn read(path: &str) -> Result<Self, String> {
+        let with_path =
+            |why: String| if why.contains(path) { why } else { format!("{path}: {why}") };
+        Self::parse(path, &file::read(path).map_err(with_path)?)
+    }
+
+    /// The same for a text.
+    pub fn parse(path: &str, text: &str) -> Result<Self, String> {
+        let root = build(file::first_document(text));
+        let root = root.map_err(|(line, why)| format!("{path}:{line}: {why}"))?;
+        Ok(Self { path: path.to_owned(), root, warnings: RefCell::default() })
+    }
+
+    /// The whole document.
+    pub fn root(&self) -> &Node {
+        &self.root
+    }
+
+    /// A message about a value, with file and line.
+    pub fn message(&self, about: &Node, text: impl Display) -> String {
+        format!("{}:{}: {text}", self.path, about.line)
+    }
+
+    /// Notes something that is accepted, but is probably a mistake.
+    pub fn warn(&self, about: &Node, text: impl Display) {
+        self.warnings.borrow_mut().push(self.message(about, text));
+    }
+
+    /// Takes the warnings.
+    pub fn take_warnings(&self) -> Vec<String> {
+        self.warnings.take()
+    }
+
+    /// The values of a mapping that may have these keys, in the order of `keys`.
+    pub fn fields<'n, const N: usize>(
+        &self,
+        node: &'n Node,
+        keys: [&str; N],
+    ) -> Result<[Option<&'n Node>; N], String> {
+        let mut values = [None; N];
+        self.collect_fields(node, &keys, &mut values, 0)?;
+        Ok(values)
+    }
+
+    fn collect_fields<'n>(
+        &self,
+        node: &'n Node,
+        keys: &[&str],
+        values: &mut [Option<&'n Node>],
+        depth: usize,
+    ) -> Result<(), String> {
+        let pairs = match &node.content {
+            Content::Empty => return Ok(()),
+            Content::Map(pairs) if depth < DEPTH_MAX => pairs,
+            _ => return Err(self.message(node, format!("expected keys: {}", keys.join(", ")))),
+        };
+        let (mut seen, mut merged) = (BTreeMap::new(), None);
+        for [key, value] in pairs.as_chunks().0 {
+            let name = self.text(key)?;
+            if name == MERGE_KEY {
+                merged = Some(value);
+                continue;
+            }
+            let Some(index) = keys.iter().position(|known| *known == name) else {
+                let known = keys.join(", ");
+                return Err(self.message(key, format!("unknown key {name:?}: use {known}")));
+            };
+            match seen.insert(index, key.line) {
+                Some(line) if depth == 0 => {
+                    self.warn(key, format!("{name:?} is given twice: line {line} is ignored"));
+                    values[index] = Some(value);
+                }
+                // The keys of a mapping take precedence over those that it merges.
+                _ => values[index] = values[index].or(Some(value)),
+            }
+        }
+        merged.map_or(Ok(()), |merged| self.collect_fields(merged, keys, values, depth + 1))
+    }
+
+    /// A single value.
+    pub fn text<'n>(&self, node: &'n Node) -> Result<&'n str, String> {
+        match &node.content {
+            Content::Text(text) => Ok(text),
+            Content::Empty => Err(self.message(node, "a value is missing")),
+            _ => Err(self.message(node, "expected a single value, not a list or a mapping")),
+        }
+    }
+
+    /// A list of users, in which `*` stands for all.
+    pub fn users(&self, list: &Node) -> Result<Users, String> {
+        let name = |node: &Node| {
+            let name = self.text(node)?;
+            if name != ANY_USER && name.contains('*') {
+                let why = "names one user, and is no pattern: list the users, or use \"*\" for all";
+                self.warn(node, format!("{name:?} {why}"));
+            }
+            Ok(name.to_owned())
+        };
+        list.items().iter().map(name).collect::<Result<_, _>>().map(Users)
+    }
+
+    /// A prefix of keys.
+    pub fn prefix(&self, node: &Node) -> Result<String, String> {
+        let prefix = self.text(node)?;
+        if let Some((before, _)) = prefix.split_once('*') {
+            let why = "matches only keys with a literal *";
+            self.warn(node, format!("the prefix {prefix:?} {why}: write {before:?}"));
+        }
+        Ok(prefix.to_owned())
+    }
+}
+
+/// Builds the tree of a document. An error has its line.
+fn build(text: &str) -> Result<Node, (usize, String)> {
+    // The unfinished collections: the line, the anchor and the items of each.
+    let mut open: Vec<(usize, usize, Vec<Node>)> = Vec::new();
+    let mut anchors: BTreeMap<usize, Node> = BTreeMap::new();
+    let mut root = Node { line: 1, content: Content::Empty };
+    for parsed in Parser::new_from_str(text) {
+        let (event, span) = parsed.map_err(|error| {
+            let line = error.marker().line();
+            let has_star = text.lines().nth(line.saturating_sub(1)).is_some_and(has_bare_star);
+            let remedy = if has_star { " (put * in quotes: \"*\")" } else { "" };
+            (line, format!("invalid YAML: {}{remedy}", error.info()))
+        })?;
+        let line = span.start.line();
+        let (node, anchor) = match event {
+            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
+                if open.len() == DEPTH_MAX {
+                    return Err((line, format!("more than {DEPTH_MAX} levels of nesting")));
+                }
+                open.push((line, anchor, Vec::new()));
+                continue;
+            }
+            Event::SequenceEnd | Event::MappingEnd => {
+                let Some((line, anchor, items)) = open.pop() else { continue };
+                let kind = if event == Event::SequenceEnd { Content::List } else { Content::Map };
+                (Node { line, content: kind(items.into()) }, anchor)
+            }
+            Event::Scalar(text, style, anchor, _) => {
+                let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null");
+                let content = if is_null { Content::Empty } else { Content::Text(text.into()) };
+                (Node { line, content }, anchor)
+            }
+            Event::Alias(anchor) => match anchors.get(&anchor) {
+                Some(node) => (Node { line, content: node.content.clone() }, 0),
+                None => return Err((line, "an alias refers to a value that contains it".into())),
+            },
+            _ => continue,
+        };
+        if anchor != 0 {
+            anchors.insert(anchor, node.clone());
+        }
+        match open.last_mut() {
+            Some((_, _, items)) => items.push(node),
+            None => root = node,
+        }
+    }
+    Ok(root)
+}
+
+/// Whether a line has a `*` without quotes, which YAML takes for an alias.
+fn has_bare_star(line: &str) -> bool {
+    line.split([' ', '[', ']', ',', '}']).any(|word| word == "*")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The users of a file with the keys `users` and `other`, and the warnings.
+    fn users(text: &str) -> Result<(Vec<String>, Vec<String>), String> {
+        let file = RuleFile::parse("f", text)?;
+        let [users, _] = file.fields(file.root(), ["users", "other"])?;
+        let users = users.map(|list| file.users(list)).transpose()?.unwrap_or_default();
+        Ok((users.0, file.take_warnings()))
+    }
+
+    #[test]
+    fn names_are_read_as_they_are_typed() {
+        for (text, expected) in [
+            ("users: [007, no, 1.10, \"null\", '*']", &["007", "no", "1.10", "null", "*"][..]),
+            ("users: ann", &["ann"]),
+            ("users:\n# - ann\n", &[]),
+            ("# nothing\n", &[]),
+            ("other: &team [a, b]\nusers: *team", &["a", "b"]),
+            ("other: &base {users: [a]}\n<<: *base", &["a"]),
+            ("<<: {users: [a]}\nusers: [b]", &["b"]),
+            ("---\nusers: [a]\n---\nusers: [b]", &["a"]),
+        ] {
+            let (names, warnings) = users(text).unwrap();
+            assert_eq!(names, expected, "{text}");
+            assert!(warnings.is_empty(), "{text}: {warnings:?}");
+        }
+    }
+
+    #[test]
+    fn mistakes_are_reported_with_file_and_line() {
+        let (names, warnings) = users("users: [a]\nusers:\n- team-*\n").unwrap();
+        assert_eq!(names, ["team-*"]);
+        assert_eq!(warnings[0], "f:2: \"users\" is given twice: line 1 is ignored");
+        assert!(warnings[1].starts_with("f:3: \"team-*\" names one user"), "{warnings:?}");
+        for (text, line, part) in [
+            ("\nuser: [a]", 2, "unknown key \"user\": use users, other"),
+            ("users:\n- [a]", 2, "expected a single value"),
+            ("other: 1\nusers: [*]", 2, "put * in quotes"),
+            ("- a", 1, "expected keys: users, other"),
+            ("users: &a [*a]", 1, "alias"),
+            (&("[".repeat(100) + &"]".repeat(100)), 1, "levels of nesting"),
+        ] {
+            let error = users(text).unwrap_err();
+            assert!(error.starts_with(&format!("f:{line}: ")) && error.contains(part), "{error}");
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Health, metrics and versions: what anybody may ask without a user, and without an audit line.
+
+use std::sync::Arc;
+
+use grpc::plain::response::JSON;
+use grpc::plain::{Query, response};
+use grpc::{Body, Source};
+use http::{HeaderValue, Method, Response, StatusCode, Version, header};
+use hyper::Request;
+use telemetry::{metrics, profiles};
+
+use super::peer::{self, version_text};
+use super::{Offer, health, vars};
+use crate::api::Api;
+
+const METRICS: HeaderValue =
+    HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
+
+/// Serves the probes, and gives its holder no other access to the member.
+pub(crate) struct Probes(Arc<Api>);
+
+impl Probes {
+    pub(crate) fn new(api: Arc<Api>) -> Self {
+        Self(api)
+    }
+
+    /// Serves a request on a port for clients or metrics.
+    pub(super) async fn serve(
+        &self,
+        offer: Offer,
+        request: &mut Request<Source>,
+    ) -> Response<Body> {
+        route(&self.0, offer, request).await
+    }
+
+    /// Serves a request on the peer port; `None` if it is no probe.
+    pub(super) async fn serve_peer(&self, method: &Method, path: &str) -> Option<Response<Body>> {
+        peer::probe(&self.0, method, path).await
+    }
+}
+
+async fn route(api: &Arc<Api>, offer: Offer, request: &mut Request<Source>) -> Response<Body> {
+    if request.version() == Version::HTTP_2 {
+        // No body has a meaning here, but a malformed one is refused for that.
+        request.body_mut().drain().await;
+    }
+    let path = request.uri().path();
+    let get_only = request.method() != Method::GET;
+    let query = Query::of(request.uri().query());
+    match path {
+        "/metrics" => show_metrics(api).await,
+        "/health" if get_only => response::method_not_allowed("GET"),
+        "/health" => health::health(api, &query).await,
+        _ if health::is_check(path) && get_only => response::method_not_allowed("GET"),
+        _ if health::is_check(path) => health::check(api, path, &query).await,
+        "/version" | "/debug/vars" if offer == Offer::Metrics => response::not_found(),
+        "/version" | "/debug/vars" if get_only => response::method_not_allowed("GET"),
+        "/version" => version(api),
+        "/debug/vars" => vars::variables(api).await,
+        _ if api.options.profiles && offer == Offer::Client && profiles::is_profile(path) => {
+            profiles::serve(request).await
+        }
+        _ => response::not_found(),
+    }
+}
+
+/// `/metrics`.
+async fn show_metrics(api: &Arc<Api>) -> Response<Body> {
+    let Some(text) = metrics::scrape(&api.scraped).await else {
+        return response::error(StatusCode::SERVICE_UNAVAILABLE, "the server stops");
+    };
+    let mut response = Response::new(Body::Text(text));
+    response.headers_mut().insert(header::CONTENT_TYPE, METRICS);
+    response
+}
+
+/// `/version` on the client port.
+fn version(api: &Api) -> Response<Body> {
+    response::with_type(JSON, version_text(api))
+}

@@ -1,0 +1,99 @@
+//! Counts what is stored under a prefix: once by a scan, and then by a watch.
+//!
+//! *Invariants.* When the count may be wrong, because the value before a change was compacted, it
+//! starts anew.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use base::Revision;
+use base::key::prefix_end;
+use bytes::Bytes;
+use grpc::Status;
+use prost::Message;
+use proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
+use proto::mvccpb::event::EventType;
+use proto::mvccpb::{Event, KeyValue};
+use store::ReadError;
+
+use super::CHECK_INTERVAL;
+use super::rules::Amount;
+use super::usage::Usage;
+use crate::core::Core;
+use crate::feed::Feed;
+
+/// The pause before a failed count is repeated.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The bytes of a key and its value.
+pub(super) fn size(row: &KeyValue) -> i64 {
+    i64::try_from(row.key.len() + row.value.len()).unwrap_or(i64::MAX)
+}
+
+/// Counts until the limit is removed.
+pub(super) async fn run(core: Weak<Core>, usage: Weak<Usage>) {
+    while let Some(core) = core.upgrade()
+        && let Some(prefix) = usage.upgrade().map(|usage| usage.prefix.clone())
+    {
+        // It is repeated after errors, too.
+        drop(count(core, &prefix, &usage).await);
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn count(core: Arc<Core>, prefix: &str, usage: &Weak<Usage>) -> Result<(), Status> {
+    let range_end = Bytes::from(prefix_end(prefix.as_bytes()));
+    let key = Bytes::copy_from_slice(if prefix.is_empty() { &[0] } else { prefix.as_bytes() });
+    let request =
+        RangeRequest { key: key.clone(), range_end: range_end.clone(), ..RangeRequest::default() };
+    let (revision, mut stored) = scan(&core, request).await?;
+    let start_revision = revision.next().get();
+    let create =
+        WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
+    let (mut feed, store) = (Feed::new(&core, create), Arc::downgrade(&core.store));
+    drop(core);
+    while let (Some(usage), Some(store)) = (usage.upgrade(), store.upgrade()) {
+        let (update, revision) = (usage.begin_update(), store.revision());
+        while let Some(event) = feed.next_until(revision).await? {
+            let Some(change) = change_by(&event) else { return Ok(()) };
+            stored = stored + change;
+        }
+        if feed.is_over() {
+            return Ok(());
+        }
+        usage.finish_update(&update, stored);
+        let requested = Arc::clone(&usage.wake_counter);
+        drop((usage, store));
+        tokio::select! {
+            received = feed.receive() => received?,
+            () = requested.notified() => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+        }
+    }
+    Ok(())
+}
+
+async fn scan(core: &Core, request: RangeRequest) -> Result<(Revision, Amount), Status> {
+    let store = Arc::clone(&core.store);
+    let scanned = grpc::blocking(move || {
+        let (view, mut stored) = (store.view(), Amount::default());
+        view.range(&request, &mut |row| {
+            stored.keys += 1;
+            stored.bytes += KeyValue::decode(row).map_or(0, |row| size(&row));
+        })?;
+        Ok((view.revision(), stored))
+    });
+    scanned.await?.map_err(|error: ReadError| core.damage.status(error))
+}
+
+/// What an event adds to the count. `None` if the previous value is not known.
+fn change_by(event: &Event) -> Option<Amount> {
+    let (row, before) = (event.kv.as_ref()?, event.prev_kv.as_ref().map(size));
+    Some(if event.r#type == EventType::Delete as i32 {
+        Amount { keys: -1, bytes: -before? }
+    } else if row.version == 1 {
+        Amount { keys: 1, bytes: size(row) }
+    } else {
+        Amount { keys: 0, bytes: size(row) - before? }
+    })
+}

@@ -1,0 +1,200 @@
+//! One request on its way through the pipeline.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use grpc::method::{Kind, Method};
+use node::requests::Rejected;
+use node::requests::plan::{Refusal, Request};
+
+use super::authorize::{Authority, Verdict, authorize};
+use super::{Permit, Pipeline};
+use crate::audit::{Name, Outcome, Record};
+use crate::auth::Caller;
+use crate::limits::Meter;
+
+/// A request from its arrival to its line in the audit log.
+pub(crate) struct Operation {
+    /// It is handed out only after the checks.
+    permit: Permit,
+    name: Name,
+    record: Option<Box<Record>>,
+    /// What the response is charged to, if the user is limited.
+    meter: Option<Meter>,
+}
+
+impl Operation {
+    pub(crate) fn new(pipeline: Pipeline, caller: Caller, name: Name) -> Self {
+        let permit = Permit { pipeline, caller, auth_info: None, checked_at: 0 };
+        Self { permit, name, record: None, meter: None }
+    }
+
+    /// Another operation of the same caller, for one request within a stream.
+    pub(crate) fn sibling(&self) -> Self {
+        Self::new(self.permit.pipeline.clone(), self.permit.caller.clone(), self.name)
+    }
+
+    pub(crate) fn pipeline(&self) -> &Pipeline {
+        &self.permit.pipeline
+    }
+
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.permit.caller
+    }
+
+    pub(crate) fn method(&self) -> Method {
+        self.name.method
+    }
+
+    /// Runs all checks of a request. `message` is its encoding.
+    pub(crate) async fn admit(
+        &mut self,
+        request: &dyn Request,
+        message: &Bytes,
+    ) -> Result<&Permit, Rejected> {
+        let api = &self.permit.pipeline.0;
+        self.permit.checked_at = api.store.auth().changes();
+        let is_guarded =
+            api.auditor.is_some() || api.limits.is_some() || api.store.auth().is_enabled();
+        if !is_guarded && self.permit.plan(request).is_ok() {
+            return Ok(&self.permit);
+        }
+        Box::pin(self.admit_by(None, request, message)).await
+    }
+
+    /// The same with further credentials, which `authority` checks first.
+    pub(crate) async fn admit_by(
+        &mut self,
+        authority: Option<&dyn Authority>,
+        request: &dyn Request,
+        message: &Bytes,
+    ) -> Result<&Permit, Rejected> {
+        self.begin(request, message);
+        self.permit.checked_at = self.permit.store.auth().changes();
+        let planned = self.permit.plan(request);
+        let Verdict { user, result } = match &planned {
+            // As in etcd, a malformed request is refused for its form, whoever sends it.
+            Err(Refusal::Because(reason)) => {
+                Verdict { user: self.presented_user(), result: Err(reason.clone()) }
+            }
+            _ => self.authorize(authority, request).await,
+        };
+        if let Some(record) = &mut self.record {
+            record.user = Arc::clone(&user);
+        }
+        let permit = &self.permit;
+        if let Some(limits) = &permit.limits {
+            let payer = self.payer(user, request, result.is_ok());
+            match &result {
+                Ok(()) => self.meter = limits.pace(permit, &payer, request, message.len()).await?,
+                Err(_) => limits.slow_refusal(permit, &payer, request).await,
+            }
+        }
+        result?;
+        if let Err(refusal) = planned {
+            return Err(permit.refuse(refusal).await);
+        }
+        if let (Some(auditor), Some(record)) = (&permit.auditor, &mut self.record) {
+            auditor.approve(record).await?;
+        }
+        Ok(permit)
+    }
+
+    /// Admits a request whose responses go on without end, such as a new watcher. Its audit line
+    /// is written now, and the responses are not charged, because the client does not ask for them.
+    pub(crate) async fn subscribe(
+        mut self,
+        request: &dyn Request,
+        message: &Bytes,
+    ) -> Result<Permit, Rejected> {
+        let admitted = self.admit(request, message).await.map(Permit::for_long_call);
+        self.end_with(&admitted);
+        admitted
+    }
+
+    /// Admits the opening of a stream whose requests are admitted one by one, each as a
+    /// [`Self::sibling`]. `None` for any other kind of call.
+    pub(crate) fn admit_stream(&self) -> Option<&Permit> {
+        (self.name.method.info().kind == Kind::BidiStream).then_some(&self.permit)
+    }
+
+    /// Starts the audit record. An entry point calls this for a request that it refuses itself.
+    pub(crate) fn begin(&mut self, request: &dyn Request, message: &Bytes) {
+        if self.permit.auditor.is_some() {
+            let record = Record::new(self.name, &self.permit.caller, request, message);
+            self.record = Some(Box::new(record));
+        }
+    }
+
+    async fn authorize(
+        &mut self,
+        authority: Option<&dyn Authority>,
+        request: &dyn Request,
+    ) -> Verdict {
+        let (api, caller) = (&self.permit.pipeline.0, &self.permit.caller);
+        let first = match authority {
+            Some(authority) => authority.authorize(api, caller).await,
+            None if request.ignores_credentials() => {
+                Verdict { user: self.presented_user(), result: Ok(()) }
+            }
+            None => Verdict { user: Arc::default(), result: Ok(()) },
+        };
+        if first.result.is_err() || request.ignores_credentials() {
+            return first;
+        }
+        let Verdict { user, result } = authorize(api, caller, request).await;
+        let user = if user.is_empty() { first.user } else { user };
+        Verdict { user, result: result.map(|auth_info| self.permit.auth_info = auth_info) }
+    }
+
+    /// The user of the caller's token or certificate, where no permission was checked.
+    fn presented_user(&self) -> Arc<str> {
+        self.permit.auth.known_user(&self.permit, &self.permit.caller)
+    }
+
+    /// Whose rate limit applies: a login with the right password is charged to its user, and a
+    /// caller without a user to the name in its certificate.
+    fn payer(&self, user: Arc<str>, request: &dyn Request, is_permitted: bool) -> Arc<str> {
+        if is_permitted && self.name.method == Method::Authenticate {
+            return request.subject().user.into();
+        }
+        match self.permit.caller.certificate() {
+            Some(name) if user.is_empty() => Arc::clone(name),
+            _ => user,
+        }
+    }
+
+    /// What the response is charged to, if the user is limited.
+    pub(crate) fn meter(&self) -> Option<&Meter> {
+        self.meter.as_ref()
+    }
+
+    /// The audit record, to add what only the execution has found out.
+    pub(crate) fn record(&mut self) -> Option<&mut Record> {
+        self.record.as_deref_mut()
+    }
+
+    /// [`Self::end`] for a result without details.
+    pub(crate) fn end_with<T>(&mut self, result: &Result<T, Rejected>) {
+        if self.record.is_some() {
+            self.end(&Outcome::of(&result.as_ref().map_err(|reason| reason.clone().into())));
+        }
+    }
+
+    /// Writes the line in the audit log, unless that is done already.
+    pub(crate) fn end(&mut self, outcome: &Outcome<'_>) {
+        if let (Some(mut record), Some(auditor)) = (self.record.take(), &self.permit.auditor) {
+            // It has ended before its authorization, or authentication was enabled after that.
+            if record.user.is_empty() && record.name.is_v3() {
+                record.user = self.presented_user();
+            }
+            auditor.end(&record, outcome);
+        }
+    }
+}
+
+impl Drop for Operation {
+    fn drop(&mut self) {
+        self.end_with(&Err::<(), _>(Rejected::Canceled));
+    }
+}

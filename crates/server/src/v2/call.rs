@@ -1,0 +1,135 @@
+//! A request of the v2 API on its way through the pipeline.
+
+use bytes::Bytes;
+use grpc::method::Method as Rpc;
+use grpc::{Body, Source, Status};
+use http::{Method, Response, header};
+use hyper::Request;
+use node::requests::Rejected;
+use node::requests::plan::{self, RateClass, Subject, Way};
+use store::auth::need::Judge;
+use store::auth::{Need, Right};
+use store::{ApplyError, Shared};
+
+use super::access::{Credentials, Permission};
+use crate::audit::{self, Name, Outcome};
+use crate::auth::Caller;
+use crate::pipeline::{Operation, Permit, Pipeline};
+
+/// What the pipeline needs to know about a request.
+pub(super) struct Demand<'a> {
+    /// The gRPC method with the same effect.
+    pub(super) method: Rpc,
+    pub(super) permission: Permission<'a>,
+    pub(super) subject: Subject<'a>,
+    /// The request as that method would have it, where its size or its value matter.
+    pub(super) message: Bytes,
+}
+
+impl Demand<'_> {
+    /// One that needs no permission.
+    pub(super) fn open(method: Rpc) -> Self {
+        let (subject, message) = Default::default();
+        Self { method, permission: Permission::None, subject, message }
+    }
+
+    /// The members belong to both APIs, so a change needs root of both.
+    fn changes_members(&self) -> bool {
+        matches!(self.method, Rpc::MemberAdd | Rpc::MemberRemove | Rpc::MemberUpdate)
+    }
+
+    /// Whether it concerns the tree of keys and users, which not every cluster can serve.
+    fn needs_tree(&self) -> bool {
+        !self.changes_members() && !matches!(self.method, Rpc::MemberList | Rpc::Status)
+    }
+}
+
+impl plan::Request for Demand<'_> {
+    fn way(&self) -> Way {
+        Way::Here
+    }
+
+    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
+        judge(if self.changes_members() { Need::Root } else { Need::Nothing })
+    }
+
+    fn ignores_credentials(&self) -> bool {
+        !self.changes_members()
+    }
+
+    fn accesses(&self, visit: &mut Judge<'_>) -> Result<(), ApplyError> {
+        let Permission::Key { key, is_write, is_recursive } = self.permission else {
+            return Ok(());
+        };
+        let right = if is_write { Right::Write } else { Right::Read };
+        visit(Need::Keys(right, key, &[]))?;
+        if is_recursive {
+            let (first, end) = plan::line_of(key.strip_suffix(b"/").unwrap_or(key));
+            visit(Need::Keys(right, &first, &end))?;
+        }
+        Ok(())
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        self.subject
+    }
+
+    fn rate_class(&self, _: &Shared) -> RateClass {
+        match self.method {
+            Rpc::Watch => RateClass::Watch,
+            Rpc::MemberList | Rpc::Status => RateClass::Session,
+            _ => RateClass::Ordinary,
+        }
+    }
+}
+
+/// A request with its decoded path.
+pub(super) struct Call<'a> {
+    pub(super) pipeline: &'a Pipeline,
+    /// The caller as the v3 API would see it.
+    caller: Caller,
+    pub(super) path: Vec<u8>,
+    pub(super) request: Request<Source>,
+    /// From the moment at which the request has been understood.
+    pub(super) operation: Option<Operation>,
+    /// Why the pipeline has refused it.
+    refusal: Option<Status>,
+}
+
+impl<'a> Call<'a> {
+    pub(super) fn new(
+        pipeline: &'a Pipeline,
+        caller: Caller,
+        path: Vec<u8>,
+        request: Request<Source>,
+    ) -> Self {
+        Self { pipeline, caller, path, request, operation: None, refusal: None }
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        matches!(*self.request.method(), Method::GET | Method::HEAD)
+    }
+
+    /// Runs all checks of the request.
+    pub(super) async fn admit(&mut self, demand: Demand<'_>) -> Result<Permit, Rejected> {
+        let name = Name { source: audit::Source::V2, method: demand.method };
+        let operation = Operation::new(self.pipeline.clone(), self.caller.clone(), name);
+        let credentials = Credentials {
+            header: self.request.headers().get(header::AUTHORIZATION),
+            permission: demand.permission,
+            needs_tree: demand.needs_tree(),
+        };
+        let operation = self.operation.insert(operation);
+        let admitted = operation.admit_by(Some(&credentials), &demand, &demand.message).await;
+        admitted.cloned().inspect_err(|reason| self.refusal = Some(reason.clone().into()))
+    }
+
+    /// Charges the response, and writes the line in the audit log.
+    pub(super) fn end(self, response: &Response<Body>) {
+        let Some(mut operation) = self.operation else { return };
+        if let (Some(meter), Body::Plain(text)) = (operation.meter(), response.body()) {
+            meter.charge(text.len());
+        }
+        operation.end(&Outcome::of_http(response.status(), self.refusal.as_ref()));
+    }
+}
