@@ -104,5 +104,6 @@ func (r *run) report(t testing.TB) {
 	}
 	if !r.isBroken() {
 		r.checkAgreement(t)
+		r.checkAuditLogs(t)
 	}
 }

@@ -39,6 +39,7 @@ type deployment struct {
 	program   string
 	disks     map[*harness.Member]*harness.Disk
 	urls      map[*harness.Member]string // for the clients under test
+	auditLogs []string
 	tlsConfig *tls.Config
 	certFile  string
 	keyFile   string
@@ -65,6 +66,9 @@ func deploy(t testing.TB, product harness.Kind, s settings, flags ...string) *de
 		d.urls[m] = m.ClientURL()
 		d.disks[m], err = harness.AttachDisk(m, d.program)
 		must(t, err)
+	}
+	if s.guards && product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == "" {
+		d.enableGuards(t)
 	}
 	if s.tls {
 		d.enableTLS(t)
@@ -146,13 +150,16 @@ func (d *deployment) enableUsers(t testing.TB) {
 	defer client.Close()
 	readWrite := clientv3.PermissionType(clientv3.PermReadWrite)
 	mustEventually(t, func(ctx context.Context) error {
-		for _, name := range []string{rootUser, appUser} {
+		for _, name := range []string{rootUser, appUser, noisyUser} {
 			// These fail if an earlier attempt has succeeded. Other failures show in the next step.
 			_, _ = client.UserAdd(ctx, name, password)
 			_, _ = client.RoleAdd(ctx, name)
 			if _, err := client.UserGrantRole(ctx, name, name); err != nil {
 				return err
 			}
+		}
+		if _, err := client.UserGrantRole(ctx, noisyUser, appUser); err != nil {
+			return err
 		}
 		_, err := client.RoleGrantPermission(ctx, appUser, "a", "z", readWrite)
 		return err

@@ -81,6 +81,9 @@ func startRun(t testing.TB, d *deployment) *run {
 	r.admin = connect(rootUser, d.Members...)
 	mustEventually(t, func(ctx context.Context) error { return createObjects(ctx, r.admin) })
 	r.startClients()
+	if d.settings.guards && d.settings.tokens != "" {
+		r.startNoise(connect(noisyUser, d.Members...))
+	}
 	return r
 }
 

@@ -15,6 +15,7 @@ type settings struct {
 	memoryLimit bool   // Quorate only; etcd remains unlimited
 	proxy       bool   // the product's own gRPC proxy serves a part of the clients
 	shortLog    bool   // a member that was away needs a snapshot
+	guards      bool   // Quorate only: limits and an audit log; with users, one of them exceeds its rate
 }
 
 // target selects members by their roles at the start of a condition.
@@ -115,6 +116,7 @@ func drawSchedule(seed int64, episodes int) schedule {
 		tokens: pick(random, []string{"", "simple", "jwt"}),
 		tls:    random.Intn(2) == 0, memoryLimit: random.Intn(3) == 0,
 		proxy: random.Intn(3) == 0, shortLog: random.Intn(2) == 0,
+		guards: seed%2 == 1,
 	}}
 	for range episodes {
 		s.episodes = append(s.episodes, drawEpisode(random))
@@ -190,6 +192,7 @@ func (s settings) String() string {
 	add(s.memoryLimit, "memory limit")
 	add(s.proxy, "gRPC proxy")
 	add(s.shortLog, "short log")
+	add(s.guards, "limits and audit log")
 	return strings.Join(parts, ", ")
 }
 

@@ -98,7 +98,7 @@ func (g gauge) levelsOff(s series, duration time.Duration) (middle, last float64
 // Soak plays drawn episodes on one Quorate cluster, with all settings on, for the given duration. It
 // writes a plot of each gauge into a directory.
 func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
-	all := settings{tokens: "simple", tls: true, memoryLimit: true, proxy: true, shortLog: true}
+	all := settings{tokens: "simple", tls: true, memoryLimit: true, proxy: true, shortLog: true, guards: true}
 	// With fewer retained segments the log reaches its final size early.
 	r := startRun(t, deploy(t, harness.Ours, all, "--max-wals=2", "--max-snapshots=2"))
 	r.neverRestarted = r.Members[0]

@@ -30,7 +30,7 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 		}
 		all.WriteString(s.String())
 	}
-	expected := []string{"no users", "simple tokens", "jwt tokens", "TLS", "memory limit", "gRPC proxy"}
+	expected := []string{"no users", "simple tokens", "jwt tokens", "TLS", "memory limit", "gRPC proxy", "audit log"}
 	for _, k := range kinds {
 		expected = append(expected, k.name)
 	}
