@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -19,13 +22,14 @@ import (
 
 // audited is a line of the audit log.
 type audited struct {
-	Level, Method, User, AboutUser, AboutRole, Code, Error, RemoteAddress string
+	Level, Method, User, AboutUser, AboutRole, AboutMember, AboutLease string
+	Stage, Branch, Code, Error, RemoteAddress                          string
 
-	Revision int64
-	Took     float64
-	Keys     []struct{ Right, Key, RangeEnd, Lease string }
-	Request  json.RawMessage
-	Lost     int
+	ID, Revision int64
+	Took         float64
+	Keys         []struct{ Right, Key, RangeEnd, Lease string }
+	Request      json.RawMessage
+	Lost         int
 }
 
 func write(t *testing.T, path, text string) string {
@@ -159,8 +163,86 @@ func TestAuditStrict(t *testing.T) {
 	m.Stop()
 	old, _ := os.ReadFile(log + ".old")
 	now, _ := os.ReadFile(log)
-	if told := bytes.Count(append(old, now...), b(`KV/Put","`)); told != good {
-		t.Errorf("%d puts, %d are told", good, told)
+	announced, told := map[int64]bool{}, 0
+	for _, line := range parseAudit(t, append(old, now...)) {
+		if line.Stage == "RequestReceived" {
+			announced[line.ID] = true
+		} else if line.Method == "etcdserverpb.KV/Put" && line.Code == "OK" && announced[line.ID] {
+			told++
+		}
+	}
+	if told != good {
+		t.Errorf("%d puts, %d have both of their lines", good, told)
+	}
+}
+
+func parseAudit(t *testing.T, text []byte) (lines []audited) {
+	t.Helper()
+	for line := range bytes.Lines(text) {
+		var parsed audited
+		if err := json.Unmarshal(line, &parsed); err != nil {
+			t.Fatalf("%s: %v", line, err)
+		}
+		lines = append(lines, parsed)
+	}
+	return lines
+}
+
+// TestAuditStrictOnFullDisk: not even the first write is applied without its line.
+func TestAuditStrictOnFullDisk(t *testing.T) {
+	t.Parallel()
+	policy := write(t, filepath.Join(t.TempDir(), "policy"), "rules: [{level: None, methods: [Range, Status, MemberList]}]")
+	m := harness.Launch(t, harness.Ours, "--audit-log-path=/dev/full", "--audit-strict", "--audit-policy="+policy)
+	c := caller(t, m)
+	if _, err := c.KV.Put(c.Ctx, &pb.PutRequest{Key: b("a")}); !strings.Contains(harness.Error(err), "audit log takes no more") {
+		t.Errorf("the put: %v", err)
+	}
+	if response, err := c.KV.Range(c.Ctx, &pb.RangeRequest{Key: b("a")}); err != nil || response.Count != 0 {
+		t.Errorf("a read that needs no line: %v, %v", response, err)
+	}
+	expectStatus(t, m.ClientURL(), v2Call{method: "GET", path: "/readyz"}, "503")
+	expectStatus(t, m.ClientURL(), v2Call{method: "GET", path: "/livez"}, "200")
+	harness.MustStop(t, m)
+	if !strings.Contains(m.Log(), "audit lines were lost") {
+		t.Error("the stop does not report the missing lines")
+	}
+}
+
+// TestAuditDetails writes more than one file's size to a pipe, and reads the subjects of the lines.
+func TestAuditDetails(t *testing.T) {
+	t.Parallel()
+	pipe := filepath.Join(t.TempDir(), "audit")
+	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	received := make(chan []byte, 1)
+	go func() { text, _ := os.ReadFile(pipe); received <- text }()
+	m := harness.Launch(t, harness.Ours, "--audit-log-path="+pipe, `--log-rotation-config-json={"maxsize":1}`)
+	c := caller(t, m)
+	for range 3 {
+		c.Put(strings.Repeat("k", 600_000) + "=v")
+	}
+	_, err := c.Lease.LeaseGrant(c.Ctx, &pb.LeaseGrantRequest{ID: 0xab, TTL: 1})
+	c.Must(err)
+	added, err := c.Cluster.MemberAdd(c.Ctx, &pb.MemberAddRequest{
+		PeerURLs: []string{local("http", harness.FreePort())}, IsLearner: true})
+	c.Must(err)
+	_, err = c.KV.Txn(c.Ctx, &pb.TxnRequest{Compare: []*pb.Compare{{Key: b("a"), Result: pb.Compare_GREATER}}})
+	c.Must(err)
+	eventually(t, "the expiry of the lease", func() bool {
+		response, err := c.Lease.LeaseLeases(c.Ctx, &pb.LeaseLeasesRequest{})
+		return err == nil && len(response.Leases) == 0
+	})
+	harness.MustStop(t, m)
+	var found []string
+	for _, line := range parseAudit(t, <-received) {
+		found = append(found, line.Method+" "+line.AboutLease+line.AboutMember+line.Branch)
+	}
+	for _, want := range []string{"etcdserverpb.Lease/LeaseGrant ab", "expiry/LeaseRevoke ab", "etcdserverpb.KV/Txn failure",
+		fmt.Sprintf("etcdserverpb.Cluster/MemberAdd %x", added.Member.ID)} {
+		if !slices.Contains(found, want) {
+			t.Errorf("%q is not among %q", want, slices.Compact(found))
+		}
 	}
 }
 

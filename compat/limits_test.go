@@ -3,6 +3,7 @@ package compat
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.uber.org/zap"
 
 	"quorate/compat/harness"
 )
@@ -113,28 +115,20 @@ prefixes:
 			return harness.Error(err)
 		}
 		c.As("root", func() {
-			const full = "ResourceExhausted: etcdserver: mvcc: database space exceeded"
-			until := func(want string, r *pb.PutRequest) {
+			const full = `ResourceExhausted: etcdserver: mvcc: database space exceeded: prefix "/full/" is limited to `
+			expect := func(want string, r *pb.PutRequest) {
 				t.Helper()
-				for deadline := time.Now().Add(30 * time.Second); ask(r) != want; time.Sleep(20 * time.Millisecond) {
-					if time.Now().After(deadline) {
-						t.Fatalf("%s: %s", r.Key, ask(r))
-					}
-					// What was written a moment ago may not be counted yet.
-					if want == full && r.Key[len(r.Key)-1] > 'b' {
-						if _, err := c.KV.DeleteRange(c.Ctx, &pb.DeleteRangeRequest{Key: r.Key}); err != nil {
-							t.Fatal(err)
-						}
-					}
+				if got := ask(r); got != want {
+					t.Fatalf("%s: expected %s, got %s", r.Key, want, got)
 				}
 			}
 			key := func(name string, bytes_ int) *pb.PutRequest {
 				return &pb.PutRequest{Key: b("/full/" + name), Value: bytes.Repeat(b("x"), bytes_)}
 			}
-			until("ok", key("a", 10))
-			until("ok", key("b", 900))
-			until(full, key("c", 10))
-			until(full, key("a", 800))
+			expect("ok", key("a", 10))
+			expect("ok", key("b", 900))
+			expect(full+"2 keys", key("c", 10))
+			expect(full+"1024 bytes", key("a", 800))
 			if said := ask(key("b", 890)) + ask(key("a", 10)) + ask(&pb.PutRequest{Key: b("/other"), Value: make([]byte, 5000)}); said != "okokok" {
 				t.Errorf("what fits: %s", said)
 			}
@@ -144,7 +138,7 @@ prefixes:
 				}
 				return &pb.TxnRequest{Success: []*pb.RequestOp{op(name)}, Failure: []*pb.RequestOp{op(name)}}
 			}
-			if _, err := c.KV.Txn(c.Ctx, txn("c")); harness.Error(err) != full {
+			if _, err := c.KV.Txn(c.Ctx, txn("c")); harness.Error(err) != full+"2 keys" {
 				t.Errorf("a transaction: %v", err)
 			}
 			if p, err := c.Maint.Alarm(c.Ctx, &pb.AlarmRequest{}); err != nil || len(p.Alarms) > 0 {
@@ -153,7 +147,7 @@ prefixes:
 			if _, err := c.KV.DeleteRange(c.Ctx, &pb.DeleteRangeRequest{Key: b("/full/b")}); err != nil {
 				t.Fatal(err)
 			}
-			until("ok", key("c", 10))
+			expect("ok", key("c", 10))
 			// Another file, at first one that cannot be.
 			for _, text := range []string{"prefixes: [{prefix: /full/, keys: x}]", "prefixes: [{prefix: /full/, keys: 3}]"} {
 				if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -166,8 +160,96 @@ prefixes:
 					}
 				}
 			}
-			until("ok", key("d", 2000))
-			until(full, key("e", 1))
+			expect("ok", key("d", 2000))
+			expect(full+"3 keys", key("e", 1))
 		})
 	})
+}
+
+// TestLimitsSpareSessions puts a user in debt for a minute. Her logins, leases, locks and watches go on,
+// and the events that she receives are not charged.
+func TestLimitsSpareSessions(t *testing.T) {
+	t.Parallel()
+	file := write(t, filepath.Join(t.TempDir(), "limits"), `users: [{users: [ann, bob], bytesPerSecond: 10Ki}]`)
+	m := harness.Launch(t, harness.Ours, append([]string{"--limits=" + file}, cheap...)...)
+	c := caller(t, m)
+	c.Guarded("role grant r rw / 0", "user grant bob r")
+	connect := func(user string) *clientv3.Client {
+		client, err := clientv3.New(clientv3.Config{
+			Endpoints: []string{m.Endpoint()}, Username: user, Password: user + "!", Logger: zap.NewNop()})
+		c.Must(err)
+		t.Cleanup(func() { client.Close() })
+		return client
+	}
+	ann, bob, root := connect("ann"), connect("bob"), connect("root")
+	holder, err := concurrency.NewSession(root)
+	c.Must(err)
+	session, err := concurrency.NewSession(ann)
+	c.Must(err)
+	events := bob.Watch(c.Ctx, "/large", clientv3.WithCreatedNotify())
+	<-events
+	_, err = root.Put(c.Ctx, "/large", strings.Repeat("x", 1<<20))
+	c.Must(err)
+	if response := <-events; len(response.Events) != 1 {
+		t.Fatalf("the event: %v", response.Err())
+	}
+	if _, err := bob.Get(c.Ctx, "/small"); err != nil {
+		t.Errorf("a read after a large event: %v", err)
+	}
+
+	_, err = ann.Get(c.Ctx, "/large")
+	c.Must(err)
+	if _, err := ann.Get(c.Ctx, "/small"); !strings.Contains(harness.Error(err), "too many requests") {
+		t.Fatalf("a read in debt: %v", err)
+	}
+	_, err = connect("ann").KeepAliveOnce(c.Ctx, session.Lease())
+	c.Must(err)
+	held, wanted := concurrency.NewMutex(holder, "/lock"), concurrency.NewMutex(session, "/lock")
+	c.Must(held.Lock(c.Ctx))
+	locked := make(chan error)
+	go func() { locked <- wanted.Lock(c.Ctx) }()
+	eventually(t, "a waiter", func() bool { return count(root, "/lock/") == 2 })
+	c.Must(held.Unlock(c.Ctx))
+	c.Must(<-locked)
+	c.Must(wanted.Unlock(c.Ctx))
+	if response := <-ann.Watch(c.Ctx, "/lock/", clientv3.WithPrefix(), clientv3.WithRev(1)); len(response.Events) == 0 {
+		t.Errorf("a new watcher: %v", response.Err())
+	}
+}
+
+// TestPrefixLimitOnAllMembers sends many more writes than fit to all members at once.
+func TestPrefixLimitOnAllMembers(t *testing.T) {
+	t.Parallel()
+	const limit, members = 50, 3
+	file := write(t, filepath.Join(t.TempDir(), "limits"), fmt.Sprintf("prefixes: [{prefix: /a/, keys: %d}]", limit))
+	c := harness.LaunchCluster(t, false, mix("QQQ").kinds(), append([]string{"--limits=" + file}, cheap...)...)
+	var all sync.WaitGroup
+	for _, m := range c.Members {
+		via := caller(t, m)
+		for i := range 200 {
+			all.Go(func() {
+				// On a slow machine, writes may time out while they wait for their turn.
+				for via.Ctx.Err() == nil {
+					_, err := via.KV.Put(via.Ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "/a/%s/%d", m.Name, i)})
+					if !strings.Contains(harness.Error(err), "timed out") {
+						return
+					}
+				}
+			})
+		}
+	}
+	all.Wait()
+	client := c.Client()
+	defer client.Close()
+	if keys := count(client, "/a/"); keys < limit || keys > limit+limit/10+members {
+		t.Errorf("%d keys under a limit of %d", keys, limit)
+	}
+
+	// A caller without the permission learns nothing about the full prefix.
+	root := caller(t, c.Members[0])
+	root.Guarded()
+	_, err := root.KV.Put(withToken(root.Ctx, root.Login("bob", "bob!")), &pb.PutRequest{Key: b("/a/new")})
+	if !strings.HasSuffix(harness.Error(err), "permission denied") {
+		t.Errorf("bob's put: %v", err)
+	}
 }

@@ -156,6 +156,29 @@ func old34(t *testing.T, isKilled bool, count int) (*harness.Member, string) {
 	return m, before
 }
 
+// TestOldV2KeysDropped deletes the v2 keys of an etcd 3.4 by --v2-deprecation, and keeps the v3 keys.
+func TestOldV2KeysDropped(t *testing.T) {
+	t.Parallel()
+	m, _ := old34(t, false, 60)
+	m.Flags = []string{"--v2-deprecation=write-only-drop-data"}
+	harness.MustStart(t, m)
+	waitLogged(t, m, "deleting the v2 keys")
+	if answer := (v2Call{method: "GET", path: "/v2/keys/"}).answer(m.ClientURL()); !strings.Contains(answer, "--enable-v2") {
+		t.Errorf("/v2/ does not name the missing flag: %s", answer)
+	}
+	harness.MustStop(t, m)
+	m.Flags = []string{"--enable-v2"}
+	harness.MustStart(t, m)
+	if answer := (v2Call{method: "GET", path: "/v2/keys/"}).answer(m.ClientURL()); !strings.Contains(answer, `"node":{"dir":true}`) {
+		t.Errorf("v2 keys are left: %s", answer)
+	}
+	client := m.Client()
+	defer client.Close()
+	if keys := count(client, ""); keys <= 0 {
+		t.Errorf("%d keys of the v3 API", keys)
+	}
+}
+
 // TestOldV2Directories starts ours on what an etcd 3.4 with keys of the v2 API left, stopped or killed,
 // with and without snapshots on disk: every key, index, time, user and event is there, at the next start,
 // too. Without --enable-v2 the directory is refused and stays what it was.
