@@ -19,10 +19,10 @@ use crate::effect::Completion;
 use crate::requests::Rejected;
 
 /// Proposals that may wait for a leader.
-const HELD_MAX: usize = 4_096;
+const HELD_MAX: usize = 16_384;
 
 /// Their data.
-const HELD_BYTES_MAX: usize = 64 << 20;
+const HELD_BYTES_MAX: usize = 256 << 20;
 
 /// What is to be proposed.
 #[derive(Debug, Clone)]

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{LogIndex, MemberId, Moment, RequestIds};
+use bytes::Bytes;
 use proto::membershippb::Attributes;
 use proto::raftpb::{Message, MessageType};
 use raft::{Raft, Role};
@@ -66,6 +67,9 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// Appends that a follower may leave unacknowledged, as in etcd.
 const INFLIGHT_MESSAGES_MAX: usize = 512;
+
+/// The context of the read by which a leader learns, after a pause, that it still leads.
+const PAUSE_CONTEXT: &[u8] = b"pause";
 
 /// The parameters of a node.
 #[derive(Debug, Clone)]
@@ -152,8 +156,8 @@ pub struct Node {
     compacted_at: LogIndex,
     /// Snapshots on their way to other members (`None`), and those that arrived not long ago.
     sending: BTreeMap<MemberId, Option<Moment>>,
-    /// This member led when its process was paused, and may have been replaced. Until then it
-    /// waits to hear from a follower or from the new leader.
+    /// This member led when its process was paused, and may have been replaced. Until then at the
+    /// latest it waits for a quorum to confirm it, or to hear from the new leader.
     doubts_lead_until: Option<Moment>,
     /// Proposals without a leader.
     held: Held,
@@ -346,6 +350,9 @@ impl Node {
             && !self.raft.is_sole_voter()
         {
             self.doubts_lead_until = Some(self.now + self.election());
+            // Responses that are waiting in the sockets are from before the pause. A read is
+            // confirmed only by newer ones.
+            self.raft.read_index(Bytes::from_static(PAUSE_CONTEXT));
         }
         self.doubts_lead_until.take_if(|until| *until <= self.now);
         if self.now >= self.next_tick {
@@ -427,11 +434,6 @@ impl Node {
                     let (from, index) = (MemberId(message.from()), LogIndex(message.index()));
                     self.placement.acknowledged(from, index, self.now);
                 }
-                MessageType::MsgHeartbeatResp
-                    if message.term() == self.raft.status().term.get() =>
-                {
-                    self.doubts_lead_until = None;
-                }
                 MessageType::MsgTimeoutNow => {
                     self.placement.rest(self.now);
                     self.stall.back_off(self.now);
@@ -456,7 +458,12 @@ impl Node {
         self.propose_own();
         self.ask_reads();
         self.rounds.advance(&mut self.raft, self.now);
+        let had_doubts = self.doubts_lead_until.is_some();
         self.take_ready();
+        if had_doubts && self.doubts_lead_until.is_none() {
+            self.release_held();
+            self.take_ready();
+        }
         self.advance_repair();
         self.advance_install();
         self.hand_out_entries();

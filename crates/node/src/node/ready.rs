@@ -34,6 +34,9 @@ impl Node {
             }
         }
         for read in ready.reads {
+            if read.context == super::PAUSE_CONTEXT {
+                self.doubts_lead_until = None;
+            }
             self.reads.found(&read.context, read.index);
         }
         let Some(append) = ready.append else { return };

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use base::{LogIndex, MemberId, limits};
 use proto::raftpb::{Message, Snapshot};
+use raft::ProgressState;
 
 use super::{Node, is_lent};
 use crate::effect::{ApplyEffect, LogEffect};
@@ -27,8 +28,8 @@ const COMPACT_EVERY: u64 = 100;
 /// them. A hundred entries can be 150 MB.
 const COMPACT_BYTES: usize = CATCHUP_BYTES_MAX + (4 << 20);
 
-/// Data of entries in the log beyond which it is cut although a snapshot is on its way, whose
-/// receiver needs what follows it. Then that one gets another snapshot.
+/// Data of entries in the log beyond which it is cut although a follower is receiving them, or a
+/// snapshot that they follow. That follower then gets a new snapshot.
 const SENDING_BYTES_MAX: usize = 256 << 20;
 
 /// How long the log is retained after a snapshot has arrived, so that its receiver, which has yet
@@ -141,8 +142,15 @@ impl Node {
             let count = applied.0.saturating_sub(self.raft.log().base().index.0);
             keep = keep.min(count * share / 100);
         }
-        let until = LogIndex(applied.0.saturating_sub(keep).max(1));
         let base = self.raft.log().base().index;
+        if self.leads() && held <= SENDING_BYTES_MAX {
+            // A follower that is receiving entries would need the whole database instead.
+            let followers = self.raft.tracker().members().map(|(_, progress)| progress);
+            let receiving = followers.filter(|it| it.state == ProgressState::Replicate);
+            let lag = receiving.map(|it| applied.0.saturating_sub(it.matched.0)).max();
+            keep = keep.max(lag.unwrap_or(0).min(self.config.catchup_entries));
+        }
+        let until = LogIndex(applied.0.saturating_sub(keep).max(1));
         let needs_them = |matched: LogIndex| (base..until).contains(&matched);
         let is_needed = self.raft.tracker().members().any(|(_, other)| needs_them(other.matched));
         if is_early && self.leads() && is_needed {

@@ -488,6 +488,7 @@ impl Runner {
                 let data = self.asked.ok_or("nothing was asked")?.to_be_bytes().to_vec();
                 entries = vec![Entry { data: Some(data.into()), ..Entry::default() }];
             }
+            MessageType::MsgHeartbeatResp if args.text("stale") == Some("true") => {}
             MessageType::MsgHeartbeatResp => context = self.heartbeat.clone(),
             MessageType::MsgSnap if args.text("lent") == Some("true") => {
                 context = Some(Bytes::from_static(b"lent"));
