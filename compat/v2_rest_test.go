@@ -354,10 +354,14 @@ func TestV2UnusedKeepsTheWayBack(t *testing.T) {
 // TestV2HistoryIsOutsideTheQuota overwrites one key until its history is larger than the quota.
 func TestV2HistoryIsOutsideTheQuota(t *testing.T) {
 	t.Parallel()
-	m := harness.Launch(t, harness.Ours, "--enable-v2", "--quota-backend-bytes=4000000")
-	put := v2Call{method: "PUT", path: "/v2/keys/k?noValueOnSuccess=true", form: "value=" + strings.Repeat("x", 100_000)}
-	for range 40 {
-		expectStatus(t, m.ClientURL(), put, "20")
+	m := harness.Launch(t, harness.Ours, "--enable-v2", "--quota-backend-bytes=2000000")
+	var put v2Call
+	// The small values leave much of their pages unused.
+	for size, count := range map[int]int{100_000: 40, 4_200: 700} {
+		put = v2Call{method: "PUT", path: "/v2/keys/k?noValueOnSuccess=true", form: "value=" + strings.Repeat("x", size)}
+		for range count {
+			expectStatus(t, m.ClientURL(), put, "20")
+		}
 	}
 	harness.MustStop(t, m)
 	harness.MustStart(t, m)

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use base::{MemberId, Moment, RequestIds};
 use node::Input;
+use node::requests::reclaim::alarm_request;
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest, RequestHeader};
+use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 
 /// After that time a request is repeated.
 const RETRY: Duration = Duration::from_secs(5);
@@ -36,12 +37,7 @@ impl SpaceAlarm {
         let id = self.ids.next();
         let request = InternalRaftRequest {
             header: Some(RequestHeader { id: id.get(), ..RequestHeader::default() }),
-            alarm: Some(AlarmRequest {
-                action: AlarmAction::Activate.into(),
-                member_id: self.member.get(),
-                alarm: AlarmType::Nospace.into(),
-            }),
-            ..InternalRaftRequest::default()
+            ..alarm_request(AlarmAction::Activate, self.member)
         };
         Some(Input::Propose { id, data: request.encode_to_vec().into() })
     }
@@ -49,6 +45,8 @@ impl SpaceAlarm {
 
 #[cfg(test)]
 mod tests {
+    use proto::etcdserverpb::AlarmType;
+
     use super::*;
 
     #[test]

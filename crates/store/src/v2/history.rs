@@ -18,6 +18,16 @@ use crate::schema;
 /// Events that are retained (`newWatchHub` of etcd).
 pub(super) const EVENTS_MAX: usize = 1_000;
 
+/// A page of the database, and what a row adds to its value.
+const PAGE_BYTES: u64 = 4_096;
+const ROW_BYTES: u64 = 32;
+
+/// What an event takes in the database at most: its row, and the unused rest of its page.
+fn stored_bytes(event: &Event) -> u64 {
+    let row = event.encoded_len() as u64 + ROW_BYTES;
+    row + row.min(PAGE_BYTES)
+}
+
 /// The newest changes, oldest first.
 #[derive(Default)]
 pub(super) struct History {
@@ -33,15 +43,15 @@ impl History {
             && let Some(oldest) = self.events.pop_front()
         {
             table.delete(schema::V2, schema::v2_event(oldest.index()));
-            self.bytes -= oldest.encoded_len() as u64;
+            self.bytes -= stored_bytes(&oldest);
         }
-        self.bytes += event.encoded_len() as u64;
+        self.bytes += stored_bytes(event);
         self.events.push_back(Arc::clone(event));
     }
 
     /// Adds a change from the database.
     pub(super) fn restore(&mut self, event: Event) {
-        self.bytes += event.encoded_len() as u64;
+        self.bytes += stored_bytes(&event);
         self.events.push_back(Arc::new(event));
     }
 
@@ -50,7 +60,7 @@ impl History {
         self.events.iter()
     }
 
-    /// What they take in the database.
+    /// What they take in the database at most.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
