@@ -124,12 +124,12 @@ func (m *Member) describeState(revision int64, n int) (string, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), ReadMax)
 	defer cancel()
-	status, err := m.Status()
+	kv, maint := pb.NewKVClient(conn), pb.NewMaintenanceClient(conn)
+	status, err := maint.Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		return "", err
 	}
 	var text strings.Builder
-	kv, maint := pb.NewKVClient(conn), pb.NewMaintenanceClient(conn)
 	// Not HashKV(0): after a compaction at 0 etcd remembers a hash for it.
 	hash, err := maint.HashKV(ctx, &pb.HashKVRequest{Revision: revision})
 	if err != nil {
