@@ -118,7 +118,8 @@ rules:
 func TestAuditStrict(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	log := filepath.Join(dir, "audit.json")
+	// The file ends without a line break, as after a crash.
+	log := write(t, filepath.Join(dir, "audit.json"), "{}")
 	m := harness.Launch(t, harness.Ours, "--audit-log-path="+log, "--audit-strict",
 		`--log-rotation-config-json={"maxsize":1}`)
 	c := caller(t, m)

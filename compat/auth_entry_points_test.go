@@ -58,6 +58,39 @@ func TestV2PathStaysAmongKeys(t *testing.T) {
 	expectStatus(t, m.ClientURL(), v2Call{method: "PUT", path: "/v2/keys/%ff", form: "value=1"}, "201")
 }
 
+// TestV2WatchEndsWithThePermission takes the guests' right to read away while one of them waits.
+func TestV2WatchEndsWithThePermission(t *testing.T) {
+	t.Parallel()
+	m := harness.Launch(t, harness.Ours, "--enable-v2", "--bcrypt-cost=4")
+	root := http.Header{"Authorization": {"Basic cm9vdDpwdw=="}}
+	put := func(path, body string) { expectStatus(t, m.ClientURL(), v2Call{"PUT", path, body, root}, "20") }
+	put("/v2/auth/users/root", `{"user":"root","password":"pw"}`)
+	put("/v2/auth/enable", "")
+	response, err := v2Call{method: "GET", path: "/v2/keys/k?wait=true"}.send(m.ClientURL())
+	if err != nil || response.StatusCode != http.StatusOK {
+		t.Fatal(response, err)
+	}
+	defer response.Body.Close()
+	put("/v2/auth/roles/guest", `{"role":"guest","revoke":{"kv":{"read":["/*"]}}}`)
+	put("/v2/keys/k", "value=secret")
+	if body, err := io.ReadAll(response.Body); err == nil || len(body) > 0 {
+		t.Errorf("the watch received %q, %v", body, err)
+	}
+}
+
+// TestV2AuditNamesTheWrittenKey writes keys that differ from the paths of the requests.
+func TestV2AuditNamesTheWrittenKey(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	policy := write(t, dir+"/policy",
+		"rules: [{level: None, keyPrefixes: [/tmp/]}, {level: Metadata, keyPrefixes: [/secret/]}, {level: Request}]")
+	m := harness.Launch(t, harness.Ours, "--enable-v2", "--audit-log-path="+dir+"/audit", "--audit-policy="+policy)
+	expectStatus(t, m.ClientURL(), v2Call{method: "POST", path: "/v2/keys/secret", form: "value=1"}, "201")
+	expectStatus(t, m.ClientURL(), v2Call{method: "PUT", path: "/v2/keys/tmp/", form: "value=1"}, "201")
+	auditLine(t, dir+"/audit", "v2/Put", `"level":"Metadata"`)
+	auditLine(t, dir+"/audit", "v2/Put", `"key":"/tmp"`)
+}
+
 // TestV2LongPollAtStop expects a broken response, after which clients try another member.
 func TestV2LongPollAtStop(t *testing.T) {
 	t.Parallel()

@@ -5,7 +5,9 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	epb "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"go.uber.org/zap"
 
 	"quorate/compat/harness"
 )
@@ -84,5 +86,27 @@ func TestLongCallsEndWithThePermission(t *testing.T) {
 		if !strings.Contains(reason, "etcdserver: permission denied") {
 			t.Errorf("the %s ended with %q", name, reason)
 		}
+	}
+}
+
+// TestGoWatcherAndChangingPermissions: the Go client's watch outlasts the start of authentication, as on
+// etcd, and reports a lost permission as an error.
+func TestGoWatcherAndChangingPermissions(t *testing.T) {
+	t.Parallel()
+	c := caller(t, harness.Launch(t, harness.Ours, cheap...))
+	ann, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{c.M.Endpoint()}, Username: "ann", Password: "ann!", Logger: zap.NewNop()})
+	c.Must(err)
+	defer ann.Close()
+	events := ann.Watch(c.Ctx, "a", clientv3.WithCreatedNotify())
+	<-events
+	c.Guarded("role grant r rw a")
+	c.As("root", func() { c.Put("a=1") })
+	if response := <-events; len(response.Events) != 1 {
+		t.Fatalf("after authentication was enabled: %+v, %v", response, response.Err())
+	}
+	c.As("root", func() { c.Prepare("user revoke ann r") })
+	if response := <-events; !strings.Contains(harness.Error(response.Err()), "permission denied") {
+		t.Errorf("after the role was revoked: %+v, %v", response, response.Err())
 	}
 }

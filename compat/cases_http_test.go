@@ -36,7 +36,7 @@ func (c *C) HTTP(method, path string) string {
 		text = text[:20] + "..."
 	}
 	c.Log("%s %s: %d %q %q allow=%q nosniff=%q", method, path, p.StatusCode,
-		p.Header.Get("Content-Type"), text, p.Header.Get("Allow"),
+		p.Header.Get("Content-Type"), withoutV2Hint(text), p.Header.Get("Allow"),
 		p.Header.Get("X-Content-Type-Options"))
 	return string(body)
 }
@@ -103,4 +103,9 @@ func init() {
 			}
 		}},
 	)
+}
+
+// withoutV2Hint removes what Quorate adds to etcd's response for /v2/ (COMPAT.md#v2-not-enabled).
+func withoutV2Hint(text string) string {
+	return strings.ReplaceAll(text, ": the v2 API is served only with --enable-v2", "")
 }

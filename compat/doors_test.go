@@ -103,7 +103,7 @@ func TestDoors(t *testing.T) {
 			}
 			for _, path := range bodies {
 				one := ask("GET", base+path)
-				say("%d GET %s: %s %q", at, path, one.head(), one.sorted())
+				say("%d GET %s: %s %q", at, path, one.head(), withoutV2Hint(one.sorted()))
 			}
 			for _, path := range heads {
 				say("%d GET %s: %s", at, path, ask("GET", base+path).head())

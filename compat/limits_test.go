@@ -75,13 +75,9 @@ prefixes:
 			t.Fatal(err)
 		}
 		defer client.Close()
-		// A lease may have to be asked for again.
-		var session *concurrency.Session
-		for session == nil {
-			if session, err = concurrency.NewSession(client, concurrency.WithTTL(4)); err != nil && !strings.Contains(err.Error(), "too many") {
-				t.Fatal(err)
-			}
-			time.Sleep(10 * time.Millisecond)
+		session, err := concurrency.NewSession(client, concurrency.WithTTL(4))
+		if err != nil {
+			t.Fatal(err)
 		}
 		for range 20 {
 			mutex := concurrency.NewMutex(session, "/lock")
@@ -184,8 +180,6 @@ func TestLimitsSpareSessions(t *testing.T) {
 	ann, bob, root := connect("ann"), connect("bob"), connect("root")
 	holder, err := concurrency.NewSession(root)
 	c.Must(err)
-	session, err := concurrency.NewSession(ann)
-	c.Must(err)
 	events := bob.Watch(c.Ctx, "/large", clientv3.WithCreatedNotify())
 	<-events
 	_, err = root.Put(c.Ctx, "/large", strings.Repeat("x", 1<<20))
@@ -202,6 +196,8 @@ func TestLimitsSpareSessions(t *testing.T) {
 	if _, err := ann.Get(c.Ctx, "/small"); !strings.Contains(harness.Error(err), "too many requests") {
 		t.Fatalf("a read in debt: %v", err)
 	}
+	session, err := concurrency.NewSession(ann)
+	c.Must(err)
 	_, err = connect("ann").KeepAliveOnce(c.Ctx, session.Lease())
 	c.Must(err)
 	held, wanted := concurrency.NewMutex(holder, "/lock"), concurrency.NewMutex(session, "/lock")

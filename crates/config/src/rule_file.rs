@@ -99,9 +99,15 @@ impl RuleFile {
 
     /// The same for a text.
     pub fn parse(path: &str, text: &str) -> Result<Self, String> {
-        let root = build(file::first_document(text));
+        let first = file::first_document(text);
+        let root = build(first);
         let root = root.map_err(|(line, why)| format!("{path}:{line}: {why}"))?;
-        Ok(Self { path: path.to_owned(), root, warnings: RefCell::default() })
+        let file = Self { path: path.to_owned(), root, warnings: RefCell::default() };
+        if !build(&text[first.len()..]).is_ok_and(|rest| rest.is_empty()) {
+            let rest = Node { line: first.lines().count() + 1, content: Content::Empty };
+            file.warn(&rest, "only the first document is read: move the rest into it");
+        }
+        Ok(file)
     }
 
     /// The whole document.
@@ -167,7 +173,8 @@ impl RuleFile {
                 _ => values[index] = values[index].or(Some(value)),
             }
         }
-        merged.map_or(Ok(()), |merged| self.collect_fields(merged, keys, values, depth + 1))
+        let mut merged = merged.map_or(&[][..], Node::items).iter();
+        merged.try_for_each(|node| self.collect_fields(node, keys, values, depth + 1))
     }
 
     /// A single value.
@@ -186,6 +193,9 @@ impl RuleFile {
             if name != ANY_USER && name.contains('*') {
                 let why = "names one user, and is no pattern: list the users, or use \"*\" for all";
                 self.warn(node, format!("{name:?} {why}"));
+            }
+            if name.contains(',') {
+                self.warn(node, format!("{name:?} is one name: write several as [a, b]"));
             }
             Ok(name.to_owned())
         };
@@ -229,6 +239,9 @@ fn build(text: &str) -> Result<Node, (usize, String)> {
                 let Some((line, anchor, items)) = open.pop() else { continue };
                 let kind = if event == Event::SequenceEnd { Content::List } else { Content::Map };
                 (Node { line, content: kind(items.into()) }, anchor)
+            }
+            Event::Scalar(.., Some(tag)) if tag.to_string().ends_with("binary") => {
+                return Err((line, "!!binary is not supported: write the text in quotes".into()));
             }
             Event::Scalar(text, style, anchor, _) => {
                 let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null");
@@ -279,7 +292,8 @@ mod tests {
             ("other: &team [a, b]\nusers: *team", &["a", "b"]),
             ("other: &base {users: [a]}\n<<: *base", &["a"]),
             ("<<: {users: [a]}\nusers: [b]", &["b"]),
-            ("---\nusers: [a]\n---\nusers: [b]", &["a"]),
+            ("<<: [{other: 1}, {users: [a]}, {users: [b]}]", &["a"]),
+            ("---\nusers: [a]\n---\n", &["a"]),
         ] {
             let (names, warnings) = users(text).unwrap();
             assert_eq!(names, expected, "{text}");
@@ -293,7 +307,13 @@ mod tests {
         assert_eq!(names, ["team-*"]);
         assert_eq!(warnings[0], "f:2: \"users\" is given twice: line 1 is ignored");
         assert!(warnings[1].starts_with("f:3: \"team-*\" names one user"), "{warnings:?}");
+        for (text, start) in
+            [("users: a, b", "f:1: \"a, b\""), ("users: a\n---\nusers: b", "f:2: only")]
+        {
+            assert!(users(text).unwrap().1[0].starts_with(start), "{text}");
+        }
         for (text, line, part) in [
+            ("users: !!binary YQ==", 1, "!!binary"),
             ("\nuser: [a]", 2, "unknown key \"user\": use users, other"),
             ("users:\n- [a]", 2, "expected a single value"),
             ("other: 1\nusers: [*]", 2, "put * in quotes"),

@@ -10,6 +10,9 @@ use http2::Head;
 use crate::percent;
 use crate::source::Source;
 
+/// A header of requests that a gateway or proxy makes: its certificate is not its client's.
+pub const BY_GATEWAY: http::HeaderName = http::HeaderName::from_static("grpcgateway-accept");
+
 /// A request.
 pub struct Request {
     /// Its head, which may belong to several requests.

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use config::Config;
 use grpc::connection::{self, Dialect, Limits, Opened, http1, http2};
-use grpc::{Body, Request, Source};
+use grpc::{BY_GATEWAY, Body, Request, Source};
 use http::{Response, header};
 use net::{RemoteAddress, RemoteIdentity, Stream};
 use process::Access;
 use process::ports::{self, Port};
 
 use crate::api::Api;
-use crate::auth::{BY_GATEWAY, Origin};
+use crate::auth::Origin;
 use crate::core::Phase;
 use crate::gateway::Sockets;
 use crate::http::{self as plain, Offer, Probes, Site};

@@ -82,7 +82,7 @@ fn show_health(proxy: &Proxy, probed: Result<(), String>) -> Response<grpc::Body
     response::error(StatusCode::SERVICE_UNAVAILABLE, &output)
 }
 
-/// Whether a read succeeds, or is refused for lack of credentials while there is a leader.
+/// Whether a read succeeds, or is refused for its caller while there is a leader.
 async fn read(proxy: &Proxy, upstream: &Upstream) -> Result<(), String> {
     let request = RangeRequest { key: Bytes::from_static(KEY), ..RangeRequest::default() };
     let headers = upstream::headers();
@@ -92,7 +92,7 @@ async fn read(proxy: &Proxy, upstream: &Upstream) -> Result<(), String> {
         Ok(Ok(_)) => return Ok(()),
         // A member may check credentials before it asks the leader, so the refusal alone does not
         // show that there is one.
-        Ok(Err(status)) if needs_credentials(&status) => match *proxy.has_leader.borrow() {
+        Ok(Err(status)) if is_about_caller(&status) => match *proxy.has_leader.borrow() {
             true => return Ok(()),
             false => reworded(&Rejected::NoLeader.into()),
         },
@@ -101,9 +101,11 @@ async fn read(proxy: &Proxy, upstream: &Upstream) -> Result<(), String> {
     Err(format!("GET ERROR:{reason}"))
 }
 
-/// Whether a member refuses the proxy's own read because authentication is enabled.
-fn needs_credentials(status: &Status) -> bool {
-    status.code == Code::PermissionDenied || *status == Rejected::UserEmpty.into()
+/// Whether a member refuses the proxy's own read because of authentication or a rate limit.
+fn is_about_caller(status: &Status) -> bool {
+    status.code == Code::PermissionDenied
+        || *status == Rejected::UserEmpty.into()
+        || *status == Rejected::TooManyRequests.into()
 }
 
 /// A status as Go's client prints it: etcd's own errors are their texts.

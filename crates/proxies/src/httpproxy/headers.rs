@@ -3,13 +3,11 @@
 //! *Contract.* `singleHopHeaders` in `proxy/httpproxy/reverse.go` of etcd v3.4, and those that
 //! `Connection` names (RFC 9110, 7.6.1).
 
+use grpc::BY_GATEWAY;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use net::RemoteAddress;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-
-/// Members take the certificate of a connection for its user, unless a request has this header.
-const BY_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
 /// Proxies that a request may have passed. A member that advertises a proxy's address would let
 /// requests go round for ever.

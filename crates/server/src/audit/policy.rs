@@ -8,10 +8,10 @@
 
 use base::key::prefix_end;
 use config::rule_file::{Node, RuleFile, Users};
-use grpc::method::{METHODS, Method};
+use grpc::method::METHODS;
 use telemetry::log;
 
-use super::record::{Access, Record, Target};
+use super::record::{Access, Name, Record, Source, Target};
 
 /// How much is logged of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,8 @@ struct Rule {
     line: usize,
     detail: Detail,
     users: Users,
-    methods: Vec<usize>,
+    /// Each with the number of its gRPC method.
+    methods: Vec<(Source, usize)>,
     prefixes: Vec<String>,
 }
 
@@ -74,11 +75,11 @@ impl Policy {
     }
 
     pub(super) fn detail(&self, record: &Record) -> Detail {
-        self.detail_of(&record.user, record.name.method, &record.accesses)
+        self.detail_of(&record.user, record.name, &record.accesses)
     }
 
-    fn detail_of(&self, user: &str, method: Method, accesses: &[Access]) -> Detail {
-        let rule = self.0.iter().find(|rule| rule.fits(user, method, accesses));
+    fn detail_of(&self, user: &str, name: Name, accesses: &[Access]) -> Detail {
+        let rule = self.0.iter().find(|rule| rule.fits(user, name, accesses));
         rule.map_or(Detail::Metadata, |rule| rule.detail)
     }
 }
@@ -102,6 +103,11 @@ impl Rule {
             file.warn(list, "this list has no entries, so its rule never applies");
             return Ok(None);
         }
+        for list in [users, methods, prefixes].into_iter().flatten() {
+            if list.items().is_empty() {
+                file.warn(list, "[] matches everything: list the entries, or remove the key");
+            }
+        }
         let users = match users.filter(|list| !list.items().is_empty()) {
             Some(list) => file.users(list)?,
             None => Users::all(),
@@ -109,7 +115,7 @@ impl Rule {
         let mut numbers = Vec::new();
         for pattern in methods.map_or(&[][..], Node::items) {
             let (text, before) = (file.text(pattern)?, numbers.len());
-            numbers.extend((0..METHODS.len()).filter(|number| fits(text, *number)));
+            numbers.extend(all_methods().filter(|method| fits(text, *method)));
             if numbers.len() == before {
                 let why = format!("{text:?} is no method: Put, KV/Put or KV/* would be");
                 return Err(file.message(pattern, why));
@@ -124,7 +130,7 @@ impl Rule {
     fn hides(&self, later: &Self) -> bool {
         let has_method = |method| self.methods.is_empty() || self.methods.contains(&method);
         let is_later_method =
-            |method: &usize| later.methods.is_empty() || later.methods.contains(method);
+            |method: &(Source, usize)| later.methods.is_empty() || later.methods.contains(method);
         let has_prefix = |prefix: &String| self.prefixes.iter().any(|own| prefix.starts_with(own));
         // A rule that hides operations needs all keys under its prefixes, any other only one.
         let has_keys = self.prefixes.is_empty()
@@ -132,13 +138,14 @@ impl Rule {
                 && later.prefixes.iter().all(has_prefix)
                 && (self.detail != Detail::None || later.detail == Detail::None);
         later.users.names().all(|user| self.users.contains(user))
-            && (0..METHODS.len()).filter(is_later_method).all(has_method)
+            && all_methods().filter(is_later_method).all(has_method)
             && has_keys
     }
 
-    fn fits(&self, user: &str, method: Method, accesses: &[Access]) -> bool {
+    fn fits(&self, user: &str, name: Name, accesses: &[Access]) -> bool {
         self.users.contains(user)
-            && (self.methods.is_empty() || self.methods.contains(&(method as usize)))
+            && (self.methods.is_empty()
+                || self.methods.contains(&(name.source, name.method as usize)))
             && (self.prefixes.is_empty() || self.fits_keys(accesses))
     }
 
@@ -159,8 +166,15 @@ impl Rule {
     }
 }
 
-/// Whether a pattern matches a method: by its name, with its service, or as one of that service.
-fn fits(pattern: &str, method: usize) -> bool {
+fn all_methods() -> impl Iterator<Item = (Source, usize)> {
+    Source::ALL
+        .into_iter()
+        .flat_map(|source| (0..METHODS.len()).map(move |number| (source, number)))
+}
+
+/// Whether a pattern matches a method: by its name, with its service or its source, or as one of
+/// those.
+fn fits(pattern: &str, (source, method): (Source, usize)) -> bool {
     let info = &METHODS[method];
     let (service, name) = match pattern.rsplit_once('/') {
         Some((service, name)) => (Some(service.trim_start_matches('/')), name),
@@ -168,7 +182,9 @@ fn fits(pattern: &str, method: usize) -> bool {
     };
     let is_service = service.is_none_or(|wanted| {
         let short = info.service.rsplit('.').next().unwrap_or_default();
-        [info.service, short].iter().any(|known| known.eq_ignore_ascii_case(wanted))
+        [info.service, short, source.service().unwrap_or(short)]
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(wanted))
     });
     is_service && (name == "*" || name.eq_ignore_ascii_case(info.name))
 }
@@ -189,6 +205,7 @@ fn meets(prefix: &str, key: &[u8], end: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use grpc::method::Method;
     use store::auth::Right;
 
     use super::*;
@@ -196,6 +213,19 @@ mod tests {
     fn keys(key: &str, end: &str) -> Access {
         let what = Target::Keys(key.as_bytes().into(), end.as_bytes().into());
         Access { right: Right::Read, what }
+    }
+
+    fn v3(method: Method) -> Name {
+        Name { source: Source::V3, method }
+    }
+
+    #[test]
+    fn a_method_can_be_named_as_in_the_log() {
+        let (policy, _) = parse("rules: [{level: None, methods: [v2/Put, KV/Range]}]").unwrap();
+        let is_hidden = |name| policy.detail_of("", name, &[]) == Detail::None;
+        let v2 = |method| Name { source: Source::V2, method };
+        assert!(is_hidden(v2(Method::Put)) && is_hidden(v2(Method::Range)));
+        assert!(!is_hidden(v3(Method::Put)));
     }
 
     fn parse(text: &str) -> Result<(Policy, Vec<String>), String> {
@@ -215,7 +245,7 @@ mod tests {
         .unwrap();
         assert_eq!(warnings, [""; 0]);
         let detail =
-            |user: &str, method, accesses: &[Access]| policy.detail_of(user, method, accesses);
+            |user: &str, method, accesses: &[Access]| policy.detail_of(user, v3(method), accesses);
         let lease = Access { right: Right::Write, what: Target::Lease(7) };
         assert_eq!(detail("", Method::Put, &[keys("/noise/a", ""), lease.clone()]), Detail::None);
         assert_eq!(detail("ann", Method::LeaseRevoke, &[lease]), Detail::Metadata);
@@ -252,6 +282,7 @@ mod tests {
     fn rules_without_effect_are_reported() {
         for (text, expected) in [
             ("rules:\n# - level: None\n", None),
+            ("rules:\n- {level: Request, users: []}", Some("matches everything")),
             ("rules:\n- level: None\n  users:\n  # - a\n", Some("has no entries")),
             (
                 "rules:\n- {level: Metadata, users: ['*']}\n- {level: None, users: [a]}",
@@ -263,7 +294,7 @@ mod tests {
             let (policy, warnings) = parse(text).unwrap();
             assert_eq!(warnings.len(), usize::from(expected.is_some()), "{text}: {warnings:?}");
             assert!(expected.is_none_or(|part| warnings[0].contains(part)), "{warnings:?}");
-            assert_ne!(policy.detail_of("a", Method::Put, &[keys("/a/b", "")]), Detail::None);
+            assert_ne!(policy.detail_of("a", v3(Method::Put), &[keys("/a/b", "")]), Detail::None);
         }
     }
 }

@@ -24,6 +24,20 @@ pub(crate) enum Source {
     Expiry,
 }
 
+impl Source {
+    pub(super) const ALL: [Self; 4] = [Self::V3, Self::V2, Self::Peer, Self::Expiry];
+
+    /// What stands in place of the gRPC service in the name of an operation.
+    pub(super) fn service(self) -> Option<&'static str> {
+        match self {
+            Self::V3 => None,
+            Self::V2 => Some("v2"),
+            Self::Peer => Some("peer"),
+            Self::Expiry => Some("expiry"),
+        }
+    }
+}
+
 /// The name of an operation. Other sources use the gRPC method with the same effect, so that one
 /// rule of the policy covers all of them.
 #[derive(Debug, Clone, Copy)]
@@ -39,13 +53,7 @@ impl Name {
 
     pub(super) fn text(self) -> String {
         let info = self.method.info();
-        let service = match self.source {
-            Source::V3 => info.service,
-            Source::V2 => "v2",
-            Source::Peer => "peer",
-            Source::Expiry => "expiry",
-        };
-        format!("{service}/{}", info.name)
+        format!("{}/{}", self.source.service().unwrap_or(info.service), info.name)
     }
 }
 
@@ -105,8 +113,6 @@ impl Record {
         });
         let subject = request.subject();
         Self {
-            certificate: caller.certificate().cloned(),
-            address: Some(*caller.address()),
             accesses,
             about_user: subject.user.to_owned(),
             about_role: subject.role.to_owned(),
@@ -114,8 +120,13 @@ impl Record {
             about_lease: subject.lease,
             message: message.clone(),
             is_write: is_write(name.method, request),
-            ..Self::without_caller(name)
+            ..Self::of_caller(name, caller)
         }
+    }
+
+    pub(crate) fn of_caller(name: Name, caller: &Caller) -> Self {
+        let (certificate, address) = (caller.certificate().cloned(), Some(*caller.address()));
+        Self { certificate, address, ..Self::without_caller(name) }
     }
 
     pub(super) fn without_caller(name: Name) -> Self {

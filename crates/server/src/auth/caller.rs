@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
+use grpc::BY_GATEWAY;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use net::{RemoteAddress, RemoteIdentity};
 
 /// Where clients of gRPC put their token; those of the gateway: `authorization`.
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const BEARER: &str = "Bearer ";
-
-/// A header of requests that a gateway or proxy makes: its certificate is not its client's.
-pub(crate) const BY_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
 /// Where calls come from: one connection.
 #[derive(Debug, Clone)]

@@ -33,7 +33,7 @@ use crate::core::Core;
 use passwords::Passwords;
 use signed::Signed;
 
-pub(crate) use caller::{BY_GATEWAY, Caller, Origin};
+pub(crate) use caller::{Caller, Origin};
 pub(crate) use passwords::random;
 pub(crate) use throttle::Throttle;
 

@@ -5,14 +5,15 @@
 //!                └── checked before? ◄── digests, under a key of this process
 //! ```
 //!
-//! *Invariants.* 1. They are served in order, and [`WAITING_MAX`] wait at most. 2. A password that
-//! was checked is not checked again while the stored one is the same: clients that log in again
-//! after a change of leaders do not wait.
+//! *Invariants.* 1. [`WAITING_MAX`] wait at most, and one user has only as many in the queue as
+//! there are threads, so that its logins do not hold up those of others. 2. A password that was
+//! checked is not checked again while the stored one is the same: clients that log in again after a
+//! change of leaders do not wait.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read as _;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::thread;
 
 use bytes::Bytes;
@@ -23,7 +24,7 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use sha2::{Digest as _, Sha256};
 use store::auth::password;
 use telemetry::log;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::unknown;
 
@@ -49,6 +50,10 @@ pub(super) struct Passwords {
     /// The key of the digests.
     key: Print,
     checked: Arc<Mutex<BTreeMap<Print, bool>>>,
+    threads: usize,
+    /// The places in the queue of each user whose password is being checked, by its stored hash.
+    places: Mutex<BTreeMap<Bytes, Weak<Semaphore>>>,
+    waiting: Semaphore,
 }
 
 /// Random bytes.
@@ -82,7 +87,8 @@ impl Passwords {
         };
         let (queue, jobs) = mpsc::sync_channel::<Job>(WAITING_MAX);
         let jobs = Arc::new(Mutex::new(jobs));
-        for _ in 0..net::cores().max(THREADS_MIN) {
+        let threads = net::cores().max(THREADS_MIN);
+        for _ in 0..threads {
             let jobs = Arc::clone(&jobs);
             let work = move || {
                 loop {
@@ -95,7 +101,19 @@ impl Passwords {
             let started = thread::Builder::new().name("passwords".to_owned()).spawn(work);
             started.map_err(|error| format!("cannot start a thread: {error}"))?;
         }
-        Ok(Self { cost, queue, key: random(), checked: Arc::default() })
+        let (checked, places, waiting) =
+            (Arc::default(), Mutex::default(), Semaphore::new(WAITING_MAX));
+        Ok(Self { cost, queue, key: random(), checked, threads, places, waiting })
+    }
+
+    fn places_of(&self, stored: &Bytes) -> Arc<Semaphore> {
+        let mut all = self.places.lock();
+        all.get(stored).and_then(Weak::upgrade).unwrap_or_else(|| {
+            all.retain(|_, places| places.strong_count() > 0);
+            let places = Arc::new(Semaphore::new(self.threads));
+            all.insert(stored.clone(), Arc::downgrade(&places));
+            places
+        })
     }
 
     /// Queues work, and waits for its result.
@@ -132,7 +150,9 @@ impl Passwords {
         if let Some(is_right) = self.checked.lock().get(&print) {
             return Ok(*is_right);
         }
-        let checked = Arc::clone(&self.checked);
+        let _waiting = self.waiting.try_acquire().map_err(|_| Rejected::TooManyRequests)?;
+        let (places, checked) = (self.places_of(&stored), Arc::clone(&self.checked));
+        let _place = places.acquire().await;
         self.work(move || {
             // Of concurrent requests with the same password the first has done the work.
             let known = checked.lock().get(&print).copied();
@@ -164,6 +184,23 @@ mod tests {
     fn random_bytes_do_not_need_the_system_call() {
         let draw = || random_by::<16>(|_| Err(Errno::NOSYS));
         assert_ne!(draw(), draw());
+    }
+
+    #[tokio::test]
+    async fn the_logins_of_one_user_do_not_hold_up_another() {
+        let passwords = Arc::new(Passwords::start(u64::from(password::COST_MIN)).unwrap());
+        let ann = passwords.hash("a".to_owned()).await.unwrap();
+        let bob = passwords.hash("b".to_owned()).await.unwrap();
+        let flood = 20 * passwords.threads;
+        for number in 0..flood {
+            let (passwords, ann) = (Arc::clone(&passwords), ann.clone());
+            tokio::spawn(async move { passwords.check(number.to_string(), ann).await });
+        }
+        while passwords.waiting.available_permits() == WAITING_MAX {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(passwords.check("b".to_owned(), bob).await, Ok(true));
+        assert!(passwords.checked.lock().len() < flood / 2);
     }
 
     #[tokio::test]

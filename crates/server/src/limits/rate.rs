@@ -3,6 +3,7 @@
 //! *Invariants.* Requests within the rate never wait. Each [`RateClass`] has the full rate, and its
 //! own answer to requests beyond it, which depends on what a refusal would cost the client.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ const BURST: Duration = Duration::from_secs(1);
 /// The longest wait of an ordinary request, a login or a refusal.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The longest wait of a lock or a new watcher.
+/// The longest wait of a request that is queued.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The longest debt for a large request or response.
@@ -27,8 +28,8 @@ const DEBT_MAX: Duration = Duration::from_secs(60);
 /// Refusals of a user that are delayed at once: a client that is refused at once retries at once.
 const SLOW_REFUSALS_MAX: usize = 4_096;
 
-/// Logins beyond the rate that are delayed at once; further ones are refused.
-const SLOW_LOGINS_MAX: usize = 1_024;
+/// Logins, or requests for the status, that may wait beyond the rate; further ones are refused.
+const DELAYED_MAX: usize = 1_024;
 
 /// Multiples of it are spread evenly over all numbers (Knuth's multiplicative hash).
 const SPREAD: u32 = 2_654_435_769;
@@ -82,25 +83,25 @@ impl Bucket {
     }
 }
 
-/// A bucket whose requests wait in order, and are charged only when it is their turn, so that one
-/// whose client has given up delays no other.
+/// The requests of one class.
 #[derive(Debug, Default)]
-struct Queue {
+struct ClassState {
     bucket: Bucket,
+    /// Held by the first of the requests that are queued. It is charged only then, so one whose
+    /// client has given up delays no other.
     turn: tokio::sync::Mutex<()>,
+    /// Each request that is delayed beyond the rate holds a reference.
+    delayed: Arc<()>,
 }
 
 /// The account of a user.
 #[derive(Debug)]
 pub(super) struct Account {
     rates: Mutex<Rates>,
-    ordinary: Bucket,
-    locks: Queue,
-    watches: Queue,
-    sessions: Bucket,
+    /// By the number of the class. [`RateClass::Exempt`], the last one, needs none.
+    classes: [ClassState; RateClass::Exempt as usize],
     /// Requests that are invalid or not permitted.
     refused: Bucket,
-    slow_logins: Semaphore,
     slow_refusals: Semaphore,
     refusal_count: AtomicU32,
     /// The requests that were charged to it, served or not.
@@ -111,12 +112,8 @@ impl Account {
     pub(super) fn new(rates: Rates) -> Self {
         Self {
             rates: Mutex::new(rates),
-            ordinary: Bucket::default(),
-            locks: Queue::default(),
-            watches: Queue::default(),
-            sessions: Bucket::default(),
+            classes: Default::default(),
             refused: Bucket::default(),
-            slow_logins: Semaphore::new(SLOW_LOGINS_MAX),
             slow_refusals: Semaphore::new(SLOW_REFUSALS_MAX),
             refusal_count: AtomicU32::new(0),
             requests: Counter::default(),
@@ -126,33 +123,38 @@ impl Account {
     /// Changes the rates. Debts at the old rates are forgiven, so a raised limit holds at once.
     pub(super) fn set(&self, rates: Rates) {
         if std::mem::replace(&mut *self.rates.lock(), rates) != rates {
-            self.buckets().iter().for_each(|bucket| *bucket.0.lock() = [None; 2]);
+            self.buckets().for_each(|bucket| *bucket.0.lock() = [None; 2]);
         }
     }
 
-    fn buckets(&self) -> [&Bucket; 5] {
-        [&self.ordinary, &self.locks.bucket, &self.watches.bucket, &self.sessions, &self.refused]
+    fn buckets(&self) -> impl Iterator<Item = &Bucket> {
+        self.classes.iter().map(|state| &state.bucket).chain([&self.refused])
     }
 
     pub(super) fn is_idle(&self) -> bool {
         let now = Instant::now();
-        self.buckets().iter().all(|bucket| bucket.free_at(now) == now)
+        self.buckets().all(|bucket| bucket.free_at(now) == now)
     }
 
     /// Waits until a request may run. Returns false if it is to be refused.
     pub(super) async fn pace(&self, class: RateClass, cost: Cost) -> bool {
+        let Some(state) = self.classes.get(class as usize) else { return true };
         self.requests.add(cost.requests as u64);
         match class {
             RateClass::Exempt => true,
-            RateClass::Ordinary => self.wait_briefly(&self.ordinary, cost).await,
-            RateClass::Lock => self.wait_in(&self.locks, cost).await,
-            RateClass::Watch => self.wait_in(&self.watches, cost).await,
+            RateClass::Ordinary => self.wait_briefly(&state.bucket, cost).await,
+            RateClass::Lock | RateClass::Lease | RateClass::Watch | RateClass::Election => {
+                self.wait_in(state, cost).await
+            }
             // A client that must log in to renew a lease can neither wait long nor be refused.
-            RateClass::Session => {
-                if self.wait_briefly(&self.sessions, cost).await {
+            RateClass::Login | RateClass::Status => {
+                if self.wait_briefly(&state.bucket, cost).await {
                     return true;
                 }
-                let Ok(_permit) = self.slow_logins.try_acquire() else { return false };
+                if Arc::strong_count(&state.delayed) > DELAYED_MAX {
+                    return false;
+                }
+                let _delayed = Arc::clone(&state.delayed);
                 sleep(WAIT_MAX).await;
                 true
             }
@@ -169,15 +171,10 @@ impl Account {
 
     /// Charges bytes that were sent.
     pub(super) fn charge(&self, class: RateClass, bytes: usize) {
-        let bucket = match class {
-            RateClass::Exempt => return,
-            RateClass::Ordinary => &self.ordinary,
-            RateClass::Lock => &self.locks.bucket,
-            RateClass::Watch => &self.watches.bucket,
-            RateClass::Session => &self.sessions,
-        };
-        let rates = *self.rates.lock();
-        bucket.reserve(Cost { requests: 0, bytes }, rates, Duration::MAX, Instant::now());
+        if let Some(state) = self.classes.get(class as usize) {
+            let rates = *self.rates.lock();
+            state.bucket.reserve(Cost { requests: 0, bytes }, rates, Duration::MAX, Instant::now());
+        }
     }
 
     async fn wait_briefly(&self, bucket: &Bucket, cost: Cost) -> bool {
@@ -191,16 +188,16 @@ impl Account {
         true
     }
 
-    async fn wait_in(&self, queue: &Queue, cost: Cost) -> bool {
+    async fn wait_in(&self, state: &ClassState, cost: Cost) -> bool {
         let waiting = async {
-            let _turn = queue.turn.lock().await;
+            let _turn = state.turn.lock().await;
             loop {
                 let (rates, now) = (*self.rates.lock(), Instant::now());
-                if queue.bucket.reserve(cost, rates, Duration::ZERO, now).is_some() {
+                if state.bucket.reserve(cost, rates, Duration::ZERO, now).is_some() {
                     return;
                 }
                 // In steps, because the rates may change.
-                sleep_until(queue.bucket.free_at(now).min(now + WAIT_MAX)).await;
+                sleep_until(state.bucket.free_at(now).min(now + WAIT_MAX)).await;
             }
         };
         timeout(QUEUE_WAIT_MAX, waiting).await.is_ok()
@@ -263,15 +260,16 @@ mod tests {
     async fn each_class_has_its_own_capacity_and_its_own_answer_to_excess() {
         // One request uses the capacity of a minute.
         let account = Account::new(Rates { requests: 0.01, bytes: 0.0 });
-        for class in [RateClass::Ordinary, RateClass::Lock, RateClass::Watch, RateClass::Session] {
+        let queued = [RateClass::Lock, RateClass::Lease, RateClass::Watch, RateClass::Election];
+        for class in queued.into_iter().chain([RateClass::Ordinary, RateClass::Login]) {
             assert!(account.pace(class, ONE).await, "{class:?}");
         }
         assert!(!account.pace(RateClass::Ordinary, ONE).await);
         assert!(account.pace(RateClass::Exempt, ONE).await);
-        for class in [RateClass::Lock, RateClass::Watch] {
+        for class in queued {
             assert!(timeout(Duration::ZERO, account.pace(class, ONE)).await.is_err(), "it waits");
         }
-        assert!(account.pace(RateClass::Session, ONE).await);
+        assert!(account.pace(RateClass::Login, ONE).await);
         account.set(Rates { requests: 100.0, bytes: 0.0 });
         assert!(account.pace(RateClass::Ordinary, ONE).await, "a raised limit holds at once");
     }

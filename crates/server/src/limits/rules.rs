@@ -121,6 +121,9 @@ fn quantity(file: &RuleFile, node: Option<&Node>) -> Result<Option<f64>, String>
 
 fn parse_quantity(text: &str) -> Option<f64> {
     let text = text.trim();
+    if let Some(digits) = text.strip_prefix("0x") {
+        return u64::from_str_radix(digits, 16).ok().map(|number| number as f64);
+    }
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let factor = match text[digits.len()..].trim_end_matches(['B', 'b']) {
         "" => 1.0,

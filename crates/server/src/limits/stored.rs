@@ -14,7 +14,7 @@ use store::{Shared, View};
 
 use super::counter::{self, size};
 use super::rules::Amount;
-use super::usage::{Claim, Refusal, Usage};
+use super::usage::{Claim, Refusal, Space, Usage};
 use crate::core::Core;
 
 /// How long the space of a write remains reserved after its client has gone: it may still be
@@ -28,12 +28,12 @@ pub(crate) struct Stored(RwLock<Vec<Arc<Usage>>>);
 /// The space of a write in progress.
 #[must_use]
 #[derive(Default)]
-pub(crate) struct Reservation(Vec<(Arc<Usage>, Amount)>);
+pub(crate) struct Reservation(Vec<(Arc<Usage>, Space)>);
 
 impl Reservation {
     /// The write has ended, or will not be proposed.
     pub(crate) fn finish(mut self) {
-        self.0.drain(..).for_each(|(usage, amount)| usage.release(amount));
+        self.0.drain(..).for_each(|(usage, space)| usage.release(space));
     }
 }
 
@@ -45,7 +45,7 @@ impl Drop for Reservation {
             let held = std::mem::take(&mut self.0);
             runtime.spawn(async move {
                 tokio::time::sleep(ABANDONED_HOLD).await;
-                held.into_iter().for_each(|(usage, amount)| usage.release(amount));
+                held.into_iter().for_each(|(usage, space)| usage.release(space));
             });
         }
     }
@@ -85,13 +85,12 @@ impl Stored {
     ) -> Result<Reservation, Refusal> {
         let mut reservation = Reservation::default();
         for (usage, written) in self.affected(request) {
-            let growth = || growth(&core.store, &written);
+            let space = || space(&core.store, &written);
             let is_lock = request.rate_class(&core.store) == RateClass::Lock;
-            let claim = Claim { growth: &growth, members: core.store.members().len(), is_lock };
+            let claim = Claim { space: &space, members: core.store.members().len(), is_lock };
             let reserved = tokio::time::timeout(core.options.request_timeout, usage.reserve(claim));
             match reserved.await.unwrap_or(Err(Refusal::Busy)) {
-                Ok(amount) if amount == Amount::default() => {}
-                Ok(amount) => reservation.0.push((usage, amount)),
+                Ok(space) => reservation.0.push((usage, space)),
                 Err(refusal) => {
                     reservation.finish();
                     return Err(refusal);
@@ -120,15 +119,17 @@ impl Stored {
 
 /// What these writes add at most. One that shrinks its key makes no room for the others, because
 /// it may be in a branch that is not taken.
-fn growth(store: &Shared, written: &BTreeMap<Bytes, usize>) -> Amount {
-    let (view, mut growth) = (store.view(), Amount::default());
+fn space(store: &Shared, written: &BTreeMap<Bytes, usize>) -> Space {
+    let (view, mut space) = (store.view(), Space::default());
     for (key, value_bytes) in written {
         let before = row(&view, key).as_ref().map(size);
         let after = i64::try_from(key.len() + value_bytes).unwrap_or(i64::MAX);
-        growth.keys += i64::from(before.is_none());
-        growth.bytes += (after - before.unwrap_or_default()).max(0);
+        let replaced =
+            Amount { keys: before.is_some().into(), bytes: after.min(before.unwrap_or(0)) };
+        space.growth = space.growth + Amount { keys: 1, bytes: after } - replaced;
+        space.replaced = space.replaced + replaced;
     }
-    growth
+    space
 }
 
 /// The newest value of a key.

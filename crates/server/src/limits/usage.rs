@@ -2,7 +2,7 @@
 //!
 //! *Invariants.*
 //! 1. A reservation ends only after the count includes its write, so one member alone never exceeds
-//!    the limit.
+//!    the limit. It covers the rows that the write replaces too, because they may be deleted first.
 //! 2. Members do not see each other's reservations. Each reserves only its part of a tenth of the
 //!    free space, but always one write, which bounds what they exceed the limit by together.
 //! 3. A write is refused only by a count that includes everything applied before it arrived.
@@ -40,6 +40,21 @@ impl Sub for Amount {
     }
 }
 
+/// The space that a write takes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Space {
+    /// What it adds to the store as that is now.
+    pub(super) growth: Amount,
+    /// What it adds beyond that if the rows that it replaces are gone by then.
+    pub(super) replaced: Amount,
+}
+
+impl Space {
+    fn combine(self, other: Self, by: fn(Amount, Amount) -> Amount) -> Self {
+        Self { growth: by(self.growth, other.growth), replaced: by(self.replaced, other.replaced) }
+    }
+}
+
 /// Why a write gets no space.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
@@ -51,8 +66,8 @@ pub(super) enum Refusal {
 
 /// The demand of one write.
 pub(super) struct Claim<'a> {
-    /// What it would add to the store as that is now.
-    pub(super) growth: &'a (dyn Fn() -> Amount + Sync),
+    /// Looks at the store as it is now.
+    pub(super) space: &'a (dyn Fn() -> Space + Sync),
     pub(super) members: usize,
     pub(super) is_lock: bool,
 }
@@ -62,16 +77,16 @@ struct State {
     limit: Amount,
     /// `None` until the first count.
     stored: Option<Amount>,
-    reserved: Amount,
+    reserved: Space,
     /// The part of `reserved` whose writes have ended.
-    released: Amount,
+    released: Space,
     /// How often an update of the count has been requested.
     requests: u64,
 }
 
 /// What an update of the count covers: everything before it began.
 pub(super) struct Update {
-    released: Amount,
+    released: Space,
     requests: u64,
 }
 
@@ -105,14 +120,12 @@ impl Usage {
 
     /// Reserves the space of a write, and returns how much that is. Waits while the answer depends
     /// on writes in progress.
-    pub(super) async fn reserve(&self, claim: Claim<'_>) -> Result<Amount, Refusal> {
-        let growth = (claim.growth)();
-        if growth == Amount::default() {
-            return Ok(growth);
-        }
+    pub(super) async fn reserve(&self, claim: Claim<'_>) -> Result<Space, Refusal> {
+        let space = (claim.space)();
         // A write that waits is not overtaken, or a large one might never get its turn.
-        if self.turn.try_lock().is_ok() && self.try_reserve(growth, &claim) == Ok(true) {
-            return Ok(growth);
+        let is_first = self.turn.try_lock().is_ok();
+        if is_first && self.try_reserve(space, &claim) == Ok(true) {
+            return Ok(space);
         }
         let request = {
             let mut state = self.state.lock();
@@ -125,25 +138,26 @@ impl Usage {
         // The sender is part of `self`, so these waits cannot fail.
         drop(updated.wait_for(|covered| *covered >= request).await);
         loop {
-            let growth = (claim.growth)();
-            if growth == Amount::default() || self.try_reserve(growth, &claim)? {
-                return Ok(growth);
+            let space = (claim.space)();
+            if self.try_reserve(space, &claim)? {
+                return Ok(space);
             }
             let _changed = updated.changed().await;
         }
     }
 
     /// Returns false if the write has to wait.
-    fn try_reserve(&self, growth: Amount, claim: &Claim<'_>) -> Result<bool, Refusal> {
+    fn try_reserve(&self, space: Space, claim: &Claim<'_>) -> Result<bool, Refusal> {
         let mut state = self.state.lock();
-        let Some(stored) = state.stored else { return Ok(false) };
-        let (limit, reserved) = (state.limit, state.reserved);
-        let free = if claim.is_lock { limit + LOCK_HEADROOM } else { limit } - stored;
+        if state.stored.is_none() && space.growth != Amount::default() {
+            return Ok(false);
+        }
+        let limit = if claim.is_lock { state.limit + LOCK_HEADROOM } else { state.limit };
+        let free = limit - state.stored.unwrap_or_default();
         let parts = if claim.members > 1 { SHARE_DIVISOR * claim.members as i64 } else { 1 };
-        for (growth, reserved, free, limit, unit) in [
-            (growth.keys, reserved.keys, free.keys, limit.keys, "keys"),
-            (growth.bytes, reserved.bytes, free.bytes, limit.bytes, "bytes"),
-        ] {
+        let keys: fn(Amount) -> i64 = |amount| amount.keys;
+        for (of, unit) in [(keys, "keys"), (|amount| amount.bytes, "bytes")] {
+            let (growth, reserved, free) = (of(space.growth), of(state.reserved.growth), of(free));
             if growth == 0 {
                 continue;
             }
@@ -151,18 +165,21 @@ impl Usage {
                 return Ok(false);
             }
             if growth > free {
-                let (prefix, limit) = (self.prefix.clone(), format!("{limit} {unit}"));
+                let (prefix, limit) = (self.prefix.clone(), format!("{} {unit}", of(state.limit)));
                 return Err(Refusal::Full { prefix, limit });
             }
+            if reserved + of(state.reserved.replaced) + growth > free {
+                return Ok(false);
+            }
         }
-        state.reserved = reserved + growth;
+        state.reserved = state.reserved.combine(space, Amount::add);
         Ok(true)
     }
 
     /// Ends a reservation as soon as the count includes its write.
-    pub(super) fn release(&self, amount: Amount) {
+    pub(super) fn release(&self, space: Space) {
         let mut state = self.state.lock();
-        state.released = state.released + amount;
+        state.released = state.released.combine(space, Amount::add);
         self.wake_counter.notify_one();
     }
 
@@ -176,8 +193,8 @@ impl Usage {
     pub(super) fn finish_update(&self, update: &Update, stored: Amount) {
         let mut state = self.state.lock();
         state.stored = Some(stored);
-        state.reserved = state.reserved - update.released;
-        state.released = state.released - update.released;
+        state.reserved = state.reserved.combine(update.released, Amount::sub);
+        state.released = state.released.combine(update.released, Amount::sub);
         self.updated.send_replace(update.requests);
     }
 }
@@ -187,6 +204,8 @@ mod tests {
     use super::*;
 
     const KEY: Amount = Amount { keys: 1, bytes: 10 };
+    const NOTHING: Amount = Amount { keys: 0, bytes: 0 };
+    const NEW_KEY: Space = Space { growth: KEY, replaced: NOTHING };
 
     fn counted(keys_max: i64, keys: i64) -> Usage {
         let usage = Usage::new("/a/".to_owned());
@@ -196,7 +215,7 @@ mod tests {
     }
 
     fn try_key(usage: &Usage, members: usize, is_lock: bool) -> Result<bool, Refusal> {
-        usage.try_reserve(KEY, &Claim { growth: &|| KEY, members, is_lock })
+        usage.try_reserve(NEW_KEY, &Claim { space: &|| NEW_KEY, members, is_lock })
     }
 
     #[test]
@@ -209,11 +228,23 @@ mod tests {
     }
 
     #[test]
+    fn the_space_of_a_deleted_key_is_not_free_while_a_write_may_restore_it() {
+        let (usage, overwrite) = (counted(1, 1), Space { growth: NOTHING, replaced: KEY });
+        let claim = Claim { space: &|| overwrite, members: 1, is_lock: false };
+        assert_eq!(usage.try_reserve(overwrite, &claim), Ok(true));
+        usage.finish_update(&usage.begin_update(), NOTHING);
+        assert_eq!(try_key(&usage, 1, false), Ok(false));
+        usage.release(overwrite);
+        usage.finish_update(&usage.begin_update(), NOTHING);
+        assert_eq!(try_key(&usage, 1, false), Ok(true));
+    }
+
+    #[test]
     fn a_reservation_lasts_until_its_write_is_counted() {
         let usage = counted(1, 0);
         assert_eq!(try_key(&usage, 1, false), Ok(true));
         let earlier = usage.begin_update();
-        usage.release(KEY);
+        usage.release(NEW_KEY);
         usage.finish_update(&earlier, Amount::default());
         assert_eq!(try_key(&usage, 1, false), Ok(false));
         usage.finish_update(&usage.begin_update(), KEY);

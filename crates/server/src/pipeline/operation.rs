@@ -126,6 +126,13 @@ impl Operation {
         }
     }
 
+    /// The same for a stream that is refused before its first request.
+    pub(crate) fn begin_without_request(&mut self) {
+        if self.permit.auditor.is_some() {
+            self.record = Some(Box::new(Record::of_caller(self.name, &self.permit.caller)));
+        }
+    }
+
     async fn authorize(
         &mut self,
         authority: Option<&dyn Authority>,

@@ -132,6 +132,11 @@ impl Call {
         self.wants_leader
     }
 
+    /// Whether the client is etcd's library for Go, or behaves like it.
+    pub(super) fn is_go_client(&self) -> bool {
+        self.client_version.is_some()
+    }
+
     /// Notes a message of the client.
     pub(super) fn received(&mut self, bytes: usize) {
         self.request_bytes += bytes.max(1);

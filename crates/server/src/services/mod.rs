@@ -247,6 +247,8 @@ async fn streaming(
 ) -> Response<Body> {
     let method = call.method();
     if let Err(status) = call.check(method == Method::Snapshot) {
+        call.operation.begin_without_request();
+        call.operation.end(&Outcome::failed(&status));
         call.finish(status.number());
         stats::report_stream(sampled, &Bytes::new(), Err(&status));
         return failure(&status);

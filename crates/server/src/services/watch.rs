@@ -16,9 +16,9 @@ use base::Revision;
 use bytes::Bytes;
 use grpc::Status;
 use grpc::wire::{self, Messages};
-use node::requests::Rejected;
 use node::requests::plan::WatchedKeys;
 use node::requests::watch::{Limits, Response, WatchStream};
+use node::requests::{Code, Rejected};
 use peer::BoxFuture;
 use proto::etcdserverpb::WatchRequest;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -81,19 +81,27 @@ fn refusal(reason: &Rejected) -> String {
 }
 
 /// Ends the watchers whose keys the client may no longer read, and drops their pending responses.
+///
+/// The Go client does not report why a watcher was cancelled, so its stream is ended instead. It
+/// then logs in again and resumes its watchers, and reports those that are refused.
 async fn recheck_permissions(
+    call: &Call,
     owner: &Permit,
     session: &mut WatchStream,
     responses: &mut Vec<Response>,
-) {
+) -> Result<(), Status> {
     let watched: Vec<_> = session.watched().map(|(id, watched)| (id, watched.clone())).collect();
     for (id, watched) in watched {
         let keys = WatchedKeys { key: &watched.key, range_end: &watched.range_end };
         if let Err(reason) = owner.authorize(&keys).await {
+            if call.is_go_client() {
+                return Err(Status::new(Code::Unavailable, format!("{reason}: watch again")));
+            }
             session.expel(id, &refusal(&reason));
             responses.retain(|response| response.watch != id || response.events.is_empty());
         }
     }
+    Ok(())
 }
 
 /// A request for a watcher, and whether it is admitted.
@@ -253,13 +261,20 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
             }
             Next::Rights => {
                 checked_at = api.store.auth().changes();
-                recheck_permissions(&requests.owner, &mut session, &mut Vec::new()).await;
+                recheck_permissions(&stream.call, &requests.owner, &mut session, &mut Vec::new())
+                    .await?;
                 requests.gauge.set(session.watchers());
             }
             Next::Responses(mut responses) => {
                 let changes = api.store.auth().changes();
                 if std::mem::take(&mut requests.needs_recheck) || changes != checked_at {
-                    recheck_permissions(&requests.owner, &mut session, &mut responses).await;
+                    recheck_permissions(
+                        &stream.call,
+                        &requests.owner,
+                        &mut session,
+                        &mut responses,
+                    )
+                    .await?;
                     checked_at = changes;
                 }
                 send_beside_requests(stream, responses, &mut requests, &mut session).await?;

@@ -3,6 +3,8 @@
 //! *Contract.* `hasKeyPrefixAccess` and `hasRootAccess` of
 //! `server/etcdserver/api/v2http/client_auth.go` of etcd v3.4.23.
 
+use std::sync::OnceLock;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, header};
@@ -38,6 +40,8 @@ pub(super) struct Credentials<'a> {
     pub(super) permission: Permission<'a>,
     /// The request waits until the tree is served.
     pub(super) needs_tree: bool,
+    /// Receives the name of the user, if there is one.
+    pub(super) user: OnceLock<String>,
 }
 
 /// Reads a key of the users' store; `None` where it does not exist, or is invalid.
@@ -95,7 +99,10 @@ impl Authority for Credentials<'_> {
         Box::pin(async {
             let anonymous = |result| Verdict { user: Default::default(), result };
             let ready = if self.needs_tree { api.native.ready().await } else { Ok(()) };
-            if ready.is_err() || !is_enabled(api) {
+            // Each look at the users counts in the statistics of the store, as it does in etcd.
+            let has_credentials = self.header.is_some() || caller.certificate().is_some();
+            let is_open = matches!(self.permission, Permission::None) && !has_credentials;
+            if ready.is_err() || is_open || !is_enabled(api) {
                 return anonymous(ready);
             }
             let user = self.identify(api, caller).await;
@@ -105,7 +112,8 @@ impl Authority for Credentials<'_> {
                 (_, Err(())) => false,
             };
             let refusal = || Rejected::Other(Code::PermissionDenied, INSUFFICIENT.to_owned());
-            let user = user.ok().flatten().map(|user| user.user.into()).unwrap_or_default();
+            let name = user.ok().flatten().map(|user| self.user.get_or_init(|| user.user));
+            let user = name.map(|name| name.as_str().into()).unwrap_or_default();
             Verdict { user, result: is_permitted.then_some(()).ok_or_else(refusal) }
         })
     }
@@ -136,6 +144,15 @@ fn credentials(header: &[u8]) -> Option<(String, String)> {
     let decoded = kind.eq_ignore_ascii_case(b"Basic ").then(|| STANDARD.decode(encoded).ok())??;
     let (name, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
+}
+
+/// Whether a user who has logged in earlier, or a guest, has a permission now.
+pub(super) fn still_permits(api: &Api, name: Option<&str>, permission: Permission<'_>) -> bool {
+    !is_enabled(api)
+        || match name.map(|name| user(api, name)) {
+            Some(None) => false,
+            found => permits(api, found.flatten().as_ref(), permission),
+        }
 }
 
 fn permits(api: &Api, user: Option<&User>, permission: Permission<'_>) -> bool {

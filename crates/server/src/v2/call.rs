@@ -21,6 +21,10 @@ pub(super) struct Demand<'a> {
     /// The gRPC method with the same effect.
     pub(super) method: Rpc,
     pub(super) permission: Permission<'a>,
+    /// The key as the store reads it, where the client's name of it may not be clean.
+    pub(super) clean_key: Option<&'a [u8]>,
+    /// It writes a new key below the one that it names.
+    pub(super) appends: bool,
     pub(super) subject: Subject<'a>,
     /// The request as that method would have it, where its size or its value matter.
     pub(super) message: Bytes,
@@ -30,7 +34,14 @@ impl Demand<'_> {
     /// One that needs no permission.
     pub(super) fn open(method: Rpc) -> Self {
         let (subject, message) = Default::default();
-        Self { method, permission: Permission::None, subject, message }
+        Self {
+            method,
+            permission: Permission::None,
+            clean_key: None,
+            appends: false,
+            subject,
+            message,
+        }
     }
 
     /// The members belong to both APIs, so a change needs root of both.
@@ -62,8 +73,11 @@ impl plan::Request for Demand<'_> {
             return Ok(());
         };
         let right = if is_write { Right::Write } else { Right::Read };
-        visit(Need::Keys(right, key, &[]))?;
-        if is_recursive {
+        let key = self.clean_key.unwrap_or(key);
+        if !self.appends {
+            visit(Need::Keys(right, key, &[]))?;
+        }
+        if is_recursive || self.appends {
             let (first, end) = plan::line_of(key.strip_suffix(b"/").unwrap_or(key));
             visit(Need::Keys(right, &first, &end))?;
         }
@@ -77,7 +91,7 @@ impl plan::Request for Demand<'_> {
     fn rate_class(&self, _: &Shared) -> RateClass {
         match self.method {
             Rpc::Watch => RateClass::Watch,
-            Rpc::MemberList | Rpc::Status => RateClass::Session,
+            Rpc::MemberList | Rpc::Status => RateClass::Status,
             _ => RateClass::Ordinary,
         }
     }
@@ -92,6 +106,8 @@ pub(super) struct Call<'a> {
     pub(super) request: Request<Source>,
     /// From the moment at which the request has been understood.
     pub(super) operation: Option<Operation>,
+    /// Its user of the v2 API, once it is admitted.
+    pub(super) user: Option<String>,
     /// Why the pipeline has refused it.
     refusal: Option<Status>,
 }
@@ -103,7 +119,7 @@ impl<'a> Call<'a> {
         path: Vec<u8>,
         request: Request<Source>,
     ) -> Self {
-        Self { pipeline, caller, path, request, operation: None, refusal: None }
+        Self { pipeline, caller, path, request, operation: None, user: None, refusal: None }
     }
 
     pub(super) fn is_read(&self) -> bool {
@@ -118,9 +134,11 @@ impl<'a> Call<'a> {
             header: self.request.headers().get(header::AUTHORIZATION),
             permission: demand.permission,
             needs_tree: demand.needs_tree(),
+            user: Default::default(),
         };
         let operation = self.operation.insert(operation);
         let admitted = operation.admit_by(Some(&credentials), &demand, &demand.message).await;
+        self.user = credentials.user.into_inner();
         admitted.cloned().inspect_err(|reason| self.refusal = Some(reason.clone().into()))
     }
 

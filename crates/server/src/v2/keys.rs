@@ -16,9 +16,9 @@ use proto::etcdserverpb::{AlarmType, InternalRaftRequest, PutRequest, Request as
 use store::ApplyError;
 use store::v2::{Code, Event, Watched, clean};
 
-use super::access::Permission;
+use super::access::{Permission, still_permits};
 use super::form::{Form, FormError};
-use super::response::{Failure, USERS_KEYS, changed};
+use super::response::{Failure, USERS_KEYS, changed, trim};
 use super::{Call, Demand, KEYS, listing, refuse_method, watch};
 use crate::api::Api;
 use crate::pipeline::{Operation, Permit};
@@ -53,7 +53,7 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
     let path = clean(&[USERS_KEYS, b"/", &name].concat());
     let parsed = read(&form.map_err(wrong)?, call.request.method(), &path, call.pipeline.unix_ns());
     let parsed = parsed.map_err(wrong)?;
-    let api = &call.admit(demand(&parsed, call.request.method(), &name)).await?;
+    let api = &call.admit(demand(&parsed, call.request.method(), &name, trim(&path))).await?;
     api.store.preview_v2_index();
     if !call.is_read() {
         let event = change(api, parsed.change).await?;
@@ -62,14 +62,26 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
     if parsed.is_quorum {
         api.read_index().await?;
     } else if parsed.is_wait {
-        return watch::respond(api, &path, parsed.watched);
+        let (permit, user, is_recursive) =
+            (api.clone(), call.user.take(), parsed.watched.is_recursive);
+        let is_permitted = move || {
+            let permission = Permission::Key { key: &name, is_write: false, is_recursive };
+            still_permits(&permit, user.as_deref(), permission)
+        };
+        return watch::respond(api, &path, parsed.watched, is_permitted);
     }
     let found = api.store.v2().get(&path)?;
     let meter = call.operation.as_ref().and_then(Operation::meter).cloned();
     Ok(listing::respond(api, &path, &found, parsed.watched.is_recursive, meter))
 }
 
-fn demand<'a>(parsed: &KeyRequest, method: &Method, key: &'a Bytes) -> Demand<'a> {
+fn demand<'a>(
+    parsed: &KeyRequest,
+    method: &Method,
+    key: &'a Bytes,
+    clean_key: &'a [u8],
+) -> Demand<'a> {
+    let (clean_key, appends) = (Some(clean_key), method == Method::POST);
     let method = match *method {
         Method::PUT | Method::POST => Rpc::Put,
         Method::DELETE => Rpc::DeleteRange,
@@ -81,7 +93,13 @@ fn demand<'a>(parsed: &KeyRequest, method: &Method, key: &'a Bytes) -> Demand<'a
     let message = parsed.change.val.clone().filter(|_| method == Rpc::Put).map(|value| {
         PutRequest { key: key.clone(), value, ..PutRequest::default() }.encode_to_vec().into()
     });
-    Demand { permission, message: message.unwrap_or_default(), ..Demand::open(method) }
+    Demand {
+        permission,
+        clean_key,
+        appends,
+        message: message.unwrap_or_default(),
+        ..Demand::open(method)
+    }
 }
 
 /// Proposes a change, and waits for its result.

@@ -14,7 +14,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufWriter};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -186,7 +186,10 @@ impl Rotated {
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.path)?;
         let metadata = file.metadata()?;
         let (bytes, is_file) = (metadata.len(), metadata.is_file() && !is_stream(&self.path));
-        let lines = Lines::new(file.try_clone()?);
+        let mut lines = Lines::new(file.try_clone()?);
+        if is_file && last_byte(&self.path, bytes).is_some_and(|byte| byte != b'\n') {
+            lines.mark_torn();
+        }
         Ok(Open { file, lines, bytes, checked: Instant::now(), is_file })
     }
 
@@ -244,6 +247,12 @@ impl Sink for Rotated {
     fn sync(&mut self) -> io::Result<()> {
         self.open.as_ref().filter(|open| open.is_file).map_or(Ok(()), |open| open.file.sync_data())
     }
+}
+
+fn last_byte(path: &Path, length: u64) -> Option<u8> {
+    let mut byte = [0];
+    File::open(path).ok()?.read_exact_at(&mut byte, length.checked_sub(1)?).ok()?;
+    Some(byte[0])
 }
 
 /// Whether a path such as `/dev/stdout` names a descriptor of the process, itself or by a link.

@@ -41,6 +41,11 @@ impl<W: Write> Lines<W> {
         Self { to, is_torn: false }
     }
 
+    /// Notes that the output ends within a line.
+    pub(super) fn mark_torn(&mut self) {
+        self.is_torn = true;
+    }
+
     /// Writes a complete line, and waits for a stream that would block.
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
         if self.is_torn {

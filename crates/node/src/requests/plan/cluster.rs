@@ -28,7 +28,7 @@ impl Request for MemberListRequest {
     }
 
     fn rate_class(&self, _: &Shared) -> RateClass {
-        RateClass::Session
+        RateClass::Status
     }
 }
 
@@ -79,7 +79,7 @@ impl Request for StatusRequest {
     }
 
     fn rate_class(&self, _: &Shared) -> RateClass {
-        RateClass::Session
+        RateClass::Status
     }
 }
 

@@ -20,6 +20,10 @@ use crate::requests::check::{
 };
 use crate::requests::error::Rejected;
 
+/// A gRPC proxy watches this key to learn of a lost leader, and leaves a member that is slow to
+/// create the watcher.
+const PROXY_PROBE_KEY: &[u8] = b"__lostleader";
+
 /// Reads that need not be newer than this member is take what it has.
 fn read_way(is_serializable: bool) -> Way {
     if is_serializable { Way::View } else { Way::ConfirmedView }
@@ -39,14 +43,14 @@ fn is_lock_key(key: &[u8], range_end: &[u8], store: &Shared) -> bool {
     lease.is_some_and(|lease| store.lessor().exists(LeaseId(lease)))
 }
 
-/// The operations of the longer branch.
+/// The operations of the longer branch, or the comparisons if they are more.
 fn operations(txn: &TxnRequest) -> usize {
     let count = |op: &RequestOp| match &op.request {
         Some(Op::RequestTxn(nested)) => operations(nested),
         _ => 1,
     };
     let of = |branch: &[RequestOp]| branch.iter().map(count).sum::<usize>();
-    of(&txn.success).max(of(&txn.failure))
+    of(&txn.success).max(of(&txn.failure)).max(txn.compare.len())
 }
 
 impl Request for RangeRequest {
@@ -73,7 +77,7 @@ impl Request for RangeRequest {
         if is_predecessor || is_lock_key(&self.key, &self.range_end, store) {
             RateClass::Lock
         } else if is_first_of(self) {
-            RateClass::Watch
+            RateClass::Election
         } else {
             RateClass::Ordinary
         }
@@ -219,8 +223,13 @@ impl Request for WatchedKeys<'_> {
     }
 
     fn rate_class(&self, store: &Shared) -> RateClass {
-        let waits_for_lock = is_lock_key(self.key, self.range_end, store);
-        if waits_for_lock { RateClass::Lock } else { RateClass::Watch }
+        if self.key == PROXY_PROBE_KEY && self.range_end.is_empty() {
+            RateClass::Status
+        } else if is_lock_key(self.key, self.range_end, store) {
+            RateClass::Lock
+        } else {
+            RateClass::Watch
+        }
     }
 }
 
@@ -239,6 +248,10 @@ impl Request for LeaseGrantRequest {
 
     fn subject(&self) -> Subject<'_> {
         Subject::lease(self.id)
+    }
+
+    fn rate_class(&self, _: &Shared) -> RateClass {
+        RateClass::Lease
     }
 }
 

@@ -170,10 +170,16 @@ pub enum RateClass {
     Ordinary,
     /// Taking, checking and releasing locks, and campaigning in elections.
     Lock,
-    /// Creating watchers, and looking for the leader of an election.
+    /// Granting leases, which each new session begins with.
+    Lease,
+    /// Creating watchers.
     Watch,
-    /// What a client needs to stay connected: logins, the list of members, and their status.
-    Session,
+    /// Looking for the leader of an election.
+    Election,
+    /// Logging in.
+    Login,
+    /// The list of members, and their status.
+    Status,
     /// Never limited: renewals of leases, health checks, and requests of other members.
     Exempt,
 }

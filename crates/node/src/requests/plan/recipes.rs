@@ -64,7 +64,7 @@ impl Request for LeaderRequest {
     }
 
     fn rate_class(&self, _: &Shared) -> RateClass {
-        RateClass::Watch
+        RateClass::Election
     }
 }
 

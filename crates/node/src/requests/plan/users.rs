@@ -38,7 +38,7 @@ impl Request for AuthenticateRequest {
     }
 
     fn rate_class(&self, _: &Shared) -> RateClass {
-        RateClass::Session
+        RateClass::Login
     }
 }
 
