@@ -46,7 +46,7 @@ fn client_port() {
         ("/readyz", 200, "ok\n"),
         ("/readyz/data_corruption?verbose", 200, "[+]data_corruption ok\nok\n"),
         ("/readyz/nothing", 404, "404 page not found\n"),
-        ("/v2/keys/a", 404, "404 page not found\n"),
+        ("/v2/keys/a", 404, "404 page not found: the v2 API is served only with --enable-v2\n"),
         ("/v3/kv/range", 501, "{\"code\":12,\"message\":\"Method Not Allowed\"}"),
         ("/", 404, "404 page not found\n"),
     ] {
