@@ -64,7 +64,8 @@ func (r *run) watch(ctx context.Context, via route, p *probe, next int64) int64 
 			}
 		}
 	}
-	if ctx.Err() == nil {
+	// The end of the run closes the connection, possibly before it has cancelled ctx.
+	if ctx.Err() == nil && r.ctx.Err() == nil {
 		r.tally().count(watchesCanceled, cause)
 		p.failed(cause)
 	}
