@@ -68,8 +68,9 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Appends that a follower may leave unacknowledged, as in etcd.
 const INFLIGHT_MESSAGES_MAX: usize = 512;
 
-/// The context of the read by which a leader learns, after a pause, that it still leads.
-const PAUSE_CONTEXT: &[u8] = b"pause";
+/// The context of the read by which a member learns, after a pause, that the leader is reachable.
+/// It has eight bytes, as all others do.
+const PAUSE_CONTEXT: &[u8] = b"on pause";
 
 /// The parameters of a node.
 #[derive(Debug, Clone)]
@@ -156,9 +157,9 @@ pub struct Node {
     compacted_at: LogIndex,
     /// Snapshots on their way to other members (`None`), and those that arrived not long ago.
     sending: BTreeMap<MemberId, Option<Moment>>,
-    /// This member led when its process was paused, and may have been replaced. Until then at the
-    /// latest it waits for a quorum to confirm it, or to hear from the new leader.
-    doubts_lead_until: Option<Moment>,
+    /// The process was paused. Until then at the latest, this member waits for a read or a new
+    /// leader to show that its proposals would get into the log.
+    doubts_leader_until: Option<Moment>,
     /// Proposals without a leader.
     held: Held,
     forwarded: Forwarded,
@@ -249,7 +250,7 @@ impl Node {
             changed_at: snapshot,
             compacted_at: snapshot,
             sending: BTreeMap::new(),
-            doubts_lead_until: None,
+            doubts_leader_until: None,
             held: Held::default(),
             forwarded: Forwarded::default(),
             changes: VecDeque::new(),
@@ -345,16 +346,13 @@ impl Node {
 
     fn tick(&mut self, now: Moment) {
         self.now = self.now.max(now);
-        if self.now >= self.next_tick + self.election()
-            && self.leads()
-            && !self.raft.is_sole_voter()
-        {
-            self.doubts_lead_until = Some(self.now + self.election());
+        if self.now >= self.next_tick + self.election() && !self.raft.is_sole_voter() {
+            self.doubts_leader_until = Some(self.now + self.election());
             // Responses that are waiting in the sockets are from before the pause. A read is
             // confirmed only by newer ones.
             self.raft.read_index(Bytes::from_static(PAUSE_CONTEXT));
         }
-        self.doubts_lead_until.take_if(|until| *until <= self.now);
+        self.doubts_leader_until.take_if(|until| *until <= self.now);
         if self.now >= self.next_tick {
             // Ticks that a stalled process missed are not made up for: time without a leader counts
             // only while this member could have received messages of one.
@@ -458,9 +456,9 @@ impl Node {
         self.propose_own();
         self.ask_reads();
         self.rounds.advance(&mut self.raft, self.now);
-        let had_doubts = self.doubts_lead_until.is_some();
+        let had_doubts = self.doubts_leader_until.is_some();
         self.take_ready();
-        if had_doubts && self.doubts_lead_until.is_none() {
+        if had_doubts && self.doubts_leader_until.is_none() {
             self.release_held();
             self.take_ready();
         }
@@ -504,6 +502,7 @@ impl Node {
             if self.leader == self.config.member {
                 self.elected = Some(self.now);
             }
+            self.doubts_leader_until = None;
             self.reads.leader_changed();
             self.placement.leader_changed();
         }

@@ -86,14 +86,11 @@ impl Node {
 
     /// Whether proposals of this member's clients wait although a leader is known.
     ///
-    /// A leader that was paused may have been replaced: what it appends would be overwritten, and
-    /// its clients would wait until their requests time out. A follower whose disk is busy could
-    /// not respond: a lock would be granted, and its client would not learn of it.
+    /// After a pause, a leader may have been replaced, and a follower's connections may have been
+    /// closed: proposals would be lost, and their clients would wait for the timeout. A follower
+    /// whose disk is busy could not respond: a lock would be granted, and its client not told.
     fn holds_proposals(&self) -> bool {
-        match self.leads() {
-            true => self.doubts_lead_until.is_some(),
-            false => self.stall.is_waiting(self.logged),
-        }
+        self.doubts_leader_until.is_some() || !self.leads() && self.stall.is_waiting(self.logged)
     }
 
     /// Drops a proposal that has not left this member, so that it has no effect later.

@@ -35,7 +35,7 @@ impl Node {
         }
         for read in ready.reads {
             if read.context == super::PAUSE_CONTEXT {
-                self.doubts_lead_until = None;
+                self.doubts_leader_until = None;
             }
             self.reads.found(&read.context, read.index);
         }
