@@ -130,6 +130,8 @@ func loseQuorum(remove removal) func(*run, condition) {
 
 // rollingRestart restarts the followers and then the leader, each when the one before serves again.
 func rollingRestart(r *run, _ condition) {
+	r.isRestarting.Store(true)
+	defer r.isRestarting.Store(false)
 	for _, m := range slices.Backward(r.byRole()) {
 		terminate(r, m)()
 		via := r.routeTo(m)

@@ -43,6 +43,7 @@ type run struct {
 	tallies      []*tally     // one for each episode played
 	writes       atomic.Int64 // numbers the values
 	compacted    atomic.Int64 // the highest revision at which a compaction was requested
+	isRestarting atomic.Bool  // a rolling restart is in progress
 	roles        roles
 	history      history
 	violations   violations

@@ -41,11 +41,15 @@ func (r *run) compact(ctx context.Context, options ...clientv3.CompactOption) er
 	return ignore(err, rpctypes.ErrCompacted)
 }
 
+// compactions go on until the end of a rolling restart that begins during them. etcd takes seconds to
+// exit and serves its watchers meanwhile, so otherwise only Quorate's members would be down during a
+// compaction.
 func compactions(r *run, c condition) {
-	ctx, cancel := context.WithTimeout(r.ctx, c.duration)
-	defer cancel()
-	for sleep(ctx, compactionInterval) {
+	end := r.now() + c.duration
+	for sleep(r.ctx, compactionInterval) && (r.now() < end || r.isRestarting.Load()) {
+		ctx, cancel := context.WithTimeout(r.ctx, max(end-r.now(), compactionInterval))
 		_ = r.compact(ctx) // may fail because of another condition
+		cancel()
 	}
 }
 
