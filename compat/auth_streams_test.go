@@ -90,12 +90,25 @@ func TestLongCallsEndWithThePermission(t *testing.T) {
 }
 
 // TestGoWatcherAndChangingPermissions: the Go client's watch outlasts the start of authentication, as on
-// etcd, and reports a lost permission as an error.
+// etcd, and reports a lost permission as an error, also through the gRPC proxy.
 func TestGoWatcherAndChangingPermissions(t *testing.T) {
 	t.Parallel()
-	c := caller(t, harness.Launch(t, harness.Ours, cheap...))
+	for _, route := range []string{"member", "proxy"} {
+		t.Run(route, func(t *testing.T) {
+			t.Parallel()
+			c := caller(t, harness.Launch(t, harness.Ours, cheap...))
+			endpoint := c.M.Endpoint()
+			if route == "proxy" {
+				endpoint = startProxy(t, gatewayBins(t)[1], []string{endpoint}).address
+			}
+			watchWhilePermissionsChange(t, c, endpoint)
+		})
+	}
+}
+
+func watchWhilePermissionsChange(t *testing.T, c *C, endpoint string) {
 	ann, err := clientv3.New(clientv3.Config{
-		Endpoints: []string{c.M.Endpoint()}, Username: "ann", Password: "ann!", Logger: zap.NewNop()})
+		Endpoints: []string{endpoint}, Username: "ann", Password: "ann!", Logger: zap.NewNop()})
 	c.Must(err)
 	defer ann.Close()
 	events := ann.Watch(c.Ctx, "a", clientv3.WithCreatedNotify())

@@ -13,6 +13,10 @@ use crate::source::Source;
 /// A header of requests that a gateway or proxy makes: its certificate is not its client's.
 pub const BY_GATEWAY: http::HeaderName = http::HeaderName::from_static("grpcgateway-accept");
 
+/// The header in which etcd's client library for Go sends its version.
+pub const CLIENT_API_VERSION: http::HeaderName =
+    http::HeaderName::from_static("client-api-version");
+
 /// A request.
 pub struct Request {
     /// Its head, which may belong to several requests.

@@ -21,7 +21,6 @@ use crate::pipeline::{Operation, Permit, Pipeline};
 const CANCELED: usize = 1;
 const DEADLINE_EXCEEDED: usize = 4;
 
-const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
 /// A call in progress. When it is dropped unfinished, its client is gone, or its deadline has
@@ -48,7 +47,7 @@ impl Call {
         let name = Name { source: Source::V3, method };
         Self {
             operation: Operation::new(pipeline, Caller::new(origin, headers), name),
-            client_version: headers.get(CLIENT_API_VERSION).cloned(),
+            client_version: headers.get(grpc::CLIENT_API_VERSION).cloned(),
             wants_leader: headers.get(HAS_LEADER).is_some_and(|value| value == "true"),
             timeout,
             request_bytes: 0,

@@ -50,6 +50,7 @@ pub(crate) async fn serve(
     let client = Client {
         proxy: Arc::clone(proxy),
         caller: Caller::of(&headers),
+        is_go_client: headers.contains_key(grpc::CLIENT_API_VERSION),
         sender: sender.clone(),
         watchers: Mutex::default(),
         header: Mutex::default(),
@@ -115,6 +116,7 @@ impl Watchers {
 struct Client {
     proxy: Arc<Proxy>,
     caller: Caller,
+    is_go_client: bool,
     sender: MessageSender,
     watchers: Mutex<Watchers>,
     /// Of the last response of a member.
@@ -200,7 +202,14 @@ impl Client {
         let slot = self.proxy.watches.slot(&watched);
         let number = self.proxy.watches.next_number();
         let (sender, newest_sent) = (self.sender.clone(), Arc::clone(&self.newest_sent));
-        let watcher = Watcher::new(number, id, create.progress_notify, sender, newest_sent);
+        let watcher = Watcher::new(
+            number,
+            id,
+            create.progress_notify,
+            self.is_go_client,
+            sender,
+            newest_sent,
+        );
         let watcher = Arc::new(watcher);
         let start = create.start_revision;
         let entry = Entry { watcher, slot };

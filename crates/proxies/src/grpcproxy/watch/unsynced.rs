@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use grpc::Status;
+use node::requests::Code;
 use proto::etcdserverpb::WatchResponse;
 
 use super::follower::{Follower, Update, Watched};
@@ -51,6 +53,14 @@ pub(super) async fn catch_up(
 
 /// Notifies a watcher that the member has ended its watch.
 pub(super) async fn end(watcher: Arc<Watcher>, mut response: WatchResponse) {
+    // The Go client closes the channel of a cancelled watcher without an error. After a broken
+    // stream it logs in again and resumes its watchers, and reports those that are refused.
+    if watcher.is_go_client
+        && let Some((_code, reason)) = response.cancel_reason.split_once(" desc = ")
+    {
+        return watcher
+            .end_stream(Status::new(Code::Unavailable, format!("{reason}: watch again")));
+    }
     // For the client it was created before, also when this response is to another attempt.
     response.created = false;
     // Where that fails the client is gone.

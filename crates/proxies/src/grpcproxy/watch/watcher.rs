@@ -84,6 +84,8 @@ pub(super) struct Watcher {
     /// Its id in the client's stream.
     pub id: i64,
     pub wants_progress: bool,
+    /// Its client is etcd's library for Go, or behaves like it.
+    pub is_go_client: bool,
     sender: MessageSender,
     newest_sent: NewestSent,
     /// Held while a response is queued: none is after its end.
@@ -96,11 +98,12 @@ impl Watcher {
         number: u64,
         id: i64,
         wants_progress: bool,
+        is_go_client: bool,
         sender: MessageSender,
         newest_sent: NewestSent,
     ) -> Self {
         let (is_over, over) = (Mutex::new(false), Notify::new());
-        Self { number, id, wants_progress, sender, newest_sent, is_over, over }
+        Self { number, id, wants_progress, is_go_client, sender, newest_sent, is_over, over }
     }
 
     /// Queues a response if the client's queue has capacity.
