@@ -213,6 +213,38 @@ func TestLimitsSpareSessions(t *testing.T) {
 	}
 }
 
+// TestLimitsSpareLocksBesideSimilarReads: service registries name keys after leases, as locks do. A crowd of
+// reads of such keys, which would take minutes at the user's rate, does not keep the user from a lock.
+func TestLimitsSpareLocksBesideSimilarReads(t *testing.T) {
+	t.Parallel()
+	file := write(t, filepath.Join(t.TempDir(), "limits"), `users: [{users: ["*"], requestsPerSecond: 10}]`)
+	m := harness.Launch(t, harness.Ours, "--limits="+file)
+	c := caller(t, m)
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{m.Endpoint()}, Logger: zap.NewNop()})
+	c.Must(err)
+	defer client.Close()
+	session, err := concurrency.NewSession(client)
+	c.Must(err)
+	ctx, cancel := context.WithCancel(c.Ctx)
+	var readers sync.WaitGroup
+	var reads atomic.Int64
+	for range 1000 {
+		readers.Go(func() {
+			for ctx.Err() == nil {
+				if _, err := client.Get(ctx, fmt.Sprintf("/services/%x", session.Lease())); err == nil {
+					reads.Add(1)
+				}
+			}
+		})
+	}
+	eventually(t, "reads beyond the burst", func() bool { return reads.Load() > 20 })
+	mutex := concurrency.NewMutex(session, "/lock")
+	c.Must(mutex.Lock(c.Ctx))
+	c.Must(mutex.Unlock(c.Ctx))
+	cancel()
+	readers.Wait()
+}
+
 // TestPrefixLimitOnAllMembers sends many more writes than fit to all members at once.
 func TestPrefixLimitOnAllMembers(t *testing.T) {
 	t.Parallel()

@@ -15,6 +15,7 @@
 //! *Absent.* Cluster-wide rates: each member counts its own requests.
 
 mod counter;
+mod queue;
 mod rate;
 mod rules;
 mod stored;
@@ -28,6 +29,7 @@ use config::Config;
 use node::requests::plan::{RateClass, Request};
 use node::requests::{Code, Rejected};
 use parking_lot::RwLock;
+use store::auth::Need;
 use telemetry::log;
 use telemetry::metrics::Counter;
 
@@ -97,7 +99,8 @@ impl Limits {
         let class = request.rate_class(&core.store);
         let account = if class == RateClass::Exempt { None } else { self.account(user) };
         let Some(account) = account else { return Ok(None) };
-        if account.pace(class, Cost { requests: request.weight(), bytes }).await {
+        let key = if class == RateClass::Ordinary { Vec::new() } else { first_key(request) };
+        if account.pace(class, &key, Cost { requests: request.weight(), bytes }).await {
             return Ok(Some(Meter { account, class }));
         }
         self.refused.increment();
@@ -167,6 +170,18 @@ impl Limits {
             rates.is_some()
         });
     }
+}
+
+/// The first key that a request accesses; empty if it has none.
+fn first_key(request: &dyn Request) -> Vec<u8> {
+    let mut first = None;
+    let _never_refused = request.accesses(&mut |need| {
+        if let Need::Keys(_, key, _) = need {
+            first.get_or_insert_with(|| key.to_vec());
+        }
+        Ok(())
+    });
+    first.unwrap_or_default()
 }
 
 /// Starts to count what is stored, and to follow changes of the file.

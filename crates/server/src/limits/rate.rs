@@ -13,6 +13,8 @@ use telemetry::metrics::Counter;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::queue::FairQueue;
+
 /// Unused capacity accumulates for this long.
 const BURST: Duration = Duration::from_secs(1);
 
@@ -87,9 +89,8 @@ impl Bucket {
 #[derive(Debug, Default)]
 struct ClassState {
     bucket: Bucket,
-    /// Held by the first of the requests that are queued. It is charged only then, so one whose
-    /// client has given up delays no other.
-    turn: tokio::sync::Mutex<()>,
+    /// A request is charged only in its turn, so one whose client has given up delays no other.
+    queue: FairQueue,
     /// Each request that is delayed beyond the rate holds a reference.
     delayed: Arc<()>,
 }
@@ -136,15 +137,16 @@ impl Account {
         self.buckets().all(|bucket| bucket.free_at(now) == now)
     }
 
-    /// Waits until a request may run. Returns false if it is to be refused.
-    pub(super) async fn pace(&self, class: RateClass, cost: Cost) -> bool {
+    /// Waits until a request may run. Returns false if it is to be refused. `key` is the
+    /// first key that it accesses, or empty.
+    pub(super) async fn pace(&self, class: RateClass, key: &[u8], cost: Cost) -> bool {
         let Some(state) = self.classes.get(class as usize) else { return true };
         self.requests.add(cost.requests as u64);
         match class {
             RateClass::Exempt => true,
             RateClass::Ordinary => self.wait_briefly(&state.bucket, cost).await,
             RateClass::Lock | RateClass::Lease | RateClass::Watch | RateClass::Election => {
-                self.wait_in(state, cost).await
+                self.wait_in(state, key, cost).await
             }
             // A client that must log in to renew a lease can neither wait long nor be refused.
             RateClass::Login | RateClass::Status => {
@@ -188,9 +190,8 @@ impl Account {
         true
     }
 
-    async fn wait_in(&self, state: &ClassState, cost: Cost) -> bool {
+    async fn wait_in(&self, state: &ClassState, key: &[u8], cost: Cost) -> bool {
         let waiting = async {
-            let _turn = state.turn.lock().await;
             loop {
                 let (rates, now) = (*self.rates.lock(), Instant::now());
                 if state.bucket.reserve(cost, rates, Duration::ZERO, now).is_some() {
@@ -200,7 +201,7 @@ impl Account {
                 sleep_until(state.bucket.free_at(now).min(now + WAIT_MAX)).await;
             }
         };
-        timeout(QUEUE_WAIT_MAX, waiting).await.is_ok()
+        timeout(QUEUE_WAIT_MAX, state.queue.in_turn(key, waiting)).await.is_ok()
     }
 
     /// Waits as long as a request that is refused must.
@@ -262,15 +263,18 @@ mod tests {
         let account = Account::new(Rates { requests: 0.01, bytes: 0.0 });
         let queued = [RateClass::Lock, RateClass::Lease, RateClass::Watch, RateClass::Election];
         for class in queued.into_iter().chain([RateClass::Ordinary, RateClass::Login]) {
-            assert!(account.pace(class, ONE).await, "{class:?}");
+            assert!(account.pace(class, b"", ONE).await, "{class:?}");
         }
-        assert!(!account.pace(RateClass::Ordinary, ONE).await);
-        assert!(account.pace(RateClass::Exempt, ONE).await);
+        assert!(!account.pace(RateClass::Ordinary, b"", ONE).await);
+        assert!(account.pace(RateClass::Exempt, b"", ONE).await);
         for class in queued {
-            assert!(timeout(Duration::ZERO, account.pace(class, ONE)).await.is_err(), "it waits");
+            assert!(
+                timeout(Duration::ZERO, account.pace(class, b"", ONE)).await.is_err(),
+                "it waits"
+            );
         }
-        assert!(account.pace(RateClass::Login, ONE).await);
+        assert!(account.pace(RateClass::Login, b"", ONE).await);
         account.set(Rates { requests: 100.0, bytes: 0.0 });
-        assert!(account.pace(RateClass::Ordinary, ONE).await, "a raised limit holds at once");
+        assert!(account.pace(RateClass::Ordinary, b"", ONE).await, "a raised limit holds at once");
     }
 }

@@ -1,0 +1,111 @@
+//! A queue in which many requests for one key, or for one directory, do not delay the others.
+//!
+//! A request first waits behind those for the same key, then behind those for the same directory,
+//! and only then enters the common queue. So each directory has one place in the common queue, and
+//! each key one place in the queue of its directory. All requests wait in this order, which rules
+//! out a deadlock.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// The requests that wait behind each other.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Group {
+    Key(Vec<u8>),
+    /// A key up to its last slash.
+    Directory(Vec<u8>),
+    All,
+}
+
+/// Lets one request at a time do its work.
+#[derive(Debug, Default)]
+pub(super) struct FairQueue {
+    /// Only groups that have a waiting request.
+    groups: Mutex<BTreeMap<Group, Arc<tokio::sync::Mutex<()>>>>,
+}
+
+impl FairQueue {
+    /// Runs `work` when it is the turn of this request. A request that is dropped leaves the queue.
+    pub(super) async fn in_turn<T>(&self, key: &[u8], work: impl Future<Output = T>) -> T {
+        let directory = &key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or(0)];
+        let of_key = self.join(Group::Key(key.to_vec()));
+        let _first_of_key = of_key.turn().await;
+        let of_directory = self.join(Group::Directory(directory.to_vec()));
+        let _first_of_directory = of_directory.turn().await;
+        let of_all = self.join(Group::All);
+        let _first = of_all.turn().await;
+        work.await
+    }
+
+    fn join(&self, group: Group) -> Membership<'_> {
+        let lock = Arc::clone(self.groups.lock().entry(group.clone()).or_default());
+        Membership { queue: self, group, lock: Some(lock) }
+    }
+}
+
+/// The last request that leaves a group removes it.
+struct Membership<'a> {
+    queue: &'a FairQueue,
+    group: Group,
+    /// `None` only during the drop.
+    lock: Option<Arc<tokio::sync::Mutex<()>>>,
+}
+
+impl Membership<'_> {
+    async fn turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        Some(self.lock.as_ref()?.lock().await)
+    }
+}
+
+impl Drop for Membership<'_> {
+    fn drop(&mut self) {
+        // References are taken and released under the map's lock, so the count is exact.
+        let mut groups = self.queue.groups.lock();
+        self.lock = None;
+        if let Entry::Occupied(entry) = groups.entry(self.group.clone())
+            && Arc::strong_count(entry.get()) == 1
+        {
+            entry.remove();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::{JoinSet, yield_now};
+
+    use super::*;
+
+    /// The position at which the last of these requests gets its turn.
+    async fn position_of_last(keys: Vec<String>) -> usize {
+        let (queue, order) = (Arc::new(FairQueue::default()), Arc::new(Mutex::new(Vec::new())));
+        let (last, mut requests) = (keys.len() - 1, JoinSet::new());
+        // The requests arrive in order while the queue is busy.
+        let arrivals = async {
+            for (number, key) in keys.into_iter().enumerate() {
+                let (queue, order) = (Arc::clone(&queue), Arc::clone(&order));
+                requests.spawn(async move {
+                    queue.in_turn(key.as_bytes(), async { order.lock().push(number) }).await;
+                });
+                yield_now().await;
+            }
+        };
+        queue.in_turn(b"busy", arrivals).await;
+        requests.join_all().await;
+        assert!(queue.groups.lock().is_empty());
+        order.lock().iter().position(|number| *number == last).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_request_passes_a_crowd_for_another_key_or_directory() {
+        let crowd_and_lock = |key: fn(usize) -> String| {
+            (0..100).map(key).chain(["/lock/1".to_owned()]).collect::<Vec<_>>()
+        };
+        assert_eq!(position_of_last(crowd_and_lock(|n| format!("/services/{n}"))).await, 1);
+        assert_eq!(position_of_last(crowd_and_lock(|_| "/lock/2".to_owned())).await, 1);
+        assert_eq!(position_of_last(crowd_and_lock(|_| "/lock/1".to_owned())).await, 100);
+    }
+}
