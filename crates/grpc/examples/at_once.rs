@@ -1,7 +1,7 @@
-//! A server that responds at once to puts and gets, and stores nothing: what a client's connection
-//! takes by itself. `cargo xtask bench` measures it beside members.
+//! A server that answers puts and gets immediately and stores nothing. It shows the cost of the
+//! connection handling alone, and `cargo xtask bench` measures it next to real members.
 //!
-//! It takes a member's flags, and knows `--listen-client-urls=http://IP:PORT` alone.
+//! It accepts a member's flags, but uses only `--listen-client-urls=http://IP:PORT`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A queue of blocks of a long message, which the sender can take back.
+//! A queue for the blocks of a long message, from which the sender can take unsent blocks back.
 //!
 //! A response that can be read again does not have to occupy memory while its client is not
 //! reading. The sender fills the queue only when the receiver asks for more, and empties it again
@@ -16,50 +16,50 @@ use parking_lot::Mutex;
 use crate::item::Item;
 use crate::status::Status;
 
-/// The unit in which a connection takes a long message: the usual size of an HTTP/2 frame.
+/// The size of the blocks of a long message, which is the usual size of an HTTP/2 frame.
 pub const BLOCK_BYTES: usize = 16 * 1024;
 
 #[derive(Debug, Default)]
 struct State {
     blocks: VecDeque<Bytes>,
-    /// The status that follows the blocks, if they are the last.
+    /// The status of the call, which is set together with the last blocks.
     end: Option<Result<(), Status>>,
-    /// Set while the receiver waits for blocks.
+    /// The receiver's waker, which is set while the receiver waits for blocks.
     receiver: Option<Waker>,
     sender: Option<Waker>,
-    /// One of the two ends was dropped.
+    /// Whether the sender or the receiver was dropped.
     is_closed: bool,
 }
 
-/// The end that produces blocks.
+/// The sending end of a block queue.
 #[derive(Debug)]
 pub struct BlockSender(Arc<Mutex<State>>);
 
-/// The end that the connection reads.
+/// The receiving end of a block queue, which the connection reads.
 #[derive(Debug)]
 pub struct BlockReceiver {
     state: Arc<Mutex<State>>,
     has_begun: bool,
 }
 
-/// An empty queue.
+/// Creates an empty block queue.
 pub fn channel() -> (BlockSender, BlockReceiver) {
     let state = Arc::new(Mutex::new(State::default()));
     (BlockSender(Arc::clone(&state)), BlockReceiver { state, has_begun: false })
 }
 
 impl BlockSender {
-    /// Waits until the receiver has taken everything and asks for more, or is gone.
+    /// Waits until the receiver has taken all blocks and asks for more, or is dropped.
     pub async fn wanted(&self) {
         self.wait(|state| state.receiver.is_some() || state.is_closed).await;
     }
 
-    /// Waits until the receiver is gone.
+    /// Waits until the receiver is dropped.
     pub async fn closed(&self) {
         self.wait(|state| state.is_closed).await;
     }
 
-    /// Whether the receiver is gone.
+    /// Whether the receiver was dropped.
     pub fn is_closed(&self) -> bool {
         self.0.lock().is_closed
     }
@@ -76,7 +76,7 @@ impl BlockSender {
         .await;
     }
 
-    /// Queues blocks, and the status of the call if they are the last.
+    /// Queues blocks. `end` is the status of the call if these are the last blocks.
     pub fn push(&self, mut blocks: VecDeque<Bytes>, end: Option<Result<(), Status>>) {
         let mut state = self.0.lock();
         state.blocks.append(&mut blocks);
@@ -89,8 +89,8 @@ impl BlockSender {
         self.0.lock().blocks.len()
     }
 
-    /// Drops the blocks that the receiver has not taken, and returns their length. If there were
-    /// any, the status that followed them is dropped too.
+    /// Drops the blocks that the receiver has not taken, and returns their total length. If there
+    /// were any such blocks, the queued status is dropped too.
     pub fn take_back(&self) -> usize {
         let mut state = self.0.lock();
         let blocks = std::mem::take(&mut state.blocks);
@@ -103,7 +103,7 @@ impl BlockSender {
 }
 
 impl BlockReceiver {
-    /// The next block, or the status.
+    /// Waits for the next block or for the final status.
     pub async fn next(&mut self) -> Item {
         poll_fn(|context| self.poll_next(context)).await
     }

@@ -1,4 +1,4 @@
-//! What goes back on a connection: one message, one message in chunks, or a stream of messages.
+//! The body of a response: plain HTTP, a single gRPC message, or a stream of messages.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -17,23 +17,24 @@ use crate::text::Text;
 
 /// A response body.
 pub enum Body {
-    /// Nothing: the headers have the status.
+    /// No body. For gRPC, the status is in the headers.
     Empty,
     /// The body of a plain HTTP response.
     Plain(Bytes),
-    /// The same, and trailers behind it: it has no length in front.
+    /// The body of a plain HTTP response, followed by trailers. It is sent without
+    /// `content-length`.
     Trailed(Option<Bytes>, HeaderMap),
-    /// A text of `/metrics`, which may be revoked while it is sent.
+    /// The text of `/metrics`, which may be revoked while it is being sent.
     Text(Text),
-    /// One gRPC message in one piece, then success.
+    /// One gRPC message in one piece, followed by a success status.
     Message(Bytes),
-    /// The pieces of one gRPC message, then success.
+    /// One gRPC message in several pieces, followed by a success status.
     Chunks(VecDeque<Bytes>),
-    /// One gRPC message that is read while it is sent, then its status.
+    /// One gRPC message that is produced while it is sent, followed by the call's status.
     Long(BlockReceiver),
-    /// The trailers that report success are still to be sent.
+    /// Only the trailers that report success remain to be sent.
     Trailers,
-    /// Messages as they come.
+    /// A stream of messages that a task produces.
     Stream(mpsc::Receiver<Item>),
 }
 
@@ -78,7 +79,7 @@ impl http_body::Body for Body {
                 match item {
                     Some(Item::Message(bytes)) => (Frame::data(bytes), Self::Stream(items)),
                     Some(end) => (end.into_frame(), Self::Empty),
-                    // The task ended without a status: the stream is reset.
+                    // The producing task ended without a status, so the body ends without trailers.
                     None => return Poll::Ready(None),
                 }
             }

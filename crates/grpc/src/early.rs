@@ -9,23 +9,23 @@ use super::body::Body;
 use super::status::Status;
 
 const BASE: &str = "application/grpc";
-/// How long the client waits.
+/// The header in which a client sends its timeout.
 pub const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
-/// Digits of a timeout.
+/// The maximum number of digits in a timeout.
 const TIMEOUT_DIGITS_MAX: usize = 8;
 
-/// What the headers have beside the path.
+/// The call options from the headers of a gRPC request.
 pub struct Head {
-    /// The time that the client gives.
+    /// The client's timeout for the call.
     pub timeout: Option<Duration>,
-    /// The type of the response: the request's.
+    /// The content type for the response, which mirrors that of the request.
     pub content_type: HeaderValue,
 }
 
-/// Reads the headers; the error is the response to what is no gRPC request.
+/// Validates the headers. If the request is not valid gRPC, the error is the response to send.
 pub fn check(head: &http2::Head) -> Result<Head, Box<Response<Body>>> {
     let kind = head.headers.get(header::CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
-    // grpc-go is content if any of several values is valid.
+    // If the header has several values, grpc-go accepts the request when any value is valid.
     let of_any = || {
         let mut kinds = head.headers.get_all(header::CONTENT_TYPE).into_iter();
         kinds.find_map(|kind| response_type(kind.as_bytes()))
@@ -36,7 +36,7 @@ pub fn check(head: &http2::Head) -> Result<Head, Box<Response<Body>>> {
         let status = Status::new(Code::InvalidArgument, text);
         return Err(refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, &status));
     };
-    // Behind `net/http`, grpc-go takes an empty value for no timeout.
+    // Behind `net/http`, grpc-go treats an empty value as no timeout.
     let timeout = head.headers.get(GRPC_TIMEOUT).filter(|value| !value.is_empty());
     let timeout = match timeout.map(|value| parse(value.as_bytes())) {
         None => None,
@@ -58,7 +58,7 @@ pub fn check(head: &http2::Head) -> Result<Head, Box<Response<Body>>> {
     Ok(Head { timeout, content_type })
 }
 
-/// The type of the response to a request of this type; `None` when it is not gRPC's.
+/// The response's content type for a request of type `kind`, or `None` if `kind` is not gRPC.
 fn response_type(kind: &[u8]) -> Option<HeaderValue> {
     match kind.strip_prefix(BASE.as_bytes())? {
         [] | [b'+' | b';'] => Some(super::CONTENT_TYPE),
@@ -78,7 +78,7 @@ fn refusal(code: StatusCode, status: &Status) -> Box<Response<Body>> {
     Box::new(response)
 }
 
-/// Reads `grpc-timeout`: up to eight digits and a unit.
+/// Parses `grpc-timeout`: up to eight digits and a unit.
 pub fn parse(text: &[u8]) -> Result<Duration, String> {
     let shown = || String::from_utf8_lossy(text).into_owned();
     if text.len() < 2 {

@@ -1,4 +1,4 @@
-//! Responses as they are sent: framed, in pieces of bounded size.
+//! Encoded responses, ready to send: framed, and split into pieces of bounded size.
 
 mod txn;
 
@@ -15,13 +15,14 @@ use super::status::Status;
 use super::wire::{self, PREFIX};
 pub use txn::TxnRows;
 
-/// Bytes of one piece; a longer row has a piece of its own.
+/// The size of one piece. A longer row gets its own piece.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// Bytes of the first piece, which is all that a small response needs.
+/// The initial size of the first piece, which is enough for a small response.
 const FIRST_PIECE_BYTES: usize = 512;
 
-/// Room for the prefix and a header: 5, then a key, a length and four numbers of up to 10 bytes.
+/// The space reserved for the gRPC prefix and the response header. The header takes a tag, a length
+/// and four tagged varints of up to 11 bytes each.
 const HEAD_BYTES: usize = PREFIX + 2 + 4 * 11;
 
 /// The number of the field `RangeResponse.kvs`.
@@ -32,39 +33,40 @@ const HEADER: u32 = 1;
 const MORE: u32 = 3;
 const COUNT: u32 = 4;
 
-/// The fields around a `RangeResponse` in a `RangeStreamResponse`.
+/// The field numbers that enclose a `RangeResponse` in a `RangeStreamResponse`.
 pub const IN_STREAM: [u32; 1] = [1];
 
-/// The same in a `TxnResponse`: `responses`, then `response_range`.
+/// The field numbers that enclose a `RangeResponse` in a `TxnResponse`: `responses`, then
+/// `response_range`.
 pub const IN_TXN: [u32; 2] = [3, 1];
 
-/// A response message with its frame.
+/// An encoded response message with its gRPC prefix.
 #[derive(Debug)]
 pub enum EncodedResponse {
-    /// In one piece.
+    /// A message in one piece.
     Single(Bytes),
-    /// In several.
+    /// A message in several pieces.
     Pieces(VecDeque<Bytes>),
-    /// Too long to hold in memory: it is read while it is sent.
+    /// A message that is too long to hold in memory, and is read while it is sent.
     Long {
-        /// The framed message, and the status of the call.
+        /// The blocks of the framed message, followed by the status of the call.
         blocks: BlockReceiver,
-        /// The bytes of the message.
+        /// The length of the message in bytes.
         bytes: usize,
         /// The message without its rows.
         outline: Bytes,
-        /// The number of its rows.
+        /// The number of rows in the message.
         rows: usize,
     },
 }
 
 impl EncodedResponse {
-    /// The response that `message` is.
+    /// Encodes and frames a message.
     pub fn of(message: &impl Message) -> Self {
         Self::Single(wire::frame(message))
     }
 
-    /// The response in these pieces.
+    /// Builds a response from the pieces of a framed message.
     fn from_pieces(mut pieces: VecDeque<Bytes>) -> Self {
         match pieces.len() {
             0 | 1 => Self::Single(pieces.pop_front().unwrap_or_default()),
@@ -72,7 +74,7 @@ impl EncodedResponse {
         }
     }
 
-    /// The bytes of its message.
+    /// The length of the message without the gRPC prefix.
     pub fn message_bytes(&self) -> usize {
         match self {
             Self::Single(bytes) => bytes.len() - PREFIX,
@@ -81,7 +83,7 @@ impl EncodedResponse {
         }
     }
 
-    /// The response, unless it is longer than any gRPC client accepts.
+    /// Fails if the response is longer than any gRPC client accepts.
     pub fn within_bounds(self) -> Result<Self, Status> {
         match self.message_bytes() {
             bytes if bytes > wire::SENT_BYTES_MAX => Err(wire::too_long(bytes)),
@@ -89,7 +91,7 @@ impl EncodedResponse {
         }
     }
 
-    /// The body that carries it as it is.
+    /// Converts the response to an uncompressed HTTP body.
     pub fn into_body(self) -> Body {
         match self {
             Self::Single(bytes) => Body::Message(bytes),
@@ -99,18 +101,18 @@ impl EncodedResponse {
     }
 }
 
-/// Writes what precedes a row of this length in the field with this number.
+/// Writes the tag and the length that precede `row` bytes in the length-delimited field `field`.
 pub fn put_row_frame(buffer: &mut impl BufMut, field: u32, row: usize) {
     encode_key(field, WireType::LengthDelimited, buffer);
     encode_varint(row as u64, buffer);
 }
 
-/// The bytes that a row of this length takes in a range's response.
+/// The encoded size of a row of this length in a `RangeResponse`, including its tag and length.
 pub fn framed_len(row: usize) -> usize {
     key_len(KVS) + encoded_len_varint(row as u64) + row
 }
 
-/// Gathers the rows of a range's response. Each row is copied once, into the buffer that is sent.
+/// Collects the rows of a `RangeResponse`. Each row is copied once, into the buffer that is sent.
 ///
 /// ```text
 ///  [room for the head | row row row …] [row row …] … [row … more count]
@@ -129,7 +131,7 @@ impl Default for Rows {
 }
 
 impl Rows {
-    /// No rows yet.
+    /// Creates an empty collection of rows.
     pub fn new() -> Self {
         let mut piece = BytesMut::with_capacity(FIRST_PIECE_BYTES);
         piece.put_bytes(0, HEAD_BYTES);
@@ -165,12 +167,12 @@ impl Rows {
         self.full.push_back(std::mem::take(&mut self.piece).freeze());
     }
 
-    /// Rows so far.
+    /// The number of rows added so far.
     pub fn count(&self) -> usize {
         self.rows
     }
 
-    /// The framed `RangeResponse`.
+    /// Finishes the framed `RangeResponse`.
     pub fn finish(
         mut self,
         header: Option<&ResponseHeader>,
@@ -182,7 +184,8 @@ impl Rows {
         EncodedResponse::from_pieces(self.full)
     }
 
-    /// Adds what closes the message, and returns what is in front of its rows, and its length.
+    /// Appends the fields that follow the rows. Returns the bytes that precede the rows, and the
+    /// total length.
     fn enclose(
         &mut self,
         outer: &[u32],
@@ -198,7 +201,7 @@ impl Rows {
         range_head(outer, header, self.bytes + tail.len())
     }
 
-    /// Puts the frame of a message of `length` bytes, and the message's head, in front.
+    /// Prepends the gRPC prefix for a message of `length` bytes, followed by `head`.
     fn close(&mut self, mut head: Vec<u8>, length: usize) {
         let mut prefix = [0; PREFIX];
         wire::put_prefix(&mut &mut prefix[..], 0, length);
@@ -206,7 +209,7 @@ impl Rows {
         self.put_head(&head);
     }
 
-    /// Ends the pieces, and puts `head` in front of them.
+    /// Finishes the last piece, and prepends `head` to the first piece.
     fn put_head(&mut self, head: &[u8]) {
         self.end_piece();
         let first = self.full.pop_front().unwrap_or_default();
@@ -218,8 +221,8 @@ impl Rows {
     }
 }
 
-/// What precedes the rows of a `RangeResponse` inside the fields `outer`, the outermost first, and
-/// the length of the whole. `rest` is the length of the rows and the tail.
+/// Encodes the bytes that precede the rows of a `RangeResponse` nested in the fields `outer`
+/// (outermost first). `rest` is the length of the rows and the tail. Also returns the total length.
 pub fn range_head(outer: &[u32], header: Option<&ResponseHeader>, rest: usize) -> (Vec<u8>, usize) {
     let mut head = Vec::with_capacity(2 * HEAD_BYTES);
     if let Some(header) = header {
@@ -237,7 +240,7 @@ pub fn range_head(outer: &[u32], header: Option<&ResponseHeader>, rest: usize) -
     (head, length)
 }
 
-/// What follows the rows of a `RangeResponse`.
+/// Encodes the fields that follow the rows of a `RangeResponse`.
 pub fn range_tail(more: bool, count: i64) -> Bytes {
     let mut tail = BytesMut::with_capacity(16);
     if more {
@@ -251,8 +254,8 @@ pub fn range_tail(more: bool, count: i64) -> Bytes {
     tail.freeze()
 }
 
-/// Writes `head` into the room in front of the first piece; when it is too long for the room, or
-/// the piece is shared, it is a piece of its own.
+/// Writes `head` into the space reserved at the start of the first piece. If `head` does not fit,
+/// or the piece is shared, `head` becomes a separate piece.
 fn prepend(first: Bytes, head: &[u8]) -> (Bytes, Option<Bytes>) {
     if head.len() > HEAD_BYTES {
         return (Bytes::copy_from_slice(head), Some(first.slice(HEAD_BYTES..)));
@@ -328,7 +331,7 @@ mod tests {
     fn long_responses_are_compressed_as_short_ones_are() {
         let mut rng = base::Rng::new(1);
         for size in [1, 2 * PIECE_BYTES, 2 * base::mapped::HEAP_BYTES_MAX] {
-            // Noise stays as long as it is.
+            // Random bytes do not compress, so the output is as long as the input.
             let value = (0..size).map(|_| rng.next_u64() as u8).collect();
             let framed = wire::frame(&KeyValue { value, ..KeyValue::default() });
             let pieces = [&framed[..3]].into_iter().chain(framed[3..].chunks(PIECE_BYTES));

@@ -1,5 +1,5 @@
-//! Bodies and headers of calls, almost right. How to run these for longer, and a failure again:
-//! see the crate `fuzz`.
+//! Fuzzes gRPC decoding with almost valid bodies and headers. The `fuzz` crate explains how to run
+//! longer and how to reproduce a failure.
 
 use std::fmt::Debug;
 
@@ -14,10 +14,10 @@ use proto::health::{HealthCheckRequest, HealthListRequest};
 
 use crate::{early, wire};
 
-/// The largest message of these.
+/// The size of the largest message in these tests.
 const BYTES_MAX: usize = 50_000;
 
-/// Decodes as a unary call does and as a stream does; what was decoded is the same again.
+/// Checks that unary and streamed decoding agree, and that a decoded message survives a round trip.
 fn read<M: Shaped + PartialEq + Debug>(bytes: &Bytes) -> Verdict {
     let decoded = wire::decode::<M>(bytes);
     assert_eq!(wire::decode_streamed::<M>(bytes).ok().as_ref(), decoded.as_ref().ok());
@@ -32,7 +32,7 @@ fn read<M: Shaped + PartialEq + Debug>(bytes: &Bytes) -> Verdict {
 
 type Reader = fn(&Bytes) -> Verdict;
 
-/// What every method reads.
+/// The decoders for the request types.
 const READERS: [Reader; 30] = [
     read::<RangeRequest>,
     read::<PutRequest>,
@@ -135,14 +135,15 @@ fn bodies_of_calls_are_refused_or_requests() {
     });
 }
 
-/// Every client could have ended the process by a request of nothing but opened groups.
+/// A request of nothing but nested protobuf groups must not overflow the stack and crash the
+/// server.
 #[test]
 fn groups_take_no_stack() {
     let groups = Bytes::from(vec![b'{'; 2 << 20]);
     for read in READERS {
         assert_eq!(read(&groups), Verdict::Refused);
     }
-    // After a field of a wrong type the message is read field by field, past the first decoder.
+    // A field of the wrong wire type triggers the field-by-field fallback, which must be safe too.
     let wrong = Bytes::from([&[0x0d, 1, 2, 3, 4][..], &groups].concat());
     for read in READERS {
         assert_eq!(read(&wrong), Verdict::Refused);

@@ -6,12 +6,12 @@ use http_body::Frame;
 
 use crate::status::{Status, ok_trailers};
 
-/// What a stream sends.
+/// An item that a response stream sends.
 #[derive(Debug)]
 pub enum Item {
     /// A gRPC message with its prefix, or a piece of one.
     Message(Bytes),
-    /// The end.
+    /// The end of the stream, with the status of the call.
     End(Result<(), Status>),
     /// The call has failed in the middle of a message.
     Cut(Status),

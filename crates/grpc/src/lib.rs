@@ -1,17 +1,18 @@
-//! The server side of gRPC and plain HTTP on a client's connection, without the meaning of any
-//! request.
+//! The server side of gRPC and plain HTTP on client connections. This crate handles the protocols,
+//! but not the semantics of any request.
 //!
 //! ```text
 //!  stream ─► connection ─► early (headers) ─► Method ─► Messages ─► handler
 //!  stream ◄─ connection ◄─ Body ◄─────────── EncodedResponse, Status ◄─┘
 //! ```
 //!
-//! The messages are framed here, on our own HTTP/2, and not by a gRPC library: etcd's clients match
-//! on texts and codes that such a library chooses itself, long responses are sent in bounded pieces
-//! without a second copy, and a put costs little more than its system calls.
+//! Messages are framed here, on Quorate's own HTTP/2, and not by a gRPC library. There are three
+//! reasons: etcd's clients match on error texts and codes that a library would choose itself, long
+//! responses must be sent in bounded pieces without a second copy, and a put should cost little
+//! more than its system calls.
 //!
-//! *Absent.* Handlers: those of a member are in `server::services`, those of the proxy in
-//! `proxies`. Clients: `rpc`.
+//! *Absent.* The member's handlers are in `server::services`, and the proxy's handlers are in
+//! `proxies`. The gRPC client is in `rpc`.
 //!
 //! *Contract.* grpc-go v1.82 under etcd v3.7.
 

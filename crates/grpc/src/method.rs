@@ -1,18 +1,18 @@
-//! Every gRPC method that is served.
+//! The table of all gRPC methods that are served.
 
-/// How many messages go each way.
+/// Whether a method is unary or streaming.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// One each.
+    /// One request and one response.
     Unary,
     /// One request, any number of responses.
     ServerStream,
-    /// Any number each.
+    /// Any number of requests and responses.
     BidiStream,
 }
 
 impl Kind {
-    /// Its name in metrics.
+    /// The name of this kind in metric labels.
     pub const fn text(self) -> &'static str {
         match self {
             Self::Unary => "unary",
@@ -22,28 +22,28 @@ impl Kind {
     }
 }
 
-/// What is known of a method.
+/// The description of a gRPC method.
 #[derive(Debug)]
 pub struct Info {
-    /// Its service, with the package.
+    /// The name of the service, including its package.
     pub service: &'static str,
-    /// Its name in the service.
+    /// The name of the method within its service.
     pub name: &'static str,
     /// The path of the HTTP/2 request.
     pub path: &'static str,
-    /// How many messages go each way.
+    /// Whether the method is unary or streaming.
     pub kind: Kind,
 }
 
 macro_rules! methods {
     ($($id:ident $service:literal $name:literal $kind:ident;)*) => {
-        /// A method, by its index in [`METHODS`].
+        /// A gRPC method. The discriminant is the method's index in [`METHODS`].
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Method {
             $(#[doc = concat!("`", $service, "/", $name, "`")] $id,)*
         }
 
-        /// Every method, by its number.
+        /// The descriptions of all methods, indexed by [`Method`].
         pub const METHODS: &[Info] = &[$(Info {
             service: $service,
             name: $name,
@@ -52,11 +52,11 @@ macro_rules! methods {
         }),*];
 
         impl Method {
-            /// Every method.
+            /// All methods, in index order.
             #[cfg(test)]
             pub const ALL: &[Self] = &[$(Self::$id),*];
 
-            /// The method of a path.
+            /// Looks up the method for a request path.
             pub fn find(path: &str) -> Option<Self> {
                 match path {
                     $(concat!("/", $service, "/", $name) => Some(Self::$id),)*
@@ -123,13 +123,13 @@ methods! {
 }
 
 impl Method {
-    /// What is known of it.
+    /// The description of this method.
     pub const fn info(self) -> &'static Info {
         &METHODS[self as usize]
     }
 }
 
-/// etcd's error for a path without a handler.
+/// The error text that etcd returns for a path without a handler.
 pub fn unknown(path: &str) -> String {
     let Some((service, name)) = path.strip_prefix('/').and_then(|rest| rest.rsplit_once('/'))
     else {

@@ -1,4 +1,4 @@
-//! A request that came by HTTP/2, or that the gateway makes as if it had.
+//! A request that arrived over HTTP/2, or an equivalent request that the gateway has built.
 
 use std::sync::Arc;
 
@@ -10,23 +10,25 @@ use http2::Head;
 use crate::percent;
 use crate::source::Source;
 
-/// A header of requests that a gateway or proxy makes: its certificate is not its client's.
+/// A header that marks a request from a gateway or proxy, whose certificate does not identify the
+/// real client.
 pub const BY_GATEWAY: http::HeaderName = http::HeaderName::from_static("grpcgateway-accept");
 
-/// The header in which etcd's client library for Go sends its version.
+/// The header in which etcd's Go client library sends its version.
 pub const CLIENT_API_VERSION: http::HeaderName =
     http::HeaderName::from_static("client-api-version");
 
-/// A request.
+/// An HTTP/2 request.
 pub struct Request {
-    /// Its head, which may belong to several requests.
+    /// The method, path and headers. Requests with identical headers may share this value.
     pub head: Arc<Head>,
-    /// Its body.
+    /// The request body.
     pub body: Source,
 }
 
 impl Request {
-    /// The request as `net/http` passes it on to gRPC: the path has no query and no escapes.
+    /// Removes the query and decodes the escapes in the path, as `net/http` does before it calls
+    /// gRPC.
     pub fn with_decoded_path(mut self) -> Self {
         if self.head.path.bytes().any(|byte| matches!(byte, b'?' | b'%')) {
             let path = self.head.path.split('?').next().and_then(percent::decode_valid);
@@ -37,7 +39,7 @@ impl Request {
         self
     }
 
-    /// The same as HTTP/1 would have it: with the authority in the header `host`.
+    /// Converts to an `http::Request` in HTTP/1 style, with the authority in the `host` header.
     pub fn into_plain(self) -> http::Request<Source> {
         let has_body = !self.body.is_end_stream();
         let mut request = http::Request::new(self.body);
@@ -59,7 +61,7 @@ impl Request {
     }
 }
 
-/// A path as it came, or with escapes for what may not stand in one.
+/// Converts any text to a valid path and query. Invalid characters are percent-encoded.
 fn path(text: &str) -> PathAndQuery {
     let given = if text.starts_with('/') { PathAndQuery::try_from(text).ok() } else { None };
     given.unwrap_or_else(|| {

@@ -1,4 +1,4 @@
-//! The heads of responses, and blocking work that a response waits for.
+//! Builds the headers of gRPC responses, and runs blocking work that a response waits for.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use node::requests::Rejected;
@@ -9,7 +9,7 @@ use crate::wire::Encoding;
 
 /// The content type of gRPC.
 pub const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
-/// Names the compression of messages.
+/// The header that names the compression of messages.
 pub const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 
@@ -22,14 +22,14 @@ fn headers(encoding: Encoding) -> HeaderMap {
     headers
 }
 
-/// The response of a call that succeeds so far, with this body.
+/// Builds the response for a call that has not failed so far. The body carries the final status.
 pub fn success(body: Body, encoding: Encoding) -> Response<Body> {
     let mut response = Response::new(body);
     *response.headers_mut() = headers(encoding);
     response
 }
 
-/// A call that fails before its first message: headers alone.
+/// Builds the headers-only response for a call that fails before its first message.
 pub fn failure(status: &Status) -> Response<Body> {
     let mut response = Response::new(Body::Empty);
     *response.headers_mut() = headers(Encoding::Identity);
@@ -37,9 +37,8 @@ pub fn failure(status: &Status) -> Response<Body> {
     response
 }
 
-/// Waits for work that occupies a thread: it goes to the executor's pool, so that other connections
-/// of the executor do not wait with it. That pool has no fixed size, so this is for health checks
-/// and diagnostics only.
+/// Runs blocking work on the runtime's blocking pool, so that the executor's other connections are
+/// not delayed. That pool has no fixed size, so use this only for health checks and diagnostics.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {

@@ -1,4 +1,4 @@
-//! Where the body of a request comes from: a connection, or the gateway in this process.
+//! The source of a request body: a connection, or the gateway in this process.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -13,23 +13,23 @@ use tokio::sync::mpsc;
 
 use crate::connection::http2::Inbox;
 
-/// How much of a body is discarded, and for how long.
+/// The most bytes that [`Source::drain`] discards, and the longest time that it waits.
 const DRAIN_BYTES_MAX: usize = 64 * 1_024;
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The body of a request.
 pub enum Source {
-    /// Of a connection with HTTP/1.
+    /// A body that arrives on an HTTP/1 connection.
     Connection(Incoming),
-    /// Of a connection with HTTP/2.
+    /// A body that is still arriving on an HTTP/2 connection.
     Http2(Inbox),
-    /// All of it: it had come before the request was served.
+    /// A body that was complete before the handler started.
     Unary(Bytes),
-    /// Framed messages as they come, of the gateway.
+    /// A stream of framed messages from the gateway.
     Stream(mpsc::Receiver<Bytes>),
 }
 
-/// The client has reset the stream, or the connection is gone.
+/// The client has reset the stream or closed the connection.
 #[derive(Debug)]
 pub struct Reset;
 
@@ -42,13 +42,13 @@ impl fmt::Display for Reset {
 impl std::error::Error for Reset {}
 
 impl Source {
-    /// The next bytes; `None` when the client has sent its last. May be dropped while it waits.
+    /// Returns the next bytes of the body, or `None` at its end. This method is cancel safe.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Reset> {
         poll_fn(|context| self.poll_next(context)).await.transpose()
     }
 
-    /// Discards what is still to come, within bounds: a request that is malformed further on is
-    /// then refused for that.
+    /// Discards the rest of the body, up to a size and time limit. Reading the body lets HTTP/2
+    /// reject a request whose later frames are malformed.
     pub async fn drain(&mut self) {
         if self.is_end_stream() {
             return;

@@ -1,4 +1,4 @@
-//! How a call ended.
+//! The gRPC status of a call, and its encoding in headers and trailers.
 
 use std::borrow::Cow;
 
@@ -10,44 +10,45 @@ use store::ApplyError;
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
-/// Marks trailers that an HTTP/2 connection replaces by RST_STREAM; its value is the error code.
-/// The mark is never sent.
+/// An internal header that makes the HTTP/2 connection send RST_STREAM instead of the trailers. Its
+/// value is the HTTP/2 error code. The header itself is never sent.
 const RESET: HeaderName = HeaderName::from_static("quorate-reset");
 
-/// Why a call failed.
+/// The code and the message of a failed call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// Its code.
+    /// The gRPC status code.
     pub code: Code,
-    /// The text that clients match on.
+    /// The error message, which clients may match on.
     pub message: Cow<'static, str>,
 }
 
 impl Status {
-    /// A failure with this code and text.
+    /// Creates a status with this code and message.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self { code, message: message.into() }
     }
 
-    /// The number of its code.
+    /// The numeric value of the code.
     pub fn number(&self) -> usize {
         usize::try_from(self.code as i32).unwrap_or(2)
     }
 
-    /// Adds it to headers or trailers.
+    /// Adds `grpc-status` and `grpc-message` to headers or trailers.
     pub fn put(&self, headers: &mut HeaderMap) {
         headers.insert(GRPC_STATUS, HeaderValue::from(self.code as i32));
-        // Encoded text is printable ASCII.
+        // Percent-encoded text is always a valid header value.
         if let Ok(text) = HeaderValue::from_str(&percent_encode(&self.message)) {
             headers.insert(GRPC_MESSAGE, text);
         }
     }
 
-    /// Adds it to the trailers of a call that has failed in the middle of a message.
+    /// Adds the status to the trailers of a call that has failed in the middle of a message.
     ///
     /// grpc-go ignores trailers after an incomplete message, and reports `unexpected EOF`. So the
-    /// stream is reset instead, with the HTTP/2 error that gRPC clients map to this code. Filling
-    /// up the message is no option: some clients use a message before they see the status.
+    /// stream is reset instead, with the HTTP/2 error that gRPC clients map to this code. Padding
+    /// the message to its length is not safe, because some clients use a message before they see
+    /// the status.
     pub(crate) fn put_as_reset(&self, trailers: &mut HeaderMap) {
         let reason = match self.code {
             Code::Unavailable => Reason::REFUSED_STREAM,
@@ -60,7 +61,7 @@ impl Status {
     }
 }
 
-/// The reason for which a stream is to be reset instead of ending with these trailers.
+/// The HTTP/2 error code, if these trailers ask for a stream reset instead of being sent.
 pub(crate) fn reset_reason(trailers: &HeaderMap) -> Option<Reason> {
     trailers.get(RESET)?.to_str().ok()?.parse().ok().map(Reason)
 }
@@ -85,7 +86,7 @@ impl From<ApplyError> for Status {
     }
 }
 
-/// The form of `grpc-message`: printable ASCII but `%`, the rest as `%XX`.
+/// Encodes a text for `grpc-message`: `%` and all bytes outside printable ASCII become `%XX`.
 fn percent_encode(text: &str) -> Cow<'_, str> {
     let plain = |byte: u8| (0x20..0x7f).contains(&byte) && byte != b'%';
     if text.bytes().all(plain) {

@@ -1,17 +1,19 @@
-//! A long text that several clients read at once, and that can be revoked for all of them.
+//! A long text that several clients download at the same time, and that can be revoked for all of
+//! them.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Bytes that a connection takes at once; the rest waits here and not there.
+/// The number of bytes that are handed to a connection at a time. The rest stays in the shared
+/// text.
 pub const PIECE_BYTES: usize = 32 * 1024;
 
-/// A text that several may read; empty when it was revoked.
+/// A text that is shared between readers. It is empty after it has been revoked.
 pub type Shared = Mutex<Bytes>;
 
-/// What one client has still to read of a text.
+/// One client's read position in a shared text.
 #[derive(Debug)]
 pub struct Text {
     shared: Arc<Shared>,
@@ -20,13 +22,13 @@ pub struct Text {
 }
 
 impl Text {
-    /// All of it.
+    /// Starts to read a shared text from its beginning.
     pub fn new(shared: Arc<Shared>) -> Self {
         let length = shared.lock().len();
         Self { shared, at: 0, length }
     }
 
-    /// The next piece; `None` at the end, or when the text was revoked.
+    /// Returns the next piece, or `None` at the end or after the text was revoked.
     pub fn next_piece(&mut self) -> Option<Bytes> {
         let text = self.shared.lock();
         let end = text.len().min(self.at + PIECE_BYTES);
@@ -35,7 +37,7 @@ impl Text {
         piece
     }
 
-    /// Bytes that are left.
+    /// The number of bytes that remain to be read.
     pub fn left(&self) -> usize {
         self.length - self.at
     }

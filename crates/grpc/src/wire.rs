@@ -1,11 +1,11 @@
-//! gRPC's frames: five bytes in front of every message.
+//! gRPC message framing: every message has a five-byte prefix.
 //!
 //! ```text
 //!  flag (1: compressed) | length, 4 bytes big endian | message
 //! ```
 //!
-//! *Invariants.* A length above the limit is refused before its bytes are waited for; what
-//! decompresses to more than the limit is refused at the limit.
+//! *Invariants.* A message whose announced length exceeds the limit is rejected before its bytes
+//! are received. Decompression stops with an error as soon as the output exceeds the limit.
 //!
 //! *Contract.* `rpc_util.go` of grpc-go v1.82: codes and texts.
 
@@ -26,15 +26,15 @@ use proto::Shaped;
 use super::source::Source;
 use super::status::Status;
 
-/// Bytes in front of a message.
+/// The length of the prefix in front of each message.
 pub const PREFIX: usize = 5;
 
-/// Bytes that a message to a client may have: what etcd sets for gRPC's library, and the most that
-/// this library's clients can accept.
+/// The maximum size of a message to a client. etcd configures this limit, and no grpc-go client
+/// accepts more.
 pub const SENT_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Fields of a wrong type that are left out of one message. No client sends even one, and each
-/// costs as much as a hundred good ones.
+/// The maximum number of fields with a wrong wire type that are skipped in one message. Real
+/// clients send none, and each costs as much as a hundred valid fields.
 const WRONG_FIELDS_MAX: usize = 1_024;
 
 /// The buffer for an incomplete message is at most this many times as large as its content.
@@ -43,20 +43,20 @@ const GROWTH_FACTOR: usize = 16;
 /// The text of the error for a body that ends inside a message.
 const TRUNCATED: &str = "unexpected EOF";
 
-/// The shortest beginning of a gzip stream.
+/// The length of the shortest gzip header.
 const GZIP_HEADER: usize = 10;
 
-/// How messages of a call are compressed, both ways.
+/// The compression of a call's messages, in both directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// As they are.
+    /// Messages are not compressed.
     Identity,
-    /// Each by itself.
+    /// Each message is compressed separately with gzip.
     Gzip,
 }
 
 impl Encoding {
-    /// Reads `grpc-encoding`.
+    /// Parses the `grpc-encoding` header.
     pub fn of(header: Option<&http::HeaderValue>) -> Result<Self, Status> {
         match header.map(http::HeaderValue::as_bytes) {
             None | Some(b"" | b"identity") => Ok(Self::Identity),
@@ -71,23 +71,24 @@ impl Encoding {
     }
 }
 
-/// The messages that a client sends in one call.
+/// Reads the messages that a client sends in one call.
 pub struct Messages {
     body: Source,
     encoding: Encoding,
     bytes_max: usize,
-    /// Received and not yet consumed: either here, or gathered from several frames.
+    /// Received bytes that are not consumed yet. Data that spans several frames is collected in
+    /// `gathered`.
     rest: Bytes,
     gathered: BytesMut,
 }
 
 impl Messages {
-    /// Reads messages of at most `bytes_max`.
+    /// Creates a reader that rejects messages longer than `bytes_max`.
     pub fn new(body: Source, encoding: Encoding, bytes_max: usize) -> Self {
         Self { body, encoding, bytes_max, rest: Bytes::new(), gathered: BytesMut::new() }
     }
 
-    /// The next message; `None` when the client has sent its last.
+    /// Returns the next message, or `None` after the client's last message.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if !self.fill(PREFIX).await? {
             // As in grpc-go, an incomplete prefix counts as the end.
@@ -120,8 +121,8 @@ impl Messages {
         }
     }
 
-    /// The message of a unary call. As in grpc-go, anything after it is ignored, and a body that
-    /// ends too early has the code `Unknown`.
+    /// Reads the request of a unary call. As in grpc-go, anything after the message is ignored, and
+    /// a truncated body fails with the code `Unknown`.
     pub async fn only(&mut self) -> Result<Bytes, Status> {
         match self.next().await {
             Ok(Some(message)) => Ok(message),
@@ -133,15 +134,15 @@ impl Messages {
         }
     }
 
-    /// The message of a call in which only the server streams.
+    /// Reads the single request of a server-streaming call.
     pub async fn only_of_stream(&mut self) -> Result<Bytes, Status> {
         let text =
             "cardinality violation: received no request message from non-client-streaming RPC";
         self.next().await?.ok_or_else(|| Status::new(Code::Internal, text))
     }
 
-    /// Receives until `rest` has at least `wanted` bytes. False when the client ended before.
-    /// May be dropped while it waits: nothing that was received is lost.
+    /// Receives data until `rest` has at least `wanted` bytes. Returns false if the body ends
+    /// first. This method is cancel safe.
     async fn fill(&mut self, wanted: usize) -> Result<bool, Status> {
         loop {
             if self.rest.len() >= wanted {
@@ -156,13 +157,14 @@ impl Messages {
                 return Ok(false);
             };
             if self.rest.is_empty() && self.gathered.is_empty() {
-                // Most messages come in one frame: then nothing is copied.
+                // Most messages arrive in one frame, and then nothing is copied.
                 self.rest = data;
                 continue;
             }
             let held = self.gathered.len() + self.rest.len() + data.len();
             if held > self.gathered.capacity() {
-                // The client has only claimed the length, so the buffer grows with what arrives.
+                // The announced length is untrusted, so the buffer grows only with the data that
+                // arrives.
                 let capacity = wanted.min(held.saturating_mul(GROWTH_FACTOR)).max(held);
                 self.gathered.reserve(capacity - self.gathered.len());
             }
@@ -172,7 +174,7 @@ impl Messages {
     }
 }
 
-/// The message that `compressed` stands for, if it has at most `bytes_max`. As in Go, several gzip
+/// Decompresses a message, and fails if the result exceeds `bytes_max`. As in Go, several gzip
 /// members are concatenated.
 pub fn decompress(compressed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
     let mut decoder = MultiGzDecoder::new(compressed);
@@ -223,7 +225,7 @@ pub fn decode_streamed<M: Shaped>(bytes: &Bytes) -> Result<M, Status> {
     read(bytes).ok_or_else(|| Status::new(Code::Internal, text))
 }
 
-/// The status of a unary request that is no message, with the reason that Go gives.
+/// The status for a unary request that cannot be decoded. `reason` is the text of Go's decoder.
 pub fn unparseable(reason: &str) -> Status {
     Status::new(Code::Internal, format!("grpc: error unmarshalling request: {reason}"))
 }
@@ -238,12 +240,12 @@ fn read<M: Shaped>(bytes: &Bytes) -> Option<M> {
     })
 }
 
-/// Go's decoder takes a field whose wire type is wrong for an unknown one; prost refuses the
-/// message. So a refused message is read again, field by field, without those, unless there are
-/// more than [`WRONG_FIELDS_MAX`].
+/// Go's decoder treats a field with the wrong wire type as unknown, whereas prost rejects the whole
+/// message. So a rejected message is decoded again field by field, and up to [`WRONG_FIELDS_MAX`]
+/// such fields are skipped.
 ///
-/// `merge` reads a field into the message, and `merge_alone` into an empty one; both tell whether
-/// that went well. This is compiled once, not for each message.
+/// `merge` decodes a field into the result, and `merge_alone` decodes it into an empty message.
+/// Both return whether they succeeded. This function is not generic, so it is compiled only once.
 fn read_by_field(
     bytes: &Bytes,
     merge: &mut dyn FnMut(Bytes) -> bool,
@@ -265,8 +267,8 @@ fn read_by_field(
     Some(())
 }
 
-/// A field with the shortest value that its wire type has: a message whose field has another type
-/// does not take it.
+/// Encodes the shortest valid field of this wire type. Decoding it fails only if the message
+/// declares a different type for that field number.
 fn shortest_field(number: u32, wire_type: WireType) -> Bytes {
     let mut field = Vec::new();
     encode_key(number, wire_type, &mut field);
@@ -280,13 +282,13 @@ fn shortest_field(number: u32, wire_type: WireType) -> Bytes {
     field.into()
 }
 
-/// The refusal of a response that is longer than [`SENT_BYTES_MAX`].
+/// The error for a response that is longer than [`SENT_BYTES_MAX`].
 pub fn too_long(bytes: usize) -> Status {
     let text = format!("trying to send message larger than max ({bytes} vs. {SENT_BYTES_MAX})");
     Status::new(Code::ResourceExhausted, text)
 }
 
-/// A message with its prefix, in one allocation.
+/// Encodes a message with its prefix, in one allocation.
 pub fn frame(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut bytes = BytesMut::with_capacity(PREFIX + length);
@@ -298,11 +300,11 @@ pub fn frame(message: &impl Message) -> Bytes {
 /// Writes the prefix of a message.
 pub fn put_prefix(buffer: &mut impl BufMut, flag: u8, length: usize) {
     buffer.put_u8(flag);
-    // Responses end at `SENT_BYTES_MAX`; what grows when it is compressed does so by little.
+    // Responses are limited to `SENT_BYTES_MAX`, and compression adds little, so the length fits.
     buffer.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
 }
 
-/// A framed message, compressed: `pieces` begin with the prefix.
+/// Compresses a framed message. `pieces` must begin with the prefix, and so does the result.
 pub fn compress(pieces: impl Iterator<Item = impl AsRef<[u8]>>) -> VecDeque<Bytes> {
     let mut encoder = GzEncoder::new(vec![0; PREFIX], Compression::fast());
     let (mut skip, mut compressed) = (PREFIX, VecDeque::new());
@@ -332,11 +334,12 @@ pub fn compress(pieces: impl Iterator<Item = impl AsRef<[u8]>>) -> VecDeque<Byte
     compressed
 }
 
-/// Transactions inside each other from which on Go's decoder gives up: it takes 10,000 levels of
-/// messages, and a nested transaction is two.
+/// The transaction nesting depth above which Go's decoder fails. It allows 10,000 levels of
+/// messages, and each nested transaction takes two levels.
 const GO_DEPTH_MAX: usize = 4_999;
 
-/// Refuses what nests so deep that it could not be decoded; it has too many operations, too.
+/// Rejects a transaction that is nested too deeply to decode. Such a transaction also has too many
+/// operations, which is the error that etcd reports.
 pub fn check_depth(encoded: &[u8]) -> Result<(), Status> {
     if proto::check_nesting(encoded, TXN_DEPTH_MAX).is_ok() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! A client as tests want it: it writes requests in any way that the protocol allows, and reads
-//! what it gets.
+//! An HTTP/2 client for tests. It encodes requests in any way that the protocol allows, and
+//! describes the frames that it receives.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -11,7 +11,7 @@ use crate::frame::{HEAD_BYTES, Head, Kind, PREFACE, flag};
 use crate::hpack::{Decoder, ENTRY_BYTES, Field, TABLE_BYTES, huffman, put_number};
 use crate::{Connection, Output};
 
-/// Names of the static table, and fields that are in it with their value.
+/// Some names in the static table, and some fields that the table holds with their value.
 const STATIC_NAMES: [(&str, usize); 6] = [
     (":authority", 1),
     (":method", 2),
@@ -23,10 +23,10 @@ const STATIC_NAMES: [(&str, usize); 6] = [
 const STATIC_FIELDS: [(&str, &str, usize); 4] =
     [(":authority", "", 1), (":method", "POST", 3), (":path", "/", 4), (":scheme", "http", 6)];
 
-/// A name and a value.
+/// The name and the value of a header field.
 pub(crate) type Pair = (&'static str, String);
 
-/// One end of a connection.
+/// The client's side of a test connection.
 #[derive(Default)]
 pub(crate) struct Client {
     table: VecDeque<Pair>,
@@ -46,7 +46,7 @@ fn text(u: &mut Unstructured<'_>, out: &mut Vec<u8>, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// A frame.
+/// Encodes a frame.
 pub(crate) fn frame(kind: Kind, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     Head { length: payload.len(), kind, flags, stream }.write(&mut out);
@@ -54,7 +54,7 @@ pub(crate) fn frame(kind: Kind, flags: u8, stream: u32, payload: &[u8]) -> Vec<u
     out
 }
 
-/// What comes before the first request: the preface, and empty settings.
+/// The bytes that precede the first request: the preface and an empty SETTINGS frame.
 pub(crate) fn opening() -> Vec<u8> {
     [&PREFACE[..], &frame(Kind::Settings, 0, 0, &[])].concat()
 }
@@ -90,7 +90,7 @@ impl Client {
         Ok(())
     }
 
-    /// The beginning of a request; `is_last` when it has no body.
+    /// Encodes the headers of a new request. `is_last` means that the request has no body.
     pub(crate) fn request(
         &mut self,
         u: &mut Unstructured<'_>,
@@ -126,7 +126,7 @@ impl Client {
         Ok(out)
     }
 
-    /// The end of the body of the newest request.
+    /// Encodes the body of the latest request, and ends the stream.
     pub(crate) fn body(&mut self, u: &mut Unstructured<'_>, body: &[u8]) -> Result<Vec<u8>> {
         let cut = u.int_in_range(0..=body.len())?;
         let mut out = frame(Kind::Data, 0, self.stream, &body[..cut]);
@@ -139,7 +139,7 @@ impl Client {
         Ok(out)
     }
 
-    /// What a connection has to send, a line a frame.
+    /// Takes the connection's output, and describes each frame in one line.
     pub(crate) fn read(&mut self, connection: &mut Connection) -> Vec<String> {
         let bytes = drain(connection);
         let (mut rest, mut lines) = (&bytes[..], Vec::new());
@@ -189,7 +189,7 @@ fn pad(u: &mut Unstructured<'_>, payload: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// Takes all output.
+/// Takes all bytes that the connection has to send.
 pub(crate) fn drain(connection: &mut Connection) -> Vec<u8> {
     let mut bytes = Vec::new();
     while !connection.output().is_empty() {

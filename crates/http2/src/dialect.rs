@@ -10,10 +10,11 @@ use crate::frame::PAYLOAD_BYTES;
 /// The server whose behaviour a connection reproduces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
-    /// grpc-go's own server, which etcd uses without TLS and on a port for gRPC alone. It ignores
-    /// many frames that RFC 9113 calls errors, and it limits the rate of pings.
+    /// grpc-go's own server, which etcd uses without TLS and on gRPC-only ports. It ignores many
+    /// frames that RFC 9113 calls errors, and it limits the rate of pings.
     GrpcGo {
-        /// How often a client may ping while it has a stream open; zero means five minutes.
+        /// The minimum interval between a client's pings while a stream is open. Zero means five
+        /// minutes.
         ping_interval_min: Duration,
     },
     /// The server of `net/http`, which etcd uses on a TLS port that also serves plain HTTP. It

@@ -9,11 +9,11 @@
 
 use std::time::{Duration, Instant};
 
-/// The cost that a client's frames may have in one [`PERIOD`]. Beyond it, the connection is not
-/// read for the rest of the period.
+/// The total cost of frames that a client may send in one [`PERIOD`]. Beyond that cost, the
+/// connection is not read for the rest of the period.
 pub(crate) const BUDGET: u32 = 10_000;
 
-/// The period of the budget, and so the longest pause.
+/// The length of a budget period, which is also the longest pause in reading.
 pub(crate) const PERIOD: Duration = Duration::from_millis(100);
 
 /// The cost of a frame that carries no part of a request.
@@ -22,16 +22,16 @@ pub(crate) const FRAME_COST: u32 = 1;
 /// Visiting this many streams after a change of settings costs as much as one frame.
 pub(crate) const STREAMS_PER_COST: usize = 16;
 
-/// Strikes that a client may have.
+/// The number of too-early pings that are tolerated before the connection is closed.
 const STRIKES_MAX: u8 = 2;
 
-/// The interval of pings while no stream is open.
+/// The minimum interval between pings while no stream is open.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 
-/// The interval when none is given: grpc-go's.
+/// grpc-go's default for the minimum interval between pings.
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(5 * 60);
 
-/// The cost of the frames in the current period.
+/// Tracks the cost of a client's frames in the current period.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     spent: u32,
@@ -47,31 +47,31 @@ impl Budget {
         self.spent = self.spent.saturating_add(cost);
     }
 
-    /// The end of the period, if its budget is exceeded and it has not ended yet.
+    /// Returns the end of the current period if the period's budget is exceeded.
     pub(crate) fn exceeded_until(&self, now: Instant) -> Option<Instant> {
         let since = self.since.filter(|_| self.spent > BUDGET)?;
         Some(since + PERIOD).filter(|end| *end > now)
     }
 }
 
-/// The pings of a client.
+/// Enforces grpc-go's limit on the rate of a client's pings.
 #[derive(Debug)]
 pub(crate) struct Pings {
     interval: Duration,
     strikes: u8,
-    /// Something was sent since the last ping.
+    /// Whether the server has sent headers or data since the last ping, which resets the strikes.
     are_forgiven: bool,
     last: Option<Instant>,
 }
 
 impl Pings {
-    /// A client that may ping once in `interval`; zero is grpc-go's default, as in etcd.
+    /// Allows one ping per `interval`. As in etcd, zero selects grpc-go's default.
     pub(crate) fn new(interval: Duration) -> Self {
         let interval = if interval.is_zero() { INTERVAL_DEFAULT } else { interval };
         Self { interval, strikes: 0, are_forgiven: false, last: None }
     }
 
-    /// Counts a ping; false when it is one too many.
+    /// Counts a ping. Returns false if the client has pinged too often.
     pub(crate) fn ping(&mut self, is_idle: bool, now: Instant) -> bool {
         let interval = if is_idle { IDLE_INTERVAL } else { self.interval };
         let last = self.last.replace(now);
@@ -83,8 +83,8 @@ impl Pings {
         self.strikes <= STRIKES_MAX
     }
 
-    /// Notes that HEADERS or DATA were sent. Clients answer both with a ping to measure the round
-    /// trip time.
+    /// Records that HEADERS or DATA were sent. Clients answer both with a ping to measure the
+    /// round-trip time.
     pub(crate) fn forgive(&mut self) {
         self.are_forgiven = true;
     }

@@ -1,4 +1,4 @@
-//! The heads of frames, and the numbers of the protocol.
+//! Frame heads and the constants of the HTTP/2 protocol.
 //!
 //! ```text
 //!  length, 3 bytes | type | flags | stream, 4 bytes | payload
@@ -8,59 +8,59 @@
 
 use bytes::BufMut;
 
-/// What a client sends first.
+/// The connection preface, which a client sends before any frame.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Bytes of a frame's head.
+/// The length of a frame head.
 pub const HEAD_BYTES: usize = 9;
 
-/// Bytes of a payload that everybody accepts.
+/// The maximum payload size that every HTTP/2 endpoint must accept.
 pub const PAYLOAD_BYTES: usize = 16_384;
 
-/// The largest window, and the largest number of a stream.
+/// The largest flow-control window and the largest stream ID.
 pub const MAX_31: u32 = u32::MAX >> 1;
 
-/// Bytes that may be sent before a window is enlarged.
+/// The initial flow-control window that the protocol specifies.
 pub const WINDOW_DEFAULT: u32 = 65_535;
 
-/// Flags. Some bits have several meanings.
+/// Frame flags. The meaning of a bit depends on the frame type.
 pub mod flag {
-    /// Of DATA and HEADERS: the sender's last frame of the stream.
+    /// On DATA and HEADERS: this is the sender's last frame on the stream.
     pub const END_STREAM: u8 = 0x1;
-    /// Of SETTINGS and PING.
+    /// On SETTINGS and PING: this frame is an acknowledgement.
     pub const ACK: u8 = 0x1;
-    /// Of HEADERS and CONTINUATION: no CONTINUATION follows.
+    /// On HEADERS and CONTINUATION: no CONTINUATION frame follows.
     pub const END_HEADERS: u8 = 0x4;
-    /// Of DATA and HEADERS: a byte with the length of the padding comes first.
+    /// On DATA and HEADERS: the payload starts with a byte that gives the length of the padding.
     pub const PADDED: u8 = 0x8;
-    /// Of HEADERS: five bytes about the stream's priority come before the fields.
+    /// On HEADERS: five bytes of stream priority precede the header fields.
     pub const PRIORITY: u8 = 0x20;
 }
 
-/// The types of frames.
+/// The frame types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A part of a body.
+    /// Carries part of a request or response body.
     Data,
     /// Begins a request or a response, or ends it with trailers.
     Headers,
-    /// Advice that nobody follows any more.
+    /// Gives a stream's priority. RFC 9113 deprecates priorities, and they are ignored.
     Priority,
-    /// Ends a stream at once.
+    /// Terminates a stream immediately.
     ResetStream,
-    /// Changes what the other end may send.
+    /// Announces the sender's limits for the connection.
     Settings,
-    /// Announces a response without a request.
+    /// Announces a server push, which is a response without a request.
     PushPromise,
-    /// Is returned as it came.
+    /// Asks the other end to echo the payload.
     Ping,
-    /// Ends the connection after the streams that are named.
+    /// Starts to close the connection, and names the last stream that is still served.
     GoAway,
-    /// Allows more bytes.
+    /// Enlarges a flow-control window.
     WindowUpdate,
-    /// More fields of the HEADERS before it.
+    /// Continues the header list of the preceding HEADERS frame.
     Continuation,
-    /// To be ignored.
+    /// A frame type that the protocol does not define, and that must be ignored.
     Unknown(u8),
 }
 
@@ -102,18 +102,18 @@ impl Kind {
 /// The head of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
-    /// Bytes of the payload.
+    /// The length of the payload.
     pub length: usize,
-    /// The type.
+    /// The frame type.
     pub kind: Kind,
-    /// What the type defines.
+    /// The flags, whose meaning depends on the frame type.
     pub flags: u8,
-    /// 0 for the connection.
+    /// The stream ID, or 0 for a frame that concerns the whole connection.
     pub stream: u32,
 }
 
 impl Head {
-    /// Reads a head.
+    /// Decodes a frame head.
     pub fn read(bytes: [u8; HEAD_BYTES]) -> Self {
         let [a, b, c, kind, flags, stream @ ..] = bytes;
         Self {
@@ -125,59 +125,59 @@ impl Head {
         }
     }
 
-    /// Writes it. The length has at most 24 bits.
+    /// Encodes the frame head. The length must fit in 24 bits.
     pub fn write(self, out: &mut impl BufMut) {
         let [.., a, b, c] = self.length.to_be_bytes();
         let [d, e, f, g] = self.stream.to_be_bytes();
         out.put_slice(&[a, b, c, self.kind.number(), self.flags, d, e, f, g]);
     }
 
-    /// Whether it has this flag.
+    /// Whether this flag is set.
     pub fn has(self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 }
 
-/// Why a stream or a connection ended.
+/// An HTTP/2 error code, which says why a stream or a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reason(pub u32);
 
 impl Reason {
-    /// Nothing is wrong.
+    /// The stream or connection ended without an error.
     pub const NO_ERROR: Self = Self(0);
-    /// The other end broke a rule that has no number of its own.
+    /// The other end violated the protocol, and no more specific code applies.
     pub const PROTOCOL_ERROR: Self = Self(1);
-    /// This end failed.
+    /// The sender of the error code had an internal failure.
     pub const INTERNAL_ERROR: Self = Self(2);
-    /// More bytes came than were allowed.
+    /// The other end exceeded a flow-control window.
     pub const FLOW_CONTROL_ERROR: Self = Self(3);
-    /// A frame for a stream that had ended.
+    /// A frame arrived for a stream that was already closed.
     pub const STREAM_CLOSED: Self = Self(5);
-    /// A frame of a wrong length.
+    /// A frame had an invalid length.
     pub const FRAME_SIZE_ERROR: Self = Self(6);
-    /// The request was not looked at.
+    /// The request was not processed, so it is safe to retry.
     pub const REFUSED_STREAM: Self = Self(7);
-    /// The response is not wanted any more.
+    /// The stream is no longer needed.
     pub const CANCEL: Self = Self(8);
-    /// The table of fields is out of step.
+    /// The HPACK tables of the two ends are out of sync.
     pub const COMPRESSION_ERROR: Self = Self(9);
-    /// The other end makes too much work.
+    /// The other end causes excessive load.
     pub const ENHANCE_YOUR_CALM: Self = Self(11);
 }
 
-/// The numbers of settings.
+/// The identifiers of the parameters in a SETTINGS frame.
 pub mod setting {
-    /// Bytes of the table for what the sender receives.
+    /// The maximum size of the HPACK table with which the sender decodes headers.
     pub const HEADER_TABLE_SIZE: u16 = 1;
-    /// Whether responses without requests are accepted.
+    /// Whether the sender accepts server push.
     pub const ENABLE_PUSH: u16 = 2;
-    /// Streams that the other end may have open.
+    /// The maximum number of streams that the other end may have open.
     pub const MAX_CONCURRENT_STREAMS: u16 = 3;
-    /// The window of a new stream.
+    /// The initial flow-control window of each stream.
     pub const INITIAL_WINDOW_SIZE: u16 = 4;
-    /// Bytes of a payload.
+    /// The largest frame payload that the sender accepts.
     pub const MAX_FRAME_SIZE: u16 = 5;
-    /// Bytes of a list of fields.
+    /// The largest header list that the sender accepts.
     pub const MAX_HEADER_LIST_SIZE: u16 = 6;
 }
 
@@ -203,7 +203,7 @@ pub fn write_reset(out: &mut impl BufMut, stream: u32, reason: Reason) {
     out.put_u32(reason.0);
 }
 
-/// Writes a GOAWAY frame; `newest` is the last stream that is served.
+/// Writes a GOAWAY frame. `newest` is the ID of the last stream that is still served.
 pub fn write_goaway(out: &mut impl BufMut, newest: u32, reason: Reason, text: &[u8]) {
     Head { length: 8 + text.len(), kind: Kind::GoAway, flags: 0, stream: 0 }.write(out);
     out.put_u32(newest);
@@ -211,7 +211,7 @@ pub fn write_goaway(out: &mut impl BufMut, newest: u32, reason: Reason, text: &[
     out.put_slice(text);
 }
 
-/// Writes a PING frame, or the acknowledgement of one.
+/// Writes a PING frame or its acknowledgement.
 pub fn write_ping(out: &mut impl BufMut, flags: u8, payload: &[u8]) {
     Head { length: payload.len(), kind: Kind::Ping, flags, stream: 0 }.write(out);
     out.put_slice(payload);

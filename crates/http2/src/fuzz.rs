@@ -1,5 +1,5 @@
-//! Bytes of a client, in any pieces. How to run these for longer, and a failure again: see the
-//! crate `fuzz`.
+//! Fuzzes a connection with client bytes that are split at arbitrary points. The `fuzz` crate
+//! explains how to run longer and how to reproduce a failure.
 
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,7 @@ const AUTHORITIES: [&str; 16] = [
     "schl\u{fc}ssel",
 ];
 
-/// A request: its fields, and its body.
+/// The header fields and the body of a request.
 type Request = (Vec<Pair>, Vec<u8>);
 
 fn requests(u: &mut Unstructured<'_>) -> Result<Vec<Request>> {
@@ -57,7 +57,7 @@ fn requests(u: &mut Unstructured<'_>) -> Result<Vec<Request>> {
         fields.swap(swapped, 3);
         for _ in 0..u.int_in_range(0..=4)? {
             let name = *u.choose(&["user-agent", "via", "x-long", "grpc-timeout"])?;
-            // Long ones push others out of the table.
+            // Long values evict other entries from the HPACK table.
             let length = *u.choose(&[0, 1, 30, 200, 900])?;
             let letter = *u.choose(&["a", "Z", "~", " x"])?;
             fields.push((name, letter.repeat(length).trim().to_owned()));
@@ -78,7 +78,7 @@ fn check(asked: &[Pair], head: &Head) {
     let mut plain: Vec<_> = plain.map(|(name, value)| (*name, value.as_bytes())).collect();
     let mut received: Vec<_> =
         head.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())).collect();
-    // The map has the order of equal names alone.
+    // A `HeaderMap` preserves order only among values with the same name.
     plain.sort_by_key(|(name, _)| *name);
     received.sort_by_key(|(name, _)| *name);
     assert_eq!(received, plain);
@@ -129,7 +129,7 @@ fn requests_arrive_as_they_were_sent() {
     });
 }
 
-/// What a connection makes of these pieces.
+/// Feeds the pieces to a new connection, and returns its events, its output and whether it ended.
 fn outcome(pieces: &[&[u8]], now: Instant) -> (Vec<String>, Vec<u8>, bool) {
     let mut connection = Connection::new(limits());
     let mut events = Vec::new();

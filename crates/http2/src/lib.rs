@@ -5,10 +5,11 @@
 //!  bytes ◄─ Connection::output ◄── respond, send, finish
 //! ```
 //!
-//! The server's side of a connection is complete; [`frame`] and [`hpack`] serve clients, too.
+//! The crate implements the whole server side of a connection. Clients can use [`frame`] and
+//! [`hpack`] too.
 //!
-//! *Invariants.* What a client may make this end remember or do is bounded: see [`Limits`] and
-//! `flood`. Input may be cut anywhere.
+//! *Invariants.* The memory and the work that a client can cause are bounded: see [`Limits`] and
+//! `flood`. Input may be split at any point.
 //!
 //! *Absent.* Sockets and timers; priorities; pushed responses; upgrades from HTTP/1.
 //!

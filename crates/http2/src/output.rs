@@ -1,10 +1,10 @@
-//! Bytes that wait for the socket.
+//! Buffers the bytes that wait to be written to the socket.
 //!
 //! ```text
 //!  queue: [small frames … head][value][head][value] · tail: [small frames …]
 //! ```
 //!
-//! *Invariants.* A long piece of data is never copied; short ones are put together, so that many
+//! *Invariants.* Long data is never copied. Short data is copied into one buffer, so that many
 //! responses are written with one system call.
 
 use std::collections::VecDeque;
@@ -12,13 +12,13 @@ use std::io::IoSlice;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Data of at least this many bytes is sent from where it is.
+/// Data of at least this size is queued without being copied.
 const SHARED_BYTES: usize = 4_096;
 
-/// What an empty buffer may occupy.
+/// The largest capacity that an empty buffer keeps.
 const IDLE_BYTES: usize = 16 * 1_024;
 
-/// Bytes in the order in which they are sent.
+/// The unsent bytes of a connection, in sending order.
 #[derive(Debug, Default)]
 pub struct Output {
     queue: VecDeque<Bytes>,
@@ -27,22 +27,22 @@ pub struct Output {
 }
 
 impl Output {
-    /// How many bytes wait.
+    /// The number of unsent bytes.
     pub fn len(&self) -> usize {
         self.queued + self.tail.len()
     }
 
-    /// Whether all is written.
+    /// Whether all bytes have been written.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Where small frames are written.
+    /// The buffer to which frame heads and small frames are appended.
     pub(crate) fn buffer(&mut self) -> &mut BytesMut {
         &mut self.tail
     }
 
-    /// Adds data behind the head that was written.
+    /// Appends the payload of a DATA frame whose head has just been written.
     pub(crate) fn put(&mut self, data: Bytes) {
         if data.len() < SHARED_BYTES {
             self.tail.extend_from_slice(&data);
@@ -53,7 +53,8 @@ impl Output {
         self.queue.extend([before, data]);
     }
 
-    /// The first of the bytes that wait, for a vectored write: returns how many slices are set.
+    /// Fills `slices` with the first unsent bytes for a vectored write. Returns the number of
+    /// slices filled.
     pub fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let tail = Some(&self.tail[..]).filter(|tail| !tail.is_empty());
         let waiting = self.queue.iter().map(|bytes| &bytes[..]).chain(tail);
@@ -65,7 +66,7 @@ impl Output {
         count
     }
 
-    /// Notes that so many bytes were written.
+    /// Removes the bytes that have been written to the socket.
     pub fn advance(&mut self, mut written: usize) {
         while let Some(first) = self.queue.front_mut() {
             let taken = written.min(first.len());
@@ -79,7 +80,7 @@ impl Output {
         }
         self.tail.advance(written.min(self.tail.len()));
         if self.tail.is_empty() {
-            // The next frames begin in front again, if they are few.
+            // Keep a small buffer for the next frames, but free a large buffer.
             match self.tail.capacity() {
                 0..=IDLE_BYTES => self.tail.clear(),
                 _ => self.tail = BytesMut::new(),

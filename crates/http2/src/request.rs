@@ -1,7 +1,8 @@
-//! The head of a request, made of its fields.
+//! Builds and validates the head of a request from its header fields.
 //!
 //! *Invariants.* A head has at most [`FIELDS_MAX`] headers, plus one value for each name that
-//! [`is_interpreted`]. Its authority and its scheme may be any text: grpc-go looks at neither.
+//! [`is_interpreted`]. The authority and the scheme may be any text, because grpc-go checks
+//! neither.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method, header};
@@ -9,27 +10,27 @@ use http::{HeaderMap, HeaderName, Method, header};
 use crate::Dialect;
 use crate::hpack::Field;
 
-/// Headers of a request that are stored regardless of their name. Go's servers accept any number,
-/// but a `HeaderMap` can panic on insertion once it has about 6,500 names. This bound leaves room
-/// for the headers that the gateway and the proxies add to their copies.
+/// The number of request headers that are stored regardless of their name. Go's servers accept any
+/// number, but a `HeaderMap` can panic on insertion once it has about 6,500 names. This bound
+/// leaves room for the headers that the gateway and the proxies add to their copies.
 pub const FIELDS_MAX: usize = 1_024;
 
-/// Stands for a `:method` that is missing or is not a token. Handlers reject it like any other
-/// method that they do not serve.
+/// Replaces a `:method` that is missing or is not a valid token. Handlers reject it like any other
+/// unsupported method.
 const INVALID_METHOD: &[u8] = b"INVALID";
 
-/// What comes before the body of a request.
+/// The pseudo-headers and the headers of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
-    /// `:method`.
+    /// The value of `:method`.
     pub method: Method,
-    /// `:scheme`, which may be none; empty for CONNECT.
+    /// The value of `:scheme`, which is not validated. Empty for CONNECT.
     pub scheme: String,
-    /// `:authority`, which may be no host.
+    /// The value of `:authority`, which need not be a valid host.
     pub authority: String,
-    /// `:path`, with the query; empty for CONNECT.
+    /// The value of `:path`, including the query. Empty for CONNECT.
     pub path: String,
-    /// The other fields.
+    /// The regular headers.
     pub headers: HeaderMap,
 }
 
@@ -42,7 +43,7 @@ const CONNECTION_HEADERS: [HeaderName; 5] = [
     header::UPGRADE,
 ];
 
-/// Why a header list does not start a request.
+/// The reason why a header list is not a valid request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// A field is invalid, or a pseudo-header is repeated or misplaced. Go rejects such a list
@@ -75,7 +76,8 @@ impl Fields {
         Self { headers: HeaderMap::with_capacity(8), ..Self::default() }
     }
 
-    /// Adds a field that counts `size`; beyond `size_max` none is stored.
+    /// Adds a field whose HPACK size is `size`. Once the list exceeds `size_max`, fields are no
+    /// longer stored.
     pub(crate) fn add(&mut self, field: &Field, size: usize, size_max: usize) {
         self.size = self.size.saturating_add(size);
         if self.size > size_max {
@@ -149,7 +151,7 @@ impl Fields {
         Ok(())
     }
 
-    /// Whether these fields may follow a body.
+    /// Whether these fields are valid trailers.
     pub(crate) fn are_trailers(&self) -> bool {
         let pseudo = [&self.method, &self.scheme, &self.authority, &self.path, &self.protocol];
         !self.has_invalid_field && pseudo.iter().all(|value| value.is_none())

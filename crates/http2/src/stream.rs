@@ -1,29 +1,29 @@
-//! One request and its response, as far as the protocol knows them.
+//! The protocol state of one HTTP/2 stream.
 
 use bytes::BytesMut;
 
 use crate::frame::MAX_31;
 
-/// A stream that is open.
+/// The state of an open stream.
 #[derive(Debug)]
 pub(crate) struct Stream {
-    /// What the caller knows it by; set when the request is taken.
+    /// The caller's token for this stream, which is set when the request is accepted.
     pub(crate) token: Option<usize>,
-    /// Data that came and was not yet taken.
+    /// Received body data that the caller has not taken yet.
     pub(crate) data: BytesMut,
-    /// The client has sent its last frame.
+    /// Whether the client has sent its last frame.
     pub(crate) is_received: bool,
-    /// The caller will look for more without being asked.
+    /// Whether an `Event::Received` for this stream is pending, so that no second event is needed.
     pub(crate) is_reported: bool,
-    /// Bytes that are still to come by `content-length`.
+    /// The number of body bytes that are still expected according to `content-length`.
     pub(crate) expected: Option<u64>,
-    /// Bytes that the client may send.
+    /// The receive window: the number of bytes that the client may still send.
     window: i64,
-    /// Bytes that were consumed since the window was last enlarged.
+    /// The number of bytes consumed since the last window update.
     consumed: u32,
-    /// Bytes that may be sent, beside the initial window of the client's settings.
+    /// The send window, as an offset from the initial window in the client's settings.
     credit: i64,
-    /// Data waits for the client to allow more.
+    /// Whether response data is waiting for the client to enlarge the send window.
     pub(crate) is_blocked: bool,
 }
 
@@ -42,16 +42,16 @@ impl Stream {
         }
     }
 
-    /// Counts a frame of the client; false when it is longer than allowed.
+    /// Charges a received frame to the window. Returns false if the frame exceeds the window.
     pub(crate) fn receive(&mut self, bytes: usize) -> bool {
         self.window -= bytes as i64;
         self.window >= 0
     }
 
-    /// Counts what was consumed, and returns by how much the window is to be enlarged. That is
-    /// done in large steps.
+    /// Counts consumed bytes, and returns the size of the window update to send, if any. Updates
+    /// are batched until half of the window is consumed.
     pub(crate) fn consume(&mut self, bytes: usize, window: u32) -> Option<u32> {
-        // Not more than came, which had room in a window.
+        // The cast cannot overflow, because the consumed bytes all fit in the window.
         self.consumed += bytes as u32;
         if self.is_received || self.consumed < window / 2 {
             return None;
@@ -60,7 +60,7 @@ impl Stream {
         Some(std::mem::take(&mut self.consumed))
     }
 
-    /// Bytes that may be sent when the client's settings give each stream `initial`.
+    /// The number of bytes that may be sent, given the `initial` window from the client's settings.
     pub(crate) fn room(&self, initial: u32) -> usize {
         usize::try_from(self.credit.saturating_add(i64::from(initial))).unwrap_or(0)
     }
@@ -69,7 +69,7 @@ impl Stream {
         self.credit -= bytes as i64;
     }
 
-    /// The client allows more; false when that is more than there can be.
+    /// Applies a WINDOW_UPDATE. Returns false if the window exceeds the protocol's maximum.
     pub(crate) fn allow(&mut self, bytes: u32, initial: u32) -> bool {
         self.credit = self.credit.saturating_add(i64::from(bytes));
         self.room(initial) <= MAX_31 as usize

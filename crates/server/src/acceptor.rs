@@ -1,4 +1,4 @@
-//! Accepts the connections of clients, and hands each to an executor.
+//! Accepts client connections and hands each connection to an executor.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use crate::connection::Service;
 use crate::core::Phase;
 
-/// Accepts connections of clients.
+/// The state that the accept loops of all client ports share.
 pub(crate) struct Acceptor {
     pub(crate) service: Arc<Service>,
     pub(crate) executors: Arc<Executors>,
@@ -20,7 +20,7 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Accepts on this port until the member stops.
+    /// Accepts connections on this port until the member stops.
     pub(crate) fn accept(&self, listener: Listener, port: Port) {
         let (service, executors) = (Arc::clone(&self.service), Arc::clone(&self.executors));
         let (gate, open, failed) = (self.gate.clone(), self.open.clone(), self.failed.clone());
@@ -36,7 +36,7 @@ impl Acceptor {
                     Ok(accepted) => accepted,
                     Err(error) => {
                         let address = listener.address();
-                        // The first failure stops the member; later ones add nothing.
+                        // The first failure stops the member, so later failures can be dropped.
                         drop(failed.try_send(format!("accept on {address}: {error}")));
                         return;
                     }

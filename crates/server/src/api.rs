@@ -1,5 +1,5 @@
-//! The state that handlers of clients share: the core, with authentication, the audit log and
-//! limits. Entry points reach it only through `pipeline`.
+//! The state that request handlers share: the core, authentication, the audit log and the limits.
+//! Entry points reach this state only through `pipeline`.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use crate::limits::Limits;
 use crate::memory::Memory;
 use crate::native::Native;
 
-/// Calls that may wait at once for a lock or to be elected; a waiter has its call, a key and a
-/// lease.
+/// The maximum number of calls that wait for a lock or an election. Each waiter holds a call, a key
+/// and a lease.
 const LOCK_WAITERS_MAX: usize = 65_536;
 
-/// The checks in front of the core.
+/// The checks that a request passes before it reaches the core: authentication, audit log, limits.
 pub(crate) struct Guards {
     pub(crate) auth: Authenticator,
     pub(crate) auditor: Option<Arc<Auditor>>,
@@ -29,7 +29,7 @@ pub(crate) struct Guards {
 }
 
 impl Guards {
-    /// By the flags. Reads the files that they name.
+    /// Builds the guards from the flags, and reads the files that the flags name.
     pub(crate) fn new(config: &Config) -> Result<Self, String> {
         let auth = Authenticator::new(config)?;
         Ok(Self {
@@ -40,24 +40,24 @@ impl Guards {
     }
 }
 
-/// What handlers of clients share.
+/// The state that all request handlers share.
 pub(crate) struct Api {
     pub(crate) core: Arc<Core>,
-    /// The sources of `/metrics`.
+    /// The data sources of `/metrics`.
     pub(crate) scraped: Arc<Scraped>,
     pub(crate) auth: Authenticator,
     /// The audit log, if it is enabled.
     pub(crate) auditor: Option<Arc<Auditor>>,
-    /// Limits of users and prefixes, if there are any.
+    /// The limits on users and prefixes, if `--limits` is set.
     pub(crate) limits: Option<Arc<Limits>>,
     pub(crate) memory: Arc<Memory>,
-    /// Permits of calls that wait for a lock or to be elected.
+    /// Limits the number of calls that wait for a lock or an election.
     pub(crate) lock_waiters: Semaphore,
-    /// Permits of snapshots that are being sent to clients.
+    /// Limits the number of snapshots that are sent to clients at the same time.
     pub(crate) snapshots: Semaphore,
-    /// Snapshots that wait for a permit or for memory.
+    /// The number of snapshot requests that wait for a permit or for memory.
     pub(crate) waiting_snapshots: Gauge,
-    /// Whether requests that etcd does not know are accepted.
+    /// Tracks whether the cluster accepts requests that etcd does not support (the v2 API).
     pub(crate) native: Arc<Native>,
     /// The executors of client connections, for the liveness check.
     pub(crate) executors: Vec<Executor>,
@@ -106,7 +106,7 @@ impl Api {
     }
 }
 
-/// Adds to `/metrics` what the audit log, the limits and the budget of memory count.
+/// Adds the metrics of the audit log, the limits and the memory budget to `/metrics`.
 fn show_guards(
     auditor: Option<Arc<Auditor>>,
     limits: Option<Arc<Limits>>,

@@ -1,7 +1,7 @@
-//! Background tasks of a member that need responses of other members.
+//! Background tasks that depend on responses from other members.
 //!
-//! *Invariants.* Nothing here decides: responses are passed to the node, and lines are logged. Each
-//! task has one request in flight at most.
+//! *Invariants.* These tasks make no cluster decisions: they pass responses to the node, or report
+//! what they find. Each task has at most one round of requests in flight.
 //!
 //! *Absent.* Comparing hashes (`corruption`).
 //!
@@ -19,24 +19,24 @@ use peer::client::Cluster;
 use telemetry::log;
 use tokio::sync::mpsc;
 
-/// How often, and how long, to check whether others are connected.
+/// How often, and for how long, a starting member checks whether its peers are connected.
 const CONNECTED_POLL: Duration = Duration::from_millis(50);
 const CONNECTED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How often to check whether this member has become the leader.
 const LEADING_POLL: Duration = Duration::from_millis(100);
 
-/// How long others may take to send their cluster's members.
+/// The timeout for another member to send its member list.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// All members but this one, with their addresses.
+/// The IDs and peer URLs of all other members.
 pub(crate) fn others(member: &Member) -> Vec<Address> {
     let others = member.store().members().into_iter().filter(|other| other.id != member.id());
     others.map(|other| (other.id, other.peer_urls)).collect()
 }
 
-/// A member that has just started, and is connected, does not wait a full election timeout: were
-/// there a leader, its heartbeat would have come by now.
+/// Shortens the first election timeout of a member that has just started and is connected to its
+/// peers. If there were a leader, its heartbeat would have arrived by then.
 pub(crate) async fn hasten_election(member: Member, config: Config) {
     let (Some(transport), false) = (member.transport().cloned(), others(&member).is_empty()) else {
         return;
@@ -64,8 +64,9 @@ pub(crate) async fn hasten_election(member: Member, config: Config) {
     }
 }
 
-/// While this member leads: requests the versions of the others, by which the node decides the
-/// cluster's, and with them their round trips, by which it judges who is placed best.
+/// While this member leads, asks the other members for their versions and round-trip times. The
+/// node derives the cluster version from the versions, and the best leader from the round-trip
+/// times.
 pub(crate) async fn ask_versions(member: Member) {
     let Some(client) = member.peers() else { return };
     let mut asked: Option<Instant> = None;
@@ -90,10 +91,10 @@ pub(crate) async fn ask_versions(member: Member) {
     }
 }
 
-/// Ends a process whose directory is of another cluster than the one that has its address: the
-/// members of the two would refuse each other for ever.
+/// Stops the process if its data directory belongs to one cluster while a different cluster lists
+/// its peer address. The members of the two clusters would reject each other forever.
 ///
-/// Only a quorum of the other cluster counts, and only while no member of the own cluster responds.
+/// The check requires a quorum of the other cluster to respond, and no member of this cluster.
 pub(crate) async fn detect_foreign_cluster(
     member: Member,
     config: Config,
@@ -126,7 +127,7 @@ pub(crate) async fn detect_foreign_cluster(
     }
 }
 
-/// The other cluster that has this member's address, and the member that it expects there.
+/// Returns the other cluster that lists this member's address, and the member ID it expects there.
 fn foreign_cluster(
     own: ClusterId,
     urls: &[String],

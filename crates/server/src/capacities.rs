@@ -2,38 +2,39 @@
 
 use std::time::Duration;
 
-/// Each scan may take a few megabytes that no budget counts.
+/// Caps the scan threads, because each scan may use a few megabytes outside the memory budget.
 const SCAN_THREADS_MAX: usize = 32;
 
-/// Sizes and time limits of one server. Tests make them tiny, to reach every limit quickly.
+/// The sizes and timeouts of one server. Tests make them tiny to reach every limit quickly.
 #[derive(Debug, Clone)]
 pub struct Capacities {
-    /// Threads that serve client connections.
+    /// The number of threads that serve client connections.
     pub executors: usize,
-    /// Threads for short jobs: a piece of a response, a slice of a watcher's history.
+    /// The number of threads for short jobs, such as reading part of a response or of a watcher's
+    /// history.
     pub read_threads: usize,
-    /// Threads for sorts and for walks over many keys.
+    /// The number of threads for sorts and for scans over many keys.
     pub scan_threads: usize,
     /// `/livez` fails when queued jobs have made no progress for this long.
     pub stall_max: Duration,
-    /// Memory for rows that were read and wait for their clients. A memory limit may lower it.
+    /// The memory for rows that were read but not yet sent. A memory limit may lower this amount.
     pub buffer_bytes: usize,
-    /// Caps the budget that a memory limit leaves for clients.
+    /// The upper bound of the memory budget for client requests when a memory limit is set.
     pub budget_bytes_max: usize,
-    /// A selection of up to this size, which is some thousand rows, needs no reservation. So
-    /// ordinary lists never wait for slow readers of huge ones.
+    /// A selection up to this size (a few thousand rows) needs no memory reservation. So ordinary
+    /// list requests never wait for slow readers of huge responses.
     pub free_selection_bytes: usize,
-    /// How long a client may take for one piece of a response while others wait for a buffer. The
-    /// rest of the piece is then dropped, and read again later.
+    /// How long a client may take to read one piece of a response while other requests wait for a
+    /// buffer. After that, the unsent part is dropped and later read from the store again.
     pub buffer_hold: Duration,
-    /// A response or a snapshot is aborted if its client reads nothing for this long while others
-    /// wait for what it holds.
+    /// A response or a snapshot is aborted if its client reads nothing for this long while other
+    /// requests wait for the resources that it holds.
     pub contended_stall_max: Duration,
     /// A response whose revision was compacted is aborted if its client reads nothing for this
     /// long.
     pub compacted_stall_max: Duration,
-    /// It is also aborted when the database file has grown by this much since the compaction,
-    /// because the pages that it pins cannot be reused.
+    /// A response whose revision was compacted is also aborted once the database file has grown by
+    /// this much, because the pages that the response pins cannot be reused.
     pub compacted_growth_bytes_max: u64,
 }
 
@@ -43,7 +44,7 @@ impl Default for Capacities {
         Self {
             executors: net::descriptors::executors(),
             read_threads: cores,
-            // More than one for each core, so that a medium sort seldom waits for huge ones.
+            // Several threads per core, so that a medium sort rarely waits behind huge sorts.
             scan_threads: (4 * cores).min(SCAN_THREADS_MAX),
             stall_max: Duration::from_secs(60),
             buffer_bytes: 32 << 20,

@@ -1,6 +1,6 @@
 //! Automatic compaction (`--auto-compaction-retention`).
 //!
-//! *Absent.* The choice of the revision, which [`Compactor`] makes.
+//! *Absent.* [`Compactor`] chooses the revision to compact.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::api::Api;
 use crate::ticker::Ticker;
 
-/// Compacts the history by the configuration, and follows its changes.
+/// Runs automatic compaction, and restarts it whenever the retention setting changes.
 pub(crate) async fn run(api: Arc<Api>, mut retention: watch::Receiver<Option<Retention>>) {
     loop {
         let asked = *retention.borrow_and_update();
@@ -32,7 +32,7 @@ pub(crate) async fn run(api: Arc<Api>, mut retention: watch::Receiver<Option<Ret
     }
 }
 
-/// Compacts the history in one way, while this member leads.
+/// Compacts periodically with one retention setting. Only the leader proposes compactions.
 async fn compact_for_ever(api: &Api, mut compactor: Compactor) {
     let ticker = Ticker::every(compactor.interval());
     loop {

@@ -1,4 +1,5 @@
-//! Serves one connection: detects the protocol by its first bytes, and dispatches requests.
+//! Serves one client connection: detects its protocol from the first bytes and dispatches its
+//! requests.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::gateway::Sockets;
 use crate::http::{self as plain, Offer, Probes, Site};
 use crate::pipeline::Pipeline;
 
-/// How connections are served; the same for all.
+/// The handlers and limits that all client connections share.
 pub(crate) struct Service {
     pub(crate) pipeline: Pipeline,
     site: Arc<Site>,
@@ -32,7 +33,7 @@ impl Service {
         Self { pipeline, site, limits }
     }
 
-    /// Serves a connection to its end.
+    /// Serves a connection until it closes.
     pub(crate) async fn serve(
         &self,
         stream: Stream,
@@ -41,18 +42,19 @@ impl Service {
     ) {
         let is_tls = identity.is_some();
         let opened = match port {
-            // Without a handshake that settles on another protocol.
+            // Without TLS negotiation, these ports serve only HTTP/1.
             Port::Http | Port::Metrics if !is_tls => Ok(Opened::Http1(stream.into())),
             _ => connection::open(stream).await,
         };
         let (origin, sockets) = (Origin::new(peer, identity.as_ref()), Sockets::default());
         let mut phase = self.pipeline.phase();
         let stopping = async move {
-            // An error means that the sender is gone, which is a stop, too.
+            // An error means that the sender was dropped, which also means that the server is
+            // stopping.
             drop(phase.wait_for(|phase| *phase == Phase::Stopping).await);
         };
         match opened {
-            // The client is gone, or has sent nothing in time.
+            // The client disconnected or sent nothing before the timeout.
             Err(_) => {}
             Ok(Opened::Http1(_)) if port == Port::Grpc => {}
             Ok(Opened::Http1(stream)) => {
@@ -66,7 +68,7 @@ impl Service {
             Ok(Opened::Http2(stream, first)) => {
                 let mut limits = self.limits.clone();
                 if port == Port::Grpc || port == Port::Client && !is_tls {
-                    // All of it is for gRPC.
+                    // Every HTTP/2 request on this connection is gRPC.
                     let service = |request| {
                         crate::services::serve(self.pipeline.clone(), origin.clone(), request)
                     };
@@ -82,7 +84,7 @@ impl Service {
         sockets.end().await;
     }
 
-    /// Responds to a request that came by HTTP/2 where browsers use it, too.
+    /// Responds to an HTTP/2 request on a port that serves both gRPC and plain HTTP.
     fn respond(
         &self,
         request: Request,
@@ -99,7 +101,7 @@ impl Service {
                     request,
                 ))
             }
-            // Boxed: the future of every request is as large as that of the largest kind.
+            // Boxed, so that this large future does not enlarge the future of every gRPC request.
             false => {
                 let request = request.into_plain();
                 let site = Arc::clone(&self.site);
@@ -116,7 +118,7 @@ impl Service {
     }
 }
 
-/// Responds to a request of plain HTTP.
+/// Responds to a plain HTTP request.
 async fn respond_plain(
     site: Arc<Site>,
     mut request: http::Request<Source>,
@@ -127,14 +129,14 @@ async fn respond_plain(
     let is_proxied = request.headers().contains_key(BY_GATEWAY);
     let origin = if is_proxied { origin.without_certificate() } else { origin };
     if let Some(identity) = identity {
-        // That it came by TLS.
+        // Handlers check for this extension to learn that the request came over TLS.
         request.extensions_mut().insert(identity);
     }
     let offer = if port == Port::Metrics { Offer::Metrics } else { Offer::Client };
     plain::serve(&site, offer, origin, request).await
 }
 
-/// What responds to a request.
+/// The future of either a gRPC handler or a plain HTTP handler.
 enum Handler<G, P> {
     Grpc(G),
     Plain(P),

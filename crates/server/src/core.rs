@@ -1,6 +1,6 @@
 //! The state that every part of the server shares: the member, its store, metrics and options.
 //!
-//! *Absent.* Authentication, the audit log and limits: `api`, which is built on this.
+//! *Absent.* Authentication, the audit log and the limits are in `api`, which wraps this state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,18 +21,19 @@ use crate::damage::DamageReporter;
 use crate::pool::Pool;
 use crate::reload::Live;
 
-/// Shorter intervals of progress notifications are raised to this one, as in etcd.
+/// The minimum interval of watch progress notifications. As in etcd, shorter settings are raised to
+/// it.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const PROGRESS_INTERVAL_DEFAULT: Duration = Duration::from_secs(600);
 
-/// The flags about requests.
+/// The settings from the flags that affect how requests are served.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
     pub(crate) receive_bytes_max: usize,
     pub(crate) request_bytes_max: usize,
     pub(crate) txn_ops_max: usize,
     pub(crate) strict_reconfig_check: bool,
-    /// What SIGHUP may change.
+    /// The settings that SIGHUP can reload.
     pub(crate) live: Arc<Live>,
     pub(crate) request_timeout: Duration,
     pub(crate) election_timeout: Duration,
@@ -40,11 +41,11 @@ pub(crate) struct Options {
     pub(crate) fast_lease_keep_alive: bool,
     pub(crate) enable_grpc_gateway: bool,
     pub(crate) enable_v2: bool,
-    /// Whether calls are measured one by one (`--metrics extensive`).
+    /// Whether the duration of each call is recorded (`--metrics extensive`).
     pub(crate) are_calls_timed: bool,
-    /// Feature gates: name, stage, whether it is open.
+    /// The feature gates, each with its name, its stage and whether it is enabled.
     pub(crate) gates: Vec<(&'static str, &'static str, bool)>,
-    /// Whether profiles are offered.
+    /// Whether the profiling endpoints are served.
     pub(crate) profiles: bool,
     pub(crate) watch: watch::Limits,
     pub(crate) capacities: Capacities,
@@ -85,11 +86,11 @@ impl Options {
     }
 }
 
-/// The phase of the process.
+/// Whether the server is serving or shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Serving,
-    /// No new connection; requests end, streams are ended.
+    /// No new connections are accepted. Running requests finish, and streams are closed.
     Stopping,
 }
 
@@ -108,19 +109,19 @@ pub(crate) struct Core {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) options: Options,
     pub(crate) lease_ids: RequestIds,
-    /// Runs short jobs of a bounded size, so that none waits long for another.
+    /// Runs short jobs of bounded size, so that no job waits long for another.
     pub(crate) pool: Pool,
-    /// Runs sorts and walks over many keys.
+    /// Runs sorts and scans over many keys.
     pub(crate) scans: Pool,
     /// Hashes the database, which may take minutes.
     pub(crate) hashes: Pool,
     pub(crate) damage: DamageReporter,
-    /// Changes each time that streams which require a leader are to be ended.
+    /// Changes whenever streams that require a leader must be closed because there is no leader.
     pub(crate) leaderless: sync::watch::Receiver<u64>,
     pub(crate) phase: sync::watch::Receiver<Phase>,
     /// Changes whenever permissions may have changed.
     pub(crate) rights: sync::watch::Receiver<()>,
-    /// When the member started, in milliseconds since 1970.
+    /// The start time of the member, in milliseconds since the Unix epoch.
     pub(crate) started_ms: u64,
     seeds: AtomicU64,
 }
@@ -155,34 +156,34 @@ impl Core {
         }
     }
 
-    /// Time now.
+    /// The current time on the member's clock.
     pub(crate) fn now(&self) -> Moment {
         self.clock.now()
     }
 
-    /// Nanoseconds since 1970.
+    /// The current time in nanoseconds since the Unix epoch.
     pub(crate) fn unix_ns(&self) -> i64 {
         i64::try_from(self.clock.unix_ms()).unwrap_or(i64::MAX).saturating_mul(1_000_000)
     }
 
-    /// Randomness for one stream.
+    /// A new random number generator for one stream.
     pub(crate) fn rng(&self) -> Rng {
         Rng::new(self.seeds.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Completes the header of a response, which has only the revision; 0 stands for the newest.
+    /// Fills in a response header that has only a revision. Revision 0 means the current revision.
     pub(crate) fn fill(&self, header: &mut Option<ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
         let revision = if revision == 0 { self.store.revision() } else { Revision(revision) };
         *header = Some(self.member.header(revision));
     }
 
-    /// The header of a response from the newest state.
+    /// A response header with the current revision.
     pub(crate) fn header(&self) -> ResponseHeader {
         self.member.header(self.store.revision())
     }
 
-    /// Proposes, and waits until it is applied.
+    /// Proposes a request and waits until it has been applied.
     pub(crate) fn propose(
         &self,
         request: InternalRaftRequest,
@@ -207,7 +208,8 @@ impl Core {
         }
     }
 
-    /// Waits for the read index: the published view is then as new as the cluster is now.
+    /// Waits for a read index. Afterwards the published view includes every write that was
+    /// committed before this call.
     pub(crate) async fn read_index(&self) -> Result<(), Rejected> {
         let began = Instant::now();
         let confirmed = self.member.read_index().await;
@@ -221,13 +223,14 @@ impl Core {
     }
 }
 
-/// A proposal that is waited for. It is counted when the wait ends, also when the client goes.
+/// A pending proposal. Its metrics are recorded on drop, so a client that disconnects is counted
+/// too.
 struct Proposal<'a> {
     core: &'a Core,
     operation: Option<Operation>,
     began: Instant,
     is_failed: bool,
-    /// Whether it was proposed; not known when its client goes before the result.
+    /// Whether the request reached raft. `None` if the client disconnects before the result.
     is_proposed: Option<bool>,
 }
 
@@ -240,7 +243,7 @@ impl Proposal<'_> {
                 | Rejected::TimeoutConnectionLost
                 | Rejected::DeadlineExceeded)
         );
-        // Without a leader nothing can be proposed.
+        // `DeadlineExceeded` means that there was no leader to propose to.
         self.is_proposed = Some(!matches!(result, Err(Rejected::DeadlineExceeded)));
     }
 }

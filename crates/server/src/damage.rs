@@ -1,7 +1,7 @@
-//! Reports damaged data that a request has found.
+//! Reports database damage that a request has run into.
 //!
-//! A read cannot continue where the database is inconsistent, so the client has to ask another
-//! member. The handler reports the damage here, and the member is then repaired or exits.
+//! A read cannot continue in an inconsistent database, so the client has to ask another member. The
+//! handler reports the damage here, and the member then repairs itself or exits.
 
 use grpc::Status;
 use node::requests::{Code, Rejected};
@@ -9,12 +9,12 @@ use storage::bolt;
 use store::{ReadError, TxnError};
 use tokio::sync::mpsc;
 
-/// Turns failed reads into statuses for clients, and passes damage on to the member.
+/// Converts read errors to statuses for clients, and reports any damage to the member.
 #[derive(Clone)]
 pub(crate) struct DamageReporter(mpsc::Sender<String>);
 
 impl DamageReporter {
-    /// A reporter and the receiver of its reports.
+    /// Creates a reporter and the receiver for its reports.
     pub(crate) fn new() -> (Self, mpsc::Receiver<String>) {
         let (reports, reported) = mpsc::channel(1);
         (Self(reports), reported)
@@ -28,7 +28,7 @@ impl DamageReporter {
         }
     }
 
-    /// The reason for a failed read.
+    /// Converts a read error to a rejection, and reports the error if it indicates damage.
     pub(crate) fn rejected(&self, error: ReadError) -> Rejected {
         if let ReadError::Damaged(damage) = &error {
             self.report(damage.to_string());
@@ -46,7 +46,7 @@ impl DamageReporter {
     }
 
     fn report(&self, what: String) {
-        // If a report is already waiting, this one adds nothing.
+        // If a report is already queued, another report adds nothing.
         drop(self.0.try_send(what));
     }
 }

@@ -1,4 +1,4 @@
-//! A watch that the member itself uses.
+//! An internal watch, used by election observers and by the limits on prefixes.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -17,14 +17,14 @@ use telemetry::metrics::Metrics;
 use crate::core::Core;
 use crate::damage::DamageReporter;
 
-/// A watch of some keys from a revision on, event by event.
+/// Watches a key range from a start revision, and yields one event at a time.
 pub(crate) struct Feed {
     session: WatchStream,
     metrics: Arc<Metrics>,
     damage: DamageReporter,
-    /// Each with the revision of its response.
+    /// The received events, each with the revision of the response that carried it.
     events: VecDeque<(Event, Revision)>,
-    /// Of the last response with events.
+    /// The revision of the last response that had events.
     revision: Revision,
     is_over: bool,
 }
@@ -41,7 +41,8 @@ impl Feed {
         Self { session, metrics, damage, events, revision: Revision(0), is_over: false }
     }
 
-    /// The next event, with the revision of its response; `None` when the watch is over.
+    /// Waits for the next event and the revision of its response. Returns `None` if the watch was
+    /// cancelled.
     pub(crate) async fn next(&mut self) -> Result<Option<(Event, Revision)>, Status> {
         while self.events.is_empty() && !self.is_over {
             self.receive().await?;
@@ -49,8 +50,8 @@ impl Feed {
         Ok(self.events.pop_front())
     }
 
-    /// The next event that has happened already; `None` when all events up to `revision` have been
-    /// returned, or the watch is over.
+    /// Returns the next event that has already happened. Returns `None` once all events up to
+    /// `revision` were returned, or if the watch was cancelled.
     pub(crate) async fn next_until(&mut self, revision: Revision) -> Result<Option<Event>, Status> {
         while self.events.is_empty()
             && !self.is_over
@@ -70,7 +71,7 @@ impl Feed {
         self.is_over
     }
 
-    /// Waits for responses, and queues their events. May be dropped while it waits.
+    /// Waits for responses and queues their events. This method is cancel safe.
     pub(crate) async fn receive(&mut self) -> Result<(), Status> {
         let responses = poll_fn(|context| self.session.poll_responses(context.waker())).await;
         self.accept(responses).await
@@ -85,7 +86,7 @@ impl Feed {
                 self.revision = response.revision;
             }
         }
-        // Catching up must not block the executor.
+        // Yield, so that catching up on history does not block the executor.
         tokio::task::yield_now().await;
         Ok(())
     }

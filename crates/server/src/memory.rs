@@ -1,4 +1,4 @@
-//! The memory budget for what clients ask for: reads, watchers, snapshots.
+//! The memory budget for client requests: reads, watchers and snapshots.
 //!
 //! ```text
 //!  limit (--memory-limit, control group) − the member itself, cached pages, index = budget
@@ -11,13 +11,13 @@
 //!
 //! *Invariants.*
 //! 1. Writes, leases and short reads never wait for a selection or a sort.
-//! 2. A request acquires resources in this order: selection, then sort or buffer, then a thread of
-//!    a pool. It never waits for one while it holds a later one.
-//! 3. Every queue moves, so no wait needs a timeout. A sort ends by itself, a buffer is taken back
-//!    from a client that does not read, and a stalled response or snapshot is aborted.
-//! 4. Without a limit only buffers are bounded.
+//! 2. A request acquires resources in this order: selection, then sort or buffer, then a pool
+//!    thread. It never waits for a resource while it holds a later one.
+//! 3. Every queue makes progress, so no wait needs a timeout. A sort finishes by itself, a buffer
+//!    is reclaimed from a client that does not read, and a stalled response or snapshot is aborted.
+//! 4. Without a memory limit, only buffers are bounded.
 //!
-//! *Absent.* The index, which every request needs.
+//! *Absent.* The key index is not limited, because every request needs it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,24 +38,24 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Capacities;
 
-/// The bytes that one permit stands for.
+/// The number of bytes that one semaphore permit represents.
 const UNIT_BYTES: usize = 1024;
 
-/// Freed blocks of buffers that are kept for reuse: 8 MiB.
+/// The number of freed buffer blocks that are cached for reuse (8 MiB).
 const SPARE_BLOCKS_MAX: usize = 512;
 
-/// How often a waiting request checks whether its share has shrunk below what it asks for.
+/// How often a waiting request checks whether the share has shrunk below the requested amount.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The first and the longest pause between two attempts to reserve memory for a selection.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// A client keeps a buffer that nobody waits for this many times longer than a contended one.
+/// When no request waits for a buffer, a client may hold its buffer this many times longer.
 pub(crate) const UNCONTENDED_HOLD_FACTOR: u32 = 10;
 
-/// The limit of this process in bytes: the flag's, or a tenth less than its control group's, which
-/// kills a process that exceeds it.
+/// The memory limit of this process in bytes: the lower of `--memory-limit` and 90 % of the cgroup
+/// limit. The margin matters because the kernel kills a process at the cgroup limit.
 pub(crate) fn limit(config: &Config) -> Option<u64> {
     let given = Some(config.memory_limit).filter(|bytes| *bytes > 0);
     let allowed = cgroup::memory_limit().map(|bytes| bytes / 10 * 9);
@@ -68,7 +68,7 @@ pub(crate) fn page_cache_bytes(limit: Option<u64>) -> usize {
     PAGE_CACHE_BYTES.min(most)
 }
 
-/// What memory is reserved for. Each purpose has its own share of the budget and its own queue.
+/// The purpose of a reservation. Each purpose has its own share of the budget and its own queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Selection,
@@ -77,12 +77,12 @@ pub(crate) enum Purpose {
     Snapshot,
 }
 
-/// Memory that counts as used until this is dropped.
+/// A memory reservation that is released on drop.
 #[derive(Debug, Default)]
 pub(crate) struct Reserved(Option<OwnedSemaphorePermit>);
 
 impl Reserved {
-    /// Gives back what exceeds `bytes`.
+    /// Releases the part of the reservation that exceeds `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         if let Some(permit) = &mut self.0 {
             drop(permit.split(permit.num_permits().saturating_sub(bytes.div_ceil(UNIT_BYTES))));
@@ -90,11 +90,11 @@ impl Reserved {
     }
 }
 
-/// A part of the budget, and the queue for it.
+/// One purpose's share of the budget, and the queue of requests that wait for it.
 #[derive(Debug)]
 struct Share {
     free: Arc<Semaphore>,
-    /// All permits, in use or not.
+    /// The total number of permits, whether in use or free.
     permits: Mutex<usize>,
     waiting: Gauge,
 }
@@ -105,7 +105,7 @@ impl Share {
         Self { free, permits: Mutex::new(0), waiting: Gauge::default() }
     }
 
-    /// Follows the budget. Permits in use remain, so the share may shrink only with later calls.
+    /// Resizes the share. Permits in use cannot be revoked, so shrinking may take several calls.
     fn resize(&self, bytes: usize) {
         let wanted = (bytes / UNIT_BYTES).clamp(1, u32::MAX as usize);
         let mut permits = self.permits.lock();
@@ -121,14 +121,14 @@ impl Share {
         self.permits.lock().saturating_sub(self.free.available_permits()) * UNIT_BYTES
     }
 
-    /// The permits for `bytes`. A huge request takes just over half of the share: it excludes other
-    /// huge ones, but need not wait until every small one has gone.
+    /// The number of permits for `bytes`. A huge request takes just over half of the share. That
+    /// excludes other huge requests, but does not require all small requests to finish first.
     fn permits_for(&self, bytes: usize) -> u32 {
         let most = *self.permits.lock() / 2 + 1;
         u32::try_from(bytes.div_ceil(UNIT_BYTES).min(most)).unwrap_or(u32::MAX)
     }
 
-    /// Waits in the queue. Asks again for less if the share shrinks meanwhile.
+    /// Waits in the queue for memory. If the share shrinks meanwhile, retries with fewer permits.
     async fn acquire(&self, bytes: usize) -> Reserved {
         loop {
             let asked = self.permits_for(bytes);
@@ -148,24 +148,25 @@ impl Share {
     }
 }
 
-/// The budget of a member.
+/// The memory budget of a member.
 pub(crate) struct Memory {
     limit_bytes: Option<usize>,
     buffer_bytes_max: usize,
     budget_bytes_max: usize,
     buffer_hold: Duration,
-    /// How long other selections may pass one that waits.
+    /// How long smaller selections may overtake a selection that is waiting.
     passing_max: Duration,
     store: Arc<Shared>,
-    /// In the order of [`Purpose`].
+    /// The shares, indexed by [`Purpose`].
     shares: [Share; 4],
     refused: Counter,
-    /// The memory of buffers. The allocator would keep it after a burst of lists.
+    /// Provides the memory for buffers. The general allocator would retain that memory after a
+    /// burst of large reads.
     pub(crate) blocks: BlockCache,
 }
 
 impl Memory {
-    /// The budget that this limit leaves.
+    /// Creates the budget for this memory limit.
     pub(crate) fn new(limit: Option<u64>, capacities: &Capacities, store: Arc<Shared>) -> Self {
         let memory = Self {
             limit_bytes: limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)),
@@ -188,12 +189,12 @@ impl Memory {
         self.limit_bytes.is_some()
     }
 
-    /// The share for a purpose; `None` if nothing bounds it.
+    /// The share for a purpose, or `None` if that purpose is unlimited.
     fn share(&self, purpose: Purpose) -> Option<&Share> {
         (self.is_limited() || purpose == Purpose::Buffer).then(|| &self.shares[purpose as usize])
     }
 
-    /// What the limit leaves for clients if the member itself takes `own_bytes`.
+    /// The memory that the limit leaves for clients if the member itself uses `own_bytes`.
     fn left_beside(&self, own_bytes: usize) -> usize {
         let Some(limit) = self.limit_bytes else { return usize::MAX };
         let needed =
@@ -205,7 +206,7 @@ impl Memory {
         self.left_beside(MEMORY_OWN_BYTES).min(self.budget_bytes_max)
     }
 
-    /// Follows the index, which grows with the keys.
+    /// Recomputes the shares, because the budget shrinks as the key index grows.
     fn resize(&self) {
         if !self.is_limited() {
             return;
@@ -224,18 +225,18 @@ impl Memory {
         self.share(purpose).map_or(usize::MAX, |share| share.free.available_permits() * UNIT_BYTES)
     }
 
-    /// Whether a request is waiting for such memory.
+    /// Whether any request is waiting for memory for this purpose.
     pub(crate) fn is_awaited(&self, purpose: Purpose) -> bool {
         self.share(purpose).is_some_and(|share| share.waiting.get() > 0)
     }
 
-    /// Whether a buffer that a client has had for this long must be taken back.
+    /// Whether a buffer that a client has held for this long must be reclaimed.
     pub(crate) fn is_buffer_overdue(&self, held: Duration) -> bool {
         let factor = if self.is_awaited(Purpose::Buffer) { 1 } else { UNCONTENDED_HOLD_FACTOR };
         held >= self.buffer_hold * factor
     }
 
-    /// Reserves memory if that needs no wait.
+    /// Reserves memory if it is available without waiting.
     pub(crate) fn try_reserve(&self, purpose: Purpose, bytes: usize) -> Option<Reserved> {
         let Some(share) = self.share(purpose) else { return Some(Reserved::default()) };
         self.resize();
@@ -243,14 +244,14 @@ impl Memory {
         Some(Reserved(Some(permit.ok()?)))
     }
 
-    /// Reserves memory that a request could do without, if half of the share stays free.
+    /// Reserves optional memory, but only if half of the share stays free afterwards.
     pub(crate) fn try_reserve_spare(&self, purpose: Purpose, bytes: usize) -> Option<Reserved> {
         let half = self.share(purpose).map_or(0, |share| *share.permits.lock() * UNIT_BYTES / 2);
         let is_spare = self.free_bytes(purpose).saturating_sub(bytes) > half;
         is_spare.then(|| self.try_reserve(purpose, bytes))?
     }
 
-    /// Waits for memory. Fails only if it would not fit the limit even with an idle member.
+    /// Waits for memory. Fails only if the amount would exceed the limit even on an idle member.
     pub(crate) async fn reserve(&self, purpose: Purpose, bytes: usize) -> Result<Reserved, Status> {
         if bytes > self.left_beside(MEMORY_OWN_BYTES_MIN) {
             return Err(self.refuse(&format!("a response that takes {bytes} bytes of memory")));
@@ -260,8 +261,9 @@ impl Memory {
             return Ok(reserved);
         }
         let _waiting = share.waiting.enter();
-        // Selections are held for as long as slow clients read. In a queue, one large request would
-        // hold up the smaller ones behind it, so it joins the queue only if it keeps being passed.
+        // Selections are held for as long as slow clients take to read. In a FIFO queue, one large
+        // request would block the smaller requests behind it. So a request joins the queue only
+        // after it has been overtaken for too long.
         if purpose == Purpose::Selection
             && let Some(reserved) = self.retry_outside_queue(purpose, bytes).await
         {
@@ -270,7 +272,7 @@ impl Memory {
         Ok(share.acquire(bytes).await)
     }
 
-    /// Tries to reserve memory for as long as other requests may pass this one.
+    /// Polls for memory without joining the queue, for at most `passing_max`.
     async fn retry_outside_queue(&self, purpose: Purpose, bytes: usize) -> Option<Reserved> {
         let (since, mut pause) = (Instant::now(), RETRY_PAUSE_MIN);
         while since.elapsed() < self.passing_max {
@@ -283,7 +285,7 @@ impl Memory {
         None
     }
 
-    /// Counts a refusal, and returns its status.
+    /// Counts a request that was rejected for lack of memory, and returns its status.
     pub(crate) fn refuse(&self, what: &str) -> Status {
         self.refused.increment();
         let limit = self.limit_bytes.unwrap_or(usize::MAX);

@@ -1,5 +1,5 @@
-//! Prepares a cluster for requests that etcd does not know, and tracks whether they may go into the
-//! log.
+//! Tracks whether the cluster can accept native requests, which are log entries that etcd does not
+//! support (the v2 API). Marks the data directories before the first such write.
 //!
 //! ```text
 //!  ask the members ─► all support them? ─► reads are served
@@ -7,15 +7,15 @@
 //!                       └─ no: the reason
 //! ```
 //!
-//! *Invariants.* 1. The first such request is proposed after each member has the mark on its disk:
-//! an etcd that is started there refuses the directory with a clear error, instead of a panic on
-//! the log.
-//! 2. An etcd among the members makes the requests unavailable, and is named.
-//! 3. Only a client's write marks the directories, because that closes the way back to etcd.
-//! 4. A member's answer holds for writes only as long as its connection does: it may have been
-//!    restarted as another program.
+//! *Invariants.*
+//! 1. The first native request is proposed only after every member has the mark on disk. An etcd
+//!    started on such a directory rejects it with a clear error instead of panicking on the log.
+//! 2. If a member runs etcd, native requests are unavailable, and the error names that member.
+//! 3. Only a client's write marks the directories, because the mark prevents a return to etcd.
+//! 4. For writes, a member's answer is valid only while its connection lasts, because the member
+//!    may have been restarted with a different program.
 //!
-//! *Absent.* The way back: `quorate utl native-exit`.
+//! *Absent.* `quorate utl native-exit` removes the mark.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,59 +35,60 @@ use crate::background;
 use crate::core::Core;
 use crate::ticker::Ticker;
 
-/// The interval of checks while members start, while it is not possible, and while it is.
+/// The check intervals: while members start, while native requests are unavailable, and while they
+/// are available.
 const START_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a member may take to say what it is.
+/// The timeout for a member to report its version.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long requests wait for members that start together.
+/// How long requests wait for other members that are starting at the same time.
 const START_MAX: Duration = Duration::from_secs(5);
-/// How often, and at what interval, to check for the view after a commit.
+/// How many times, and at what interval, to check whether a new mark has become visible.
 const VIEWS_MAX: usize = 100;
 const VIEW_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How often the leader checks for expired keys.
 const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// While v3 has authentication, v2 writes stop at this share of the quota. Their callers need no
-/// v3 login, and must not raise the alarm that stops all writes.
+/// While v3 authentication is enabled, v2 writes stop at this percentage of the quota. v2 callers
+/// need no v3 login, so they must not be able to raise the alarm that stops all writes.
 const V2_QUOTA_PERCENT: u64 = 75;
 
 const PARTLY_MARKED: &str = "only some members have the data of the v2 API: if `native-exit` was \
                              run on the others, run it on all members, or replace those members";
 
-/// Whether the requests are possible; the text has the reason why not.
+/// Whether native requests are available. `Unavailable` carries the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Readiness {
-    /// Not known yet.
+    /// The members have not been checked yet.
     Pending,
     Ready,
     Unavailable(String),
 }
 
-/// What a member has answered.
+/// A member's answer to a version request.
 #[derive(Debug, Clone, Copy)]
 struct Answer {
-    /// Since when this member had been connected to it when it was asked.
+    /// The start time of the connection to that member when the request was sent.
     connected_since: Option<Instant>,
     is_marked: bool,
 }
 
-/// Whether such requests are accepted now.
+/// Tracks whether native requests are currently accepted.
 pub(crate) struct Native {
     readiness: watch::Sender<Readiness>,
-    /// The last answers of the members that support the requests.
+    /// The latest answer of each member that supports native requests.
     answers: Mutex<BTreeMap<MemberId, Answer>>,
-    /// Held by the one write that prepares the cluster.
+    /// Ensures that only one write at a time prepares the cluster.
     preparing: tokio::sync::Mutex<()>,
-    /// The cost of the writes in progress.
+    /// The total quota cost of the writes in progress.
     pending_bytes: AtomicU64,
 }
 
-/// The space of a write in progress.
+/// The quota that is reserved for a write in progress.
 pub(crate) struct Reserved<'a>(&'a AtomicU64, u64);
 
 impl Drop for Reserved<'_> {
@@ -108,7 +109,7 @@ impl Default for Native {
 }
 
 impl Native {
-    /// Waits until it is known, and refuses where it is not possible.
+    /// Waits for the first check of the members, and fails if native requests are unavailable.
     pub(crate) async fn ready(&self) -> Result<(), Rejected> {
         let mut readiness = self.readiness.subscribe();
         let known = readiness.wait_for(|readiness| *readiness != Readiness::Pending).await;
@@ -119,7 +120,8 @@ impl Native {
         }
     }
 
-    /// Refuses a write of this cost, without an alarm, if it exceeds [`V2_QUOTA_PERCENT`].
+    /// Reserves quota for a write. Rejects the write, without raising an alarm, if usage would
+    /// reach [`V2_QUOTA_PERCENT`].
     pub(crate) fn reserve_space(&self, core: &Core, cost: u64) -> Result<Reserved<'_>, Rejected> {
         let pending = self.pending_bytes.fetch_add(cost, Ordering::Relaxed) + cost;
         let (reserved, store) = (Reserved(&self.pending_bytes, cost), &core.store);
@@ -130,7 +132,8 @@ impl Native {
         Ok(reserved)
     }
 
-    /// Waits until a write may be proposed. The first one marks the directories of all members.
+    /// Waits until a native write may be proposed. The first write marks the directories of all
+    /// members.
     pub(crate) async fn prepare_write(&self, core: &Core) -> Result<(), Rejected> {
         if core.store.is_native() && self.unconfirmed(core).is_empty() {
             return Ok(());
@@ -156,8 +159,8 @@ impl Native {
         }
     }
 
-    /// The members that have to be asked before a write. In a marked cluster one that is down does
-    /// not hold up writes: etcd would not start on its directory.
+    /// The members that must be asked before a write. In a marked cluster, a member that is down
+    /// does not block writes, because etcd cannot start on that member's directory.
     fn unconfirmed(&self, core: &Core) -> Vec<Address> {
         let (mut others, is_marked) = (background::others(&core.member), core.store.is_native());
         let answers = self.answers.lock();
@@ -169,13 +172,13 @@ impl Native {
         others
     }
 
-    /// Performs the steps that are missing before a write.
+    /// Asks the unconfirmed members and marks the cluster, as far as a write still needs it.
     async fn prepare(&self, core: &Core) -> Result<(), NotReady> {
         self.ask(core, &self.unconfirmed(core)).await?;
         if core.store.is_native() && self.unconfirmed(core).is_empty() {
             return Ok(());
         }
-        // A second mark would give a member that has left the v2 API an empty tree of its own.
+        // Never mark twice: a member that ran `native-exit` would get its own empty v2 tree.
         if !core.store.is_native() && !self.is_another_marked() {
             mark(core).await.map_err(NotReady::Temporary)?;
         }
@@ -193,7 +196,7 @@ impl Native {
         self.answers.lock().values().any(|answer| answer.is_marked)
     }
 
-    /// Asks these members whether they support the requests, and notes their answers.
+    /// Asks these members whether they support native requests, and records their answers.
     async fn ask(&self, core: &Core, members: &[Address]) -> Result<(), NotReady> {
         let Some(client) = core.member.peers() else { return Ok(()) };
         let connections: BTreeMap<_, _> =
@@ -244,10 +247,10 @@ pub(crate) fn start(native: &Arc<Native>, core: &Arc<Core>) {
     tokio::spawn(expire(Arc::clone(core)));
 }
 
-/// Why it is not possible.
+/// The reason why native requests are unavailable.
 #[derive(Debug, PartialEq, Eq)]
 enum NotReady {
-    /// It may be over soon.
+    /// The problem may resolve itself soon, so a retry makes sense.
     Temporary(String),
     Permanent(String),
 }
@@ -256,11 +259,12 @@ fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
     core.member.transport()?.active_since(id)
 }
 
-/// Keeps asking the members. One that does not respond is no reason to refuse reads.
+/// Polls the other members to keep the readiness current. A member that does not respond does not
+/// block reads.
 async fn maintain(native: Arc<Native>, core: Arc<Core>) {
     let (begun, mut lacked_mark) = (core.now(), false);
     if core.store.is_native() {
-        // This member has the tree, so its reads need not wait for a member that is silent.
+        // This member has the v2 tree, so its reads need not wait for an unresponsive member.
         native.set(Readiness::Ready);
     }
     loop {
@@ -268,7 +272,7 @@ async fn maintain(native: Arc<Native>, core: Arc<Core>) {
         let asked = native.ask(&core, &others).await;
         native.answers.lock().retain(|id, _| others.iter().any(|(other, _)| other == id));
         let is_starting = core.now() - begun < START_MAX && !core.store.is_native();
-        // Once, it may be that the mark is still on its way here.
+        // The mark may still be replicating, so it must be missing in two checks in a row.
         let lacks_mark = !core.store.is_native() && native.is_another_marked();
         let has_left = std::mem::replace(&mut lacked_mark, lacks_mark) && lacks_mark;
         let interval = match asked {
@@ -287,7 +291,7 @@ async fn maintain(native: Arc<Native>, core: Arc<Core>) {
     }
 }
 
-/// Checks that a member supports the requests.
+/// Checks that a member supports native requests.
 fn check_versions(id: MemberId, versions: Option<&Versions>) -> Result<(), NotReady> {
     match versions {
         Some(versions) if versions.quorate >= KNOWS_V2 => Ok(()),
@@ -320,7 +324,7 @@ async fn mark(core: &Core) -> Result<(), String> {
     };
     core.propose(request).await.map_err(|error| error.to_string())?;
     core.member.commit_now().await.map_err(|error| error.to_string())?;
-    // The commit is visible here when the apply thread has its receipt.
+    // The mark becomes visible once the apply thread has received the commit's receipt.
     for _ in 0..VIEWS_MAX {
         if core.store.is_native() {
             return Ok(());
@@ -330,7 +334,7 @@ async fn mark(core: &Core) -> Result<(), String> {
     Err("this member's directory is not marked yet".to_owned())
 }
 
-/// Expires keys whose time to live is over, while this member leads.
+/// While this member leads, removes v2 keys whose TTL has expired.
 async fn expire(core: Arc<Core>) {
     let ticker = Ticker::while_leader(&core.member, EXPIRE_INTERVAL);
     loop {
@@ -346,7 +350,7 @@ async fn expire(core: Arc<Core>) {
             ..Default::default()
         };
         let entry = InternalRaftRequest { v2: Some(request), ..InternalRaftRequest::default() };
-        // The next leader tries again.
+        // If the proposal fails, the next tick or the next leader retries.
         drop(core.propose(entry).await);
     }
 }

@@ -1,4 +1,4 @@
-//! Serves the peer port: raft's own traffic, and the other requests between members.
+//! Serves the peer port: raft traffic and the other requests between members.
 //!
 //! ```text
 //!  accept ─► Shared ─┬─ not begun ─► 503, or the version while it waits for old peers
@@ -6,10 +6,12 @@
 //!                    └─ others ────► http::serve_peer
 //! ```
 //!
-//! *Invariants.* 1. Connections have their own runtime, apart from clients' requests:
-//! heartbeats must not wait behind them. 2. A member that does not read loses its connection, and
-//! so does one that is idle for `--raft-read-timeout`, as with etcd, whose members keep unused
-//! connections open. 3. Connections without raft traffic leave slots to those with it.
+//! *Invariants.*
+//! 1. Peer connections have their own runtime, so that heartbeats never wait behind client
+//!    requests.
+//! 2. A connection is closed if the peer stops reading, or if it is idle for `--raft-read-timeout`.
+//!    etcd does the same, because its members keep unused connections open.
+//! 3. Connections without raft traffic cannot use up the slots that raft connections need.
 //!
 //! *Contract.* `server/embed/etcd.go` and `server/etcdserver/api/etcdhttp/peer.go` of etcd v3.7.
 
@@ -38,20 +40,20 @@ use crate::auth::Origin;
 use crate::http as plain;
 use crate::pipeline::Pipeline;
 
-/// Bytes that one request's head may have.
+/// The maximum size of a request's headers.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// What all connections share.
+/// The state that all peer connections share.
 pub(crate) struct PeerPort {
     member: OnceLock<Opened>,
     /// Whether `/version` is served before the member has started.
     reports_version: AtomicBool,
-    /// The slots of connections without raft traffic.
+    /// Limits the number of connections that carry requests other than raft traffic.
     other_requests: Gate,
     timeouts: ConnectionTimeouts,
 }
 
-/// What serves the port once the member has started.
+/// The handlers that serve the peer port once the member has started.
 struct Opened {
     transport: Option<Transport>,
     pipeline: Pipeline,
@@ -70,16 +72,16 @@ impl PeerPort {
         self.reports_version.store(true, Ordering::Relaxed);
     }
 
-    /// From now on requests are served by this member.
+    /// Starts to pass requests to this member's handlers.
     pub(crate) fn open(&self, api: Arc<Api>) {
-        // It is set once in a process.
+        // `open` is called only once, so setting the cell cannot fail.
         let transport = api.member.transport().cloned();
         let (pipeline, probes) = (Pipeline::new(Arc::clone(&api)), plain::Probes::new(api));
         drop(self.member.set(Opened { transport, pipeline, probes }));
     }
 
-    /// Accepts until the process ends. Before [`Self::open`] everything is refused, so that other
-    /// members get a response at once while this one is being bootstrapped.
+    /// Accepts connections until the process exits. Before [`Self::open`], requests get a 503, so
+    /// that other members do not hang while this member bootstraps.
     pub(crate) fn accept(
         self: &Arc<Self>,
         listener: Listener,
@@ -95,7 +97,7 @@ impl PeerPort {
                     Ok(accepted) => accepted,
                     Err(error) => {
                         let address = listener.address();
-                        // Only the first one ends the process.
+                        // The first failure stops the process, so later failures can be dropped.
                         drop(failed.try_send(format!("accept on {address}: {error}")));
                         return;
                     }
@@ -113,7 +115,8 @@ impl PeerPort {
     }
 
     async fn serve(self: Arc<Self>, stream: Stream, peer: RemoteAddress) {
-        // Acquired by the first such request, and held to the end of the connection.
+        // The first non-raft request acquires this permit, and the connection holds it until it
+        // closes.
         let permit = Arc::new(OnceLock::new());
         let service = service_fn(|request| {
             let (port, permit) = (Arc::clone(&self), Arc::clone(&permit));
@@ -125,7 +128,7 @@ impl PeerPort {
             .timer(TokioTimer::new())
             .header_read_timeout(self.timeouts.read())
             .max_buf_size(HEAD_BYTES_MAX);
-        // An error ends this connection alone; the other member reconnects.
+        // An error closes only this connection, and the other member reconnects.
         drop(builder.serve_connection(io, service).await);
     }
 
@@ -147,10 +150,10 @@ impl PeerPort {
             _ => {
                 if permit.get().is_none() {
                     let Some(taken) = self.other_requests.try_enter() else { return busy() };
-                    // Requests of one connection are sequential.
+                    // Requests on one connection are sequential, so the cell is still empty.
                     drop(permit.set(taken));
                 }
-                // The certificate of a member is no user's.
+                // A peer's certificate must not authenticate a user.
                 let origin = Origin::new(peer, None);
                 plain::serve_peer(pipeline, probes, origin, request.map(grpc::Source::from))
                     .await
@@ -160,7 +163,7 @@ impl PeerPort {
     }
 }
 
-/// The response that makes the client retry, over another connection.
+/// A 503 response that closes the connection, so that the peer retries on a new connection.
 fn busy() -> Response<Body> {
     let mut refusal = Response::new(Body::Plain(grpc::Body::Empty));
     *refusal.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
@@ -168,23 +171,23 @@ fn busy() -> Response<Body> {
     refusal
 }
 
-/// The version of a member that has not opened its directory.
+/// The `/version` response of a member that has not opened its data directory yet.
 fn early_version() -> Response<Body> {
     let server = peer::Version::ETCD;
     let json = format!(r#"{{"etcdserver":"{server}","etcdcluster":"not_decided"}}"#);
     let mut response = Response::new(Body::Plain(grpc::Body::Plain(json.into())));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    // The connection has no slot among those without raft traffic.
+    // Close the connection, because it holds no permit for non-raft traffic.
     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }
 
 /// The body of a response to another member.
 pub(crate) enum Body {
-    /// Raft's.
+    /// A response from the raft transport.
     Raft(peer::Body),
-    /// Anything else.
+    /// Any other response.
     Plain(grpc::Body),
 }
 
@@ -217,7 +220,7 @@ impl http_body::Body for Body {
     }
 }
 
-/// The peer ports are served.
+/// Logs that the peer ports are being served.
 pub(crate) fn log_serving(addresses: &[String]) {
     for address in addresses {
         log::info("serving peer traffic").field("address", address).emit();

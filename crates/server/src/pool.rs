@@ -1,19 +1,19 @@
-//! Threads for work that is too long for an executor, which serves many connections.
+//! Thread pools for work that would block an executor, and so its connections, for too long.
 //!
 //! ```text
 //!  request ─► queue (first in, first out) ─► one of a fixed number of threads ─► result
 //! ```
 //!
 //! *Invariants.*
-//! 1. A job waits for nothing but the disk and the store's short locks: not for memory, a client,
-//!    or another job. A caller acquires what the job needs before it submits the job. Therefore
-//!    every job finishes, and the pool cannot deadlock.
+//! 1. A job waits only for the disk and for the store's short locks, never for memory, a client or
+//!    another job. The caller acquires all resources before it submits the job. So every job
+//!    finishes, and the pool cannot deadlock.
 //! 2. A job runs whether or not its caller is being polled, so a stalled client holds no thread.
-//! 3. A job whose caller is gone leaves the queue. The queue therefore has at most one job for
-//!    each open request.
+//! 3. A queued job is removed when its caller is dropped. So the queue has at most one job per open
+//!    request.
 //! 4. Threads start on demand and exit after [`IDLE_MAX`] without work.
 //!
-//! *Absent.* Health checks and `/metrics`, which use the runtime's own blocking threads.
+//! *Absent.* Health checks and `/metrics` use the runtime's own blocking threads instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ struct Shared {
 }
 
 struct State {
-    /// Keyed by the order of submission.
+    /// The queued jobs, keyed by submission order.
     queue: BTreeMap<u64, Job>,
     submitted: u64,
     threads: usize,
@@ -50,7 +50,7 @@ struct State {
 }
 
 impl Pool {
-    /// A pool of at most `threads_max` threads with this name.
+    /// Creates a pool of at most `threads_max` threads with this name.
     pub(crate) fn new(name: &'static str, threads_max: usize) -> Self {
         let state =
             State { queue: BTreeMap::new(), submitted: 0, threads: 0, progressed: Instant::now() };
@@ -65,7 +65,7 @@ impl Pool {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
         let (sender, result) = oneshot::channel();
-        // Sending fails when the caller is gone.
+        // Sending fails only if the caller has stopped waiting.
         let _queued = self.submit(Box::new(move || drop(sender.send(work()))))?;
         result.await.map_err(|_| {
             Status::new(Code::Internal, "etcdserver: internal error; see the member's log")
@@ -79,7 +79,7 @@ impl Pool {
             let thread = std::thread::Builder::new().name(self.0.name.to_owned());
             match thread.spawn(move || shared.work()) {
                 Ok(_) => state.threads += 1,
-                // The existing threads will get to the job.
+                // If no thread can be started, the existing threads will run the job later.
                 Err(_) if state.threads > 0 => {}
                 Err(error) => {
                     let text = format!("etcdserver: cannot start a thread: {error}");
@@ -96,32 +96,32 @@ impl Pool {
         Ok(Queued { pool: &self.0, number })
     }
 
-    /// Called by a long job to show that it is still working.
+    /// Records progress. A long job calls this to show that the pool is not stalled.
     pub(crate) fn report_progress(&self) {
         self.0.state.lock().progressed = Instant::now();
     }
 
-    /// How long jobs have been queued without any job making progress. A long queue that moves
-    /// does not count.
+    /// How long jobs have been queued without any job making progress. A long queue that keeps
+    /// moving does not count as stalled.
     pub(crate) fn stalled_for(&self) -> Duration {
         let state = self.0.state.lock();
         if state.queue.is_empty() { Duration::ZERO } else { state.progressed.elapsed() }
     }
 
-    /// The name of its threads.
+    /// The name of the pool's threads.
     pub(crate) fn name(&self) -> &'static str {
         self.0.name
     }
 }
 
 impl Shared {
-    /// The body of a thread.
+    /// The main loop of a pool thread.
     fn work(&self) {
         let mut state = self.state.lock();
         loop {
             if let Some((_, job)) = state.queue.pop_first() {
                 state.progressed = Instant::now();
-                // After a panic the job's caller finds its channel closed.
+                // If the job panics, its caller sees a closed channel.
                 MutexGuard::unlocked(&mut state, || net::contain::call(job));
             } else if self.has_jobs.wait_for(&mut state, IDLE_MAX).timed_out()
                 && state.queue.is_empty()
@@ -133,7 +133,7 @@ impl Shared {
     }
 }
 
-/// Removes a job from the queue when its caller is gone.
+/// Removes a job from the queue when the job's caller is dropped.
 struct Queued<'a> {
     pool: &'a Shared,
     number: u64,
@@ -142,7 +142,7 @@ struct Queued<'a> {
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
         let job = self.pool.state.lock().queue.remove(&self.number);
-        // Dropped outside the lock, because a job may own a lot of memory.
+        // Drop the job outside the lock, because it may own a lot of memory.
         drop(job);
     }
 }

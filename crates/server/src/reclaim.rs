@@ -1,6 +1,6 @@
-//! Ends this member's `NOSPACE` alarm when there is room again.
+//! Clears this member's `NOSPACE` alarm once the database has free space again.
 //!
-//! *Invariants.* Nothing here decides: that is [`node::requests::reclaim`].
+//! *Absent.* [`node::requests::reclaim`] makes the decisions. This task only carries them out.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use telemetry::log;
 use crate::core::Core;
 use crate::ticker::Ticker;
 
-/// Watches the alarm until the process ends. `file` remembers it for the next start.
+/// Monitors the alarm until the process exits. `file` persists the alarm's revision across
+/// restarts.
 pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
     let mut reclaimer = Reclaimer::default();
-    // The alarm may be in the part of the log that is applied again after the start.
+    // Wait for the log replay after the start, because it may contain the alarm.
     core.member.published().await;
     let saved = fs::read_to_string(&file).unwrap_or_default().trim().parse().ok().map(Revision);
     let mut alarm = QuotaAlarm::new(&core.store, core.member.id(), saved);
@@ -26,7 +27,7 @@ pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
         ticker.tick().await;
         let mut space = None;
         if alarm.needs_update(&core.store) {
-            // It reads history and writes a file.
+            // The update reads history and writes a file, so it runs on a blocking thread.
             let (core, file) = (Arc::clone(&core), file.clone());
             let updated =
                 tokio::task::spawn_blocking(move || (update(&core, &mut alarm, &file), alarm));
@@ -36,7 +37,7 @@ pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
         let Some(step) = reclaimer.tick(core.now(), space) else { continue };
         match core.propose(step.request(core.member.id())).await {
             Ok(_) => log_done(&core, step),
-            // Another member whose alarm is active was first.
+            // Another member with an active alarm has already compacted.
             Err(Rejected::Compacted) => {}
             Err(error) => {
                 log::warn("no space is reclaimed")
@@ -48,7 +49,7 @@ pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
     }
 }
 
-/// Updates the alarm, and saves its revision if that has changed.
+/// Updates the alarm's state, and saves the alarm's revision if it has changed.
 fn update(core: &Core, alarm: &mut QuotaAlarm, file: &Path) -> Option<Space> {
     let (before, is_retention_given) = (alarm.raised_at(), core.options.live.is_retention_given());
     let space =

@@ -13,15 +13,15 @@ use tonic::Status;
 
 use super::finishes;
 
-/// What the server may send on a stream that nobody reads.
+/// The number of bytes that the server may send on a stream that the test does not read.
 const STREAM_WINDOW: u32 = 16 * 1024;
 
-/// One connection.
+/// A client with one HTTP/2 connection.
 #[derive(Clone)]
 pub(super) struct Client(http2::SendRequest<Full<Bytes>>);
 
-/// A response whose headers have arrived. The server's flow control window stays closed until
-/// [`Begun::finish`] reads the rest; dropping it cancels the call.
+/// A response whose headers have arrived. The flow-control window stays closed until
+/// [`Begun::finish`] reads the rest. Dropping the response cancels the call.
 pub(super) struct Begun(http::Response<Incoming>);
 
 impl Client {
@@ -39,7 +39,7 @@ impl Client {
         Self(sender)
     }
 
-    /// Starts a call of a method. `encoding` is what the response may use.
+    /// Starts a call. `encoding` is the compression that the response may use.
     pub(super) async fn begin(
         &self,
         method: &str,
@@ -74,7 +74,7 @@ impl Client {
         self.call("Range", request).await
     }
 
-    /// Returns the revision of the write.
+    /// Puts a key and returns the revision of the write.
     pub(super) async fn put(&self, key: &str, value: Vec<u8>) -> i64 {
         let (key, value) = (key.to_owned().into(), value.into());
         let put = PutRequest { key, value, ..PutRequest::default() };
@@ -90,7 +90,7 @@ impl Begun {
         Ok(messages.remove(0))
     }
 
-    /// Reads the first messages of a stream that does not end.
+    /// Reads the first `count` messages of an endless stream.
     pub(super) async fn first<R: Message + Default>(self, count: usize) -> Vec<R> {
         let (mut body, mut bytes) = (self.0.into_body(), bytes::BytesMut::new());
         let mut messages = Vec::new();
@@ -106,8 +106,8 @@ impl Begun {
         messages
     }
 
-    /// Reads all messages. Like grpc-go, it demands complete and valid messages before it looks
-    /// at the status.
+    /// Reads all messages. Like grpc-go, this requires complete and valid messages before it checks
+    /// the status.
     pub(super) async fn finish_stream<R: Message + Default>(self) -> Result<Vec<R>, Status> {
         let (head, body) = self.0.into_parts();
         let body = finishes(body.collect()).await.map_err(|reset| status_of_reset(&reset))?;
@@ -129,7 +129,7 @@ impl Begun {
     }
 }
 
-/// The status that gRPC's specification gives a stream that the server has reset.
+/// Maps a stream reset to the status that the gRPC specification assigns to it.
 fn status_of_reset(error: &hyper::Error) -> Status {
     let text = format!("{error:?}");
     if text.contains("REFUSED_STREAM") {

@@ -1,4 +1,4 @@
-//! `Server::start` and its handle.
+//! Tests `Server::start` and the handle that it returns.
 
 use std::time::Duration;
 

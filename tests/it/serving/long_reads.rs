@@ -1,4 +1,5 @@
-//! Long responses beside clients that stall or cancel, compactions, and a small budget.
+//! Tests long responses with stalled or cancelling clients, with compactions, and with a small
+//! memory budget.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use super::{Client, Member, finishes};
 
 pub(super) const LIMIT: u64 = 256 << 20;
 
-/// One thread for each pool, and buffers for about two pieces.
+/// Capacities with one thread per pool, and buffers for about two pieces.
 pub(super) fn tiny() -> Capacities {
     Capacities {
         executors: 1,
@@ -37,8 +38,8 @@ pub(super) fn tiny() -> Capacities {
     }
 }
 
-/// Writes keys in a shuffled order, with values of up to `value_bytes_max`. Returns them in the
-/// order of their keys.
+/// Writes keys in shuffled order, with values of up to `value_bytes_max` bytes. Returns the rows
+/// sorted by key.
 pub(super) async fn fill(
     client: &Client,
     keys: usize,
@@ -71,7 +72,7 @@ fn repeated(times: usize) -> TxnRequest {
     TxnRequest { success: vec![op; times], ..TxnRequest::default() }
 }
 
-/// The ways to list everything.
+/// The different requests that list all keys.
 #[derive(Debug, Clone, Copy)]
 enum Kind {
     Plain,
@@ -152,7 +153,7 @@ async fn overwrite_and_compact(client: &Client, keys: usize, value_bytes_max: u6
     client.call::<CompactionResponse>("Compact", &request).await.unwrap();
 }
 
-/// Sends a request with HTTP/1.0 from a socket with a small receive buffer.
+/// Sends an HTTP/1.0 request from a socket with a small receive buffer.
 async fn http(member: &Member, request_line: &str, body: &str) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(64 * 1024).unwrap();
@@ -163,7 +164,7 @@ async fn http(member: &Member, request_line: &str, body: &str) -> TcpStream {
     socket
 }
 
-/// The body of a response with status 200.
+/// Reads the body of a response, and asserts that its status is 200.
 async fn body(mut socket: TcpStream) -> String {
     let mut text = String::new();
     finishes(socket.read_to_string(&mut text)).await.unwrap();
@@ -199,7 +200,7 @@ async fn a_burst_of_lists_is_served_beside_stalled_and_cancelled_ones() {
         }
         let rows = fill(&clients[0], 40, 6_000, 1).await;
         let mut calls = JoinSet::new();
-        // More than the 512 threads of a runtime's blocking pool.
+        // Use more calls than the 512 threads of a runtime's blocking pool.
         for number in 0..600 {
             let (client, rows) = (clients[number % connections].clone(), rows.clone());
             let kind = KINDS[number / 10 % KINDS.len()];
@@ -237,13 +238,13 @@ async fn a_stalled_client_holds_only_its_selection() {
     }
     Kind::Plain.list(&client, &rows).await;
     wait_for_metric(&member, USED, |bytes| bytes <= (STALLED * 1024) as f64).await;
-    // Its reading resumes in the middle of a row.
+    // The stalled response must resume correctly in the middle of a row.
     Kind::Descending.finish(stalled.remove(0), &rows).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_stalled_client_loses_its_memory_only_when_others_wait_for_it() {
-    // There is room for two selections.
+    // The budget has room for two selections.
     let contended_stall_max = Duration::from_millis(50);
     let capacities = Capacities { budget_bytes_max: 8 * 1024, contended_stall_max, ..tiny() };
     let member = Member::start(capacities, LIMIT);
@@ -265,14 +266,15 @@ async fn a_stalled_client_loses_its_memory_only_when_others_wait_for_it() {
 #[tokio::test]
 async fn small_lists_pass_a_large_one_that_waits_for_memory() {
     for free_selection_bytes in [0, 1024] {
-        // The share for selections has 4 KiB, and nobody is aborted.
+        // The share for selections is 4 KiB, and no response is ever aborted.
         let (budget_bytes_max, contended_stall_max) = (16 * 1024, Duration::MAX / 4);
         let capacities =
             Capacities { budget_bytes_max, contended_stall_max, free_selection_bytes, ..tiny() };
         let member = Member::start(capacities, LIMIT);
         let client = member.connect().await;
         let rows = fill(&client, 40, 10_000, 8).await;
-        // These take 2 KiB, or all 4 where a small list needs no reservation.
+        // The slow responses take 2 KiB, or all 4 KiB in the case where a small list needs no
+        // reservation.
         let mut slow = vec![client.begin("Txn", "identity", &repeated(20)).await];
         if free_selection_bytes > 0 {
             slow.push(client.begin("Txn", "identity", &repeated(20)).await);
@@ -291,7 +293,8 @@ async fn small_lists_pass_a_large_one_that_waits_for_memory() {
 #[tokio::test]
 async fn a_stalled_compressed_response_is_aborted_when_others_wait() {
     let contended_stall_max = Duration::from_millis(50);
-    // Responses that are not compressed check for a stall so seldom that none is aborted.
+    // With this `buffer_hold`, uncompressed responses check for a stall so rarely that none is
+    // aborted.
     let (budget_bytes_max, buffer_hold) = (512 * 1024, Duration::from_secs(600));
     let capacities = Capacities { budget_bytes_max, contended_stall_max, buffer_hold, ..tiny() };
     let member = Member::start(capacities, LIMIT);
@@ -310,7 +313,7 @@ async fn a_stalled_compressed_response_is_aborted_when_others_wait() {
     let noise = RangeRequest { key: "n".into(), range_end: "o".into(), sort_order, ..all() };
     let stalled = client.begin("Range", "gzip", &noise).await;
     wait_for_metric(&member, USED, |bytes| bytes > 50_000.0).await;
-    // The share has 128 KiB. The first selection takes 65, and the second does not fit beside it.
+    // The share is 128 KiB. The first selection takes 65 KiB, so the second has to wait.
     let _first = client.begin("Txn", "identity", &repeated(128)).await;
     let _second = client.begin("Txn", "identity", &repeated(30)).await;
     let aborted = stalled.finish::<RangeResponse>().await.unwrap_err();
@@ -319,7 +322,7 @@ async fn a_stalled_compressed_response_is_aborted_when_others_wait() {
 
 #[tokio::test]
 async fn watchers_that_pause_in_large_events_hold_no_buffer_and_resume() {
-    // No event fits the share for events, so each is read again when it is sent.
+    // No event fits in the share for events, so each event is read again when it is sent.
     let member = Member::start(Capacities { budget_bytes_max: 1 << 20, ..tiny() }, LIMIT);
     let client = member.connect().await;
     let values = [1, 2, 3].map(|fill| vec![fill; 300_001]);
@@ -332,7 +335,7 @@ async fn watchers_that_pause_in_large_events_hold_no_buffer_and_resume() {
     for _ in 0..5 {
         paused.push(client.begin("Watch", "identity", &request).await);
     }
-    // Only one such event fits the buffers at a time, so none of these watchers may keep one.
+    // Only one such event fits in the buffers, so no paused watcher may keep its event in memory.
     while let Some(watcher) = paused.pop() {
         let events = watcher.first::<WatchResponse>(2).await.remove(1).events;
         assert!(events.into_iter().map(|event| event.kv.unwrap().value).eq(values.clone()));
@@ -358,7 +361,7 @@ async fn a_live_watcher_that_lags_by_megabytes_still_gets_single_revisions() {
 #[tokio::test]
 async fn stalled_snapshots_do_not_block_a_backup() {
     let contended_stall_max = Duration::from_millis(50);
-    // There is memory for one snapshot.
+    // The budget has room for only one snapshot.
     let capacities = Capacities { budget_bytes_max: 32 << 20, contended_stall_max, ..tiny() };
     let member = Member::start(capacities, LIMIT);
     let client = member.connect().await;
@@ -382,7 +385,7 @@ async fn a_list_that_has_begun_survives_a_compaction() {
     for kind in KINDS.into_iter().filter(|kind| !matches!(kind, Kind::Stream)) {
         begun.push((kind, kind.begin(&client).await));
     }
-    // The second round would reuse the pages that the first has freed.
+    // The second round would reuse the pages that the first round freed, if they were not pinned.
     overwrite_and_compact(&client, 100, 20_000).await;
     overwrite_and_compact(&client, 100, 20_000).await;
     for (kind, begun) in begun {
@@ -413,7 +416,7 @@ async fn a_json_list_survives_a_compaction_or_names_the_cause() {
     for (capacities, survives) in [(tiny(), true), (impatient, false)] {
         let member = Member::start(capacities, LIMIT);
         let client = member.connect().await;
-        // Much more than the kernel buffers for a socket.
+        // The response is much larger than the kernel's socket buffers.
         fill(&client, 40, 1_000_000, 6).await;
         let list = r#"{"key":"aw==","range_end":"bA=="}"#;
         let socket = http(&member, "POST /v3/kv/range", list).await;
@@ -436,7 +439,8 @@ async fn a_json_list_survives_a_compaction_or_names_the_cause() {
 #[tokio::test]
 async fn responses_that_are_being_read_outlast_the_start_of_a_stop() {
     let directory = tempfile::tempdir().unwrap();
-    // Open requests get the request timeout, which grows with this.
+    // At shutdown, open requests get the request timeout to finish, which grows with the election
+    // timeout.
     let config = server::Config { election_timeout_ms: 30_000, ..super::config(directory.path()) };
     let handle = server::Server::start(config).unwrap();
     handle.wait_ready(super::PATIENCE).unwrap();

@@ -1,4 +1,4 @@
-//! Writes that return many rows.
+//! Tests writes that return many rows.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn txn(ops: impl IntoIterator<Item = Request>) -> TxnRequest {
     TxnRequest { success, ..TxnRequest::default() }
 }
 
-/// The rows of each range and deletion, with the count that it reports.
+/// The rows of each range and delete operation, with the count that the operation reports.
 fn rows_of(response: TxnResponse) -> Vec<(Vec<KeyValue>, i64)> {
     let rows = response.responses.into_iter().flat_map(|op| match op.response.unwrap() {
         Response::ResponseRange(range) => vec![(range.kvs, range.count)],
@@ -62,7 +62,7 @@ async fn each_operation_gets_its_rows_even_after_a_compaction_of_its_revision() 
     ]);
     let begun = client.begin("Txn", "identity", &request).await;
     compact(&client, last.unwrap() + 1).await;
-    // These would reuse the pages that the compaction has freed.
+    // These writes would reuse the pages that the compaction freed, if they were not pinned.
     fill(&client, 100, 40_000, 2).await;
     let expected = [
         (&rows[1..2], 1),

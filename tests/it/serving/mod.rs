@@ -1,4 +1,4 @@
-//! The serving layer, tested on members that run in this process.
+//! Tests the serving layer on members that run inside the test process.
 
 mod client;
 mod library;
@@ -20,7 +20,7 @@ use client::Client;
 /// How long anything may take before the test counts as hung.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A single member on free loopback ports.
+/// The configuration of a single member on free loopback ports.
 fn config(directory: &Path) -> Config {
     server::set_log_level(server::LogLevel::Error);
     let any_port = || vec![Url::parse("http://127.0.0.1:0").unwrap()];
@@ -32,7 +32,7 @@ fn config(directory: &Path) -> Config {
     }
 }
 
-/// A member that is ready, and its directory.
+/// A running member that is ready for requests, with its data directory.
 struct Member {
     handle: Handle,
     _directory: TempDir,

@@ -1,4 +1,4 @@
-//! Watch streams whose client is not reading.
+//! Tests watch streams whose client is not reading.
 
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
@@ -46,7 +46,7 @@ async fn a_watcher_that_is_created_on_a_blocked_stream_is_live() {
     }
 }
 
-/// A short, final websocket frame with a mask of zeros.
+/// Encodes a short, final websocket frame with an all-zero mask.
 fn frame(opcode: u8, payload: &str) -> Vec<u8> {
     [&[0x80 | opcode, 0x80 | payload.len() as u8, 0, 0, 0, 0], payload.as_bytes()].concat()
 }

@@ -1,4 +1,4 @@
-//! Serves HTTP/1 on one connection, by hyper.
+//! Serves HTTP/1 on one connection with hyper.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -16,14 +16,14 @@ use super::half_close::Requests;
 use super::tracked::Unflushed;
 use crate::source::Source;
 
-/// How long the head of a request may take.
+/// The timeout for receiving the headers of a request.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Bytes of the head of a request: the limit of Go's `net/http`.
+/// The maximum size of a request's headers, the same as in Go's `net/http`.
 const HEAD_BYTES_MAX: usize = (1 << 20) + 4_096;
 
-/// Serves a connection to its end. When `stopping` is ready, only the request under way is still
-/// served.
+/// Serves a connection until it closes. Once `stopping` completes, only the current request is
+/// finished.
 pub async fn serve<F, B>(
     stream: Rewound,
     service: impl Fn(Request<Source>) -> F,
@@ -49,7 +49,7 @@ pub async fn serve<F, B>(
     let connection = builder.serve_connection(stream, service).with_upgrades();
     let mut connection = pin!(connection);
     tokio::select! {
-        // An error ends the connection of this client alone.
+        // An error affects only this client's connection, so it is ignored.
         _ended = connection.as_mut() => return,
         () = stopping => {}
     }

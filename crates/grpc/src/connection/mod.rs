@@ -1,4 +1,4 @@
-//! Connections of clients.
+//! Serves client connections over HTTP/1 or HTTP/2.
 //!
 //! ```text
 //!  stream ─► open (its first bytes) ─┬─► http2: our own
@@ -23,8 +23,8 @@ pub use http1::HEAD_TIMEOUT;
 pub use http2::Limits;
 pub use opening::{Opened, Rewound, open};
 
-/// Serves plain HTTP of either version on a connection to its end. When `stopping` is ready, only
-/// what has come is still served.
+/// Serves plain HTTP/1 or HTTP/2 on a connection until it closes. Once `stopping` completes, only
+/// the requests that have already arrived are finished.
 pub async fn serve_plain<F, B>(
     stream: Stream,
     limits: &Limits,
@@ -36,7 +36,7 @@ pub async fn serve_plain<F, B>(
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     match open(stream).await {
-        // The client is gone, or has sent nothing in time.
+        // The client disconnected or sent nothing before the timeout.
         Err(_) => {}
         Ok(Opened::Http1(stream)) => http1::serve(stream, service, stopping).await,
         Ok(Opened::Http2(stream, first)) => {

@@ -1,6 +1,7 @@
-//! Reads the beginning of a connection, which names its protocol.
+//! Detects the protocol of a connection from its first bytes.
 //!
-//! *Invariants.* A client that sends no beginning of a protocol in time is gone.
+//! *Invariants.* A client that does not send enough bytes to identify its protocol in time is
+//! disconnected.
 
 use std::io;
 use std::pin::Pin;
@@ -14,22 +15,23 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 use super::HEAD_TIMEOUT;
 
-/// Bytes that are read before the protocol is known.
+/// The size of the buffer for the bytes that are read before the protocol is known.
 const FIRST_BYTES: usize = 1_024;
 
-/// Bytes of one read of HTTP/1. hyper doubles a connection's buffer whenever a read fills it, up to
-/// the megabyte that a request's head may have.
+/// The maximum size of one HTTP/1 read. Without this cap, hyper doubles a connection's buffer
+/// whenever a read fills it, up to the 1 MiB limit for request headers.
 const READ_BYTES_MAX: usize = 32 * 1_024;
 
 /// A connection whose protocol is known.
 pub enum Opened {
-    /// Anything else than HTTP/2.
+    /// The connection did not start with the HTTP/2 preface.
     Http1(Rewound),
-    /// The beginning of HTTP/2, and perhaps more; or what comes where HTTP/2 was settled on.
+    /// The connection started with the HTTP/2 preface, or TLS negotiated HTTP/2. The bytes already
+    /// read are included.
     Http2(Stream, Bytes),
 }
 
-/// Waits for the beginning of a protocol.
+/// Reads from a connection until its protocol is known.
 pub async fn open(stream: Stream) -> io::Result<Opened> {
     open_within(stream, HEAD_TIMEOUT).await
 }
@@ -59,7 +61,7 @@ async fn open_within(mut stream: Stream, limit: Duration) -> io::Result<Opened> 
     })
 }
 
-/// A stream whose first bytes were read already.
+/// A stream that first replays the bytes that protocol detection has read.
 pub struct Rewound {
     first: Bytes,
     stream: Stream,
@@ -144,7 +146,7 @@ mod tests {
         ] {
             let (near, mut far) = UnixStream::pair().expect("a pair");
             let send = async {
-                // Byte by byte, so that a bound of the pause between two would not help.
+                // Send byte by byte, so that the protocol must be detected across several reads.
                 for byte in sent {
                     far.write_all(&[*byte]).await.expect("sent");
                     tokio::task::yield_now().await;

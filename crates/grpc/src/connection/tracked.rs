@@ -1,9 +1,10 @@
 //! Wraps the stream and the response bodies of an HTTP/1 connection, so that each can depend on the
 //! other's progress.
 //!
-//! hyper has one limit for both the head of a request and its write buffer. The head may be as
-//! large as in Go, so a body holds back its data itself until the stream was flushed. The stream in
-//! turn holds back its end while a response is under way: see `half_close`.
+//! hyper has a single limit for both the request headers and its write buffer. Headers may be as
+//! large as in Go, so that limit is too high for writes, and a body must hold back its own data
+//! until the stream has been flushed. The stream in turn hides its end while a response is in
+//! progress: see `half_close`.
 
 use std::io;
 use std::pin::Pin;
@@ -17,10 +18,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::half_close::{Answering, EndDelay};
 
-/// Unflushed bytes at which no further piece of a body is taken.
+/// A body yields no more data while this many bytes are unflushed.
 const UNFLUSHED_BYTES_MAX: usize = 128 * 1_024;
 
-/// The body bytes that were given to hyper since the last flush of a connection.
+/// Counts the body bytes that were given to hyper since the connection was last flushed.
 #[derive(Clone, Default)]
 pub(super) struct Unflushed(Arc<AtomicUsize>);
 
@@ -34,14 +35,15 @@ impl Unflushed {
     }
 }
 
-/// A stream that resets the count. The task that polls it also polls the bodies.
+/// A stream that resets the count of unflushed bytes on each flush. The same task polls the stream
+/// and the bodies.
 pub(super) struct TrackedStream<I> {
     inner: I,
     unflushed: Arc<AtomicUsize>,
     end_delay: EndDelay,
 }
 
-/// A body that adds to the count.
+/// A response body that adds its data to the count of unflushed bytes.
 pub(super) struct TrackedBody<B> {
     inner: B,
     unflushed: Arc<AtomicUsize>,
@@ -64,7 +66,8 @@ impl<B: Body<Data = Bytes, Error: Into<BodyError>> + Unpin> Body for TrackedBody
         }
         let frame = ready!(Pin::new(&mut self.inner).poll_frame(context));
         if let Some(Ok(frame)) = &frame {
-            // Where HTTP/2 resets the stream, an error closes the connection inside the body.
+            // HTTP/1 cannot reset a stream, so return an error, which closes the connection
+            // mid-body.
             if frame.trailers_ref().and_then(crate::status::reset_reason).is_some() {
                 return Poll::Ready(Some(Err("the response was cut off".into())));
             }

@@ -1,4 +1,4 @@
-//! The response to a transaction that only reads, made of encoded rows: none is decoded.
+//! Builds the response to a read-only transaction from encoded rows, without decoding them.
 
 use std::collections::VecDeque;
 
@@ -14,15 +14,15 @@ const SUCCEEDED: u32 = 2;
 /// Responses up to this size are put into one piece.
 const SINGLE_BYTES_MAX: usize = 4 * 1024;
 
-/// Gathers the rows of the ranges of a transaction.
+/// Collects the rows of all ranges of a transaction.
 #[derive(Default)]
 pub struct TxnRows {
-    /// Once it has a row.
+    /// The rows of the current range. `None` until the range has a row.
     current: Option<Rows>,
-    /// The encoded responses of the ranges before.
+    /// The encoded responses of the finished ranges.
     pieces: VecDeque<Bytes>,
     bytes: usize,
-    /// How many rows each of them has.
+    /// The number of rows in each finished range.
     counts: Vec<usize>,
 }
 
@@ -42,7 +42,7 @@ impl TxnRows {
         self.bytes += length;
     }
 
-    /// The framed `TxnResponse`, and how many rows each of its ranges has.
+    /// Returns the framed `TxnResponse` and the number of rows in each range.
     pub fn finish(
         mut self,
         header: &ResponseHeader,

@@ -1,4 +1,4 @@
-//! Plain HTTP: parameters of requests, and small responses.
+//! Helpers for plain HTTP: query parameters and small responses.
 
 mod query;
 pub mod response;

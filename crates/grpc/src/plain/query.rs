@@ -1,13 +1,13 @@
-//! The parameters of a request.
+//! Parses the query string of a request.
 
 use crate::percent;
 
-/// Names and values, in order.
+/// The names and values of the query parameters, in order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Reads what follows the question mark; a pair that is malformed is left out.
+    /// Parses a query string, without the `?`. Malformed pairs are skipped.
     pub fn of(text: Option<&str>) -> Self {
         let pairs = text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
         let read = |pair: &str| {
@@ -22,7 +22,7 @@ impl Query {
         self.0.iter().any(|(known, _)| known == name)
     }
 
-    /// Every value of a parameter that is not empty.
+    /// All non-empty values of a parameter.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let named = self.0.iter().filter(move |(known, _)| known == name);
         named.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())

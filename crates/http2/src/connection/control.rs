@@ -1,4 +1,4 @@
-//! Handles the frames that carry no part of a request.
+//! Handles control frames: PRIORITY, RST_STREAM, SETTINGS, PING and WINDOW_UPDATE.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -22,8 +22,8 @@ impl Connection {
         }
     }
 
-    /// RST_STREAM. The stream may be idle in either dialect: gRPC's C core resets a call whose
-    /// deadline expired before its HEADERS were sent.
+    /// Handles RST_STREAM. Both dialects accept it for an idle stream, because gRPC's C core resets
+    /// a call whose deadline expired before its HEADERS were sent.
     pub(super) fn reset(&mut self, id: u32, payload: &[u8]) -> Result<(), Fault> {
         if payload.len() != 4 {
             return Err(broken(Reason::FRAME_SIZE_ERROR));
@@ -74,7 +74,7 @@ impl Connection {
         if !std::mem::take(&mut self.peer.has_window_grown) {
             return;
         }
-        // There are fewer than 2^31 stream ids.
+        // The cast cannot overflow, because there are fewer than 2^31 stream IDs.
         self.budget.charge((self.streams.len() / STREAMS_PER_COST) as u32, now);
         for stream in self.streams.values_mut() {
             unblock(stream, self.peer.stream_window, &mut self.events);

@@ -1,8 +1,8 @@
-//! Protocol errors of a client.
+//! Protocol errors that a client can cause.
 
 use crate::frame::Reason;
 
-/// What was broken, and what ends with it.
+/// A protocol error, which ends either the whole connection or one stream.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Fault {
     Connection(Reason, &'static [u8]),

@@ -13,7 +13,7 @@ use crate::frame::{Head, MAX_31, Reason, flag};
 use crate::request::{self, Fields, Refusal};
 use crate::stream::Stream;
 
-/// The longest encoded header list whose head is cached.
+/// The longest encoded header list whose decoded head is cached.
 const RECENT_BYTES_MAX: usize = 16 * 1_024;
 
 /// A header list that spans several frames.
@@ -74,13 +74,14 @@ impl Connection {
         Ok(())
     }
 
-    /// A complete header list: a request, or the trailers of one.
+    /// Handles a complete header list, which either starts a request or holds its trailers.
     fn fields(&mut self, id: u32, is_last: bool, list: &[u8], now: Instant) -> Result<(), Fault> {
         if id <= self.newest {
             self.budget.charge(FRAME_COST, now);
             return self.trailers(id, is_last, list);
         }
-        // The list is decoded even if the stream is refused: later lists build on it.
+        // Decode the list even if the stream will be refused, because it may update the HPACK
+        // table.
         let head = match self.recent(list) {
             Some(head) => Ok(head),
             None => self.read_head(list)?,
@@ -119,7 +120,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Answers a header list that does not start a request.
+    /// Rejects a header list that is not a valid request, with an HTTP error or a stream error.
     fn refuse(&mut self, id: u32, is_last: bool, refusal: Refusal) -> Result<(), Fault> {
         let status = match (refusal, self.limits.dialect) {
             (Refusal::TooLong, Dialect::NetHttp) => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
@@ -134,7 +135,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The head that the same bytes stood for, if they still do.
+    /// Returns the cached head for these encoded bytes, unless the HPACK table has changed since.
     fn recent(&self, list: &[u8]) -> Option<Arc<request::Head>> {
         let version = self.decoder.version();
         let known = self.recent.iter().find(|(bytes, at, _)| *at == version && bytes == list);
@@ -149,7 +150,8 @@ impl Connection {
             Ok(head) => Arc::new(head),
             Err(refusal) => return Ok(Err(refusal)),
         };
-        // Bytes that change the table mean something else the next time.
+        // A list that changes the HPACK table is not cached, because it may decode differently next
+        // time.
         if self.decoder.version() == before && list.len() <= RECENT_BYTES_MAX {
             if self.recent.len() == RECENT_MAX {
                 self.recent.pop_front();

@@ -1,4 +1,4 @@
-//! The server's side of a connection.
+//! The server side of an HTTP/2 connection.
 //!
 //! ```text
 //!  receive ─► Request ─► accept, take ─► respond ─► send … ─► finish
@@ -6,12 +6,13 @@
 //!          └► Reset, Writable, AllWritable ─────────┘
 //! ```
 //!
-//! A stream is known to the caller by the token that it gave with [`Connection::accept`]. It is
-//! forgotten when both sides have ended, or after a reset.
+//! Events identify a stream by the token that the caller passed to [`Connection::accept`]. A
+//! stream's state is dropped when both sides have ended, or after a reset.
 //!
-//! *Invariants.* The data buffered for a stream fits in its window. Response data is not accepted
-//! beyond [`OUTPUT_BYTES_MAX`], which is too little to stop reading: only frames that are not flow
-//! controlled can make the connection congested. After a connection error GOAWAY is the last frame.
+//! *Invariants.* The data buffered for a stream fits in its flow-control window. Response data is
+//! not accepted beyond [`OUTPUT_BYTES_MAX`], which is too little to pause reading. So only frames
+//! without flow control can congest the connection. After a connection error, GOAWAY is the last
+//! frame.
 
 mod control;
 mod fault;
@@ -35,94 +36,97 @@ use crate::output::Output;
 use crate::request::Head;
 use crate::stream::Stream;
 
-/// Bytes that may wait for the socket before the caller has to wait, too.
+/// The amount of unsent output at which no more response data is accepted.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 256 * 1_024;
 
-/// The same for long data: a short response that comes next leaves before the rest of it.
+/// The lower output limit for long data. The remaining room lets short responses overtake a long
+/// one.
 pub(crate) const LONG_OUTPUT_BYTES_MAX: usize = 192 * 1_024;
 
-/// Output at which the client is no longer read, because each frame may add a reply to it.
+/// The amount of unsent output at which reading pauses, because each incoming frame may add a
+/// reply.
 pub(crate) const CONGESTED_BYTES: usize = 2 * OUTPUT_BYTES_MAX;
 
 /// The largest payload that is sent, even if the client accepts more.
 const SENT_PAYLOAD_BYTES_MAX: usize = 64 * 1_024;
 const _: () = assert!(OUTPUT_BYTES_MAX + SENT_PAYLOAD_BYTES_MAX < CONGESTED_BYTES);
 
-/// Data beyond this is long.
+/// Response data above this size counts as long.
 pub const SHORT_BYTES_MAX: usize = 16 * 1_024;
 
-/// Streams that this end has reset lately: what still comes for them is no mistake of the client.
+/// How many recently reset streams are remembered. Late frames for these streams are not errors.
 const RESET_MAX: usize = 1_024;
 
-/// Requests whose head is recognised when it comes again.
+/// How many decoded request heads are cached.
 const RECENT_MAX: usize = 4;
 
 /// The payload of the ping that ends a graceful shutdown.
 const SHUTDOWN_PING: &[u8; 8] = b"shutdown";
 
-/// What this end allows and asks for.
+/// The limits that the server announces and enforces.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Streams that a client may have open.
+    /// The maximum number of streams that a client may have open.
     pub streams_max: u32,
-    /// Bytes that a client may send in a stream before they are consumed.
+    /// The number of bytes that a client may send on a stream ahead of the handler.
     pub stream_window: u32,
-    /// The same for all its streams together.
+    /// The flow-control window for all streams of the connection together.
     pub connection_window: u32,
-    /// Bytes of the fields of a request, each with 32 more.
+    /// The maximum size of a request's header list. Each field counts 32 extra bytes.
     pub fields_bytes_max: u32,
     /// The Go server whose behaviour the connection reproduces.
     pub dialect: Dialect,
 }
 
-/// What has happened on a connection.
+/// An event on a connection that the caller must handle.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A request has begun.
+    /// The headers of a new request have arrived.
     Request {
-        /// Its stream, to be accepted.
+        /// The ID of the stream, to be passed to [`Connection::accept`].
         stream: u32,
-        /// Its head; the same one for requests whose fields are the same.
+        /// The request's head. Requests with identical headers may share this value.
         head: Arc<Head>,
     },
-    /// There is more of a body, or its end.
+    /// The stream with this token has received more of its body, or the end of its body.
     Received(usize),
-    /// The stream is gone, and its token free.
+    /// A stream was reset, and its token can be reused.
     Reset {
-        /// The stream that had the token.
+        /// The ID of the stream that was reset.
         stream: u32,
-        /// The token.
+        /// The token that the stream had.
         token: usize,
     },
-    /// The client takes more data of a stream that had to wait.
+    /// The flow-control window of the blocked stream with this token has opened.
     Writable(usize),
-    /// There is room again for streams that waited for the connection.
+    /// The connection has room again for the streams that were waiting for it.
     AllWritable,
 }
 
-/// What there is of a body.
+/// The part of a request body that has been received and not yet taken.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Received {
-    /// Perhaps nothing.
+    /// The received bytes, which may be empty.
     pub data: Bytes,
-    /// Nothing follows.
+    /// Whether the body ends after `data`.
     pub is_last: bool,
 }
 
-/// What became of data that was to be sent.
+/// The result of [`Connection::send`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sent {
-    /// All is on its way.
+    /// All data was added to the output.
     All,
-    /// [`Event::Writable`] will say when there is room in the stream.
+    /// The stream's window is exhausted. [`Event::Writable`] follows when it opens.
     StreamIsFull,
-    /// [`Event::AllWritable`] will say when there is room in the connection.
+    /// The connection's window or output is full. [`Event::AllWritable`] follows when there is
+    /// room.
     ConnectionIsFull,
-    /// The stream is gone.
+    /// The stream no longer exists.
     Gone,
 }
 
-/// What the client's settings allow.
+/// The limits from the client's SETTINGS.
 #[derive(Debug)]
 struct Peer {
     stream_window: u32,
@@ -131,17 +135,17 @@ struct Peer {
     has_window_grown: bool,
 }
 
-/// How far a graceful shutdown is.
+/// The progress of a graceful shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Shutdown {
     None,
-    /// Announced; requests that were under way are still served.
+    /// The first GOAWAY was sent. Requests that were already in flight are still accepted.
     Announced,
-    /// Streams up to this one are served.
+    /// The final GOAWAY was sent. Only streams up to this ID are served.
     After(u32),
 }
 
-/// The server's side of a connection.
+/// The server side of an HTTP/2 connection, as a state machine without I/O.
 #[derive(Debug)]
 pub struct Connection {
     limits: Limits,
@@ -149,19 +153,21 @@ pub struct Connection {
     input: receive::Input,
     decoder: Decoder,
     encoder: Encoder,
-    /// The last heads, with their bytes and the version of the table that these are read with.
+    /// A cache of recent heads, each with its encoded bytes and the HPACK table version it was
+    /// decoded at.
     recent: VecDeque<(Vec<u8>, u64, Arc<Head>)>,
     streams: BTreeMap<u32, Stream>,
-    /// The newest stream of the client.
+    /// The highest stream ID that the client has used.
     newest: u32,
-    /// Streams that were reset here, the oldest first.
+    /// The IDs of the streams that the server has recently reset, oldest first.
     reset: VecDeque<u32>,
-    /// Bytes that the client may send, and those that came since that was last changed.
+    /// The bytes that the client may still send, and the bytes received since the last window
+    /// update.
     window: i64,
     consumed: u32,
-    /// Bytes that may be sent.
+    /// The connection's send window: the number of bytes that the server may still send.
     room: i64,
-    /// Data waits for the connection.
+    /// Whether any response is waiting for the connection's window or for room in the output.
     is_blocked: bool,
     budget: Budget,
     pings: Option<Pings>,
@@ -172,7 +178,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// A connection that was just accepted; the client's preface is still to come.
+    /// Creates the state for a newly accepted connection, which expects the client's preface next.
     pub fn new(limits: Limits) -> Self {
         let mut output = Output::default();
         let buffer = output.buffer();
@@ -216,7 +222,7 @@ impl Connection {
         &self.limits
     }
 
-    /// Reads what came from the client, cut anywhere.
+    /// Processes bytes from the client. The input may be split at any point.
     pub fn receive(&mut self, mut bytes: &[u8], now: Instant) {
         while !bytes.is_empty() && !self.has_failed {
             if let Err(fault) = self.step(&mut bytes, now) {
@@ -232,25 +238,26 @@ impl Connection {
         self.budget.exceeded_until(now)
     }
 
-    /// What has happened since.
+    /// Takes the next pending event.
     pub fn next_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// Gives a stream its token; false when it is gone already.
+    /// Assigns the caller's token to a new stream. Returns false if the stream was already reset.
     pub fn accept(&mut self, stream: u32, token: usize) -> bool {
         let stream = self.streams.get_mut(&stream);
         stream.map(|stream| stream.token = Some(token)).is_some()
     }
 
-    /// Takes what there is of a body. [`Event::Received`] follows when there is more.
+    /// Takes the buffered part of a request body. [`Event::Received`] follows when more arrives.
     pub fn take(&mut self, stream: u32) -> Received {
         let Some(stream) = self.streams.get_mut(&stream) else { return Received::default() };
         stream.is_reported = false;
         Received { data: std::mem::take(&mut stream.data).freeze(), is_last: stream.is_received }
     }
 
-    /// Lets the client send as many bytes again as were consumed.
+    /// Reports that the handler has consumed `bytes` of a body, which replenishes the stream's
+    /// window.
     pub fn consumed(&mut self, stream: u32, bytes: usize) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         if let Some(more) = state.consume(bytes, self.limits.stream_window) {
@@ -258,12 +265,12 @@ impl Connection {
         }
     }
 
-    /// Bytes for the socket.
+    /// The bytes that are waiting to be written to the socket.
     pub fn output(&self) -> &Output {
         &self.output
     }
 
-    /// Notes that so many bytes of the output were written.
+    /// Removes `bytes` from the output after they were written to the socket.
     pub fn written(&mut self, bytes: usize) {
         self.output.advance(bytes);
         if self.is_blocked && self.output.len() < LONG_OUTPUT_BYTES_MAX / 2 && self.room > 0 {
@@ -272,38 +279,38 @@ impl Connection {
         }
     }
 
-    /// Whether so much output waits that nothing should be read.
+    /// Whether so much output is unsent that reading must pause.
     pub fn is_congested(&self) -> bool {
         self.output.len() >= CONGESTED_BYTES
     }
 
-    /// Begins to end the connection: what has come is still served.
+    /// Starts a graceful shutdown. Requests that have already arrived are still served.
     pub fn shut_down(&mut self) {
         if self.shutdown == Shutdown::None && !self.has_failed {
             self.shutdown = Shutdown::Announced;
             let buffer = self.output.buffer();
-            // What the client has sent before it reads this is still served, so that the last
-            // stream is only known when the ping is back.
+            // Requests that the client sends before it reads this GOAWAY are still served. So the
+            // last stream ID is known only when the ping is acknowledged.
             frame::write_goaway(buffer, MAX_31, Reason::NO_ERROR, b"");
             frame::write_ping(buffer, 0, SHUTDOWN_PING);
         }
     }
 
-    /// Whether nothing more will be read or written but what is in the output.
+    /// Whether the connection is finished, apart from writing the remaining output.
     pub fn is_over(&self) -> bool {
         let is_served = matches!(self.shutdown, Shutdown::After(_)) && self.streams.is_empty();
         self.has_failed || is_served
     }
 
-    /// Whether so much data of some stream may begin to be sent; if not, [`Event::AllWritable`]
-    /// follows.
+    /// Whether a stream may start to send data of this length. If not, [`Event::AllWritable`]
+    /// follows when there is room.
     pub fn has_room(&mut self, bytes: usize) -> bool {
         let has_room = self.room > 0 && self.output.len() < output_max(bytes);
         self.is_blocked |= !has_room;
         has_room
     }
 
-    /// Whether something has happened.
+    /// Whether any event is pending.
     pub fn has_events(&self) -> bool {
         !self.events.is_empty()
     }
@@ -313,7 +320,7 @@ impl Connection {
         self.streams.is_empty()
     }
 
-    /// Asks the client for a sign of life.
+    /// Sends a keepalive ping.
     pub fn ping(&mut self) {
         frame::write_ping(self.output.buffer(), 0, b"keep it!");
     }
@@ -339,7 +346,7 @@ fn settings(limits: &Limits) -> Vec<(u16, u32)> {
     settings
 }
 
-/// How much output may wait before data of this length has to.
+/// The amount of unsent output at which data of this length has to wait.
 fn output_max(bytes: usize) -> usize {
     if bytes > SHORT_BYTES_MAX { LONG_OUTPUT_BYTES_MAX } else { OUTPUT_BYTES_MAX }
 }

@@ -11,23 +11,23 @@ use crate::Dialect;
 use crate::flood::FRAME_COST;
 use crate::frame::{self, HEAD_BYTES, Head, Kind, PREFACE, Reason, flag};
 
-/// What an empty buffer may occupy.
+/// The largest capacity of the partial-frame buffer that is kept between frames.
 const IDLE_BYTES: usize = 1_024;
 
-/// What was read of a frame.
+/// The state of the frame parser between reads.
 #[derive(Debug, Default)]
 pub(super) struct Input {
     preface: usize,
-    /// The beginning of a frame that has not come to its end.
+    /// The bytes of a frame that has not been fully received.
     partial: Vec<u8>,
-    /// The frame of data that is under way: its stream, and the bytes to come.
+    /// The DATA frame being received: its stream ID, its remaining length, and its END_STREAM flag.
     data: Option<(u32, usize, bool)>,
-    /// Fields whose CONTINUATION is to come.
+    /// A header list that waits for a CONTINUATION frame.
     pub(super) fields: Option<List>,
 }
 
 impl Connection {
-    /// Reads from the front of `bytes`, as far as one frame goes.
+    /// Consumes bytes from the front of `bytes`, at most up to the end of one frame.
     pub(super) fn step(&mut self, bytes: &mut &[u8], now: Instant) -> Result<(), Fault> {
         if self.input.preface < PREFACE.len() {
             let rest = &PREFACE[self.input.preface..];
@@ -56,7 +56,7 @@ impl Connection {
             *bytes = rest;
             self.frame(frame, now)
         } else {
-            // First the head, then the rest, whose length it has.
+            // Buffer the frame head first, and then the payload whose length the head gives.
             while partial.len() < wanted(&partial)? {
                 let taken = (wanted(&partial)? - partial.len()).min(bytes.len());
                 if taken == 0 {
@@ -76,7 +76,7 @@ impl Connection {
         result
     }
 
-    /// Ends what a fault concerns.
+    /// Resets the stream or closes the connection, depending on the fault.
     pub(super) fn fail(&mut self, fault: Fault) {
         match fault {
             Fault::Stream(stream, reason) => self.reset_stream(stream, reason),
@@ -91,7 +91,7 @@ impl Connection {
         }
     }
 
-    /// Ends a stream from this side at once.
+    /// Resets a stream from the server's side.
     pub(super) fn reset_stream(&mut self, stream: u32, reason: Reason) {
         self.forget(stream);
         self.remember_reset(stream);
@@ -103,7 +103,7 @@ impl Connection {
         self.events.extend(token.map(|token| Event::Reset { stream, token }));
     }
 
-    /// A violation of RFC 9113 that `net/http` reports and grpc-go ignores.
+    /// Handles a violation of RFC 9113 that `net/http` reports and grpc-go ignores.
     pub(super) fn violation(&self, fault: Fault) -> Result<(), Fault> {
         match self.limits.dialect {
             Dialect::NetHttp => Err(fault),
@@ -111,7 +111,8 @@ impl Connection {
         }
     }
 
-    /// A frame: of DATA without padding the head, otherwise all of it.
+    /// Handles a frame. For unpadded DATA, `frame` is only the head, because the payload is
+    /// streamed.
     fn frame(&mut self, frame: &[u8], now: Instant) -> Result<(), Fault> {
         let Some((head, payload)) = frame.split_first_chunk::<HEAD_BYTES>() else { return Ok(()) };
         let head = Head::read(*head);
@@ -126,7 +127,8 @@ impl Connection {
         if is_of_stream.is_some_and(|is_of_stream| is_of_stream != (head.stream != 0)) {
             return Err(broken(Reason::PROTOCOL_ERROR));
         }
-        // A request and its flow control are not charged: a client may send them at any rate.
+        // Requests and flow control are not charged to the flood budget, so a client may send them
+        // at any rate.
         let is_free = match head.kind {
             Kind::Data | Kind::Headers | Kind::WindowUpdate => true,
             Kind::Continuation => !payload.is_empty(),
@@ -145,7 +147,7 @@ impl Connection {
             Kind::Ping => self.pinged(head, payload, now),
             Kind::WindowUpdate => self.window_update(head.stream, payload),
             Kind::PushPromise => self.violation(broken(Reason::PROTOCOL_ERROR)),
-            // A client that goes away closes the connection when it has its responses.
+            // After its GOAWAY, a client closes the connection itself once it has all responses.
             Kind::GoAway | Kind::Unknown(_) => Ok(()),
         }
     }
@@ -187,8 +189,8 @@ impl Connection {
         self.data(head.stream, &[], is_last)
     }
 
-    /// Counts data of any stream. The window is enlarged whether it is consumed or not: one stream
-    /// that is not read must not stop the others.
+    /// Charges received data to the connection's window. The window is replenished even if the data
+    /// is not consumed, so that one unread stream cannot block the others.
     fn receive_of_connection(&mut self, bytes: usize) -> Result<(), Fault> {
         self.window -= bytes as i64;
         if self.window < 0 {
@@ -202,7 +204,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Bytes of a body.
+    /// Buffers received bytes of a request body.
     fn data(&mut self, id: u32, data: &[u8], is_last: bool) -> Result<(), Fault> {
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
         if let Some(expected) = &mut stream.expected {
@@ -212,7 +214,7 @@ impl Connection {
             }
         }
         if stream.data.is_empty() {
-            // Most bodies are one frame.
+            // Most bodies fit in one frame, so allocate exactly that size.
             stream.data = BytesMut::from(data);
         } else {
             stream.data.extend_from_slice(data);
@@ -232,19 +234,19 @@ impl Connection {
     }
 }
 
-/// The bytes of the first frame that have to be there before it is read.
+/// The number of bytes that must be available before the first frame in `bytes` can be handled.
 fn wanted(bytes: &[u8], payload_bytes_max: usize) -> Result<usize, Fault> {
     let Some(head) = bytes.first_chunk::<HEAD_BYTES>() else { return Ok(HEAD_BYTES) };
     let head = Head::read(*head);
     if head.length > payload_bytes_max {
         return Err(broken(Reason::FRAME_SIZE_ERROR));
     }
-    // Data is passed on as it comes.
+    // Unpadded data is passed on as it arrives, so only its head is needed.
     let is_streamed = head.kind == Kind::Data && !head.has(flag::PADDED);
     Ok(if is_streamed { HEAD_BYTES } else { HEAD_BYTES + head.length })
 }
 
-/// What is between the length of the padding and the padding.
+/// Strips the pad length and the padding from a payload.
 fn unpadded(payload: &[u8]) -> Result<&[u8], Fault> {
     let (padding, rest) = payload.split_first().ok_or(broken(Reason::FRAME_SIZE_ERROR))?;
     let length = rest.len().checked_sub(usize::from(*padding));

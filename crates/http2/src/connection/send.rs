@@ -1,4 +1,4 @@
-//! What goes to the client.
+//! Encodes responses as frames.
 
 use bytes::{Buf, BufMut, Bytes};
 use http::{HeaderMap, HeaderName, StatusCode, header};
@@ -7,7 +7,7 @@ use super::{Connection, RESET_MAX, Sent, output_max};
 use crate::flood::Pings;
 use crate::frame::{self, HEAD_BYTES, Head, Kind, Reason, flag};
 
-/// Fields that most responses have in common.
+/// The header fields that most responses share, and that are therefore added to the HPACK table.
 const REPEATED: [HeaderName; 3] = [
     header::CONTENT_TYPE,
     HeaderName::from_static("grpc-status"),
@@ -15,7 +15,8 @@ const REPEATED: [HeaderName; 3] = [
 ];
 
 impl Connection {
-    /// Begins a response, or sends an interim one. `is_last`: it has neither body nor trailers.
+    /// Sends the headers of a final or interim response. `is_last` means that neither a body nor
+    /// trailers follow.
     pub fn respond(&mut self, id: u32, status: StatusCode, headers: &HeaderMap, is_last: bool) {
         if self.streams.contains_key(&id) {
             self.write_fields(id, Some(status), headers, is_last);
@@ -26,8 +27,8 @@ impl Connection {
         }
     }
 
-    /// Sends as much of a body as there is room for, from the front. `is_last`: neither more nor
-    /// trailers follow it.
+    /// Sends as much of `data` as flow control allows, and removes the sent bytes from `data`.
+    /// `is_last` means that neither more data nor trailers follow.
     pub fn send(&mut self, id: u32, data: &mut Bytes, is_last: bool) -> Sent {
         if data.is_empty() && is_last {
             self.finish(id, None);
@@ -64,7 +65,7 @@ impl Connection {
         Sent::All
     }
 
-    /// Ends a response whose data is sent, with trailers or without.
+    /// Ends a response whose data has been sent, optionally with trailers.
     pub fn finish(&mut self, id: u32, trailers: Option<&HeaderMap>) {
         if !self.streams.contains_key(&id) {
             return;
@@ -77,7 +78,7 @@ impl Connection {
         self.end(id);
     }
 
-    /// Ends a stream without a response, or in the middle of one.
+    /// Resets a stream before or during its response.
     pub fn abort(&mut self, id: u32, reason: Reason) {
         if self.streams.remove(&id).is_some() {
             self.remember_reset(id);
@@ -85,7 +86,8 @@ impl Connection {
         }
     }
 
-    /// The response is complete: what the client would still send is not wanted.
+    /// Closes a stream whose response is complete. If the client is still sending, a reset tells it
+    /// to stop.
     fn end(&mut self, id: u32) {
         self.pings.iter_mut().for_each(Pings::forgive);
         let stream = self.streams.remove(&id);
@@ -127,7 +129,8 @@ impl Connection {
             head.write(&mut &mut buffer[start..start + HEAD_BYTES]);
             return;
         }
-        // Long texts of errors: the list goes on in other frames.
+        // The list does not fit in one frame, as with a long error message. Use CONTINUATION
+        // frames.
         let mut list = buffer.split_off(start);
         list.advance(HEAD_BYTES);
         let mut kind = Kind::Headers;

@@ -1,4 +1,4 @@
-//! One client, frame by frame.
+//! Tests a connection frame by frame.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ const LIMITS: Limits = Limits {
 const GRPC_GO: Limits =
     Limits { dialect: Dialect::GrpcGo { ping_interval_min: Duration::from_secs(5) }, ..LIMITS };
 
-/// `POST http /` with END_HEADERS.
+/// The HPACK encoding of `POST http /`.
 const POST: &[u8] = &[0x83, 0x86, 0x84];
 
 struct Pair {
@@ -52,7 +52,7 @@ impl Pair {
         self.client.read(&mut self.server)
     }
 
-    /// Begins a request, whose token is its stream.
+    /// Starts a request, and accepts it with the stream ID as its token.
     fn ask(&mut self, stream: u32, flags: u8) {
         self.send(&frame(Kind::Headers, flag::END_HEADERS | flags, stream, POST));
         let event = self.server.next_event();
@@ -104,7 +104,7 @@ fn a_call_and_its_response() {
 fn the_same_fields_are_the_same_head() {
     let mut pair = Pair::new();
     let mut heads = Vec::new();
-    // A name that is put into the table, twice, then named by its number.
+    // A field is added to the HPACK table twice, and is later referenced by its index.
     let indexed = [POST, &[0x40, 1, b'a', 1, b'b']].concat();
     let lists = [POST, POST, &indexed, &indexed, POST, &[0x83, 0x86, 0x84, 0xbe], POST];
     for (number, list) in lists.into_iter().enumerate() {
@@ -139,7 +139,7 @@ fn data_waits_for_both_windows() {
     pair.send(&frame(Kind::WindowUpdate, 0, 0, &100_000_u32.to_be_bytes()));
     assert_eq!(pair.events(), [Event::AllWritable]);
     assert_eq!(pair.server.send(1, &mut data, true), Sent::StreamIsFull);
-    // A larger initial window is one for streams that are open, too.
+    // A larger initial window also applies to streams that are already open.
     let settings = [&[0, 4][..], &(WINDOW_DEFAULT + 3_465).to_be_bytes()].concat();
     pair.send(&frame(Kind::Settings, 0, 0, &settings));
     assert_eq!(pair.events(), [Event::Writable(1)]);
@@ -161,7 +161,7 @@ fn output_that_is_not_read_stops_the_rest() {
     assert!(waiting < LONG_OUTPUT_BYTES_MAX + 2 * PAYLOAD_BYTES);
     pair.server.written(1);
     assert_eq!(pair.events(), []);
-    // Short responses are still taken, up to a bound of their own.
+    // Short responses are still accepted, up to their own higher limit.
     for id in (3..).step_by(2) {
         if pair.server.output().len() >= OUTPUT_BYTES_MAX {
             break;
@@ -231,7 +231,7 @@ fn an_early_response_ends_the_request() {
 #[test]
 fn header_lists_beyond_the_limit_are_refused() {
     let mut pair = Pair::new();
-    // A field of 10,000 bytes that is put into no table, thrice.
+    // Three copies of a 10,000-byte field that is not added to the HPACK table.
     let field = [&[0, 1, b'a', 0x7f, 0x91, 0x4d][..], &[b'x'; 10_000]].concat();
     let list = [POST, &field, &field, &field].concat();
     let (first, rest) = list.split_at(16_000);
@@ -255,7 +255,7 @@ fn header_lists_beyond_the_limit_are_refused() {
     assert_eq!(pair.read(), ["1 reset 6"]);
 }
 
-/// `POST http /` with further fields.
+/// Encodes `POST http /` with additional header fields.
 fn post_with<N: AsRef<[u8]>>(fields: impl IntoIterator<Item = (N, &'static str)>) -> Vec<u8> {
     let mut list = POST.to_vec();
     for (name, value) in fields {
@@ -417,7 +417,7 @@ fn pings_beside_a_long_response_are_forgiven() {
     for _ in 0..20 {
         assert_ne!(pair.server.send(1, &mut data, true), Sent::All);
         pair.read();
-        // As a client does to measure the way.
+        // Clients send such pings to measure the round-trip time.
         pair.send(&frame(Kind::Ping, 0, 0, &[0; 8]));
         pair.send(&frame(Kind::WindowUpdate, 0, 1, &100_u32.to_be_bytes()));
         pair.send(&frame(Kind::WindowUpdate, 0, 0, &100_u32.to_be_bytes()));

@@ -1,20 +1,20 @@
-//! Reads lists of fields.
+//! Decodes HPACK header lists.
 //!
-//! *Invariants.* Memory is bounded by the table's size and by what the caller passes as one list.
-//! After an error nothing more is read.
+//! *Invariants.* Memory is bounded by the table size and by the size of the list that the caller
+//! passes. After an error, the decoder must not be used again.
 
 use bytes::Bytes;
 
 use super::table::{Entry, Field, Table};
 use super::{Malformed, TABLE_BYTES, huffman};
 
-/// Reads what one direction of a connection sends.
+/// Decodes the header lists of one direction of a connection.
 #[derive(Debug)]
 pub struct Decoder {
     table: Table,
-    /// The size that the sender may choose.
+    /// The largest table size that the sender may choose.
     size_max: usize,
-    /// Reused for texts in Huffman's code.
+    /// A reusable buffer for Huffman-decoded strings.
     text: Vec<u8>,
 }
 
@@ -25,17 +25,19 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// For a sender whose table has at most `size_max` bytes.
+    /// Creates a decoder for a sender whose table may have at most `size_max` bytes.
     pub fn new(size_max: usize) -> Self {
         Self { table: Table::new(), size_max, text: Vec::new() }
     }
 
-    /// Changes with the table: as long as it stays the same, the same bytes are the same fields.
+    /// A counter that changes whenever the table changes. At the same version, the same bytes
+    /// decode to the same fields.
     pub fn version(&self) -> u64 {
         self.table.version()
     }
 
-    /// Reads a list and passes on each field with what it counts: its bytes and 32.
+    /// Decodes a header list. Calls `each` with every field and its HPACK size (name, value and 32
+    /// bytes).
     pub fn decode(
         &mut self,
         list: &[u8],
@@ -50,7 +52,8 @@ impl Decoder {
                     let (field, name, value) = self.table.get(number).ok_or(Malformed)?;
                     each(field, name + value + super::ENTRY_BYTES);
                 }
-                // A new size must come first. Go also accepts it later while the table is empty.
+                // A table size update must come first in a list. Go also accepts it later while the
+                // table is empty.
                 0x20..0x40 if is_first || self.table.is_empty() => {
                     let size = input.number(5)?;
                     if size > self.size_max {
@@ -74,7 +77,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// A field with a value of its own, and perhaps a name.
+    /// Decodes a field with a literal value. Its name is either a literal or a table index.
     fn literal(&mut self, input: &mut Input<'_>, bits: u32) -> Result<Entry, Malformed> {
         let number = input.number(bits)?;
         if number == 0 {
@@ -106,7 +109,7 @@ impl Decoder {
     }
 }
 
-/// What is left of a list.
+/// The undecoded rest of a header list.
 struct Input<'a> {
     bytes: &'a [u8],
 }
@@ -118,8 +121,8 @@ impl<'a> Input<'a> {
         Ok(taken)
     }
 
-    /// An integer whose first `bits` stand at the end of this byte. As in Go, up to nine more bytes
-    /// may follow.
+    /// Decodes an HPACK integer that starts in the low `bits` bits of the current byte. As in Go,
+    /// up to nine more bytes may follow.
     fn number(&mut self, bits: u32) -> Result<usize, Malformed> {
         let mask = (1 << bits) - 1;
         let first = self.take(1)?[0] & mask;
@@ -205,7 +208,7 @@ mod tests {
     #[test]
     fn the_table_forgets_what_has_no_room() {
         let mut decoder = Decoder::default();
-        // Room for one entry of 37 bytes, then `a: bcd1` and `a: bcd2`.
+        // Resize the table to hold one 37-byte entry, then insert `a: bcd1` and `a: bcd2`.
         assert!(shown(&mut decoder, "3f06 40016104 62636431 40016104 62636432").is_ok());
         assert_eq!(shown(&mut decoder, "be").as_deref(), Ok("a=bcd2 37"));
         assert_eq!(shown(&mut decoder, "bf"), Err(Malformed));
@@ -234,14 +237,15 @@ mod tests {
     #[test]
     fn malformed_fields_do_not_end_the_list() {
         let mut decoder = Decoder::default();
-        // `A: b`, a name with a space, a value with a line break; then the first by its number.
+        // Three invalid fields: an upper-case name, a name with a space, and a value with a line
+        // break.
         let list = "4001410162 400261200162 40016101 0a";
         assert_eq!(
             shown(&mut decoder, list).as_deref(),
             Ok("malformed 34, malformed 35, malformed 34")
         );
         assert_eq!(shown(&mut decoder, "c0").as_deref(), Ok("malformed 34"));
-        // The name of the field with the invalid value, with a valid one.
+        // Reuse the name of the field that had the invalid value, now with a valid value.
         assert_eq!(shown(&mut decoder, "0f2f0163").as_deref(), Ok("a=c 34"));
     }
 }

@@ -1,24 +1,24 @@
-//! Writes lists of fields.
+//! Encodes HPACK header lists.
 //!
-//! *Invariants.* The table of the other end never evicts anything that this end names: few fields
-//! are put there, and all stay.
+//! *Invariants.* The encoder adds so few fields to the client's table that none is ever evicted.
 //!
-//! *Absent.* Huffman's code: what repeats is one byte, and the rest is not worth the time.
+//! *Absent.* Strings are not Huffman-coded: repeated fields take one byte anyway, and coding the
+//! rest is not worth the CPU time.
 
 use bytes::{BufMut, BytesMut};
 use http::{HeaderName, HeaderValue, StatusCode};
 
 use super::{ENTRY_BYTES, TABLE_BYTES};
 
-/// Fields that the other end remembers, and the bytes that one of them may have.
+/// The maximum number of fields that are added to the client's table, and the maximum size of each.
 const REMEMBERED_MAX: usize = 8;
 const REMEMBERED_BYTES_MAX: usize = 128;
 const _: () = assert!(REMEMBERED_MAX * (REMEMBERED_BYTES_MAX + ENTRY_BYTES) <= TABLE_BYTES);
 
-/// The first number behind the static table.
+/// The first index after the static table.
 const FIRST_DYNAMIC: usize = 62;
 
-/// Statuses of the static table.
+/// The status codes in the static table, with their indexes.
 const STATUSES: [(StatusCode, u8); 7] = [
     (StatusCode::OK, 8),
     (StatusCode::NO_CONTENT, 9),
@@ -29,19 +29,19 @@ const STATUSES: [(StatusCode, u8); 7] = [
     (StatusCode::INTERNAL_SERVER_ERROR, 14),
 ];
 
-/// Writes what one direction of a connection sends.
+/// Encodes the header lists of one direction of a connection.
 #[derive(Debug, Default)]
 pub struct Encoder {
-    /// The oldest first.
+    /// The fields that were added to the client's table, oldest first.
     remembered: Vec<(HeaderName, HeaderValue)>,
-    /// The other end has a smaller table than usual: nothing is put there.
+    /// Whether the client's table is smaller than the default. No fields are added to it then.
     is_plain: bool,
-    /// Is to be announced with the next list.
+    /// Whether the next header list must start with a table size update.
     is_size_due: bool,
 }
 
 impl Encoder {
-    /// Follows the size of table that the other end allows.
+    /// Applies the table size from the client's SETTINGS.
     pub fn resize(&mut self, bytes: u32) {
         if (bytes as usize) < TABLE_BYTES && !self.is_plain {
             self.is_plain = true;
@@ -50,7 +50,7 @@ impl Encoder {
         }
     }
 
-    /// Begins a list. Must come before its first field.
+    /// Begins a header list. Call this before writing the list's first field.
     pub fn begin(&mut self, out: &mut BytesMut) {
         if std::mem::take(&mut self.is_size_due) {
             out.put_u8(0x20);
@@ -68,7 +68,8 @@ impl Encoder {
         }
     }
 
-    /// Writes a field. One that `repeats` is put into the table as long as there is room.
+    /// Writes a field. If `repeats` is set and there is room, the field is added to the client's
+    /// table.
     pub fn field(
         &mut self,
         name: &HeaderName,
@@ -78,7 +79,8 @@ impl Encoder {
     ) {
         let known = self.remembered.iter().position(|(of, with)| of == name && with == value);
         if let Some(position) = known {
-            // Newer ones have lower numbers. It fits in a byte: there are few.
+            // Newer entries have lower indexes. There are so few entries that the index fits in one
+            // byte.
             let number = FIRST_DYNAMIC + self.remembered.len() - 1 - position;
             out.put_u8(0x80 | number as u8);
             return;
@@ -97,13 +99,13 @@ impl Encoder {
     }
 }
 
-/// Writes a text as it is.
+/// Writes a string literal without Huffman coding.
 pub fn put_text(text: &[u8], out: &mut impl BufMut) {
     put_number(text.len(), 0, 7, out);
     out.put_slice(text);
 }
 
-/// Writes an integer that begins in the last `bits` of the byte `first`.
+/// Writes an HPACK integer that starts in the low `bits` bits of the byte `first`.
 pub fn put_number(number: usize, first: u8, bits: u32, out: &mut impl BufMut) {
     let mask = (1 << bits) - 1;
     if number < mask {

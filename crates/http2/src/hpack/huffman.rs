@@ -1,13 +1,13 @@
 //! The Huffman code of HPACK.
 //!
-//! *Invariants.* What is read is at most 8/5 as long as what came.
+//! *Invariants.* The decoded text is at most 8/5 times as long as its encoding.
 //!
-//! *Contract.* RFC 7541, appendix B: the code is canonical, so that it follows from the lengths of
-//! the symbols' codes.
+//! *Contract.* RFC 7541, appendix B. The code is canonical, so it can be derived from the code
+//! length of each symbol.
 
 use super::Malformed;
 
-/// The bits of each byte's code.
+/// The code length of each byte value, in bits.
 const LENGTHS: [u8; 256] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28,
     28, 28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5,
@@ -21,20 +21,20 @@ const LENGTHS: [u8; 256] = [
     22, 25, 25, 24, 24, 26, 23, 26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26,
 ];
 
-/// Bits of the longest code.
+/// The length of the longest code, in bits.
 const BITS_MAX: usize = 30;
 
-/// Bits of the codes that are looked up: those of digits and letters.
+/// Codes up to this many bits, which include all digits and letters, are decoded by a table lookup.
 const SHORT_BITS: usize = 8;
 
-/// The codes in their order.
+/// The decoding tables of the Huffman code.
 struct Code {
-    /// All bytes.
+    /// All byte values, sorted by their codes.
     bytes: [u8; 256],
-    /// Of each length: the first code, how many there are, and where their bytes begin.
+    /// For each code length: the first code, the number of codes, and their start index in `bytes`.
     lengths: [(u32, u32, u32); BITS_MAX + 1],
-    /// For the next eight bits: the byte whose code they begin with, and its length; 0 when it is
-    /// longer.
+    /// For each value of the next eight bits: the decoded byte and its code length. The length is 0
+    /// if the code is longer than eight bits.
     short: [(u8, u8); 1 << SHORT_BITS],
 }
 
@@ -73,9 +73,9 @@ static CODE: Code = {
     code
 };
 
-/// Reads a text, and appends it.
+/// Decodes a Huffman-coded string and appends it to `out`.
 pub(super) fn decode(text: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
-    // The `have` last bits of `bits` are still to be read.
+    // The low `have` bits of `bits` are not decoded yet.
     let (mut bits, mut have) = (0_u64, 0);
     let mut input = text.iter();
     loop {
@@ -88,7 +88,7 @@ pub(super) fn decode(text: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
         if have == 0 {
             return Ok(());
         }
-        // The next 32 bits; behind the end there are ones, as in the padding.
+        // Take the next 32 bits, and fill up with ones after the end of the input, as padding does.
         let next = match have {
             32.. => (bits >> (have - 32)) as u32,
             _ => (bits << (32 - have)) as u32 | u32::MAX >> have,
@@ -98,14 +98,14 @@ pub(super) fn decode(text: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
                 out.push(byte);
                 have -= length;
             }
-            // What is left is padding: less than a byte of ones.
+            // The remaining bits are valid padding: fewer than eight bits, all ones.
             _ if have < 8 && next == u32::MAX => return Ok(()),
             _ => return Err(Malformed),
         }
     }
 }
 
-/// The byte whose code these bits begin with, and the length of its code.
+/// Decodes the symbol at the start of `bits`. Returns the byte and its code length.
 fn symbol(bits: u32) -> Option<(u8, usize)> {
     let (byte, length) = CODE.short[(bits >> (32 - SHORT_BITS)) as usize];
     if length != 0 {
@@ -118,7 +118,7 @@ fn symbol(bits: u32) -> Option<(u8, usize)> {
     })
 }
 
-/// Writes a text: what clients of tests send.
+/// Huffman-codes a string, as the test clients need.
 #[cfg(test)]
 pub(crate) fn encode(text: &[u8]) -> Vec<u8> {
     let mut bits = Vec::new();

@@ -1,4 +1,4 @@
-//! HPACK: lists of fields, compressed by what the same connection has sent before.
+//! HPACK, which compresses header lists by referring to fields sent earlier on the same connection.
 //!
 //! *Contract.* RFC 7541.
 
@@ -11,13 +11,13 @@ pub use decoder::Decoder;
 pub use encoder::{Encoder, put_number, put_text};
 pub use table::Field;
 
-/// Bytes that a table holds, as long as its reader asks for nothing else.
+/// The default size of the dynamic table, which applies unless the decoder announces another size.
 pub const TABLE_BYTES: usize = 4_096;
 
-/// What an entry of a table, or of a list, counts beside its bytes.
+/// The overhead that HPACK adds to the size of each field in a table or a list.
 pub const ENTRY_BYTES: usize = 32;
 
-/// A list of fields that cannot be read. Both ends' tables differ from now on, so that the
-/// connection has to end.
+/// A header list could not be decoded. The tables of the two ends are now out of sync, so the
+/// connection must be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Malformed;

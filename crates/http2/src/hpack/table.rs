@@ -1,6 +1,6 @@
-//! The fields that a list may name by a number: those of the protocol, then those that came last.
+//! The HPACK table: the static fields of the protocol, followed by the most recently added fields.
 //!
-//! *Invariants.* A field is validated once, when it comes; its clones share the bytes.
+//! *Invariants.* A field is validated once, when it is decoded. Its clones share the same bytes.
 
 use std::collections::VecDeque;
 
@@ -9,22 +9,22 @@ use http::header::{self, HeaderName, HeaderValue};
 
 use super::{ENTRY_BYTES, TABLE_BYTES};
 
-/// A field of a request or a response.
+/// A header field of a request or a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Field {
-    /// `:authority`.
+    /// The `:authority` pseudo-header.
     Authority(Bytes),
-    /// `:method`.
+    /// The `:method` pseudo-header.
     Method(Bytes),
-    /// `:path`.
+    /// The `:path` pseudo-header.
     Path(Bytes),
-    /// `:protocol`, of an extended CONNECT request.
+    /// The `:protocol` pseudo-header of an extended CONNECT request.
     Protocol(Bytes),
-    /// `:scheme`.
+    /// The `:scheme` pseudo-header.
     Scheme(Bytes),
-    /// `:status`.
+    /// The `:status` pseudo-header.
     Status(Bytes),
-    /// Any other.
+    /// A regular header.
     Header(HeaderName, HeaderValue),
     /// A field with an invalid value. A later field may still refer to its name.
     InvalidValue(HeaderName),
@@ -33,7 +33,7 @@ pub enum Field {
 }
 
 impl Field {
-    /// The field with this name and value.
+    /// Validates and classifies a field with this name and value.
     pub(super) fn of(name: &[u8], value: Bytes) -> Self {
         match name {
             b":authority" => Self::Authority(value),
@@ -57,7 +57,7 @@ impl Field {
         }
     }
 
-    /// A field with the same name.
+    /// Creates a field with the same name and a different value.
     pub(super) fn with_value(&self, value: Bytes) -> Self {
         match self {
             Self::Authority(_) => Self::Authority(value),
@@ -72,11 +72,12 @@ impl Field {
     }
 }
 
-/// A field, and what it counts.
+/// A field in the dynamic table, with the lengths that determine its HPACK size.
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
     pub(super) field: Field,
-    /// Bytes of the name: of a malformed field it is not there any more.
+    /// The length of the name. It is stored separately, because a malformed field does not keep its
+    /// name.
     pub(super) name: usize,
     pub(super) value: usize,
 }
@@ -95,7 +96,7 @@ const fn of(name: HeaderName, value: &'static str) -> Field {
     Field::Header(name, HeaderValue::from_static(value))
 }
 
-/// RFC 7541, appendix A. The first has the number 1.
+/// The static table of RFC 7541, appendix A. The first entry has index 1.
 static STATIC: [Field; 61] = [
     Field::Authority(text("")),
     Field::Method(text("GET")),
@@ -171,13 +172,13 @@ fn lengths(field: &Field) -> (usize, usize) {
     }
 }
 
-/// What one direction of a connection remembers.
+/// The dynamic table of one direction of a connection.
 #[derive(Debug)]
 pub(super) struct Table {
     entries: VecDeque<Entry>,
     size: usize,
     size_max: usize,
-    /// Counts what has changed since the beginning.
+    /// The number of changes to the table since the connection started.
     version: u64,
 }
 
@@ -194,7 +195,7 @@ impl Table {
         self.entries.is_empty()
     }
 
-    /// The field with this number, the bytes of its name and of its value.
+    /// Returns the field at this index, with the lengths of its name and its value.
     pub(super) fn get(&self, number: usize) -> Option<(&Field, usize, usize)> {
         let number = number.checked_sub(1)?;
         if let Some(field) = STATIC.get(number) {
@@ -205,7 +206,8 @@ impl Table {
         Some((&entry.field, entry.name, entry.value))
     }
 
-    /// Adds a field in front; one that is larger than the table empties it.
+    /// Inserts a field as the newest entry. A field that is larger than the whole table empties the
+    /// table.
     pub(super) fn insert(&mut self, entry: Entry) {
         self.version += 1;
         self.size += entry.size();

@@ -1,8 +1,8 @@
-//! One line of the audit log.
+//! Formats a line of the audit log.
 //!
-//! *Invariants.* A line is one JSON object, whatever keys and names hold: bytes that are not UTF-8
-//! are in a field of their own, in base64, and characters that some readers take for the end of a
-//! line are escaped.
+//! *Invariants.* A line is exactly one JSON object, whatever bytes the keys and names contain.
+//! Bytes that are not UTF-8 go into a separate base64 field, and characters that some parsers treat
+//! as line breaks are escaped.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -16,10 +16,11 @@ use store::auth::Right;
 use super::policy::Detail;
 use super::record::{Access, Outcome, Record, Target};
 
-/// Reads that are listed; further ones are counted. All writes are listed.
+/// The maximum number of read keys that a line lists; the rest are only counted. Written keys are
+/// always listed.
 const READS_LISTED_MAX: usize = 128;
 
-/// Bytes of a request that are written; of a longer one only the length is.
+/// The largest request that is logged in full. For a larger request, only the length is logged.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 
 /// A JSON object that is being written.
@@ -39,7 +40,7 @@ impl Object {
     }
 
     fn value(&mut self, value: &(impl Serialize + ?Sized)) {
-        // Texts and numbers can be written, and memory takes them.
+        // Serializing a string or a number into memory cannot fail.
         drop(serde_json::to_writer(&mut self.0, value));
     }
 
@@ -54,7 +55,7 @@ impl Object {
         }
     }
 
-    /// Bytes as text, or in base64 under another name.
+    /// Writes the bytes as a string if they are UTF-8, and otherwise as base64 in `<name>Base64`.
     fn put_bytes(&mut self, name: &str, bytes: &[u8]) {
         if let Ok(text) = std::str::from_utf8(bytes) {
             return self.put(name, text);
@@ -140,7 +141,8 @@ fn escape_separators(json: &[u8]) -> String {
     escaped
 }
 
-/// The line of an operation that has ended, or, without an outcome, of one that is about to begin.
+/// Formats the line for a finished operation. Without an outcome, formats the line that announces
+/// an operation before it runs.
 pub(super) fn of(record: &Record, outcome: Option<&Outcome<'_>>, detail: Detail) -> Bytes {
     let mut line = Object::new();
     line.put("ts", &time(record.at));
@@ -179,12 +181,12 @@ pub(super) fn of(record: &Record, outcome: Option<&Outcome<'_>>, detail: Detail)
     line.end()
 }
 
-/// Whether a request has a password.
+/// Whether requests of this method contain a password.
 fn has_secret(method: Method) -> bool {
     matches!(method, Method::Authenticate | Method::UserAdd | Method::UserChangePassword)
 }
 
-/// The request in the JSON of the gateway.
+/// Writes the request in the JSON format of the gateway.
 fn put_request(line: &mut Object, record: &Record) {
     let (path, message) = (record.name.method.info().path, &record.message);
     let Some(method) = METHODS.iter().find(|method| method.path == path) else { return };
@@ -201,7 +203,7 @@ fn put_request(line: &mut Object, record: &Record) {
     }
 }
 
-/// The line that reports how many are missing.
+/// Formats the line that reports how many audit lines were lost.
 pub(super) fn missing(now: SystemTime, count: u64) -> Bytes {
     let mut line = Object::new();
     line.put("ts", &time(now));

@@ -1,4 +1,4 @@
-//! The audit log: user, time, operation and result, one line of JSON for each.
+//! The audit log: one line of JSON per operation, with the user, the time and the result.
 //!
 //! ```text
 //!  pipeline ─► Record ─► approve ─► (execute) ─► end ─► policy ─► line ─► queue ─► thread ─► file
@@ -6,13 +6,13 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. By default no request waits for the file. A line that does not fit is counted, and the count
-//!    is written when the queue has capacity again.
-//! 2. With `--audit-strict`, a write is proposed only after a line about it is durable, and
-//!    operations are refused while the file takes no lines.
-//! 3. No password, token or secret is in a line, whatever the policy asks for.
+//! 1. By default, no request waits for the file. A line that does not fit in the queue is counted
+//!    as lost, and the count is logged once the queue has room again.
+//! 2. With `--audit-strict`, a write is proposed only after its audit line is durable, and
+//!    operations are rejected while the file cannot be written.
+//! 3. A line never contains a password, a token or a secret, regardless of the policy.
 //!
-//! *Absent.* Responses: what was read can be read again.
+//! *Absent.* Responses are not logged, because a read can be repeated.
 
 mod line;
 mod policy;
@@ -35,10 +35,10 @@ use policy::{Detail, Policy};
 
 pub(crate) use record::{Name, Outcome, Record, Source};
 
-/// How long the end of the process waits for the last lines.
+/// How long the process waits at exit for the last lines to be written.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
-/// Why operations are refused in strict mode.
+/// The error for operations that strict mode rejects.
 const REFUSAL: &str = "etcdserver: the audit log takes no more lines";
 
 /// Writes the audit log.
@@ -50,7 +50,7 @@ pub(crate) struct Auditor {
 }
 
 impl Auditor {
-    /// By the flags; `None` without `--audit-log-path`.
+    /// Builds the auditor from the flags. Returns `None` without `--audit-log-path`.
     pub(crate) fn new(config: &Config) -> Result<Option<Self>, String> {
         let refuse = |flag: &str, why: &str| format!("{flag}: {why}");
         if config.audit_log_path.is_empty() {
@@ -81,7 +81,8 @@ impl Auditor {
         }))
     }
 
-    /// Lets an authorized operation begin. In strict mode, refuses one that cannot be logged.
+    /// Allows an authorized operation to run. In strict mode, rejects an operation that cannot be
+    /// logged.
     pub(crate) async fn approve(&self, record: &mut Record) -> Result<(), Rejected> {
         let detail = if self.is_strict { self.policy.detail(record) } else { Detail::None };
         if detail == Detail::None {
@@ -99,18 +100,18 @@ impl Auditor {
         Ok(())
     }
 
-    /// Fails while operations are refused.
+    /// Fails while the queue of the audit log is full.
     pub(crate) fn check_ready(&self) -> Result<(), &'static str> {
         if self.output.has_capacity() { Ok(()) } else { Err(REFUSAL) }
     }
 
-    /// Writes the line with the outcome, if the policy asks for one.
+    /// Logs the outcome of an operation, if the policy requires a line for it.
     pub(crate) fn end(&self, record: &Record, outcome: &Outcome<'_>) {
         let detail = self.policy.detail(record);
         if detail == Detail::None {
             return;
         }
-        // Refusals can come without end, and would fill the memory.
+        // Rejected requests can arrive without limit, so their lines must not queue up in memory.
         if record.is_approved || self.output.has_capacity() {
             self.output.push(entry(line::of(record, Some(outcome), detail)));
         } else {
@@ -118,7 +119,7 @@ impl Auditor {
         }
     }
 
-    /// Writes the line of a lease that the leader revokes because it has expired.
+    /// Logs that the leader has revoked an expired lease.
     pub(crate) fn lease_expired(&self, lease: LeaseId) {
         let name = Name { source: Source::Expiry, method: Method::LeaseRevoke };
         let record = Record::without_caller(name);
@@ -126,12 +127,12 @@ impl Auditor {
         self.end(&record, &Outcome::default());
     }
 
-    /// Lines that were lost since the start.
+    /// The number of lines lost since the process started.
     pub(crate) fn lost(&self) -> u64 {
         self.output.lost_ever()
     }
 
-    /// Waits for the last lines, but not for long, and reports those that are missing.
+    /// Waits up to [`FLUSH_MAX`] for queued lines, and reports how many were not written.
     pub(crate) fn flush(&self) {
         let missing = self.output.flush(Instant::now() + FLUSH_MAX);
         if missing > 0 {
@@ -150,7 +151,7 @@ fn entry(bytes: Bytes) -> Entry {
     Entry { level: Level::Info, package: Arc::from("audit"), bytes }
 }
 
-/// Reports in the log of the process that the audit log cannot be written.
+/// A sink that reports write errors of the audit log in the process's main log.
 struct ReportingSink {
     sink: Box<dyn Sink>,
     throttle: Throttle,
@@ -175,7 +176,7 @@ impl Sink for ReportingSink {
     }
 }
 
-/// The line that reports how many are missing.
+/// Logs a warning about lost lines, and returns the audit line that records their number.
 fn missing(count: u64) -> Entry {
     log_lost(count);
     entry(line::missing(SystemTime::now(), count))

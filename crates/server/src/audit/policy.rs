@@ -1,10 +1,10 @@
-//! How much is logged of which operation: the first rule that fits decides.
+//! The audit policy: rules that set how much is logged of each operation. The first matching rule
+//! applies.
 //!
-//! *Invariants.* A rule that hides operations fits only where it covers all keys that are touched:
-//! a key cannot be hidden by touching a harmless one beside it.
+//! *Invariants.* A rule that hides operations matches only if it covers every key that the
+//! operation touches. So a client cannot hide access to one key by also touching a harmless key.
 //!
-//! *Contract.* The words of Kubernetes' `audit.k8s.io/v1` policy, as far as they have a meaning
-//! here.
+//! *Contract.* The field names of Kubernetes' `audit.k8s.io/v1` policy, where they apply here.
 
 use base::key::prefix_end;
 use config::rule_file::{Node, RuleFile, Users};
@@ -17,9 +17,9 @@ use super::record::{Access, Name, Record, Source, Target};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Detail {
     None,
-    /// Everything but the request itself.
+    /// Everything except the request body.
     Metadata,
-    /// The request, too, with its values.
+    /// The metadata and the request body, including values.
     Request,
 }
 
@@ -33,23 +33,23 @@ impl Detail {
     }
 }
 
-/// What a rule asks for. Empty lists of methods and prefixes fit everything.
+/// A rule of the policy. An empty list of methods or prefixes matches everything.
 #[derive(Debug)]
 struct Rule {
     line: usize,
     detail: Detail,
     users: Users,
-    /// Each with the number of its gRPC method.
+    /// The matching operations, each as a source and the index of a gRPC method.
     methods: Vec<(Source, usize)>,
     prefixes: Vec<String>,
 }
 
-/// The rules in their order. What none of them fits is logged without its request.
+/// The rules in file order. An operation that matches no rule is logged at the `Metadata` level.
 #[derive(Debug, Default)]
 pub(super) struct Policy(Vec<Rule>);
 
 impl Policy {
-    /// Reads the file, and logs the warnings about it.
+    /// Reads the policy file and logs any warnings about it.
     pub(super) fn read(path: &str) -> Result<Self, String> {
         let file = RuleFile::read(path)?;
         let policy = Self::parse(&file)?;
@@ -60,7 +60,7 @@ impl Policy {
     }
 
     fn parse(file: &RuleFile) -> Result<Self, String> {
-        // A policy may begin as one of Kubernetes does.
+        // Accept and ignore the header fields of a Kubernetes policy.
         let [nodes, ..] = file.fields(file.root(), ["rules", "apiVersion", "kind", "metadata"])?;
         let mut rules: Vec<Rule> = Vec::new();
         for node in nodes.map_or(&[][..], Node::items) {
@@ -85,7 +85,7 @@ impl Policy {
 }
 
 impl Rule {
-    /// `None` for a rule that fits nothing.
+    /// Parses a rule. Returns `None` for a rule that can never match.
     fn parse(file: &RuleFile, node: &Node) -> Result<Option<Self>, String> {
         let [level, users, methods, prefixes] =
             file.fields(node, ["level", "users", "methods", "keyPrefixes"])?;
@@ -126,13 +126,14 @@ impl Rule {
         Ok(Some(Self { line: node.line(), detail, users, methods: numbers, prefixes }))
     }
 
-    /// Whether this rule fits every operation that a later one fits.
+    /// Whether this rule matches every operation that the `later` rule matches.
     fn hides(&self, later: &Self) -> bool {
         let has_method = |method| self.methods.is_empty() || self.methods.contains(&method);
         let is_later_method =
             |method: &(Source, usize)| later.methods.is_empty() || later.methods.contains(method);
         let has_prefix = |prefix: &String| self.prefixes.iter().any(|own| prefix.starts_with(own));
-        // A rule that hides operations needs all keys under its prefixes, any other only one.
+        // A `None` rule matches only if all keys are under its prefixes. Other rules need just one
+        // key.
         let has_keys = self.prefixes.is_empty()
             || !later.prefixes.is_empty()
                 && later.prefixes.iter().all(has_prefix)
@@ -149,7 +150,8 @@ impl Rule {
             && (self.prefixes.is_empty() || self.fits_keys(accesses))
     }
 
-    /// The lease of a put does not count: the put changes no other key of that lease.
+    /// Whether the accessed keys match the rule's prefixes. The lease of a put is ignored, because
+    /// the put changes no other key of that lease.
     fn fits_keys(&self, accesses: &[Access]) -> bool {
         let ranges = accesses.iter().filter_map(|access| match &access.what {
             Target::Keys(key, end) => Some((&**key, &**end)),
@@ -172,8 +174,7 @@ fn all_methods() -> impl Iterator<Item = (Source, usize)> {
         .flat_map(|source| (0..METHODS.len()).map(move |number| (source, number)))
 }
 
-/// Whether a pattern matches a method: by its name, with its service or its source, or as one of
-/// those.
+/// Whether a pattern matches a method. The forms are `Put`, `KV/Put`, `v2/Put` and `KV/*`.
 fn fits(pattern: &str, (source, method): (Source, usize)) -> bool {
     let info = &METHODS[method];
     let (service, name) = match pattern.rsplit_once('/') {
@@ -189,15 +190,15 @@ fn fits(pattern: &str, (source, method): (Source, usize)) -> bool {
     is_service && (name == "*" || name.eq_ignore_ascii_case(info.name))
 }
 
-/// Whether all keys of a range begin with a prefix.
+/// Whether every key in the range starts with the prefix.
 fn covers(prefix: &str, key: &[u8], end: &[u8]) -> bool {
     let prefix = prefix.as_bytes();
-    // An end after the first key lies under the prefix, too, or is the first key behind it.
+    // The range end must have the prefix too, or be the first key after all keys with the prefix.
     let is_last = |end: &[u8]| end.starts_with(prefix) || end == prefix_end(prefix);
     prefix.is_empty() || key.starts_with(prefix) && (end.is_empty() || is_last(end))
 }
 
-/// Whether a range may have a key that begins with a prefix.
+/// Whether the range can contain a key that starts with the prefix.
 fn meets(prefix: &str, key: &[u8], end: &[u8]) -> bool {
     let prefix = prefix.as_bytes();
     key.starts_with(prefix) || !end.is_empty() && key <= prefix && (end == [0] || end > prefix)

@@ -1,4 +1,4 @@
-//! What the audit log knows about an operation before it ends.
+//! The facts about an operation that the audit log collects while the operation runs.
 
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -12,7 +12,7 @@ use store::auth::{Need, Right};
 
 use crate::auth::Caller;
 
-/// Where an operation comes from.
+/// The entry point that an operation came through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     /// gRPC, JSON or a websocket.
@@ -20,14 +20,14 @@ pub(crate) enum Source {
     V2,
     /// The peer port.
     Peer,
-    /// The leader ends a lease.
+    /// The leader revokes an expired lease.
     Expiry,
 }
 
 impl Source {
     pub(super) const ALL: [Self; 4] = [Self::V3, Self::V2, Self::Peer, Self::Expiry];
 
-    /// What stands in place of the gRPC service in the name of an operation.
+    /// The text that replaces the gRPC service in the name of an operation from this source.
     pub(super) fn service(self) -> Option<&'static str> {
         match self {
             Self::V3 => None,
@@ -38,8 +38,8 @@ impl Source {
     }
 }
 
-/// The name of an operation. Other sources use the gRPC method with the same effect, so that one
-/// rule of the policy covers all of them.
+/// The name of an operation. Sources other than v3 use the gRPC method that has the same effect, so
+/// that one policy rule covers all sources.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Name {
     pub(crate) source: Source,
@@ -57,7 +57,7 @@ impl Name {
     }
 }
 
-/// Keys that a request reads or writes, or the lease that they belong to.
+/// Keys that a request reads or writes, given as a range or by their lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Access {
     pub(super) right: Right,
@@ -66,7 +66,7 @@ pub(super) struct Access {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Target {
-    /// From a key on, to an end as in a range.
+    /// A key and a range end, as in a `RangeRequest`.
     Keys(Box<[u8]>, Box<[u8]>),
     Lease(i64),
 }
@@ -82,7 +82,7 @@ impl Access {
     }
 }
 
-/// An operation in progress. Names are empty and ids are 0 where it has none.
+/// An operation in progress. Names that do not apply are empty, and IDs that do not apply are 0.
 pub(crate) struct Record {
     pub(super) at: SystemTime,
     pub(super) began: Instant,
@@ -97,16 +97,16 @@ pub(crate) struct Record {
     pub(crate) about_lease: i64,
     pub(super) message: Bytes,
     pub(super) is_write: bool,
-    /// The log has accepted the operation, and must not drop its line in strict mode.
+    /// Strict mode has accepted the operation, so its line must not be dropped.
     pub(super) is_approved: bool,
-    /// Connects the two lines of a write in strict mode.
+    /// Links the two lines that strict mode logs for a write.
     pub(super) id: u64,
 }
 
 impl Record {
     pub(crate) fn new(name: Name, caller: &Caller, request: &dyn Request, message: &Bytes) -> Self {
         let mut accesses = Vec::new();
-        // This walk refuses nothing.
+        // The callback never fails, so every access is visited.
         let _complete = request.accesses(&mut |need| {
             accesses.extend(Access::of(need));
             Ok(())
@@ -150,7 +150,7 @@ impl Record {
     }
 }
 
-/// Whether a request may change stored data or the cluster. A new method counts as one that does.
+/// Whether a request may change stored data or the cluster. Unlisted methods count as writes.
 fn is_write(method: Method, request: &dyn Request) -> bool {
     match method {
         Method::Txn => request.way() == Way::Propose,
@@ -183,14 +183,14 @@ fn is_write(method: Method, request: &dyn Request) -> bool {
 /// How an operation ended. The default is success.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Outcome<'a> {
-    /// The number of its gRPC code.
+    /// The gRPC status code.
     pub(crate) code: usize,
     pub(crate) reason: &'a str,
-    /// Of the response header.
+    /// The revision in the response header.
     pub(crate) revision: i64,
-    /// Whether the comparisons of a transaction held.
+    /// Whether the comparisons of a transaction succeeded.
     pub(crate) succeeded: Option<bool>,
-    /// The status of a response that is not gRPC's.
+    /// The HTTP status, for a response that is not gRPC.
     pub(crate) http_status: Option<u16>,
 }
 
@@ -203,7 +203,7 @@ impl<'a> Outcome<'a> {
         result.as_ref().map_or_else(Self::failed, |_| Self::default())
     }
 
-    /// Of a response of plain HTTP. `refusal` is the reason if the pipeline has refused it.
+    /// The outcome of a plain HTTP response. `refusal` is set if the pipeline rejected the request.
     pub(crate) fn of_http(status: http::StatusCode, refusal: Option<&'a Status>) -> Self {
         use node::requests::Code;
         let code = match status.as_u16() {

@@ -1,4 +1,4 @@
-//! The caller of a request, by its connection and its metadata.
+//! Identifies the caller of a request from its connection and its metadata.
 
 use std::sync::Arc;
 
@@ -6,20 +6,20 @@ use grpc::BY_GATEWAY;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use net::{RemoteAddress, RemoteIdentity};
 
-/// Where clients of gRPC put their token; those of the gateway: `authorization`.
+/// The header in which gRPC clients send their token. Gateway clients use `authorization`.
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const BEARER: &str = "Bearer ";
 
-/// Where calls come from: one connection.
+/// The connection that a call arrived on.
 #[derive(Debug, Clone)]
 pub(crate) struct Origin(Arc<Connection>);
 
 #[derive(Debug, Clone)]
 struct Connection {
     address: RemoteAddress,
-    /// The common name of the client's certificate, if one was asked for.
+    /// The common name in the client's certificate, if the server requested a certificate.
     certificate: Option<Arc<str>>,
-    /// The call is from this member's gateway, which has no certificate of its own.
+    /// The call comes from this member's own gateway, so the certificate is the real client's.
     is_own_gateway: bool,
 }
 
@@ -29,12 +29,12 @@ impl Origin {
         Self(Arc::new(Connection { address, certificate, is_own_gateway: false }))
     }
 
-    /// The same connection without its certificate, which is that of a proxy.
+    /// Returns this origin without its certificate, for a certificate that belongs to a proxy.
     pub(crate) fn without_certificate(&self) -> Self {
         Self(Arc::new(Connection { certificate: None, ..Connection::clone(&self.0) }))
     }
 
-    /// The same for a call that this member's gateway makes for it.
+    /// Returns this origin for a call that this member's gateway makes on the client's behalf.
     pub(crate) fn by_gateway(&self) -> Self {
         Self(Arc::new(Connection { is_own_gateway: true, ..Connection::clone(&self.0) }))
     }
@@ -44,13 +44,13 @@ impl Origin {
     }
 }
 
-/// Who makes a call.
+/// The connection and the credentials of a call.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     origin: Origin,
     token: Option<HeaderValue>,
     is_by_other_gateway: bool,
-    /// The user of a call in progress, whose credentials have been checked already.
+    /// The user of a running call whose credentials were already checked.
     admitted_user: Option<Arc<str>>,
 }
 
@@ -61,7 +61,7 @@ impl Caller {
         Self { origin, token, is_by_other_gateway, admitted_user: None }
     }
 
-    /// The same caller, whose credentials have been checked and belong to `user`.
+    /// Returns a copy of this caller that is marked as already authenticated as `user`.
     pub(crate) fn admitted_as(&self, user: &Arc<str>) -> Self {
         Self { admitted_user: (!user.is_empty()).then(|| Arc::clone(user)), ..self.clone() }
     }
@@ -74,12 +74,12 @@ impl Caller {
         self.origin.address()
     }
 
-    /// The name in the client's certificate.
+    /// The common name in the client's certificate, unless the certificate belongs to a gateway.
     pub(crate) fn certificate(&self) -> Option<&Arc<str>> {
         self.origin.0.certificate.as_ref().filter(|_| !self.is_by_other_gateway)
     }
 
-    /// Its token; one that is not UTF-8 is invalid.
+    /// The caller's token. A token that is not valid text is returned as empty, which is invalid.
     pub(crate) fn token(&self) -> Option<&str> {
         let token = self.token.as_ref()?.to_str().unwrap_or_default();
         Some(token.strip_prefix(BEARER).unwrap_or(token))

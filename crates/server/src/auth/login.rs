@@ -1,5 +1,5 @@
-//! Logging in, and the requests that carry a password: it is checked or hashed before the request
-//! goes to the log.
+//! Handles logins and other requests that carry a password. The password is checked or hashed
+//! before the request goes into the raft log.
 
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::{
@@ -13,21 +13,21 @@ use telemetry::log;
 use super::{Authenticator, Tokens, passwords, unknown};
 use crate::core::Core;
 
-/// How often a login is tried again because users or roles have changed meanwhile. etcd tries until
-/// the client's deadline.
+/// How often a login is retried because users or roles changed during the attempt. etcd retries
+/// until the client's deadline.
 const TRIES_MAX: usize = 256;
 
-/// Letters of a simple token, before the number of its entry.
+/// The alphabet for the random part of a simple token. The entry's log index follows that part.
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const WORD_LETTERS: usize = 16;
 
-/// Why authentication is not enabled though etcd would enable it.
+/// The error when enabling authentication would lock everybody out. etcd has no such check.
 const ROOT_LOCKED_OUT: &str = "etcdserver: root user has no password, and this member takes no \
                                name from a certificate: nobody could change anything any more";
 
-/// A random word.
+/// Generates the random part of a simple token.
 fn word() -> String {
-    // Of 256 values the first 208 are spread evenly over the letters.
+    // 208 is 4 * 52, so bytes below it map evenly onto the 52 letters.
     const FAIR: u8 = 208;
     let mut word = String::with_capacity(WORD_LETTERS);
     while word.len() < WORD_LETTERS {
@@ -40,14 +40,15 @@ fn word() -> String {
 }
 
 impl Authenticator {
-    /// Replaces a new user's password by its hash.
+    /// Replaces a new user's password with its hash.
     pub(crate) async fn hash_new(&self, request: &mut AuthUserAddRequest) -> Result<(), Rejected> {
         if request.options.is_some_and(|options| options.no_password) {
             return Ok(());
         }
         let password = std::mem::take(&mut request.password);
         if request.name.is_empty() {
-            // It is refused when it is applied; hashing takes long.
+            // A user without a name is rejected when the entry is applied, so skip the slow
+            // hashing.
             return Ok(());
         }
         let hashed = self.passwords.hash(password).await?;
@@ -55,7 +56,7 @@ impl Authenticator {
         Ok(())
     }
 
-    /// The same for another password of an existing user.
+    /// Replaces the new password of an existing user with its hash.
     pub(crate) async fn hash_changed(
         &self,
         request: &mut AuthUserChangePasswordRequest,
@@ -69,7 +70,7 @@ impl Authenticator {
 }
 
 impl Authenticator {
-    /// Refuses to enable authentication if no user could log in.
+    /// Refuses to enable authentication if root would be unable to log in.
     pub(crate) fn check_enable(&self, core: &Core, _: &AuthEnableRequest) -> Result<(), Rejected> {
         let is_usable = self.takes_certificates
             || core.store.auth().read(|auth| {
@@ -81,7 +82,7 @@ impl Authenticator {
         Err(Rejected::Other(Code::FailedPrecondition, ROOT_LOCKED_OUT.to_owned()))
     }
 
-    /// Checks the password of a login against the newest users.
+    /// Checks the password of a login against the latest state of the users.
     pub(crate) async fn check_login(
         &self,
         core: &Core,
@@ -91,8 +92,8 @@ impl Authenticator {
         self.check_password(core, &request.name, request.password.clone()).await.map(drop)
     }
 
-    /// Issues a token after [`Self::check_login`]. The password is compared again in case it has
-    /// changed since, which is cheap if it has not.
+    /// Issues a token after [`Self::check_login`]. The password is checked again in case it has
+    /// changed since; the check hits the cache if it has not.
     pub(crate) async fn log_in(
         &self,
         core: &Core,
@@ -117,7 +118,8 @@ impl Authenticator {
             let Response::Auth(AuthAnswer::LoggedIn { user, token, revision }) = response else {
                 return Err(unknown("answered with something else than a login"));
             };
-            // A signed token would be outdated by a change that was applied after the login, too.
+            // A signed token holds the auth revision, so a change after the login also makes it
+            // stale.
             let newest = match self.tokens {
                 Tokens::Signed(_) => core.store.auth().read(store::auth::Auth::revision),
                 _ => revision,
@@ -137,7 +139,7 @@ impl Authenticator {
         Err(Rejected::AuthOldRevision)
     }
 
-    /// The revision at which a password is right.
+    /// Checks a password, and returns the auth revision at which the check was made.
     async fn check_password(
         &self,
         core: &Core,

@@ -1,4 +1,4 @@
-//! Authentication: from a token or a certificate to a user, from a name and a password to a token.
+//! Authentication: maps a token or a certificate to a user, and issues tokens for passwords.
 //!
 //! ```text
 //!  connection, metadata ─► Caller ─► identify ─► AuthInfo ─► judged by store::auth
@@ -6,11 +6,12 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A token wins over a certificate, and an invalid token is an error.
-//! 2. No password, token or secret is in a line of the log, nor stored longer than its request; of
-//!    passwords that were checked a digest is stored, under a key of this process.
+//! 1. A token takes precedence over a certificate, and an invalid token is an error.
+//! 2. Passwords, tokens and secrets are never logged, and no password outlives its request. The
+//!    cache of checked passwords holds only digests, keyed with a secret of this process.
 //!
-//! *Absent.* What a user may do: [`store::auth`]. What a request needs: `node::requests::plan`.
+//! *Absent.* Permissions are checked in [`store::auth`]. The permissions that each request needs
+//! are listed in `node::requests::plan`.
 //!
 //! *Contract.* `AuthInfoFromCtx` and `Authenticate` of `server/etcdserver` of etcd v3.7.
 
@@ -37,22 +38,22 @@ pub(crate) use caller::{Caller, Origin};
 pub(crate) use passwords::random;
 pub(crate) use throttle::Throttle;
 
-/// The kind of tokens.
+/// The token type that `--auth-token` selects.
 enum Tokens {
-    /// Words that every member knows.
+    /// Random strings that are replicated to every member.
     Simple,
     Signed(Arc<Signed>),
-    /// There are none.
+    /// No tokens are issued or accepted.
     None,
 }
 
-/// Finds the user of a call.
+/// Determines which user makes a call.
 pub(crate) struct Authenticator {
     tokens: Tokens,
-    /// The name of a client's certificate is a user's.
+    /// Whether the common name in a client's certificate counts as a user name.
     takes_certificates: bool,
     passwords: Passwords,
-    /// Limits the log lines of refusals.
+    /// Rate-limits the log lines about rejected requests.
     log_throttle: Throttle,
 }
 
@@ -60,9 +61,9 @@ pub(crate) struct Authenticator {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AuthInfo {
     pub(crate) user: Arc<str>,
-    /// Of users and roles; 0 without a user.
+    /// The auth revision, which counts changes of users and roles. 0 if there is no user.
     pub(crate) revision: u64,
-    /// The revision is in the token, and not only known here.
+    /// Whether the revision comes from a signed token rather than from this member's state.
     pub(crate) is_signed: bool,
 }
 
@@ -73,7 +74,7 @@ impl AuthInfo {
 }
 
 impl Authenticator {
-    /// By the flags. Reads the keys of signed tokens.
+    /// Builds the authenticator from the flags, and reads the keys for signed tokens.
     pub(crate) fn new(config: &Config) -> Result<Self, String> {
         let (kind, options) = config.auth_token.split_once(',').unwrap_or((&config.auth_token, ""));
         let tokens = match kind {
@@ -92,23 +93,23 @@ impl Authenticator {
         })
     }
 
-    /// Whether the name of a client's certificate is a user's.
+    /// Whether the common name in a client's certificate counts as a user name.
     pub(crate) fn takes_certificates(&self) -> bool {
         self.takes_certificates
     }
 
-    /// What is to be stored of a password, for users that are not those of v3.
+    /// Hashes the password of a v2 user for storage.
     pub(crate) async fn hash_password(&self, clear: String) -> Result<String, Rejected> {
         let hashed = self.passwords.hash(clear).await?;
         Ok(String::from_utf8_lossy(&hashed).into_owned())
     }
 
-    /// Whether a password is the one that is stored.
+    /// Whether a password matches the stored hash.
     pub(crate) async fn is_password(&self, clear: String, stored: Bytes) -> bool {
         self.passwords.check(clear, stored).await.unwrap_or(false)
     }
 
-    /// Logs a refusal, at most once a minute for each.
+    /// Logs a rejection at most once a minute for each value of `what`.
     fn log_throttled(&self, line: log::Line, what: &str) {
         if self.log_throttle.is_due(what) {
             line.emit();
@@ -117,7 +118,7 @@ impl Authenticator {
 }
 
 impl Authenticator {
-    /// Finds the user of a call; none when it has no credentials.
+    /// Determines the user of a call. The user name is empty if the call has no credentials.
     pub(crate) async fn identify(
         &self,
         core: &Core,
@@ -142,7 +143,8 @@ impl Authenticator {
         Err(Rejected::InvalidAuthToken)
     }
 
-    /// The user of a call by this member's state; `None` for an unknown token.
+    /// Looks up the user of a call in this member's current state. Returns `None` for an unknown
+    /// token.
     pub(crate) fn known(&self, core: &Core, caller: &Caller) -> Option<AuthInfo> {
         let here = |user: Arc<str>| {
             let revision = core.store.auth().read(store::auth::Auth::revision);
@@ -162,21 +164,22 @@ impl Authenticator {
         }
     }
 
-    /// The name of the caller's user, for the audit log and for limits; empty for none.
+    /// The caller's user name for the audit log and the limits, or an empty name if there is no
+    /// user.
     pub(crate) fn known_user(&self, core: &Core, caller: &Caller) -> Arc<str> {
         let auth_info = core.store.auth().is_enabled().then(|| self.known(core, caller)).flatten();
         auth_info.map(|auth_info| auth_info.user).unwrap_or_default()
     }
 
-    /// Whether a simple token may be one of an entry that is not applied here yet.
+    /// Whether a simple token may come from a log entry that this member has not applied yet.
     fn may_be_unapplied(&self, core: &Core, token: &str) -> bool {
         let index = token.split_once('.').and_then(|(_, index)| index.parse::<u64>().ok());
         index.is_some_and(|index| index >= core.member.status().applied.get())
     }
 
-    /// Logs that a user has no permission.
+    /// Logs that a user lacks a permission.
     pub(crate) fn log_refusal(&self, auth_info: &AuthInfo, need: &str, error: &Rejected) {
-        // One line for each right, not for each key.
+        // Throttle by user and kind of permission, not by key.
         let what = format!("{} {}", auth_info.user, need.split(' ').next().unwrap_or_default());
         let line = log::warn("request refused")
             .field("user-name", &*auth_info.user)
@@ -186,7 +189,7 @@ impl Authenticator {
     }
 }
 
-/// A reason that etcd passes on without a code.
+/// An error with the gRPC code `Unknown`, which etcd uses for errors that it does not map.
 fn unknown(text: impl Into<String>) -> Rejected {
     Rejected::Other(Code::Unknown, text.into())
 }

@@ -1,14 +1,15 @@
-//! Hashes and checks passwords, which takes long by design, on threads of their own.
+//! Hashes and checks passwords on dedicated threads, because bcrypt is slow by design.
 //!
 //! ```text
 //!  requests ─► queue ─► one thread for each core ─► bcrypt
 //!                └── checked before? ◄── digests, under a key of this process
 //! ```
 //!
-//! *Invariants.* 1. [`WAITING_MAX`] wait at most, and one user has only as many in the queue as
-//! there are threads, so that its logins do not hold up those of others. 2. A password that was
-//! checked is not checked again while the stored one is the same: clients that log in again after a
-//! change of leaders do not wait.
+//! *Invariants.*
+//! 1. At most [`WAITING_MAX`] requests wait. One user has at most one job per thread in the queue,
+//!    so that its logins do not delay other users.
+//! 2. The result of a check is cached while the stored hash stays the same, so clients that log in
+//!    again after a leader change do not wait.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -28,17 +29,17 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::unknown;
 
-/// Requests that may wait; further ones are refused.
+/// The maximum number of waiting requests. Further requests are rejected.
 const WAITING_MAX: usize = 65_536;
 
-/// Passwords that are remembered, right ones and wrong ones.
+/// The maximum number of cached results, for correct and wrong passwords together.
 const REMEMBERED_MAX: usize = 65_536;
 
-/// The fewest threads. A CPU quota of less than two cores is reported as one core, and Go runs two
-/// threads under it.
+/// The minimum number of threads. A CPU quota below two cores is reported as one core, but Go runs
+/// two threads under such a quota.
 const THREADS_MIN: usize = 2;
 
-/// The error of Go's library for a password that is too long.
+/// The error text of Go's bcrypt library for a password that is too long.
 const TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -47,16 +48,16 @@ type Print = [u8; 32];
 pub(super) struct Passwords {
     cost: u32,
     queue: mpsc::SyncSender<Job>,
-    /// The key of the digests.
+    /// The random secret that is mixed into each digest in `checked`.
     key: Print,
     checked: Arc<Mutex<BTreeMap<Print, bool>>>,
     threads: usize,
-    /// The places in the queue of each user whose password is being checked, by its stored hash.
+    /// The queue slots of each user whose password is being checked, keyed by the stored hash.
     places: Mutex<BTreeMap<Bytes, Weak<Semaphore>>>,
     waiting: Semaphore,
 }
 
-/// Random bytes.
+/// Returns cryptographically secure random bytes.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
     random_by(|bytes| getrandom(bytes, GetRandomFlags::empty()))
 }
@@ -93,7 +94,7 @@ impl Passwords {
             let work = move || {
                 loop {
                     let job = jobs.lock().recv();
-                    // Without a sender the process ends.
+                    // The channel closes when `Passwords` is dropped at shutdown.
                     let Ok(job) = job else { return };
                     job();
                 }
@@ -116,14 +117,14 @@ impl Passwords {
         })
     }
 
-    /// Queues work, and waits for its result.
+    /// Runs `work` on a password thread and waits for the result.
     async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Rejected> {
         let (sender, done) = oneshot::channel();
         let job = move || {
-            // The work is skipped when the caller is gone.
+            // Skip the work if the caller has stopped waiting.
             if !sender.is_closed() {
                 drop(sender.send(work()));
             }
@@ -132,7 +133,7 @@ impl Passwords {
         done.await.map_err(|_| Rejected::Stopped)
     }
 
-    /// What is to be stored of a password.
+    /// Hashes a password for storage.
     pub(super) async fn hash(&self, clear: String) -> Result<Bytes, Rejected> {
         if clear.len() > password::BYTES_MAX {
             return Err(unknown(TOO_LONG));
@@ -142,7 +143,7 @@ impl Passwords {
         hashed.ok_or_else(|| unknown(TOO_LONG))
     }
 
-    /// Whether a password is the one that is stored.
+    /// Whether a password matches the stored hash.
     pub(super) async fn check(&self, clear: String, stored: Bytes) -> Result<bool, Rejected> {
         let digest =
             Sha256::new().chain_update(self.key).chain_update((stored.len() as u64).to_be_bytes());
@@ -154,7 +155,7 @@ impl Passwords {
         let (places, checked) = (self.places_of(&stored), Arc::clone(&self.checked));
         let _place = places.acquire().await;
         self.work(move || {
-            // Of concurrent requests with the same password the first has done the work.
+            // A concurrent request with the same password may have cached the result by now.
             let known = checked.lock().get(&print).copied();
             if let Some(is_right) = known {
                 return is_right;
@@ -162,7 +163,7 @@ impl Passwords {
             let is_right = password::verify(&clear, &stored);
             let mut checked = checked.lock();
             if checked.len() >= REMEMBERED_MAX {
-                // Those that stay are as good as any: the digests are random.
+                // Evict every other entry. The digests are random, so this is random eviction.
                 let mut is_retained = false;
                 checked.retain(|_, _| {
                     is_retained = !is_retained;

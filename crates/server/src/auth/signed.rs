@@ -1,4 +1,4 @@
-//! Signed tokens: the options of `--auth-token=jwt,…`, and keys that are read again when their
+//! Signed tokens (JWT): parses the options of `--auth-token=jwt,…`, and reloads the keys when their
 //! files change.
 
 use std::collections::BTreeMap;
@@ -13,19 +13,19 @@ use telemetry::log;
 
 use super::AuthInfo;
 
-/// How long a token lives by default.
+/// The default TTL of a token.
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
 
-/// How often the files are checked.
+/// How often the key files are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Tokens that are known to be good, so that their signature is checked once.
+/// The maximum number of verified tokens that are cached to avoid checking their signature again.
 const KNOWN_MAX: usize = 65_536;
 
-/// The longest token that is remembered.
+/// The length of the longest token that is cached.
 const KNOWN_BYTES_MAX: usize = 16 * 1024;
 
-/// The options.
+/// The options of `--auth-token=jwt,…`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Options {
     method: Method,
@@ -35,7 +35,7 @@ struct Options {
 }
 
 impl Options {
-    /// Reads `name=value,…`, in which etcd ignores names that it does not know.
+    /// Parses `name=value,…`. As in etcd, unknown names only cause a warning.
     fn parse(text: &str) -> Result<Self, String> {
         let refuse = |why: String| format!("--auth-token: auth: invalid auth options: {why}");
         let mut given = BTreeMap::new();
@@ -81,19 +81,19 @@ impl Options {
     }
 }
 
-/// Tokens, each with its user and its claims.
+/// A cache of verified tokens, each with its user and its claims.
 type Known = BTreeMap<Box<str>, (Arc<str>, Claims)>;
 
 /// Signs and checks tokens.
 pub(super) struct Signed {
     options: Options,
     keys: RwLock<Arc<Keys>>,
-    /// Forgotten when the keys change.
+    /// The cache of verified tokens. It is cleared when the keys change.
     known: RwLock<Known>,
 }
 
 impl Signed {
-    /// Reads the keys, and follows changes of their files.
+    /// Reads the keys, and starts a task that reloads them when their files change.
     pub(super) fn start(options: &str) -> Result<Arc<Self>, String> {
         let options = Options::parse(options)?;
         let keys = options.read().map_err(|why| format!("--auth-token: {why}"))?;
@@ -109,7 +109,7 @@ impl Signed {
         keys.sign(&Claims { user: user.to_owned(), revision, expires })
     }
 
-    /// The user of a token, if it is valid.
+    /// Returns the user of a token, or `None` if the token is invalid or expired.
     pub(super) fn check(&self, token: &str, now: u64) -> Option<AuthInfo> {
         let auth_info = |user: Arc<str>, claims: &Claims| {
             let is_good = claims.expires.is_none_or(|at| now < at);
@@ -128,7 +128,7 @@ impl Signed {
         if known.len() >= KNOWN_MAX {
             known.retain(|_, (_, claims)| claims.expires.is_none_or(|at| now < at));
         }
-        // Only while they are those that it was checked with.
+        // Cache the token only if the keys were not replaced during the check.
         if known.len() < KNOWN_MAX && Arc::ptr_eq(&keys, &self.keys.read()) {
             known.insert(token.into(), (Arc::clone(&user), claims.clone()));
         }
@@ -142,7 +142,7 @@ impl Signed {
     }
 }
 
-/// Reads the keys again when their files change; what cannot be used changes nothing.
+/// Reloads the keys when their files change. If the new keys are invalid, the old keys stay in use.
 async fn follow(signed: Weak<Signed>) {
     let mut before = None;
     loop {
@@ -151,7 +151,7 @@ async fn follow(signed: Weak<Signed>) {
             let seen = [&options.public, &options.private].map(|path| fs::read(path).ok());
             (seen.clone(), options.read(), options)
         };
-        // Only a stop of the process takes the work away.
+        // The blocking task fails only when the runtime shuts down.
         let Ok((seen, read, options)) = tokio::task::spawn_blocking(look).await else { return };
         let is_other = before.as_ref().is_some_and(|before| *before != seen);
         before = Some(seen);

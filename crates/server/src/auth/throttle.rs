@@ -1,4 +1,4 @@
-//! Limits log lines: each text passes once a minute.
+//! Rate-limits log lines, so that each distinct text is logged at most once a minute.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,15 +7,15 @@ use parking_lot::Mutex;
 
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// Texts that are remembered; further ones do not pass in the same minute.
+/// The maximum number of tracked texts. Further texts are suppressed until older ones expire.
 const TEXTS_MAX: usize = 1_024;
 
-/// When each text passed last.
+/// The time at which each text was last allowed.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle(Mutex<BTreeMap<String, Instant>>);
 
 impl Throttle {
-    /// Whether a text may pass now.
+    /// Whether this text may be logged now.
     pub(crate) fn is_due(&self, text: &str) -> bool {
         self.is_due_at(text, Instant::now())
     }

@@ -1,7 +1,7 @@
-//! Downgrades of the cluster.
+//! Validates, enables and cancels cluster downgrades.
 //!
-//! *Absent.* Following the target, and ending the downgrade: the node does, by the versions of all
-//! members (`crate::background`).
+//! *Absent.* The node moves the cluster to the target version and finishes the downgrade, based on
+//! the member versions that `crate::tasks` collects.
 
 use node::requests::{Rejected, versions};
 use proto::etcdserverpb::InternalRaftRequest;
@@ -11,18 +11,18 @@ use telemetry::log;
 
 use crate::core::Core;
 
-/// The version of the cluster, as far as it is decided.
+/// The cluster version, or `None` if it is not decided yet.
 fn cluster_version(core: &Core) -> Option<Version> {
     core.store.cluster_version().as_deref().and_then(Version::parse)
 }
 
-/// The cluster's version for a response.
+/// The cluster version as `major.minor`, for a downgrade response.
 pub(crate) fn response_version(core: &Core) -> Result<String, Rejected> {
     let version = cluster_version(core).ok_or(Rejected::ClusterVersionUnavailable)?;
     Ok(format!("{}.{}", version.major, version.minor))
 }
 
-/// Whether the cluster may be downgraded to that version; returns the parsed version.
+/// Checks that the cluster can be downgraded to `target`, and returns the parsed version.
 pub(crate) async fn validate(core: &Core, target: &str) -> Result<Version, Rejected> {
     let target = versions::parse_target(target)?;
     cluster_version(core).ok_or(Rejected::ClusterVersionUnavailable)?;
@@ -31,7 +31,7 @@ pub(crate) async fn validate(core: &Core, target: &str) -> Result<Version, Rejec
     Ok(target)
 }
 
-/// Enables a downgrade to that version.
+/// Starts a downgrade to the `target` version.
 pub(crate) async fn enable(core: &Core, target: &str) -> Result<(), Rejected> {
     let begun = async {
         let target = validate(core, target).await?;
@@ -44,8 +44,8 @@ pub(crate) async fn enable(core: &Core, target: &str) -> Result<(), Rejected> {
     begun
 }
 
-/// Cancels the downgrade in progress. As in etcd, the client gets no error when there is none, or
-/// when cancelling fails.
+/// Cancels the downgrade in progress. As in etcd, the client gets no error if no downgrade is in
+/// progress or if cancelling fails.
 pub(crate) async fn cancel(core: &Core) {
     let ended = async {
         core.read_index().await?;

@@ -1,4 +1,4 @@
-//! Lease requests that only the leader can serve: renewals and the time to live.
+//! Lease requests that only the leader can serve: renewals and TTL queries.
 
 use base::LeaseId;
 use node::requests::Rejected;
@@ -12,14 +12,15 @@ use crate::core::Core;
 
 /// The result of a renewal at this member.
 pub(crate) enum Renewed {
-    /// The seconds that the lease lives; 0 when there is none.
+    /// The lease's TTL in seconds, or 0 if the lease does not exist.
     Seconds(i64),
-    /// Another member leads.
+    /// Another member is the leader.
     NotPrimary,
 }
 
-/// Renews a lease if this member leads, has applied everything, and need not wait: what most
-/// renewals find. Else the log is told of it meanwhile, if it must be.
+/// The fast path of a renewal: returns the new TTL if this member leads, is up to date, and has
+/// nothing to wait for. Otherwise returns `None`; a renewal that must go through the raft log has
+/// then been started.
 pub(crate) fn renew_at_once(core: &Core, id: LeaseId) -> Option<i64> {
     let status = core.member.status();
     if status.leader != core.member.id() || is_silent(core) {
@@ -35,13 +36,13 @@ pub(crate) fn renew_at_once(core: &Core, id: LeaseId) -> Option<i64> {
     }
 }
 
-/// Restarts a lease whose renewal has to wait before it is answered, so that it does not expire
-/// meanwhile.
+/// Restarts the TTL of a lease whose renewal must wait for its response, so that the lease does not
+/// expire during the wait.
 pub(crate) fn extend_while_waiting(core: &Core, id: LeaseId) {
     let _answered_later = keep_alive(core, id);
 }
 
-/// Renews a lease at this member's own lessor.
+/// Renews a lease in this member's own lessor.
 fn keep_alive(core: &Core, id: LeaseId) -> KeepAlive {
     let renewed = lease::keep_alive(core.store.lessor(), id, core.now());
     if renewed == (KeepAlive::Checkpointed { is_first: true }) {
@@ -50,13 +51,13 @@ fn keep_alive(core: &Core, id: LeaseId) -> KeepAlive {
     renewed
 }
 
-/// Renews a lease, here or at the leader; 0 seconds when there is none.
+/// Renews a lease locally or through the leader. Returns the TTL, or 0 if the lease does not exist.
 pub(crate) async fn renew(core: &Core, id: LeaseId) -> Result<i64, Rejected> {
     if core.member.is_leader() {
         if !confirm_leadership(core).await {
             return Err(Rejected::NotPrimaryLessor);
         }
-        // It may be granted and not applied yet.
+        // The grant of the lease may be committed but not yet applied.
         if !core.options.fast_lease_keep_alive || !core.store.lessor().exists(id) {
             wait_applied(core).await?;
         }
@@ -79,7 +80,7 @@ pub(crate) async fn renew(core: &Core, id: LeaseId) -> Result<i64, Rejected> {
     }
 }
 
-/// Waits before the next attempt at a leader; fails when the time of all attempts is over.
+/// Waits before the next attempt to reach the leader. Fails with a timeout once `until` is reached.
 async fn pause(until: Instant) -> Result<(), Rejected> {
     if Instant::now() + RETRY_INTERVAL >= until {
         tokio::time::sleep_until(until).await;
@@ -89,7 +90,7 @@ async fn pause(until: Instant) -> Result<(), Rejected> {
     Ok(())
 }
 
-/// Renews a lease at this member's own lessor, and waits where it must.
+/// Renews a lease in this member's own lessor, and waits if a checkpoint or an expiry is pending.
 pub(crate) async fn renew_here(core: &Core, id: LeaseId) -> Result<Renewed, Rejected> {
     let lessor = core.store.lessor();
     let until = Instant::now() + core.options.request_timeout;
@@ -112,11 +113,11 @@ pub(crate) async fn renew_here(core: &Core, id: LeaseId) -> Result<Renewed, Reje
 
 type Waiter = Box<dyn FnOnce() + Send>;
 
-/// Waits for a lessor to call back; it does not when too many wait already.
+/// Registers a callback with the lessor and waits for it. Fails if the lessor has too many waiters.
 async fn wait(until: Instant, register: impl FnOnce(Waiter) -> bool) -> Result<(), Rejected> {
     let (done, called) = oneshot::channel();
     let waiter = Box::new(move || {
-        // Fails when the client no longer waits.
+        // Sending fails only if the client has stopped waiting.
         let _ = done.send(());
     });
     if !register(waiter) {
@@ -125,8 +126,9 @@ async fn wait(until: Instant, register: impl FnOnce(Waiter) -> bool) -> Result<(
     tokio::time::timeout_at(until, called).await.map(drop).map_err(|_| Rejected::Timeout)
 }
 
-/// The time to live of a lease at this member's own lessor. Before it reports that the time is
-/// over, it makes sure that it still leads: its process may have been frozen during an election.
+/// Reads the TTL of a lease from this member's own lessor. Before reporting that the TTL has run
+/// out, the member confirms that it still leads, because it may have been frozen during an
+/// election.
 pub(crate) async fn time_to_live_here(
     core: &Core,
     request: &LeaseTimeToLiveRequest,
@@ -142,7 +144,7 @@ pub(crate) async fn time_to_live_here(
     Ok(response)
 }
 
-/// The time to live of a lease, from this member or from the leader.
+/// Reads the TTL of a lease locally or from the leader.
 pub(crate) async fn time_to_live(
     core: &Core,
     request: &LeaseTimeToLiveRequest,

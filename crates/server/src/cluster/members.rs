@@ -1,4 +1,4 @@
-//! Membership changes: checked here, proposed to the log; promotions at the leader.
+//! Checks and proposes membership changes. Learner promotions are forwarded to the leader.
 
 use std::borrow::Cow;
 
@@ -16,7 +16,7 @@ use crate::pipeline::Permit;
 
 type Changed = Result<Vec<Member>, Rejected>;
 
-/// Runs one of the strict checks, if they are enabled.
+/// Runs a safety check of a membership change, if `--strict-reconfig-check` is enabled.
 fn check(
     core: &Core,
     ask: impl FnOnce(&Sight<'_>) -> Result<(), Rejected>,
@@ -32,7 +32,7 @@ fn check(
     ask(&Sight { members: &members, own: core.member.id(), connected: &connected })
 }
 
-/// Logs a refusal that follows from the state of the cluster.
+/// Logs a membership change that was rejected because of the cluster's health.
 fn log_refused(
     core: &Core,
     what: &str,
@@ -70,14 +70,14 @@ async fn propose(core: &Core, change: ConfChange) -> Changed {
     changed
 }
 
-/// Adds a member; returns it and all members.
+/// Adds a member. Returns the new member and the new member list.
 pub(crate) async fn add(
     permit: &Permit,
     urls: &[String],
     is_learner: bool,
 ) -> Result<(Member, Vec<Member>), Rejected> {
     let (core, peer_urls) = (&permit.core, membership::addresses(urls)?);
-    // The time keeps an id from coming back with the addresses of a member that was removed.
+    // Mixing in the time gives a new ID even if a removed member had the same addresses.
     let seconds = (core.clock.unix_ms() / 1_000).to_string();
     let id = worker::bootstrap::member_id(&peer_urls, &seconds);
     let member = Member { id, peer_urls, is_learner, ..Member::default() };
@@ -94,12 +94,12 @@ pub(crate) async fn remove(permit: &Permit, id: MemberId) -> Changed {
     propose(core, membership::remove(id)).await
 }
 
-/// Changes the addresses of a member. They are stored as they were given, as in etcd.
+/// Changes the peer URLs of a member. As in etcd, the URLs are stored exactly as given.
 pub(crate) async fn update(permit: &Permit, id: MemberId, urls: Vec<String>) -> Changed {
     propose(&permit.core, membership::update(id, urls)).await
 }
 
-/// Promotes a learner; at the leader, which alone knows its progress.
+/// Promotes a learner. Only the leader knows the learner's progress, so a follower asks the leader.
 pub(crate) async fn promote(permit: &Permit, id: MemberId) -> Changed {
     let core = &permit.core;
     let promote_here = async {
@@ -119,7 +119,8 @@ pub(crate) async fn promote(permit: &Permit, id: MemberId) -> Changed {
     }
 }
 
-/// The text of a refused promotion between members, where clients get another one.
+/// The error text of a rejected promotion on the peer port, which differs from the text for
+/// clients.
 pub(crate) fn peer_error_text(error: &Rejected) -> Cow<'static, str> {
     match error {
         Rejected::MemberNotFound => "membership: ID not found".into(),
@@ -128,7 +129,7 @@ pub(crate) fn peer_error_text(error: &Rejected) -> Cow<'static, str> {
     }
 }
 
-/// Fails unless this member leads and would promote the learner now.
+/// Checks that this member is the leader and that the learner is ready for promotion.
 pub(crate) async fn check_promotion(core: &Core, id: MemberId) -> Result<(), Rejected> {
     wait_applied(core).await?;
     let progress = core.member.progress().await?.ok_or(Rejected::NotLeader)?;
@@ -152,7 +153,8 @@ async fn promote_there(permit: &Permit, id: MemberId) -> Changed {
     loop {
         for url in leader_urls(core, until).await? {
             use peer::client::PromoteError::{NotFound, NotLearner, NotReady, Other, Timeout};
-            // A certificate cannot be forwarded. A leader of Quorate then only checks the learner.
+            // A certificate cannot be forwarded. So a Quorate leader only checks the learner, and
+            // this member makes the proposal.
             if token.is_none() && core.store.auth().is_enabled() {
                 match client.check_promotion(&url, id, until - Instant::now()).await {
                     Ok(()) => return propose(core, membership::promote(id)).await,

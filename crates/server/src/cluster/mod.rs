@@ -1,14 +1,14 @@
-//! Requests between members beside raft: those that only the leader can serve.
+//! Requests that only the leader can serve. Followers forward them over HTTP, outside of raft.
 //!
 //! ```text
 //!  gRPC handler ─┬─► this member leads ──► lessor, progress of learners
 //!                └─► another does ───────► peer::Client ──HTTP──► http::forwarded there
 //! ```
 //!
-//! *Invariants.* The member that is asked may have lost leadership meanwhile: then the request goes
-//! to the new leader, until its timeout.
+//! *Invariants.* If the contacted member has lost leadership, the request is retried at the new
+//! leader until the request times out.
 //!
-//! *Absent.* What a request means: `node::requests`. Raft's own messages: `peer`.
+//! *Absent.* The semantics of requests are in `node::requests`. Raft messages are in `peer`.
 //!
 //! *Contract.* `server/etcdserver/v3_server.go` and `server.go` of etcd v3.7.
 
@@ -28,16 +28,16 @@ use tokio::time::Instant;
 
 use crate::core::Core;
 
-/// The pause between two requests to leaders that failed.
+/// The pause before a failed request to the leader is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How often a leader checks whether its state has reached what is committed.
+/// How often the leader checks whether it has applied all committed entries.
 const APPLY_POLL: Duration = Duration::from_millis(1);
 
-/// After so many lengths of a tick without one, leadership is to be confirmed.
+/// A leader that has not ticked for this many heartbeat intervals must confirm its leadership.
 const SILENT_TICKS: u32 = 3;
 
-/// Enables the checkpoints of leases, if they are wanted.
+/// Enables lease checkpoints if their feature gate is on.
 pub(crate) fn start(core: &Core, config: &Config) {
     if config.gate(config::Gate::LeaseCheckpoint) {
         let checkpoints = match config.gate(config::Gate::LeaseCheckpointPersist) {
@@ -48,8 +48,9 @@ pub(crate) fn start(core: &Core, config: &Config) {
     }
 }
 
-/// Waits until everything is applied that is committed now. etcd gives up after a second, but it
-/// applies entries before its own disk has synced them. Here a slow disk is part of the wait.
+/// Waits until all entries that are committed now have been applied. etcd gives up after a second,
+/// but etcd applies entries before its own disk has synced them. Here the wait includes that sync,
+/// so the timeout is longer.
 pub(crate) async fn wait_applied(core: &Core) -> Result<(), Rejected> {
     let target = core.member.status().committed;
     let until = Instant::now() + core.options.request_timeout;
@@ -62,12 +63,12 @@ pub(crate) async fn wait_applied(core: &Core) -> Result<(), Rejected> {
     Ok(())
 }
 
-/// Whether this member's threads were paused: it may have missed an election.
+/// Whether this member's threads were paused for so long that it may have missed an election.
 fn is_silent(core: &Core) -> bool {
     core.member.since_tick(core.now()) >= core.options.heartbeat * SILENT_TICKS
 }
 
-/// Whether this member, which believes that it leads, still does.
+/// Confirms that this member, which believes it is the leader, has not been replaced.
 pub(crate) async fn confirm_leadership(core: &Core) -> bool {
     if !is_silent(core) {
         return true;
@@ -81,7 +82,7 @@ pub(crate) async fn confirm_leadership(core: &Core) -> bool {
     }
 }
 
-/// The addresses of the leader. Waits for one.
+/// Returns the leader's peer URLs. Waits for a leader if there is none.
 async fn leader_urls(core: &Core, until: Instant) -> Result<Vec<Url>, Rejected> {
     loop {
         if let Some(leader) = core.store.member(core.member.status().leader) {
@@ -96,7 +97,7 @@ async fn leader_urls(core: &Core, until: Instant) -> Result<Vec<Url>, Rejected> 
     }
 }
 
-/// The client for other members. A member without a network has no leader but itself.
+/// The HTTP client for other members. A member without a peer network has no other leader to ask.
 fn client(core: &Core) -> Result<peer::Client, Rejected> {
     core.member.peers().ok_or(Rejected::NoLeader)
 }

@@ -1,11 +1,11 @@
-//! Logs the findings of a comparison of hashes.
+//! Logs the findings of a hash comparison between members.
 
 use base::MemberId;
 use node::requests::corrupt::{Finding, PeerHash};
 use store::HashKv;
 use telemetry::log::{self, Line};
 
-/// A line with the hashes of both members.
+/// Adds the hashes of this member and of a peer to a log line.
 fn both(line: Line, own: MemberId, hash: HashKv, peer: MemberId, peer_hash: &PeerHash) -> Line {
     one(line, own, hash, peer)
         .field("remote-peer-revision", &peer_hash.revision.get())
@@ -21,7 +21,7 @@ fn one(line: Line, own: MemberId, hash: HashKv, peer: MemberId) -> Line {
         .text("remote-peer-id", &peer)
 }
 
-/// Logs all findings of one comparison with `hash`, which is this member's.
+/// Logs all findings of one comparison. `hash` is this member's own hash.
 pub(super) fn log_all(own: MemberId, hash: HashKv, findings: &[Finding]) {
     for finding in findings {
         line(own, hash, finding).emit();

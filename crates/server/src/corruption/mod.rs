@@ -1,15 +1,15 @@
-//! Corruption checks: compares this member's data with the others', before it serves, and
-//! periodically while it leads.
+//! Corruption checks, which compare this member's data with that of the other members: once before
+//! serving, and periodically on the leader.
 //!
 //! ```text
 //!  own hash ──────────────────────────┐
 //!  GET /members/hashkv ─► other members ┴─► node::requests::corrupt ─► log, alarm CORRUPT
 //! ```
 //!
-//! *Invariants.* A check that cannot be made, because a member does not respond or is behind, finds
-//! nothing: only hashes of the same history are compared.
+//! *Invariants.* Only hashes of the same history are compared. A member that does not respond or
+//! that lags behind is never reported as corrupt.
 //!
-//! *Absent.* What the hashes mean: `node::requests::corrupt`. The serving side: `crate::http`.
+//! *Absent.* `node::requests::corrupt` evaluates the hashes. `crate::http` serves them to peers.
 //!
 //! *Contract.* `server/etcdserver/corrupt.go` of etcd v3.7.
 
@@ -34,10 +34,10 @@ use crate::background;
 use crate::core::Core;
 use crate::ticker::Ticker;
 
-/// Views that are tried when a compaction overtakes the hashing.
+/// How many views are tried if compactions keep invalidating the view that is being hashed.
 const VIEWS_MAX: usize = 10;
 
-/// Starts the checks that the flags ask for.
+/// Starts the periodic checks that the flags enable.
 pub(crate) fn start(core: &Arc<Core>, config: &Config) {
     if !config.corrupt_check_time.is_zero() {
         tokio::spawn(check_periodically(Arc::clone(core), config.corrupt_check_time));
@@ -47,7 +47,8 @@ pub(crate) fn start(core: &Arc<Core>, config: &Config) {
     }
 }
 
-/// The hash of this member's history up to `at`, 0 for all of it, and its newest revision.
+/// Hashes this member's history up to revision `at` (0 means all of it). Also returns the current
+/// revision.
 pub(crate) async fn hash(core: &Arc<Core>, at: Revision) -> Result<(HashKv, Revision), Rejected> {
     let reading = Arc::clone(core);
     let hashed = core.hashes.run(move || {
@@ -66,13 +67,14 @@ pub(crate) async fn hash(core: &Arc<Core>, at: Revision) -> Result<(HashKv, Revi
         reading.metrics.hash_rev_seconds.observe(began.elapsed());
         hashed
     });
-    // The pool fails only without threads or after a logged panic: another member has to serve.
+    // The pool fails only if it cannot start a thread or the job panicked. The client should then
+    // use another member.
     let hashed = hashed.await.map_err(|_| Rejected::Stopped)?;
     hashed.map_err(|error| core.damage.rejected(error))
 }
 
-/// The hashes of all other members, up to `at`. One after the other, each at its addresses in
-/// turn, as etcd does.
+/// Fetches the hashes of all other members up to revision `at`. As in etcd, members and their URLs
+/// are tried sequentially.
 async fn ask_peers(core: &Core, at: Revision) -> Vec<Peer> {
     let Some(client) = core.member.peers() else { return Vec::new() };
     let mut peers = Vec::new();
@@ -121,7 +123,8 @@ async fn ask(
     Err(last)
 }
 
-/// Compares this member with the others before it takes part. The error ends the process.
+/// Compares this member's hash with those of its peers before it serves clients. An error makes the
+/// process exit.
 pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), String> {
     let own = core.member.id();
     log::info("starting initial corruption check")
@@ -145,7 +148,7 @@ pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), String>
     Ok(())
 }
 
-/// Compares all members at the newest revision while this one leads.
+/// While this member leads, periodically compares all members at the current revision.
 async fn check_periodically(core: Arc<Core>, interval: Duration) {
     log::info("enabled corruption checking")
         .text("local-member-id", &core.member.id())
@@ -163,7 +166,7 @@ async fn check_periodically(core: Arc<Core>, interval: Duration) {
 async fn check_now(core: &Arc<Core>) -> Result<(), Rejected> {
     let (before, _) = hash(core, Revision(0)).await?;
     let peers = ask_peers(core, before.hash_revision).await;
-    // The leader's state is at least as new as the followers' from here on.
+    // After the read index, the leader's state is at least as new as the followers' responses.
     core.read_index().await?;
     let (after, revision) = hash(core, Revision(0)).await?;
     let (alarm, found) = corrupt::periodic(core.member.id(), before, &peers, after, revision);
@@ -176,7 +179,8 @@ async fn check_now(core: &Arc<Core>) -> Result<(), Rejected> {
     Ok(())
 }
 
-/// Compares the hashes that all members took at the same compactions, while this one leads.
+/// While this member leads, periodically compares the hashes that members computed during
+/// compactions.
 async fn check_compactions(core: Arc<Core>, interval: Duration) {
     let mut check = CompactionCheck::default();
     let ticker = Ticker::while_leader(&core.member, interval);
@@ -209,7 +213,7 @@ async fn check_compactions(core: Arc<Core>, interval: Duration) {
     }
 }
 
-/// Raises the alarm for a member, without waiting for it.
+/// Raises the `CORRUPT` alarm for a member in the background.
 fn raise(core: &Arc<Core>, member: MemberId) {
     let alarm = AlarmRequest {
         action: AlarmAction::Activate.into(),

@@ -1,7 +1,7 @@
 //! Converts responses to JSON.
 //!
-//! *Invariants.* An executor's thread converts short pieces only, so that no request waits for the
-//! conversion of another's long response.
+//! *Invariants.* Executor threads convert only short pieces, so that converting a long response
+//! does not delay other requests.
 
 use bytes::Bytes;
 use proto::json::Writer;
@@ -9,11 +9,11 @@ use proto::json::Writer;
 use super::response::Failure;
 use crate::pool::Pool;
 
-/// The longest piece that an executor's thread converts.
+/// The longest piece that is converted on an executor thread instead of the pool.
 const SHORT_BYTES: usize = grpc::blocks::BLOCK_BYTES;
 
-/// Writes the next piece of a message behind `out`. Whoever drops this while it waits has lost
-/// both.
+/// Converts the next piece of a message and appends the JSON to `out`. If this future is dropped
+/// while it waits, `writer` and `out` are lost.
 pub(super) async fn push(
     pool: &Pool,
     mut writer: Writer,
@@ -22,7 +22,8 @@ pub(super) async fn push(
 ) -> Result<(Writer, Vec<u8>), Failure> {
     let is_short = piece.len() <= SHORT_BYTES;
     if piece.len() == SHORT_BYTES {
-        // A long response comes in blocks of this size. Other connections get a turn between them.
+        // A long response arrives in blocks of this size. Yield to other connections between
+        // blocks.
         tokio::task::yield_now().await;
     }
     let convert = move || writer.push(&piece, &mut out).map(|()| (writer, out));

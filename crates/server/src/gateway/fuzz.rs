@@ -1,5 +1,5 @@
-//! Headers and paths of the gateway, almost right. How to run these for longer, and a failure
-//! again: see the crate `fuzz`.
+//! Fuzzes the gateway with almost valid headers and paths. The `fuzz` crate explains how to run
+//! longer and how to reproduce a failure.
 
 use fuzz::{Verdict, fuzz, int, mutate_text};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
@@ -18,7 +18,7 @@ fn paths_and_headers_are_refused_or_read() {
             match target {
                 Target::Path(path) => drop(routes::find(&path)),
                 Target::Redirect(there) => {
-                    // A client that follows gets somewhere.
+                    // A redirect must not lead to another redirect.
                     let there: Uri = there.parse().expect("a path again");
                     let again = path::target(&there);
                     assert!(!matches!(again, Some(Target::Redirect(_))), "{text}");

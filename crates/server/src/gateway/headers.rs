@@ -1,4 +1,4 @@
-//! The headers of a request, as the metadata of a call.
+//! Converts the HTTP headers of a gateway request to gRPC metadata.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
-/// Headers that are metadata under a name of their own.
+/// Standard HTTP headers that become metadata with the prefix `grpcgateway-`.
 const PERMANENT: &[&str] = &[
     "accept",
     "accept-charset",
@@ -41,7 +41,7 @@ const PERMANENT: &[&str] = &[
     "warning",
 ];
 
-/// Names that are reserved for gRPC itself.
+/// Metadata names that gRPC reserves, and that a client therefore cannot set.
 const RESERVED: &[&str] = &[
     "content-type",
     "grpc-encoding",
@@ -59,11 +59,11 @@ pub(super) struct Call {
     pub(super) metadata: HeaderMap,
     /// The client's deadline.
     pub(super) deadline: Option<Instant>,
-    /// Whether the client takes trailers.
+    /// Whether the client accepts trailers.
     pub(super) takes_trailers: bool,
 }
 
-/// Reads the headers of a request to a host.
+/// Converts the headers of a request that was addressed to `host`.
 pub(super) fn read(
     headers: &HeaderMap,
     host: Option<&str>,
@@ -117,17 +117,18 @@ pub(super) fn read(
         .and_then(|value| value.to_str().ok())
         .is_some_and(|value| value.to_ascii_lowercase().contains("trailers"));
     let deadline = timeout.flatten().map(|timeout| {
-        // A deadline beyond the clock's range is none.
+        // A deadline that overflows the clock is treated as no deadline.
         let now = Instant::now();
         now.checked_add(timeout).unwrap_or(now + FAR)
     });
     Ok(Call { metadata, deadline, takes_trailers })
 }
 
-/// Stands for no deadline.
+/// A timeout so long that it acts as no deadline.
 const FAR: Duration = Duration::from_secs(86_400 * 365);
 
-/// Digits, perhaps with a sign, and a unit; zero is no bound, and less is over at once.
+/// Parses `grpc-timeout`: a signed integer and a unit. Zero means no timeout, and a negative value
+/// expires immediately.
 fn timeout(value: &HeaderValue) -> Result<Option<Duration>, Failure> {
     let text = String::from_utf8_lossy(value.as_bytes());
     let invalid = || Failure::invalid(format!("invalid grpc-timeout: {text}"));
@@ -145,7 +146,8 @@ fn timeout(value: &HeaderValue) -> Result<Option<Duration>, Failure> {
     Ok((total != 0).then(|| Duration::from_nanos(u64::try_from(total).unwrap_or(0))))
 }
 
-/// Refuses what is not base64; binary headers are not used otherwise.
+/// Rejects a `-bin` header that is not valid base64. The decoded value is never used. The check is
+/// written by hand because the error must name the same offset as Go's decoder.
 fn check_binary(name: &str, value: &HeaderValue) -> Result<(), Failure> {
     let text = value.as_bytes();
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/".contains(byte);

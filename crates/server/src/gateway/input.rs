@@ -1,4 +1,4 @@
-//! The body of a request: of HTTP, or the messages of a websocket.
+//! Reads the body of a gateway request, which is an HTTP body or the messages of a websocket.
 
 use bytes::Bytes;
 use grpc::Source;
@@ -10,18 +10,18 @@ use super::response::Failure;
 use super::{BODY_TIME_MAX, JSON_BYTES_PER_BYTE};
 use crate::pipeline::Pipeline;
 
-/// Where a body comes from.
+/// The source of a request body.
 pub(super) enum Input {
     Connection(Source),
     Socket(mpsc::Receiver<Bytes>),
 }
 
-/// The client is gone before its body has ended.
+/// The client disconnected before the end of the request body.
 #[derive(Debug)]
 pub(super) struct Broken;
 
 impl Input {
-    /// The next bytes; `None` at the end.
+    /// Returns the next bytes of the body, or `None` at its end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Broken> {
         match self {
             Self::Socket(messages) => Ok(messages.recv().await),
@@ -29,13 +29,13 @@ impl Input {
         }
     }
 
-    /// Reads to the end, for [`BODY_TIME_MAX`] at most, and discards it.
+    /// Reads and discards the rest of the body, for at most [`BODY_TIME_MAX`].
     pub(super) async fn drain(&mut self) {
         let reading = async { while let Ok(Some(_)) = self.next().await {} };
         let _late = timeout(BODY_TIME_MAX, reading).await;
     }
 
-    /// The first JSON value of a body, after all of it was received; `None` when there is none.
+    /// Reads the whole body and returns its first JSON value, or `None` if the body has no value.
     pub(super) async fn value(&mut self, pipeline: &Pipeline) -> Result<Option<Bytes>, Failure> {
         match timeout(BODY_TIME_MAX, self.first(pipeline)).await {
             Ok(value) => value,
@@ -48,7 +48,7 @@ impl Input {
         let (mut values, mut first, mut is_over) = (Values::new(), None, false);
         while let Some(bytes) = self.next().await.map_err(|Broken| Failure::GONE)? {
             if first.is_some() || is_over {
-                // etcd reads the rest, too, so that its client can finish writing.
+                // Keep reading, as etcd does, so that the client can finish writing.
                 continue;
             }
             values.push(&bytes);
@@ -72,12 +72,12 @@ impl Input {
     }
 }
 
-/// Bytes that one JSON value may have.
+/// The maximum size of one JSON value in a request.
 pub(super) fn bytes_max(pipeline: &Pipeline) -> usize {
     pipeline.options().receive_bytes_max.saturating_mul(JSON_BYTES_PER_BYTE)
 }
 
-/// The refusal of a value that is longer.
+/// The error for a JSON value that exceeds [`bytes_max`].
 pub(super) fn too_long(pipeline: &Pipeline) -> Failure {
     let (json, max) = (bytes_max(pipeline), pipeline.options().receive_bytes_max);
     Failure::exhausted(format!(

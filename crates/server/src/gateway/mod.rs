@@ -7,15 +7,15 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A request means what the same gRPC request means: it goes through [`crate::services::serve`],
-//!    with the metadata that etcd's gateway gives it.
-//! 2. A response is converted while it is sent: beside what gRPC holds of it, [`PIECES_AHEAD`]
-//!    pieces of [`PIECE_BYTES`] and one row are in memory, in either form.
-//! 3. A body has a bound in bytes ([`JSON_BYTES_PER_BYTE`]) and, where it must be complete before
-//!    the call begins, in time ([`BODY_TIME_MAX`]).
+//! 1. A JSON request behaves like the equivalent gRPC request: it goes through
+//!    [`crate::services::serve`], with the metadata that etcd's gateway would add.
+//! 2. A response is converted while it is sent. In addition to the gRPC layer's buffers, only
+//!    [`PIECES_AHEAD`] pieces of [`PIECE_BYTES`] and one row (as protobuf and JSON) are in memory.
+//! 3. The size of a request body is limited ([`JSON_BYTES_PER_BYTE`]). If the body must be complete
+//!    before the call starts, the time to receive it is limited too ([`BODY_TIME_MAX`]).
 //!
-//! *Absent.* Authentication: the connection's certificate and the token in its headers are passed
-//! to gRPC.
+//! *Absent.* The gateway does no authentication. It passes the client's certificate and token on to
+//! the gRPC layer.
 //!
 //! *Contract.* grpc-gateway v2.29 with etcd v3.7's options, behind grpc-websocket-proxy and Go's
 //! `net/http`.
@@ -45,16 +45,16 @@ use response::Failure;
 pub(crate) use path::Target;
 pub(crate) use socket::Sockets;
 
-/// Bytes of JSON that are read for each byte that a message may have: base64 takes four for three.
+/// The JSON size limit as a multiple of the message size limit. Base64 alone adds a third.
 const JSON_BYTES_PER_BYTE: usize = 2;
 
-/// How long the body of a call with one message may take.
+/// The timeout for receiving the body of a call that has a single request message.
 const BODY_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// Bytes of JSON that are sent together.
+/// The number of JSON bytes that are collected before they are sent.
 const PIECE_BYTES: usize = 16 * 1024;
 
-/// Pieces that wait for the connection.
+/// The number of pieces that may be queued for the connection.
 const PIECES_AHEAD: usize = 4;
 
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -62,19 +62,20 @@ const FORM: &str = "application/x-www-form-urlencoded";
 /// A request without its body.
 struct RequestHead {
     method: Method,
-    /// Without escapes.
+    /// The path with percent escapes decoded.
     path: String,
     headers: HeaderMap,
     host: Option<String>,
     origin: Origin,
 }
 
-/// The gateway's target of a request, if it has one.
+/// Resolves a URI for the gateway. Returns `None` if the gateway is disabled or does not serve the
+/// path.
 pub(crate) fn target(pipeline: &Pipeline, uri: &Uri) -> Option<Target> {
     if pipeline.options().enable_grpc_gateway { path::target(uri) } else { None }
 }
 
-/// Serves a request whose [`target`] was found.
+/// Serves a request for which [`target`] returned a target.
 pub(crate) async fn serve(
     pipeline: &Pipeline,
     target: Target,
@@ -94,7 +95,7 @@ pub(crate) async fn serve(
         host: host.map(str::to_owned),
         origin: origin.by_gateway(),
     };
-    // Only connections of HTTP/1 have a place for a websocket.
+    // Only HTTP/1 connections have this extension, because only they can become websockets.
     if let Some(sockets) = request.extensions().get::<Sockets>().cloned()
         && socket::is_asked_for(request.headers())
     {
@@ -103,11 +104,11 @@ pub(crate) async fn serve(
     respond(pipeline, head, Input::Connection(request.into_body())).await
 }
 
-/// Serves a request.
+/// Routes a request to its gRPC method and serves it.
 async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Input) -> Response<Body> {
     let mut method = head.method;
     if let Some(other) = overridden(&method, &head.headers) {
-        // Reading the form has taken the body.
+        // In etcd, parsing the form consumes the body, so the call gets an empty body.
         input.drain().await;
         method = other;
     }
@@ -120,7 +121,8 @@ async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Input) -> Re
     let (route, call) = match checked {
         Ok(checked) => checked,
         Err(failure) => {
-            // A response before the end of the request resets its stream, and curl then drops it.
+            // Responding before the request has ended resets the stream, and curl then discards the
+            // response.
             if let Input::Connection(body @ Source::Http2(_)) = &mut input {
                 body.drain().await;
             }
@@ -133,7 +135,7 @@ async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Input) -> Re
     }
 }
 
-/// The method that a form asks for instead of its own.
+/// The method in `X-HTTP-Method-Override`, which only a form POST may use.
 fn overridden(method: &Method, headers: &HeaderMap) -> Option<Method> {
     let is_form = headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == FORM);
     if *method != Method::POST || !is_form {

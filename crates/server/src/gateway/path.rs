@@ -1,4 +1,4 @@
-//! Paths as Go's `ServeMux` takes them: cleaned by a redirect, then without escapes.
+//! Resolves paths as Go's `ServeMux` does: redirects unclean paths, and decodes percent escapes.
 
 use bytes::Bytes;
 use grpc::{Body, percent};
@@ -9,13 +9,13 @@ const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
 /// The target of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// To this path.
+    /// The decoded path to serve.
     Path(String),
     /// A redirect to another path.
     Redirect(String),
 }
 
-/// The target of a request, if it is for the gateway.
+/// Resolves a URI. Returns `None` if the path does not belong to the gateway.
 pub(super) fn target(uri: &Uri) -> Option<Target> {
     let given = uri.path();
     if !given.contains("v3") && !given.contains('%') {
@@ -39,7 +39,7 @@ pub(super) fn target(uri: &Uri) -> Option<Target> {
     Some(Target::Redirect(format!("{clean}{slash}{query}")))
 }
 
-/// A path without empty parts and without dots.
+/// Removes empty segments from a path, and resolves `.` and `..`.
 fn clean(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -53,7 +53,7 @@ fn clean(path: &str) -> String {
     format!("/{}{}", parts.join("/"), if is_directory { "/" } else { "" })
 }
 
-/// Redirects a client.
+/// Builds a temporary redirect to `location`.
 pub(super) fn redirect(method: &Method, location: &str) -> Response<Body> {
     let mut response = Response::new(Body::Plain(Bytes::new()));
     *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
@@ -65,7 +65,7 @@ pub(super) fn redirect(method: &Method, location: &str) -> Response<Body> {
         *response.body_mut() = Body::Plain(text.into());
         response.headers_mut().insert(header::CONTENT_TYPE, HTML);
     }
-    // A request's path is valid in a header.
+    // A request path is always a valid header value.
     if let Ok(location) = HeaderValue::from_str(location) {
         response.headers_mut().insert(header::LOCATION, location);
     }

@@ -13,10 +13,10 @@ const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 const TRAILER_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-trailer-content-type");
 
-/// How a call failed.
+/// The gRPC code and message of a failed call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Failure {
-    /// The number of its gRPC code.
+    /// The numeric gRPC status code.
     pub(super) code: u32,
     pub(super) message: Cow<'static, str>,
 }
@@ -27,7 +27,7 @@ impl Failure {
     pub(super) const DEADLINE: Self = Self::constant(4, "context deadline exceeded");
     /// The client has taken too long to send its request.
     pub(super) const REQUEST_TIMEOUT: Self = Self::constant(4, "the request did not come in time");
-    /// The client is gone.
+    /// The client has disconnected.
     pub(super) const GONE: Self = Self::constant(1, "context canceled");
     /// The response has ended without a status.
     pub(super) const UNEXPECTED_EOF: Self = Self::constant(14, "error reading from server: EOF");
@@ -36,17 +36,18 @@ impl Failure {
         Self { code, message: Cow::Borrowed(message) }
     }
 
-    /// A request that cannot be read.
+    /// The failure for a request that cannot be parsed.
     pub(super) fn invalid(message: String) -> Self {
         Self { code: 3, message: Cow::Owned(message) }
     }
 
-    /// A request that is too large.
+    /// The failure for a request that is too large.
     pub(super) fn exhausted(message: String) -> Self {
         Self { code: 8, message: Cow::Owned(message) }
     }
 
-    /// The failure in headers or trailers, if there is one.
+    /// Extracts the failure from gRPC headers or trailers. Returns `None` if they report no
+    /// failure.
     pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
         let code = headers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
         if code == 0 {
@@ -56,7 +57,7 @@ impl Failure {
         Some(Self { code, message: Cow::Owned(message.unwrap_or_default()) })
     }
 
-    /// Its HTTP status.
+    /// The HTTP status that corresponds to the gRPC code.
     pub(super) fn http_status(&self) -> StatusCode {
         let number = match self.code {
             0 => 200,
@@ -75,14 +76,14 @@ impl Failure {
         StatusCode::from_u16(number).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    /// Writes it as the last line of a response that has begun.
+    /// Writes the failure as the last line of a response that has already started.
     pub(super) fn write_line(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"{\"error\":");
         self.write(Form::Html, out);
         out.extend_from_slice(b"}\n");
     }
 
-    /// Writes it as JSON.
+    /// Writes the failure as a JSON object.
     pub(super) fn write(&self, form: Form, out: &mut Vec<u8>) {
         out.extend_from_slice(format!("{{\"code\":{}", self.code).as_bytes());
         if !self.message.is_empty() {
@@ -97,7 +98,7 @@ fn percent_decode(text: &[u8]) -> String {
     String::from_utf8_lossy(&percent::decode(text).0).into_owned()
 }
 
-/// The response for a failure.
+/// Builds the HTTP response for a failure.
 pub(super) fn failure(failure: &Failure) -> Response<Body> {
     let mut text = Vec::new();
     failure.write(Form::Plain, &mut text);
@@ -112,7 +113,8 @@ pub(super) fn failure(failure: &Failure) -> Response<Body> {
     response
 }
 
-/// The same for a client that takes trailers: gRPC's own header of a failed call is one.
+/// Builds the response for a failure when the client accepts trailers. As in etcd, the gRPC content
+/// type of a failed call is then sent as a trailer.
 pub(super) fn failure_with_trailers(cause: &Failure, is_from_call: bool) -> Response<Body> {
     let mut response = failure(cause);
     let mut trailers = HeaderMap::new();
@@ -128,7 +130,7 @@ pub(super) fn failure_with_trailers(cause: &Failure, is_from_call: bool) -> Resp
     response
 }
 
-/// A response that is no failure.
+/// Builds a successful response with this body.
 pub(super) fn success(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     response.headers_mut().insert(header::CONTENT_TYPE, JSON);
@@ -136,20 +138,20 @@ pub(super) fn success(body: Body) -> Response<Body> {
     response
 }
 
-/// Reads the messages of a gRPC response, each in pieces.
+/// Splits a gRPC response body into messages, and yields each message in pieces.
 pub(super) struct Messages {
     body: Body,
     data: Bytes,
-    /// The received part of a prefix.
+    /// The bytes of the message prefix that have been received so far.
     prefix: [u8; PREFIX],
     prefix_bytes: usize,
-    /// The missing bytes of a message.
+    /// The number of bytes still missing from the current message.
     left: Option<usize>,
 }
 
 /// A part of the response.
 pub(super) enum Part {
-    /// Bytes of a message.
+    /// The next bytes of the current message.
     Piece(Bytes),
     /// The message is complete.
     MessageEnd,
@@ -158,7 +160,7 @@ pub(super) enum Part {
 }
 
 impl Messages {
-    /// Reads a response; a failed one has no messages.
+    /// Starts to read a response. Fails if the headers already report an error.
     pub(super) fn of(response: Response<Body>) -> Result<Self, Failure> {
         if let Some(failure) = Failure::of(response.headers()) {
             return Err(failure);
@@ -167,7 +169,7 @@ impl Messages {
         Ok(Self { body, data, prefix: [0; PREFIX], prefix_bytes: 0, left: None })
     }
 
-    /// Waits for the next part. May be dropped while it waits.
+    /// Waits for the next part of the response. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Part {
         loop {
             match self.left {

@@ -1,8 +1,8 @@
-//! The paths of the methods.
+//! Maps the gateway's URL paths to gRPC methods.
 
 use proto::json::Method;
 
-/// Paths below `/v3/`, and their methods.
+/// Each path below `/v3/` with its gRPC method.
 const ROUTES: &[(&str, &str)] = &[
     ("kv/range", "etcdserverpb.KV/Range"),
     ("kv/put", "etcdserverpb.KV/Put"),
@@ -57,7 +57,7 @@ const ROUTES: &[(&str, &str)] = &[
     ("election/resign", "v3electionpb.Election/Resign"),
 ];
 
-/// The method of a path.
+/// Looks up the gRPC method for a path.
 pub(super) fn find(path: &str) -> Option<&'static Method> {
     let below = path.strip_prefix("/v3/")?;
     let (_, method) = ROUTES.iter().find(|(route, _)| *route == below)?;

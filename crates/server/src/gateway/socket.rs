@@ -1,13 +1,13 @@
-//! Websockets: every message of the client is a piece of the body, every line of the response is a
-//! message to it.
+//! Serves the gateway over websockets. Each client message is a piece of the request body, and each
+//! line of the response is sent as one message.
 //!
 //! *Invariants.*
-//! 1. A websocket is one task, and its connection is over when that is ([`Sockets::end`]).
-//! 2. What a client sends is read only as fast as the call takes it, but also while the client
-//!    is not reading.
+//! 1. Each websocket runs as one task, and its connection ends with that task ([`Sockets::end`]).
+//! 2. Client messages are read only as fast as the call consumes them, but reading continues while
+//!    the client is not reading responses.
 //!
-//! *Absent.* Pings to the client, and a closing frame when the call is over: the connection ends,
-//! as in etcd.
+//! *Absent.* As in etcd, the server sends no pings and no close frame. It closes the connection
+//! when the call ends.
 //!
 //! *Contract.* grpc-websocket-proxy, and gorilla/websocket v1.5 under it.
 
@@ -41,31 +41,31 @@ use super::{PIECES_AHEAD, RequestHead};
 use crate::core::Phase;
 use crate::pipeline::Pipeline;
 
-/// What RFC 6455 has a server add to a client's key.
+/// The GUID that RFC 6455 appends to the client's key in the handshake.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// Bytes of a key, when it is decoded.
+/// The length of the client's handshake key after base64 decoding.
 const KEY_BYTES: usize = 16;
 
-/// Bytes that are read at once.
+/// The number of bytes that are read from the socket at a time.
 const READ_BYTES: usize = 4096;
 
-/// How long a websocket may take to end when the process stops or the client has closed it.
+/// How long a websocket may take to close after the server starts to stop or the client closes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const BEARER: &str = "Bearer";
 const TOKEN_COOKIE: &str = "token";
 
-/// The websocket that a connection has become, if it has.
+/// The websocket task of a connection, if the connection was upgraded.
 #[derive(Clone, Default)]
 pub(crate) struct Sockets(Arc<Mutex<Option<JoinHandle<()>>>>);
 
 impl Sockets {
-    /// Waits until it is over.
+    /// Waits until the websocket task, if any, has finished.
     pub(crate) async fn end(&self) {
         let socket = self.0.lock().take();
         if let Some(socket) = socket {
-            // A panic has ended the process.
+            // A panic in the task has already been reported, so the result is of no interest.
             drop(socket.await);
         }
     }
@@ -114,7 +114,7 @@ pub(super) fn upgrade(
     response
 }
 
-/// The client's key, when its handshake is right.
+/// Validates the handshake and returns the client's key.
 fn check(head: &RequestHead) -> Result<String, StatusCode> {
     if head.method != Method::GET {
         return Err(StatusCode::METHOD_NOT_ALLOWED);
@@ -143,7 +143,7 @@ fn refusal(status: StatusCode) -> Response<Body> {
 fn accept(key: &str) -> HeaderValue {
     let mut text = Vec::new();
     put_base64(&mut text, &Sha1::digest([key, KEY_SUFFIX].concat()));
-    // Base64 is printable.
+    // Base64 is always a valid header value.
     HeaderValue::from_bytes(&text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
@@ -151,7 +151,8 @@ fn protocol(headers: &HeaderMap) -> Option<&str> {
     headers.get(header::SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()
 }
 
-/// The headers of the call: a browser can set few, so the token is in the protocol or a cookie.
+/// Builds the headers of the gRPC call. Browsers cannot set `Authorization` on a websocket, so the
+/// token comes from the subprotocol or from a cookie.
 fn forwarded(given: &HeaderMap) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for name in [header::ORIGIN, header::REFERER] {
@@ -175,12 +176,12 @@ fn forwarded(given: &HeaderMap) -> HeaderMap {
     headers
 }
 
-/// The size of the frames of a long message, without and with a memory limit. Some clients copy
-/// the whole message so far for each frame, so frames must be few.
+/// The frame size for long messages, without and with a memory limit. Frames must be large, because
+/// some clients copy the whole partial message for each frame.
 const FRAME_BYTES: usize = 4 << 20;
 const FRAME_BYTES_LIMITED: usize = 512 << 10;
 
-/// The buffers that frames are read from and written to.
+/// The in-memory buffers that the websocket library reads frames from and writes frames to.
 #[derive(Default)]
 struct Pipe {
     received: BytesMut,
@@ -209,13 +210,13 @@ impl Write for Pipe {
     }
 }
 
-/// The frames of one websocket.
+/// Encodes and decodes the frames of one websocket.
 struct Frames {
     context: WebSocketContext,
     pipe: Pipe,
-    /// Whether a message to the client has begun and not ended.
+    /// Whether a message to the client is partly sent.
     is_begun: bool,
-    /// The start of the next frame.
+    /// The bytes collected for the next frame.
     unsent: Vec<u8>,
     /// A long message is cut into frames of at least this size.
     frame_bytes: usize,
@@ -232,7 +233,8 @@ impl Frames {
         Self { context, pipe: Pipe::default(), is_begun: false, unsent: Vec::new(), frame_bytes }
     }
 
-    /// Reads the complete messages; false when no more are to come.
+    /// Moves all complete client messages to `messages`. Returns false if the client closed the
+    /// websocket or broke the protocol.
     fn received(&mut self, messages: &mut VecDeque<Bytes>) -> bool {
         loop {
             match self.context.read(&mut self.pipe) {
@@ -246,7 +248,8 @@ impl Frames {
         }
     }
 
-    /// Writes a part of the response: each line is a message. False when the client has closed.
+    /// Writes part of the response, with one message per line. Returns false if the websocket is
+    /// closed.
     fn send(&mut self, mut part: Bytes) -> bool {
         while !part.is_empty() {
             let end = part.iter().position(|byte| *byte == b'\n');
@@ -266,7 +269,7 @@ impl Frames {
         true
     }
 
-    /// Ends the message that is begun.
+    /// Ends the current message, if there is one.
     fn finish(&mut self) -> bool {
         !self.is_begun && self.unsent.is_empty() || self.frame(true)
     }
@@ -279,15 +282,15 @@ impl Frames {
         self.context.write(&mut self.pipe, Message::Frame(frame)).is_ok()
     }
 
-    /// The bytes for the connection: frames, and pongs.
+    /// Takes the encoded frames, including pongs, that must be written to the connection.
     fn outgoing(&mut self) -> Vec<u8> {
-        // It cannot fail to write to memory; a closed context has nothing to write.
+        // Flushing to memory cannot fail, and a closed websocket has nothing to flush.
         drop(self.context.flush(&mut self.pipe));
         std::mem::take(&mut self.pipe.outgoing)
     }
 }
 
-/// A message as a piece of a body.
+/// Appends a newline to a client message, so that the message becomes a line of the request body.
 fn line(message: &[u8]) -> Bytes {
     Bytes::from([message, b"\n"].concat())
 }
@@ -311,7 +314,8 @@ async fn run(pipeline: Pipeline, head: RequestHead, upgraded: OnUpgrade) {
         }
     };
     let mut transfer = pin!(async {
-        // It ends with the lines, so with the response; or without one, with the client.
+        // Only `transfer` ends this block: after the last response line, or when the client
+        // disconnects.
         let responding = async {
             Box::pin(responding).await;
             std::future::pending::<()>().await;
@@ -325,7 +329,7 @@ async fn run(pipeline: Pipeline, head: RequestHead, upgraded: OnUpgrade) {
         () = transfer.as_mut() => return,
         _stopping = phase.wait_for(|phase| *phase == Phase::Stopping) => {}
     }
-    // Streams end by themselves now; a call that waits for its client does not.
+    // Streams end by themselves at shutdown, but a call that waits for its client needs a timeout.
     let _cut = timeout(CLOSE_TIMEOUT, transfer).await;
 }
 
@@ -337,7 +341,7 @@ enum Next {
     Written(io::Result<()>),
 }
 
-/// Transfers messages one way and lines the other, until either side ends.
+/// Passes client messages to the call and response lines to the client, until either side ends.
 async fn transfer(
     io: TokioIo<Upgraded>,
     mut frames: Frames,
@@ -351,12 +355,12 @@ async fn transfer(
             unwritten = Some(Bytes::from(frames.outgoing())).filter(|bytes| !bytes.is_empty());
         }
         frames.pipe.received.reserve(READ_BYTES);
-        // Pongs collect there while a write is blocked.
+        // Stop reading when pongs pile up in `outgoing` behind a blocked write.
         let may_read = waiting.is_empty() && frames.pipe.outgoing.len() < READ_BYTES;
         let is_writing = unwritten.is_some();
         let write = async {
             if let Some(bytes) = &mut unwritten {
-                // It advances `bytes`, so it can be cancelled and started again.
+                // This call advances `bytes`, so the write can be cancelled and resumed.
                 writer.write_all_buf(bytes).await?;
             }
             writer.flush().await
@@ -376,7 +380,7 @@ async fn transfer(
                 frames.finish();
                 false
             }
-            // The call accepts no more messages: its response goes on.
+            // If the call accepts no more messages, drop them but keep sending the response.
             Next::Taken(is_taken) => {
                 if !is_taken {
                     waiting.clear();
@@ -396,12 +400,12 @@ async fn transfer(
     };
     let mut rest = Buf::chain(unwritten.unwrap_or_default(), Bytes::from(frames.outgoing()));
     let close = async {
-        // The client may be gone.
+        // Errors are ignored, because the client may have disconnected.
         drop(writer.write_all_buf(&mut rest).await);
         drop(writer.shutdown().await);
     };
     if has_client_closed {
-        // It may never read again.
+        // A client that has closed may never read again, so the write needs a timeout.
         let _cut = timeout(CLOSE_TIMEOUT, close).await;
     } else {
         close.await;
@@ -433,7 +437,7 @@ mod tests {
         assert_eq!(token(&[(protocol.clone(), "chat")]), None);
         let both = [(protocol, "Bearer, t"), (cookie, "a=b; token=c; d=e")];
         assert_eq!(token(&both), is("Bearer c"));
-        // The client's own header is not forwarded.
+        // The client's own `Authorization` header is not forwarded.
         assert_eq!(token(&[(header::AUTHORIZATION, "Bearer x")]), None);
     }
 

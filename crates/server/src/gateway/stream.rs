@@ -1,7 +1,7 @@
 //! Streaming calls: one line of JSON for each message.
 //!
-//! *Invariants.* One task runs the call: when the client disconnects, in either direction, it ends,
-//! and the call with it. The status is that of the first line, so it waits for it.
+//! *Invariants.* One task runs the call. If the client disconnects, the task ends and cancels the
+//! call. The HTTP status depends on the first line, so the headers wait for that line.
 
 use bytes::Bytes;
 use grpc::{Body, Item, Source};
@@ -19,14 +19,14 @@ use crate::auth::Origin;
 use crate::pipeline::Pipeline;
 use crate::pool::Pool;
 
-/// Messages of the client that wait for the call.
+/// The number of client messages that may be queued for the call.
 const MESSAGES_AHEAD: usize = 4;
 
-/// What the status line depends on.
+/// The first result of the call, which determines the HTTP status.
 enum Head {
-    /// There is a first message.
+    /// The call has produced its first message.
     Message,
-    /// There is none, and none is to come.
+    /// The call has ended without any message.
     Nothing,
     Failed(Failure),
 }
@@ -45,19 +45,19 @@ impl ResponseSender {
     /// Decides the status line, unless that was done before.
     fn set_head(&mut self, head: Head) {
         if let Some(sender) = self.head.take() {
-            // Fails when the client is gone.
+            // Sending fails only if the client has disconnected.
             drop(sender.send(head));
         }
     }
 
-    /// Sends what was written; false when the client has gone.
+    /// Sends the buffered output. Returns false if the client has disconnected.
     async fn flush(&mut self) -> bool {
         let piece = Bytes::from(std::mem::take(&mut self.out));
         self.is_line_open = piece.last().map_or(self.is_line_open, |last| *last != b'\n');
         piece.is_empty() || self.pieces.send(Item::Message(piece)).await.is_ok()
     }
 
-    /// Ends with a failure.
+    /// Ends the response with an error line.
     async fn fail(mut self, failure: Failure) {
         if self.is_line_open {
             self.out.push(b'\n');
@@ -106,7 +106,7 @@ pub(super) async fn serve(
             if let Some(feeding) = feeding {
                 feeding.await?;
             }
-            // The responses go on after the end of the body.
+            // Responses continue after the request body has ended.
             std::future::pending::<Result<(), Broken>>().await
         };
         tokio::select! {
@@ -132,7 +132,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Sends the responses to their end.
+/// Sends all responses of the call, followed by an error line if the call fails.
 async fn send(
     called: impl Future<Output = Response<Body>>,
     method: &'static Method,
@@ -143,7 +143,7 @@ async fn send(
     match sent.unwrap_or(Err(Failure::DEADLINE)) {
         Ok(()) => sender.set_head(Head::Nothing),
         Err(failure) => {
-            // An incomplete line cannot be finished; the unsent part of it is dropped.
+            // An incomplete line cannot be finished, so its unsent part is dropped.
             sender.out.clear();
             sender.fail(failure).await;
         }
@@ -187,8 +187,8 @@ async fn send_all(
     }
 }
 
-/// Passes the messages of a body to the call. A body that becomes invalid ends like a complete one,
-/// as in etcd.
+/// Decodes the messages of the request body and passes them to the call. As in etcd, invalid JSON
+/// ends the request stream without an error.
 async fn feed(
     mut input: Input,
     method: &'static Method,
@@ -218,13 +218,13 @@ async fn feed(
     if let Ok(Some(value)) = values.end()
         && let Ok(message) = json::decode(method.request, &value)
     {
-        // Fails when the call is over.
+        // Sending fails only if the call has already ended.
         drop(sender.send(framed(&message)).await);
     }
     Ok(())
 }
 
-/// Ends the messages, and waits for the end of the body, to notice a disconnect.
+/// Closes the call's request stream, then reads the body to its end to detect a disconnect.
 async fn rest(mut input: Input, sender: mpsc::Sender<Bytes>) -> Result<(), Broken> {
     drop(sender);
     while input.next().await?.is_some() {}

@@ -1,4 +1,4 @@
-//! Calls with one response.
+//! Serves gateway calls that have a single response.
 
 use std::sync::Arc;
 
@@ -17,21 +17,21 @@ use crate::auth::Origin;
 use crate::pipeline::Pipeline;
 use crate::pool::Pool;
 
-/// A longer response is sent in chunks, as by Go's server.
+/// A response above this size uses chunked encoding, as in Go's HTTP server.
 const UNCHUNKED_BYTES_MAX: usize = 2048;
 
 /// The result of a unary call.
 enum Outcome {
-    /// Its complete response.
+    /// The complete JSON response.
     Complete(Vec<u8>),
     /// The beginning of a long response.
     Long(Box<Long>),
     Failed(Failure),
-    /// It failed before there was a call.
+    /// The request was rejected before the gRPC call started.
     Refused(Failure),
 }
 
-/// Serves a call with one message each way.
+/// Serves a call that has one request and one response.
 pub(super) async fn serve(
     pipeline: &Pipeline,
     method: &'static Method,
@@ -63,7 +63,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Reads a body with one message, and makes the gRPC request of it.
+/// Reads a body with one JSON message and converts it to a gRPC request.
 pub(super) async fn request(
     pipeline: &Pipeline,
     method: &'static Method,
@@ -78,17 +78,17 @@ pub(super) async fn request(
     Ok(grpc_request(method, metadata, Source::Unary(framed(&message))))
 }
 
-/// A message with its prefix.
+/// Adds the gRPC length prefix to a message.
 pub(super) fn framed(message: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(PREFIX + message.len());
     bytes.put_u8(0);
-    // Bodies are bounded far below 4 GiB.
+    // The limit on request bodies is far below 4 GiB, so the length always fits.
     bytes.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
     bytes.extend_from_slice(message);
     bytes.freeze()
 }
 
-/// The request as a gRPC client would send it.
+/// Builds the request that a gRPC client would send.
 pub(super) fn grpc_request(
     method: &'static Method,
     metadata: HeaderMap,
@@ -187,7 +187,7 @@ impl Long {
         Body::Stream(body)
     }
 
-    /// Sends everything.
+    /// Converts and sends the rest of the response.
     async fn send(self, pieces: &mpsc::Sender<Item>) -> Result<(), Failure> {
         let Self { pool, mut messages, mut writer, mut out } = self;
         loop {

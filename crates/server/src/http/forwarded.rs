@@ -1,4 +1,5 @@
-//! Requests that other members forward to the leader, and hashes: the rest of the peer port.
+//! Serves the peer requests that pass through the pipeline: lease requests and promotions that
+//! followers forward to the leader, and hash requests.
 //!
 //! *Contract.* `server/lease/leasehttp/http.go`, `server/etcdserver/corrupt.go`,
 //! `server/etcdserver/api/etcdhttp/peer.go` of etcd v3.7: every code and text.
@@ -30,14 +31,15 @@ use crate::pipeline::{Operation, Permit, Pipeline};
 
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 
-/// Bytes of the body of another member's request.
+/// The maximum body size of a request from another member.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
 const PROMOTE: &str = "/members/promote/";
 
 type PlainResponse = Response<Body>;
 
-/// A request that another member has authorized already, about this lease if it is not 0.
+/// A request that another member has already authorized. The field is the ID of the lease that the
+/// request concerns, or 0.
 struct OfMember(i64);
 
 impl plan::Request for OfMember {
@@ -74,7 +76,7 @@ impl Call<'_> {
         Operation::new(self.pipeline.clone(), self.caller, name)
     }
 
-    /// Admits a request of another member, and responds to it.
+    /// Passes a peer's request through the pipeline, and responds with `respond` if it is admitted.
     async fn run<F: Future<Output = PlainResponse>>(
         self,
         method: Rpc,
@@ -94,7 +96,7 @@ impl Call<'_> {
     }
 }
 
-/// Serves one request of another member that is no probe.
+/// Serves a peer request other than the read-only probes in `super::peer`.
 pub(super) async fn serve(
     pipeline: &Pipeline,
     origin: Origin,
@@ -152,7 +154,7 @@ fn unreadable() -> PlainResponse {
     response::error(StatusCode::BAD_REQUEST, "error unmarshalling request")
 }
 
-/// Waits for what is committed to be applied, or returns the response that it takes too long.
+/// Waits until all committed entries are applied. On a timeout, returns the error response.
 async fn catch_up(api: &Api) -> Result<(), PlainResponse> {
     let text = "waiting for node to catch up its applied index has timed out";
     wait_applied(api).await.map_err(|_| response::error(StatusCode::REQUEST_TIMEOUT, text))
@@ -202,7 +204,8 @@ async fn time_to_live(api: Permit, body: LeaseTimeToLiveRequest) -> PlainRespons
     }
 }
 
-/// Reads `{"revision": N}` as Go does: what is absent or `null` is 0, other fields do not count.
+/// Parses `{"revision": N}` as Go does: a missing or `null` value is 0, and other fields are
+/// ignored.
 pub(super) fn read_revision(body: &[u8]) -> Option<Revision> {
     let body: serde_json::Value = serde_json::from_slice(body).ok()?;
     let fields = match body {
@@ -230,7 +233,7 @@ async fn hash_kv(api: Permit, at: Revision) -> PlainResponse {
             return response::error(StatusCode::BAD_REQUEST, text);
         }
     };
-    // Go leaves out what is zero.
+    // Go's JSON encoder omits fields that are zero.
     let mut json = format!(r#"{{"header":{{"revision":{revision}}}"#);
     for (name, number) in [
         ("hash", i64::from(hash.hash)),
@@ -247,7 +250,7 @@ async fn hash_kv(api: Permit, at: Revision) -> PlainResponse {
 
 async fn promote(call: Call<'_>, path: &str) -> PlainResponse {
     let id = path.strip_prefix(PROMOTE).unwrap_or_default();
-    // Go reads digits alone.
+    // Go's parser accepts only digits, whereas Rust's also accepts a leading `+`.
     let number = id.parse::<u64>().ok().filter(|_| !id.starts_with('+'));
     let Some(id) = number.map(MemberId) else {
         let text = format!("member {id} not found in cluster");

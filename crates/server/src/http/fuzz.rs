@@ -1,5 +1,5 @@
-//! Requests of plain HTTP, almost right. How to run these for longer, and a failure again: see the
-//! crate `fuzz`.
+//! Fuzzes plain HTTP handlers with almost valid requests. The `fuzz` crate explains how to run
+//! longer and how to reproduce a failure.
 
 use fuzz::{Verdict, fuzz, int, mutate_text};
 use grpc::plain::Query;
@@ -25,7 +25,7 @@ fn bodies_and_parameters_are_refused_or_read() {
     });
 }
 
-/// Values in values are bounded by the parser.
+/// The JSON parser limits nesting, so deeply nested input cannot overflow the stack.
 #[test]
 fn brackets_take_no_stack() {
     for bracket in ["[", r#"{"a":"#] {

@@ -1,8 +1,9 @@
 //! Health checks: `/health`, `/livez` and `/readyz`.
 //!
-//! *Invariants.* Every check ends: a read within the time of a request, the others at once. A
-//! stalled disk makes the member unready, as writes wait for it; it stays alive, as a restart would
-//! not help. No check uses the pools of client reads, so overload alone fails none.
+//! *Invariants.* Every check terminates: reads within the request timeout, other checks
+//! immediately. A stalled disk fails `/readyz`, because writes wait for the disk, but not `/livez`,
+//! because a restart would not help. No check uses the pools for client reads, so overload alone
+//! fails no check.
 //!
 //! *Contract.* `server/etcdserver/api/etcdhttp/health.go` of etcd v3.7.
 
@@ -19,8 +20,8 @@ use telemetry::log;
 
 use crate::api::Api;
 
-/// How long one write of the log or one commit of the database may take before the member is not
-/// healthy. Longer than a busy disk needs, shorter than a client waits.
+/// The member is unhealthy if one log write or database commit takes longer than this. The value is
+/// above the latency of a busy disk and below typical client timeouts.
 const DISK_BUSY_MAX: Duration = Duration::from_secs(5);
 
 /// A single health check.
@@ -31,9 +32,9 @@ enum Check {
     LinearizableRead,
     NonLearner,
     Disk,
-    /// Queued reads make progress.
+    /// Checks that queued work in the pools and executors makes progress.
     Progress,
-    /// A strict audit log takes lines.
+    /// Checks that a strict audit log can still be written.
     AuditLog,
 }
 
@@ -50,7 +51,8 @@ impl Check {
         }
     }
 
-    /// Whether the check is listed: one that etcd does not have is not while it succeeds.
+    /// Whether the response lists this check. Checks that etcd lacks are listed only when they
+    /// fail.
     const fn is_listed(self, is_ok: bool) -> bool {
         !(is_ok && matches!(self, Self::Disk | Self::Progress | Self::AuditLog))
     }
@@ -76,7 +78,7 @@ impl Check {
     }
 }
 
-/// Reads a key from the local state. Fails after a timeout when that is locked.
+/// Reads one key from the local state. Times out if the state stays locked.
 async fn read(api: &Arc<Api>) -> Result<(), String> {
     let reading = Arc::clone(api);
     let read = grpc::blocking(move || {
@@ -113,7 +115,7 @@ fn first_stalled(
     })
 }
 
-/// How long the disk has been busy, if that is too long.
+/// Fails with the elapsed time if a disk write has been running for too long.
 fn disk(api: &Api) -> Result<(), Duration> {
     in_time(api.member.disk_busy(api.now()))
 }
@@ -122,7 +124,7 @@ fn in_time(busy: Duration) -> Result<(), Duration> {
     if busy > DISK_BUSY_MAX { Err(busy) } else { Ok(()) }
 }
 
-/// The probes, with their paths and checks.
+/// The probes, each with its path, its name in the metrics, and its checks.
 const PROBES: [(&str, &str, &[Check]); 2] = [
     ("/livez", "livez", &[Check::SerializableRead, Check::Progress]),
     (
@@ -140,7 +142,8 @@ const PROBES: [(&str, &str, &[Check]); 2] = [
     ),
 ];
 
-/// The probe of a path, and its checks: all of them, or the one that is named.
+/// Finds the probe for a path, and returns all of its checks or the single check that the path
+/// names.
 fn find(path: &str) -> Option<(&'static str, &'static [Check])> {
     PROBES.iter().find_map(|(root, kind, checks)| {
         let rest = path.strip_prefix(root)?;
@@ -153,12 +156,12 @@ fn find(path: &str) -> Option<(&'static str, &'static [Check])> {
     })
 }
 
-/// Whether a path is one of these probes.
+/// Whether a path is `/livez`, `/readyz` or one of their checks.
 pub(super) fn is_check(path: &str) -> bool {
     find(path).is_some()
 }
 
-/// `/livez`, `/readyz` and their single checks.
+/// Serves `/livez`, `/readyz` and their individual checks.
 pub(super) async fn check(api: &Arc<Api>, path: &str, query: &Query) -> Response<Body> {
     let Some((kind, checks)) = find(path) else { return response::not_found() };
     let is_root = !path[1..].contains('/');
@@ -192,7 +195,7 @@ pub(super) async fn check(api: &Arc<Api>, path: &str, query: &Query) -> Response
     response::text(StatusCode::OK, body)
 }
 
-/// `/health`: the older endpoint, with a single result.
+/// Serves `/health`, the older endpoint that reports a single result.
 pub(super) async fn health(api: &Arc<Api>, query: &Query) -> Response<Body> {
     let is_serializable = query.first("serializable") == Some("true");
     let Err(reason) = probe(api, query, is_serializable).await else {

@@ -1,6 +1,6 @@
 //! Serves plain HTTP on the client, metrics and peer ports.
 //!
-//! The JSON gateway (`/v3/`) is behind the same checks, in `crate::gateway`.
+//! The JSON gateway (`/v3/`, in `crate::gateway`) is behind the same host and CORS checks.
 //!
 //! *Contract.* `server/etcdserver/api/etcdhttp` and `server/embed/serve.go` of etcd v3.7.
 
@@ -25,14 +25,14 @@ pub(crate) use probes::Probes;
 
 const JSON_UTF8: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
 
-/// What serves plain HTTP on the ports of clients.
+/// The handlers for plain HTTP on client ports.
 pub(crate) struct Site {
     pub(crate) pipeline: Pipeline,
     pub(crate) probes: Probes,
     pub(crate) access: Access,
 }
 
-/// What a port serves.
+/// The set of endpoints that a port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Offer {
     /// Everything: `--listen-client-urls`, `--listen-client-http-urls`.
@@ -51,7 +51,7 @@ pub(crate) async fn serve(
     if offer == Offer::Metrics {
         return probes.serve(offer, &mut request).await;
     }
-    // With TLS the certificate has proved the host name.
+    // The host whitelist applies only without TLS. With TLS, the certificate proves the host name.
     if request.extensions().get::<net::RemoteIdentity>().is_none()
         && let Some(refusal) = access.refuse(request.headers(), request.uri())
     {
@@ -61,7 +61,7 @@ pub(crate) async fn serve(
         Response::new(Body::Empty)
     } else if let Some(target) = gateway::target(pipeline, request.uri()) {
         let headers = request.headers().clone();
-        // Boxed, because the future of every request is as large as that of the largest kind.
+        // Boxed, so that this large future does not enlarge the future of every request.
         let mut response = Box::pin(gateway::serve(pipeline, target, &origin, request)).await;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             access.allow(&headers, response.headers_mut());
@@ -84,7 +84,7 @@ pub(crate) async fn serve(
     response
 }
 
-/// Serves one request on the peer port that is not raft's.
+/// Serves a request on the peer port that is not raft traffic.
 pub(crate) async fn serve_peer(
     pipeline: &Pipeline,
     probes: &Probes,
@@ -97,7 +97,7 @@ pub(crate) async fn serve_peer(
     }
 }
 
-/// Whether a path is a probe that is served; for tests of manifests.
+/// Whether a path is a liveness or readiness probe. The tests of the deployment manifests use this.
 pub fn is_probe(path: &str) -> bool {
     health::is_check(path)
 }

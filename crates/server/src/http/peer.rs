@@ -1,4 +1,4 @@
-//! What members ask each other about their state. None of it changes anything.
+//! Serves the read-only requests with which members query each other's state.
 //!
 //! *Contract.* `server/etcdserver/api/etcdhttp/peer.go` and `version.go`, and
 //! `DowngradeEnabledHandler` of `server/etcdserver/server.go` of etcd v3.7.
@@ -18,10 +18,10 @@ use crate::cluster::members;
 pub(super) const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 const PLAIN: HeaderValue = HeaderValue::from_static("text/plain");
 
-/// Quorate only: whether the leader would promote a learner.
+/// A Quorate-only path that reports whether the leader would promote a learner.
 const PROMOTABLE: &str = "/members/promotable/";
 
-/// Serves a request; `None` for another path.
+/// Serves a peer's query. Returns `None` if the path is not one of these queries.
 pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Response<Body>> {
     let cluster = api.member.cluster_id();
     Some(match path {
@@ -42,16 +42,16 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
     })
 }
 
-/// Adds the cluster's id.
+/// Adds the cluster ID header to a response.
 pub(super) fn signed(cluster: ClusterId, mut response: Response<Body>) -> Response<Body> {
-    // An id is printable.
+    // A hexadecimal ID is always a valid header value.
     if let Ok(id) = HeaderValue::from_str(&cluster.to_string()) {
         response.headers_mut().insert(CLUSTER_ID, id);
     }
     response
 }
 
-/// The versions of server, cluster and data directory.
+/// The JSON with the versions of the server, the cluster and the data directory.
 pub(super) fn version_text(api: &Api) -> String {
     let cluster = api.store.cluster_version().unwrap_or_else(|| "not_decided".to_owned());
     let storage = api.store.storage_version().unwrap_or_else(|| "unknown".to_owned());
@@ -65,8 +65,8 @@ fn members(api: &Api) -> Response<Body> {
     response::with_type(JSON, format!("[{}]\n", members.join(",")))
 }
 
-/// etcd ignores the keys `quorate`, by which Quorate's members recognize each other, and
-/// `roundTrips`, by which a leader learns that another member is better placed.
+/// Serves `/version` to peers, with two extra keys that etcd ignores. Quorate members recognize
+/// each other by `quorate`, and the leader uses `roundTrips` to find a better-placed leader.
 fn version(api: &Api) -> Response<Body> {
     let text = version_text(api);
     let text = text.strip_suffix('}').unwrap_or(&text);
@@ -87,7 +87,7 @@ async fn downgrade_enabled(api: &Api) -> Response<Body> {
     }
 }
 
-/// The other member distinguishes these refusals by their texts.
+/// The response for a rejected promotion. The calling member tells the causes apart by their texts.
 pub(super) fn refused_promotion(error: &Rejected) -> Response<Body> {
     let text = members::peer_error_text(error);
     match error {

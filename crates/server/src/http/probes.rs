@@ -1,4 +1,4 @@
-//! Health, metrics and versions: what anybody may ask without a user, and without an audit line.
+//! Health, metrics and version endpoints. They need no authentication and are not audited.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::api::Api;
 const METRICS: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
 
-/// Serves the probes, and gives its holder no other access to the member.
+/// Serves the probes without exposing any other access to the member.
 pub(crate) struct Probes(Arc<Api>);
 
 impl Probes {
@@ -24,7 +24,7 @@ impl Probes {
         Self(api)
     }
 
-    /// Serves a request on a port for clients or metrics.
+    /// Serves a request on a client or metrics port.
     pub(super) async fn serve(
         &self,
         offer: Offer,
@@ -33,7 +33,7 @@ impl Probes {
         route(&self.0, offer, request).await
     }
 
-    /// Serves a request on the peer port; `None` if it is no probe.
+    /// Serves a request on the peer port. Returns `None` if the request is not a probe.
     pub(super) async fn serve_peer(&self, method: &Method, path: &str) -> Option<Response<Body>> {
         peer::probe(&self.0, method, path).await
     }
@@ -41,7 +41,7 @@ impl Probes {
 
 async fn route(api: &Arc<Api>, offer: Offer, request: &mut Request<Source>) -> Response<Body> {
     if request.version() == Version::HTTP_2 {
-        // No body has a meaning here, but a malformed one is refused for that.
+        // The body is unused, but reading it lets HTTP/2 reject a malformed request.
         request.body_mut().drain().await;
     }
     let path = request.uri().path();
@@ -64,7 +64,7 @@ async fn route(api: &Arc<Api>, offer: Offer, request: &mut Request<Source>) -> R
     }
 }
 
-/// `/metrics`.
+/// Serves `/metrics`.
 async fn show_metrics(api: &Arc<Api>) -> Response<Body> {
     let Some(text) = metrics::scrape(&api.scraped).await else {
         return response::error(StatusCode::SERVICE_UNAVAILABLE, "the server stops");
@@ -74,7 +74,7 @@ async fn show_metrics(api: &Arc<Api>) -> Response<Body> {
     response
 }
 
-/// `/version` on the client port.
+/// Serves `/version` on the client port.
 fn version(api: &Api) -> Response<Body> {
     response::with_type(JSON, version_text(api))
 }

@@ -1,7 +1,7 @@
-//! `/debug/vars`, in the layout of Go's `expvar`.
+//! Serves `/debug/vars` in the format of Go's `expvar`.
 //!
-//! *Invariants.* Every number is true. Of `memstats` there is what the system reports of a process
-//! without a garbage collector; the rest is absent, not zero.
+//! *Invariants.* Every number is a real measurement. `memstats` has only the values that the OS
+//! reports. Garbage collector statistics are omitted rather than reported as zero.
 
 use std::fs;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use telemetry::metrics::process::Process;
 use super::JSON_UTF8;
 use crate::api::Api;
 
-/// How long a leader may take to report the progress of the others.
+/// How long to wait for the leader's node to report the progress of its followers.
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn variables(api: &Api) -> Response<Body> {
@@ -24,7 +24,7 @@ pub(super) async fn variables(api: &Api) -> Response<Body> {
     let progress = asked.ok().and_then(Result::ok).flatten();
     let arguments: Vec<String> =
         std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    // The system's files are read on the pool, where no connection waits.
+    // Read `/proc` on a blocking thread, so that other connections are not delayed.
     let read = || {
         let process = Process::now();
         (process.files_max, memory(process.resident_bytes))
@@ -43,7 +43,7 @@ pub(super) async fn variables(api: &Api) -> Response<Body> {
     response::with_type(JSON_UTF8, text)
 }
 
-/// The resident memory, and the anonymous part of it.
+/// Builds `memstats` from the resident memory and its anonymous part.
 fn memory(resident: u64) -> serde_json::Value {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mut stats = serde_json::json!({ "Sys": resident });
@@ -58,7 +58,7 @@ fn kibibytes(status: &str, name: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// The status of raft in the form of etcd's library.
+/// Formats the raft status as etcd's raft library does.
 fn raft_status(api: &Api, progress: Option<&Progress>) -> String {
     let status = api.member.status();
     let role = match status.role {

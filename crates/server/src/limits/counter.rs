@@ -1,7 +1,8 @@
-//! Counts what is stored under a prefix: once by a scan, and then by a watch.
+//! Counts the keys and bytes under a prefix with an initial scan, and then follows changes with a
+//! watch.
 //!
-//! *Invariants.* When the count may be wrong, because the value before a change was compacted, it
-//! starts anew.
+//! *Invariants.* If an event's previous value was compacted, the count could become wrong, so the
+//! counter starts over with a new scan.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -22,20 +23,20 @@ use super::usage::Usage;
 use crate::core::Core;
 use crate::feed::Feed;
 
-/// The pause before a failed count is repeated.
+/// The pause before counting starts over.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The bytes of a key and its value.
+/// The combined size of a key and its value, in bytes.
 pub(super) fn size(row: &KeyValue) -> i64 {
     i64::try_from(row.key.len() + row.value.len()).unwrap_or(i64::MAX)
 }
 
-/// Counts until the limit is removed.
+/// Keeps the count of a prefix up to date until its limit is removed.
 pub(super) async fn run(core: Weak<Core>, usage: Weak<Usage>) {
     while let Some(core) = core.upgrade()
         && let Some(prefix) = usage.upgrade().map(|usage| usage.prefix.clone())
     {
-        // It is repeated after errors, too.
+        // Counting starts over after any error, so the error is ignored.
         drop(count(core, &prefix, &usage).await);
         tokio::time::sleep(PAUSE).await;
     }
@@ -86,7 +87,7 @@ async fn scan(core: &Core, request: RangeRequest) -> Result<(Revision, Amount), 
     scanned.await?.map_err(|error: ReadError| core.damage.status(error))
 }
 
-/// What an event adds to the count. `None` if the previous value is not known.
+/// The change in keys and bytes that an event causes. `None` if the previous value is unknown.
 fn change_by(event: &Event) -> Option<Amount> {
     let (row, before) = (event.kv.as_ref()?, event.prev_kv.as_ref().map(size));
     Some(if event.r#type == EventType::Delete as i32 {

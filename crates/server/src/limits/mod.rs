@@ -1,5 +1,5 @@
-//! Limits of a cluster that several teams share: what a user may ask for in a second, and what may
-//! be stored under a prefix.
+//! Limits for a cluster that several teams share: request rates per user, and storage per key
+//! prefix.
 //!
 //! ```text
 //!  --limits ─► rules, read again when the file changes
@@ -8,11 +8,12 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. Without the flag nothing is limited and nothing counted, as in etcd.
-//! 2. Too many ordinary requests cost their user no lease, lock, watch or login (`RateClass`).
-//! 3. A full prefix accepts deletions, and new values that are not longer.
+//! 1. Without `--limits`, nothing is limited or counted, as in etcd.
+//! 2. Leases, locks, watches and logins have their own rates (`RateClass`), so a user does not lose
+//!    them by sending too many ordinary requests.
+//! 3. A full prefix still accepts deletions, and updates that do not make a value longer.
 //!
-//! *Absent.* Cluster-wide rates: each member counts its own requests.
+//! *Absent.* Rates are not cluster-wide: each member counts its own requests.
 
 mod counter;
 mod queue;
@@ -41,10 +42,10 @@ use rules::Rules;
 use stored::{Reservation, Stored};
 use usage::Refusal;
 
-/// How often the file is checked.
+/// How often the limits file is checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Users with an account. Idle ones are removed beyond it.
+/// The number of user accounts above which idle accounts are evicted.
 const ACCOUNTS_MAX: usize = 65_536;
 
 /// The account that a response is charged to.
@@ -55,13 +56,13 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Charges bytes that were sent.
+    /// Charges the user for response bytes that were sent.
     pub(crate) fn charge(&self, bytes: usize) {
         self.account.charge(self.class, bytes);
     }
 }
 
-/// The rules of the file, and how much of them is used.
+/// The rules from the limits file, and the current usage under each rule.
 pub(crate) struct Limits {
     path: String,
     rules: RwLock<Arc<Rules>>,
@@ -72,7 +73,7 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// Reads the file; nothing without the flag.
+    /// Reads the limits file. Returns `None` without `--limits`.
     pub(crate) fn new(config: &Config) -> Result<Option<Self>, String> {
         if config.limits.is_empty() {
             return Ok(None);
@@ -88,7 +89,8 @@ impl Limits {
         }))
     }
 
-    /// Admits a permitted request of so many bytes, perhaps after a delay.
+    /// Applies the user's rate limit to an authorized request of size `bytes`. May delay or reject
+    /// the request.
     pub(crate) async fn pace(
         &self,
         core: &Core,
@@ -111,7 +113,7 @@ impl Limits {
         Err(Rejected::TooManyRequests)
     }
 
-    /// Delays the refusal of a request that is invalid or not permitted, if there are too many.
+    /// Delays the error for an invalid or unauthorized request if the user sends too many of them.
     pub(crate) async fn slow_refusal(&self, core: &Core, user: &Arc<str>, request: &dyn Request) {
         if request.rate_class(&core.store) != RateClass::Exempt
             && let Some(account) = self.account(user)
@@ -120,7 +122,7 @@ impl Limits {
         }
     }
 
-    /// The account of a user whom the rules limit.
+    /// Returns the user's account, or `None` if no rule limits the user.
     fn account(&self, user: &Arc<str>) -> Option<Arc<Account>> {
         if let Some(account) = self.accounts.read().get(user) {
             return Some(Arc::clone(account));
@@ -137,12 +139,12 @@ impl Limits {
         Some(Arc::clone(account))
     }
 
-    /// Calls `visit` with each limited user that has sent requests, and their number.
+    /// Calls `visit` with the name and the request count of each limited user that has an account.
     pub(crate) fn each_account(&self, mut visit: impl FnMut(&str, u64)) {
         self.accounts.read().iter().for_each(|(user, account)| visit(user, account.requests.get()));
     }
 
-    /// Reserves what a write may add under its prefixes.
+    /// Reserves the space that a write may add under each limited prefix.
     pub(crate) async fn reserve_space(
         &self,
         core: &Core,
@@ -164,7 +166,8 @@ impl Limits {
         let rules = Arc::new(rules);
         *self.rules.write() = Arc::clone(&rules);
         self.accounts.write().retain(|user, account| {
-            // Also for a user who is no longer limited, whose requests may be waiting.
+            // Update the rates even if the user is no longer limited, because requests may be
+            // waiting.
             let rates = rules.rates(user);
             account.set(rates.unwrap_or_default());
             rates.is_some()
@@ -172,7 +175,7 @@ impl Limits {
     }
 }
 
-/// The first key that a request accesses; empty if it has none.
+/// The first key that a request accesses, or an empty key if it accesses none.
 fn first_key(request: &dyn Request) -> Vec<u8> {
     let mut first = None;
     let _never_refused = request.accesses(&mut |need| {
@@ -184,7 +187,7 @@ fn first_key(request: &dyn Request) -> Vec<u8> {
     first.unwrap_or_default()
 }
 
-/// Starts to count what is stored, and to follow changes of the file.
+/// Starts the tasks that count stored data and reload the limits file.
 pub(crate) fn start(limits: &Arc<Limits>, core: &Arc<Core>) {
     let rules = limits.rules.read().clone();
     limits.stored.limit(&rules.prefixes, core);
@@ -202,7 +205,7 @@ async fn follow(core: Weak<Core>, limits: Weak<Limits>, path: String) {
             let seen = std::fs::read(&asked).ok();
             (seen != known).then(|| (seen, Rules::read(&asked)))
         };
-        // Only a stop of the process takes the work away.
+        // The blocking task fails only when the runtime shuts down.
         let Ok(changed) = tokio::task::spawn_blocking(read_file).await else { return };
         let (Some(core), Some(limits)) = (core.upgrade(), limits.upgrade()) else { return };
         let Some((seen, read)) = changed else { continue };

@@ -1,9 +1,9 @@
-//! A queue in which many requests for one key, or for one directory, do not delay the others.
+//! A fair queue: many requests for one key or one directory do not delay requests for other keys.
 //!
-//! A request first waits behind those for the same key, then behind those for the same directory,
-//! and only then enters the common queue. So each directory has one place in the common queue, and
-//! each key one place in the queue of its directory. All requests wait in this order, which rules
-//! out a deadlock.
+//! A request first waits behind requests for the same key, then behind requests for the same
+//! directory, and only then enters the common queue. So each directory has one place in the common
+//! queue, and each key has one place in its directory's queue. All requests take the locks in this
+//! order, which rules out deadlocks.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The requests that wait behind each other.
+/// A set of requests that wait behind each other.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Group {
     Key(Vec<u8>),
@@ -23,12 +23,12 @@ enum Group {
 /// Lets one request at a time do its work.
 #[derive(Debug, Default)]
 pub(super) struct FairQueue {
-    /// Only groups that have a waiting request.
+    /// The lock of each group that has a waiting request.
     groups: Mutex<BTreeMap<Group, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl FairQueue {
-    /// Runs `work` when it is the turn of this request. A request that is dropped leaves the queue.
+    /// Runs `work` when it is this request's turn. Dropping the future leaves the queue.
     pub(super) async fn in_turn<T>(&self, key: &[u8], work: impl Future<Output = T>) -> T {
         let directory = &key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or(0)];
         let of_key = self.join(Group::Key(key.to_vec()));
@@ -46,11 +46,11 @@ impl FairQueue {
     }
 }
 
-/// The last request that leaves a group removes it.
+/// A request's membership in a group. The last request to leave removes the group.
 struct Membership<'a> {
     queue: &'a FairQueue,
     group: Group,
-    /// `None` only during the drop.
+    /// `None` only while the membership is being dropped.
     lock: Option<Arc<tokio::sync::Mutex<()>>>,
 }
 
@@ -79,7 +79,7 @@ mod tests {
 
     use super::*;
 
-    /// The position at which the last of these requests gets its turn.
+    /// Queues one request per key, and returns the position at which the last request runs.
     async fn position_of_last(keys: Vec<String>) -> usize {
         let (queue, order) = (Arc::new(FairQueue::default()), Arc::new(Mutex::new(Vec::new())));
         let (last, mut requests) = (keys.len() - 1, JoinSet::new());

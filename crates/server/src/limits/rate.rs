@@ -1,7 +1,8 @@
-//! The request rate of one user.
+//! Enforces the request rate of one user.
 //!
-//! *Invariants.* Requests within the rate never wait. Each [`RateClass`] has the full rate, and its
-//! own answer to requests beyond it, which depends on what a refusal would cost the client.
+//! *Invariants.* Requests within the rate never wait. Each [`RateClass`] gets the full rate. Excess
+//! requests are delayed, queued or rejected, depending on how much a rejection would hurt the
+//! client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,50 +19,53 @@ use super::queue::FairQueue;
 /// Unused capacity accumulates for this long.
 const BURST: Duration = Duration::from_secs(1);
 
-/// The longest wait of an ordinary request, a login or a refusal.
+/// The longest delay of an ordinary request, a login or a rejection.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The longest wait of a request that is queued.
+/// The longest wait of a queued request.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The longest debt for a large request or response.
+/// A large request or response uses up at most this much of the user's future capacity.
 const DEBT_MAX: Duration = Duration::from_secs(60);
 
-/// Refusals of a user that are delayed at once: a client that is refused at once retries at once.
+/// The maximum number of rejections per user that are being delayed. Rejections are delayed because
+/// clients retry immediately.
 const SLOW_REFUSALS_MAX: usize = 4_096;
 
-/// Logins, or requests for the status, that may wait beyond the rate; further ones are refused.
+/// The maximum number of logins or status requests that are delayed beyond the rate. Further ones
+/// are rejected.
 const DELAYED_MAX: usize = 1_024;
 
-/// Multiples of it are spread evenly over all numbers (Knuth's multiplicative hash).
+/// Knuth's multiplicative hash constant, whose multiples spread evenly over the range of `u32`.
 const SPREAD: u32 = 2_654_435_769;
 
-/// What a user may ask for in a second; 0 is without limit.
+/// A user's allowed requests and bytes per second. 0 means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Rates {
     pub(super) requests: f64,
     pub(super) bytes: f64,
 }
 
-/// What a request or a response is charged.
+/// The amount that a request or a response is charged.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cost {
     pub(super) requests: usize,
     pub(super) bytes: usize,
 }
 
-/// The moments up to which the capacity of one class is used, by requests and by bytes.
+/// A rate limiter for one class. It stores the times up to which the request capacity and the byte
+/// capacity are used up.
 #[derive(Debug, Default)]
 struct Bucket(Mutex<[Option<Instant>; 2]>);
 
 impl Bucket {
-    /// When the next request may run.
+    /// The earliest time at which the next request may run.
     fn free_at(&self, now: Instant) -> Instant {
         self.0.lock().iter().flatten().fold(now, |latest, used| latest.max(*used))
     }
 
-    /// Charges the cost, and returns how long the request waits. Charges nothing and returns
-    /// `None` if that is longer than `wait_max`.
+    /// Charges the cost and returns how long the request must wait. If the wait would exceed
+    /// `wait_max`, charges nothing and returns `None`.
     fn reserve(
         &self,
         cost: Cost,
@@ -85,27 +89,28 @@ impl Bucket {
     }
 }
 
-/// The requests of one class.
+/// The rate-limiting state of one request class.
 #[derive(Debug, Default)]
 struct ClassState {
     bucket: Bucket,
-    /// A request is charged only in its turn, so one whose client has given up delays no other.
+    /// A request is charged only at the head of this queue, so a cancelled request delays no
+    /// others.
     queue: FairQueue,
-    /// Each request that is delayed beyond the rate holds a reference.
+    /// Counts the requests that are delayed beyond the rate: each holds one reference.
     delayed: Arc<()>,
 }
 
-/// The account of a user.
+/// The rate-limiting state of one user.
 #[derive(Debug)]
 pub(super) struct Account {
     rates: Mutex<Rates>,
-    /// By the number of the class. [`RateClass::Exempt`], the last one, needs none.
+    /// The state of each class, indexed by [`RateClass`]. The last class, `Exempt`, needs no state.
     classes: [ClassState; RateClass::Exempt as usize],
-    /// Requests that are invalid or not permitted.
+    /// The rate limiter for invalid and unauthorized requests.
     refused: Bucket,
     slow_refusals: Semaphore,
     refusal_count: AtomicU32,
-    /// The requests that were charged to it, served or not.
+    /// The number of requests charged to this account, whether or not they were served.
     pub(super) requests: Counter,
 }
 
@@ -121,7 +126,8 @@ impl Account {
         }
     }
 
-    /// Changes the rates. Debts at the old rates are forgiven, so a raised limit holds at once.
+    /// Changes the rates. Usage under the old rates is reset, so a raised limit applies
+    /// immediately.
     pub(super) fn set(&self, rates: Rates) {
         if std::mem::replace(&mut *self.rates.lock(), rates) != rates {
             self.buckets().for_each(|bucket| *bucket.0.lock() = [None; 2]);
@@ -137,8 +143,8 @@ impl Account {
         self.buckets().all(|bucket| bucket.free_at(now) == now)
     }
 
-    /// Waits until a request may run. Returns false if it is to be refused. `key` is the
-    /// first key that it accesses, or empty.
+    /// Waits until a request may run. Returns false if the request must be rejected. `key` is the
+    /// first key that the request accesses, or empty.
     pub(super) async fn pace(&self, class: RateClass, key: &[u8], cost: Cost) -> bool {
         let Some(state) = self.classes.get(class as usize) else { return true };
         self.requests.add(cost.requests as u64);
@@ -163,7 +169,7 @@ impl Account {
         }
     }
 
-    /// Charges a request that is invalid or not permitted, and delays it beyond the rate.
+    /// Charges an invalid or unauthorized request, and delays it if the user exceeds the rate.
     pub(super) async fn pace_refused(&self) {
         self.requests.increment();
         if !self.wait_briefly(&self.refused, Cost { requests: 1, bytes: 0 }).await {
@@ -171,7 +177,7 @@ impl Account {
         }
     }
 
-    /// Charges bytes that were sent.
+    /// Charges the user for response bytes that were sent.
     pub(super) fn charge(&self, class: RateClass, bytes: usize) {
         if let Some(state) = self.classes.get(class as usize) {
             let rates = *self.rates.lock();
@@ -197,17 +203,17 @@ impl Account {
                 if state.bucket.reserve(cost, rates, Duration::ZERO, now).is_some() {
                     return;
                 }
-                // In steps, because the rates may change.
+                // Sleep in short steps, because the rates may change.
                 sleep_until(state.bucket.free_at(now).min(now + WAIT_MAX)).await;
             }
         };
         timeout(QUEUE_WAIT_MAX, state.queue.in_turn(key, waiting)).await.is_ok()
     }
 
-    /// Waits as long as a request that is refused must.
+    /// Delays a rejection, so that the client does not retry in a tight loop.
     pub(super) async fn delay_refusal(&self) {
         if let Ok(_permit) = self.slow_refusals.try_acquire() {
-            // The delays differ, so that concurrent requests are not retried at once.
+            // Vary the delay, so that concurrent requests are not all retried at the same moment.
             let number = self.refusal_count.fetch_add(1, Ordering::Relaxed);
             let part = f64::from(number.wrapping_mul(SPREAD)) / f64::from(u32::MAX);
             sleep(WAIT_MAX.mul_f64(0.5 + part / 2.0)).await;
@@ -221,7 +227,7 @@ mod tests {
 
     const ONE: Cost = Cost { requests: 1, bytes: 10 };
 
-    /// The moments of a test, by their milliseconds.
+    /// Returns a function that converts milliseconds since the start of the test to an `Instant`.
     fn clock() -> impl Fn(u64) -> Instant {
         let begun = Instant::now() + BURST;
         move |ms| begun + Duration::from_millis(ms)
@@ -231,10 +237,10 @@ mod tests {
     fn a_user_gets_its_rate_and_no_more() {
         let (bucket, rates, at) =
             (Bucket::default(), Rates { requests: 100.0, bytes: 0.0 }, clock());
-        // Ten seconds of asking once a millisecond.
+        // One request per millisecond for ten seconds.
         let waits: Vec<_> =
             (0..10_000).filter_map(|ms| bucket.reserve(ONE, rates, WAIT_MAX, at(ms))).collect();
-        // A second's worth in advance, ten by the rate, and one that waits.
+        // Expect one second of burst, ten seconds at the rate, and one second of delayed requests.
         assert!((1_195..=1_205).contains(&waits.len()), "{}", waits.len());
         assert!(waits[..100].iter().all(Duration::is_zero));
         assert!(waits.iter().all(|wait| *wait <= WAIT_MAX));
@@ -259,7 +265,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_class_has_its_own_capacity_and_its_own_answer_to_excess() {
-        // One request uses the capacity of a minute.
+        // At this rate, a single request uses up the capacity of a minute.
         let account = Account::new(Rates { requests: 0.01, bytes: 0.0 });
         let queued = [RateClass::Lock, RateClass::Lease, RateClass::Watch, RateClass::Election];
         for class in queued.into_iter().chain([RateClass::Ordinary, RateClass::Login]) {

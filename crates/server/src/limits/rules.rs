@@ -1,4 +1,4 @@
-//! The file of `--limits`.
+//! Parses the file that `--limits` names.
 
 use std::collections::BTreeMap;
 
@@ -7,21 +7,21 @@ use telemetry::log;
 
 use super::rate::Rates;
 
-/// The units of Kubernetes' quantities, each a thousand or 1,024 times the one before.
+/// The unit letters of Kubernetes quantities. Each unit is 1,000 or 1,024 times the previous unit.
 const UNITS: &str = "kmgtp";
 
-/// A number of keys, and their bytes with those of their values.
+/// A number of keys, and the total bytes of those keys and their values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Amount {
     pub(super) keys: i64,
     pub(super) bytes: i64,
 }
 
-/// The contents of the file.
+/// The rules in the limits file.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     users: Vec<UserRule>,
-    /// What may be stored under each prefix.
+    /// The storage limit of each prefix.
     pub(super) prefixes: BTreeMap<String, Amount>,
 }
 
@@ -33,7 +33,7 @@ struct UserRule {
 }
 
 impl Rules {
-    /// Reads the file, and logs the warnings about it.
+    /// Reads the limits file and logs any warnings about it.
     pub(super) fn read(path: &str) -> Result<Self, String> {
         let file = RuleFile::read(path)?;
         let rules = Self::parse(&file)?;
@@ -87,7 +87,7 @@ impl Rules {
         let [prefix, keys, bytes] = file.fields(node, ["prefix", "keys", "bytes"])?;
         let prefix = prefix.ok_or_else(|| file.message(node, "the rule needs \"prefix\""))?;
         let prefix = file.prefix(prefix)?;
-        // The conversion saturates, and so much is no limit either.
+        // The cast saturates at `i64::MAX`, which also means no limit.
         let most = |node| quantity(file, node).map(|it| it.map_or(i64::MAX, |it| it as i64));
         let mut limit = Amount { keys: most(keys)?, bytes: most(bytes)? };
         if let Some(Amount { keys, bytes }) = self.prefixes.get(&prefix) {
@@ -105,13 +105,14 @@ impl Rules {
         self.users.iter().find(|rule| rule.users.contains(user))
     }
 
-    /// What a user may ask for; the first rule that names it decides.
+    /// The rates of the first rule that matches the user, or `None` if the user is unlimited.
     pub(super) fn rates(&self, user: &str) -> Option<Rates> {
         self.rule_of(user).map(|rule| rule.rates).filter(|rates| *rates != Rates::default())
     }
 }
 
-/// A number, or one with a unit as Kubernetes has them: `10Mi`. `None` without a value.
+/// Parses a number with an optional Kubernetes-style unit, such as `10Mi`. Returns `None` if the
+/// value is missing.
 fn quantity(file: &RuleFile, node: Option<&Node>) -> Result<Option<f64>, String> {
     let Some(node) = node.filter(|node| !node.is_empty()) else { return Ok(None) };
     let text = file.text(node)?;
@@ -127,7 +128,7 @@ fn parse_quantity(text: &str) -> Option<f64> {
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let factor = match text[digits.len()..].trim_end_matches(['B', 'b']) {
         "" => 1.0,
-        // To Kubernetes this is a thousandth.
+        // In Kubernetes, `m` means a thousandth, so reject it rather than read it as mega.
         "m" => return None,
         unit => {
             let (unit, base) = unit.strip_suffix('i').map_or((unit, 1e3), |unit| (unit, 1024_f64));

@@ -1,4 +1,4 @@
-//! The prefixes with a limit, and what a write would add to each.
+//! Tracks the prefixes that have a storage limit, and computes how much a write adds to each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use super::rules::Amount;
 use super::usage::{Claim, Refusal, Space, Usage};
 use crate::core::Core;
 
-/// How long the space of a write remains reserved after its client has gone: it may still be
-/// applied.
+/// How long a write's space stays reserved after its client disconnects. The write may still be
+/// applied during that time.
 const ABANDONED_HOLD: Duration = Duration::from_millis(500);
 
-/// Every prefix with a limit, in the order of the prefixes.
+/// The usage of every limited prefix, sorted by prefix.
 #[derive(Default)]
 pub(crate) struct Stored(RwLock<Vec<Arc<Usage>>>);
 
-/// The space of a write in progress.
+/// The space that is reserved for a write in progress.
 #[must_use]
 #[derive(Default)]
 pub(crate) struct Reservation(Vec<(Arc<Usage>, Space)>);
 
 impl Reservation {
-    /// The write has ended, or will not be proposed.
+    /// Releases the space, because the write has finished or will not be proposed.
     pub(crate) fn finish(mut self) {
         self.0.drain(..).for_each(|(usage, space)| usage.release(space));
     }
@@ -52,7 +52,7 @@ impl Drop for Reservation {
 }
 
 impl Stored {
-    /// From now on these are limited.
+    /// Replaces the set of limited prefixes. A prefix that stays limited keeps its count.
     pub(super) fn limit(&self, prefixes: &BTreeMap<String, Amount>, core: &Arc<Core>) {
         let mut all = self.0.write();
         let before = std::mem::take(&mut *all);
@@ -76,8 +76,8 @@ impl Stored {
         }
     }
 
-    /// Reserves what a write may add under each prefix. All writes take their prefixes in the same
-    /// order, so none waits for another that waits for it.
+    /// Reserves the space that a write may add under each prefix. All writes reserve prefixes in
+    /// the same order, so they cannot deadlock.
     pub(super) async fn reserve(
         &self,
         core: &Core,
@@ -100,13 +100,15 @@ impl Stored {
         Ok(reservation)
     }
 
-    /// The prefixes under which a request writes, each with the keys and the lengths of the values.
+    /// The limited prefixes that a request writes under, each with the written keys and value
+    /// lengths.
     fn affected(&self, request: &dyn Request) -> Vec<(Arc<Usage>, BTreeMap<Bytes, usize>)> {
         let under = |usage: &Arc<Usage>| {
             let mut written: BTreeMap<Bytes, usize> = BTreeMap::new();
             request.stores(&mut |key, value| {
                 if key.starts_with(usage.prefix.as_bytes()) {
-                    // Of a key that is written in several branches the longest value counts.
+                    // If several branches of a transaction write the same key, count the longest
+                    // value.
                     let longest = written.entry(Bytes::copy_from_slice(key)).or_default();
                     *longest = value.len().max(*longest);
                 }
@@ -117,8 +119,8 @@ impl Stored {
     }
 }
 
-/// What these writes add at most. One that shrinks its key makes no room for the others, because
-/// it may be in a branch that is not taken.
+/// The most space that these writes can add. A write that shrinks a value frees no space for the
+/// other writes, because it may be in a transaction branch that does not run.
 fn space(store: &Shared, written: &BTreeMap<Bytes, usize>) -> Space {
     let (view, mut space) = (store.view(), Space::default());
     for (key, value_bytes) in written {
@@ -132,11 +134,11 @@ fn space(store: &Shared, written: &BTreeMap<Bytes, usize>) -> Space {
     space
 }
 
-/// The newest value of a key.
+/// Reads the current row of a key.
 fn row(view: &View, key: &Bytes) -> Option<KeyValue> {
     let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };
     let mut found = None;
-    // A read error is reported by the request itself.
+    // A read error is ignored here, because the request itself will report it.
     view.range(&request, &mut |row| found = KeyValue::decode(row).ok()).ok()?;
     found
 }

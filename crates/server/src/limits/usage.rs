@@ -1,11 +1,14 @@
-//! The space under one prefix: what is stored, and what writes in progress have reserved.
+//! Tracks the space under one prefix: the stored data, and the reservations of writes in progress.
 //!
 //! *Invariants.*
-//! 1. A reservation ends only after the count includes its write, so one member alone never exceeds
-//!    the limit. It covers the rows that the write replaces too, because they may be deleted first.
-//! 2. Members do not see each other's reservations. Each reserves only its part of a tenth of the
-//!    free space, but always one write, which bounds what they exceed the limit by together.
-//! 3. A write is refused only by a count that includes everything applied before it arrived.
+//! 1. A reservation is released only after the count includes its write, so a single member never
+//!    exceeds the limit. The reservation also covers the rows that the write replaces, because
+//!    those rows may be deleted first.
+//! 2. Members do not see each other's reservations. Each member reserves only its share of a tenth
+//!    of the free space, but always at least one write. This bounds how far the cluster can exceed
+//!    the limit.
+//! 3. A write is rejected only based on a count that includes everything applied before the write
+//!    arrived.
 
 use std::ops::{Add, Sub};
 use std::sync::Arc;
@@ -15,10 +18,11 @@ use tokio::sync::{Notify, watch};
 
 use super::rules::Amount;
 
-/// All members together reserve at most the free space divided by this.
+/// All members together reserve at most the free space divided by this number.
 const SHARE_DIVISOR: i64 = 10;
 
-/// What locks and elections may add to a full prefix, so that its users can still coordinate.
+/// The extra space that locks and elections may use in a full prefix, so that its users can still
+/// coordinate.
 const LOCK_HEADROOM: Amount = Amount { keys: 100, bytes: 64 << 10 };
 
 impl Add for Amount {
@@ -43,9 +47,9 @@ impl Sub for Amount {
 /// The space that a write takes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Space {
-    /// What it adds to the store as that is now.
+    /// The growth that the write causes in the current state of the store.
     pub(super) growth: Amount,
-    /// What it adds beyond that if the rows that it replaces are gone by then.
+    /// The additional growth if the rows that the write replaces are deleted before it is applied.
     pub(super) replaced: Amount,
 }
 
@@ -55,18 +59,18 @@ impl Space {
     }
 }
 
-/// Why a write gets no space.
+/// The reason why space could not be reserved for a write.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// `limit` is the number that it would exceed, with its unit.
+    /// The prefix is full. `limit` is the exceeded limit with its unit, such as `100 keys`.
     Full { prefix: String, limit: String },
-    /// Earlier writes did not end in time.
+    /// Earlier writes did not finish before the timeout.
     Busy,
 }
 
-/// The demand of one write.
+/// One write's request for space.
 pub(super) struct Claim<'a> {
-    /// Looks at the store as it is now.
+    /// Computes the space that the write needs in the current state of the store.
     pub(super) space: &'a (dyn Fn() -> Space + Sync),
     pub(super) members: usize,
     pub(super) is_lock: bool,
@@ -75,31 +79,31 @@ pub(super) struct Claim<'a> {
 #[derive(Debug, Default)]
 struct State {
     limit: Amount,
-    /// `None` until the first count.
+    /// The counted keys and bytes. `None` until the first count has finished.
     stored: Option<Amount>,
     reserved: Space,
-    /// The part of `reserved` whose writes have ended.
+    /// The part of `reserved` whose writes have finished.
     released: Space,
-    /// How often an update of the count has been requested.
+    /// The number of count updates that have been requested.
     requests: u64,
 }
 
-/// What an update of the count covers: everything before it began.
+/// The releases and requests that an update of the count covers: all from before the update began.
 pub(super) struct Update {
     released: Space,
     requests: u64,
 }
 
-/// The space under one prefix.
+/// The limit, the count and the reservations of one prefix.
 #[derive(Debug)]
 pub(super) struct Usage {
     pub(super) prefix: String,
     state: Mutex<State>,
-    /// Asks the counter for an update.
+    /// Wakes the counter task to update the count.
     pub(super) wake_counter: Arc<Notify>,
-    /// The requests that the last update covers.
+    /// The value of `State::requests` that the last update covers.
     updated: watch::Sender<u64>,
-    /// Held by the first of the writes that wait.
+    /// Orders the waiting writes. The first waiting write holds this lock.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -118,11 +122,11 @@ impl Usage {
         self.state.lock().stored.unwrap_or_default()
     }
 
-    /// Reserves the space of a write, and returns how much that is. Waits while the answer depends
-    /// on writes in progress.
+    /// Reserves and returns the space for a write. Waits while the decision depends on writes in
+    /// progress.
     pub(super) async fn reserve(&self, claim: Claim<'_>) -> Result<Space, Refusal> {
         let space = (claim.space)();
-        // A write that waits is not overtaken, or a large one might never get its turn.
+        // Do not overtake a waiting write, or a large write could starve.
         let is_first = self.turn.try_lock().is_ok();
         if is_first && self.try_reserve(space, &claim) == Ok(true) {
             return Ok(space);
@@ -146,7 +150,7 @@ impl Usage {
         }
     }
 
-    /// Returns false if the write has to wait.
+    /// Reserves the space if possible. Returns false if the write has to wait.
     fn try_reserve(&self, space: Space, claim: &Claim<'_>) -> Result<bool, Refusal> {
         let mut state = self.state.lock();
         if state.stored.is_none() && space.growth != Amount::default() {
@@ -176,20 +180,20 @@ impl Usage {
         Ok(true)
     }
 
-    /// Ends a reservation as soon as the count includes its write.
+    /// Marks a reservation for release, which happens once the count includes its write.
     pub(super) fn release(&self, space: Space) {
         let mut state = self.state.lock();
         state.released = state.released.combine(space, Amount::add);
         self.wake_counter.notify_one();
     }
 
-    /// Called by the counter before it looks at the store.
+    /// Begins an update. The counter calls this before it reads the store.
     pub(super) fn begin_update(&self) -> Update {
         let state = self.state.lock();
         Update { released: state.released, requests: state.requests }
     }
 
-    /// Called by the counter with a count that is at least as new as the update's beginning.
+    /// Finishes an update. `stored` must be at least as recent as the beginning of the update.
     pub(super) fn finish_update(&self, update: &Update, stored: Amount) {
         let mut state = self.state.lock();
         state.stored = Some(stored);

@@ -1,7 +1,7 @@
-//! Finds the user of a request, and checks its permissions.
+//! Identifies the user of a request and checks the user's permissions.
 //!
-//! *Invariants.* No request is refused because this member lags: before a refusal it waits for the
-//! read index.
+//! *Invariants.* A request is never rejected just because this member lags. Before it denies
+//! permission, the member waits for a read index and checks again.
 
 use std::sync::Arc;
 
@@ -14,21 +14,20 @@ use store::auth::{Need, Right};
 use crate::api::Api;
 use crate::auth::{AuthInfo, Caller};
 
-/// Checks credentials that are neither a token nor a certificate of the v3 API: the password of a
-/// login, or a user of the v2 API.
+/// Checks credentials other than a v3 token or certificate: the password of a login, or a v2 user.
 pub(crate) trait Authority: Sync {
     fn authorize<'a>(&'a self, api: &'a Api, caller: &'a Caller) -> BoxFuture<'a, Verdict>;
 }
 
-/// Who a caller is, and whether its request is permitted.
+/// The identity of a caller, and whether the caller's request is permitted.
 pub(crate) struct Verdict<T = ()> {
-    /// Empty unless the credentials are valid.
+    /// The user name. Empty unless the credentials are valid.
     pub(crate) user: Arc<str>,
     pub(crate) result: Result<T, Rejected>,
 }
 
-/// Checks all permissions of the v3 API that a request needs. The result is `None` while
-/// authentication is disabled.
+/// Checks all v3 permissions that a request needs. The result is `None` while authentication is
+/// disabled.
 pub(super) async fn authorize(
     api: &Api,
     caller: &Caller,
@@ -52,8 +51,8 @@ pub(super) async fn authorize(
             api.auth.log_refusal(&auth_info, &need, &reason);
             return Verdict { user, result: Err(reason) };
         }
-        // Permissions may have been granted that are not applied here yet. Without a read index
-        // this member's state decides.
+        // The permission may have been granted in an entry that is not applied here yet. If the
+        // read index fails, this member's current state decides.
         let _newest = api.read_index().await;
         has_caught_up = true;
     }
@@ -74,7 +73,7 @@ fn judge(
     judged.map_err(|error| (error, refused))
 }
 
-/// A needed permission as text, for the log.
+/// Describes a required permission for the log.
 fn describe(need: Need<'_>) -> String {
     match need {
         Need::Nothing => "nothing".to_owned(),

@@ -1,4 +1,4 @@
-//! The one way from a client's request to the store and the member, for every entry point.
+//! The request pipeline: the only path from any entry point to the store and the member.
 //!
 //! ```text
 //!  gRPC, JSON, websockets, v2, peer port
@@ -8,13 +8,13 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. An entry point holds a [`Pipeline`], which has neither the store nor the member. Only a
-//!    [`Permit`] leads to them, and only an [`Operation`] makes one.
-//! 2. An operation that has begun gets a line in the audit log however it ends, with the user that
-//!    authorization found.
-//! 3. Limits are checked after permissions, so their refusals tell strangers nothing.
+//! 1. An entry point holds a [`Pipeline`], which exposes neither the store nor the member. Only a
+//!    [`Permit`] gives access to them, and only an [`Operation`] issues a permit.
+//! 2. Every operation that has begun gets an audit line, however it ends. The line names the user
+//!    that authorization identified.
+//! 3. Limits are checked after permissions, so limit errors reveal nothing to unauthorized callers.
 //!
-//! *Absent.* Probes of health, metrics and versions, which need no user: `http::Probes`.
+//! *Absent.* Health, metrics and version probes need no user, and are served by `http::Probes`.
 
 mod authorize;
 mod operation;
@@ -35,7 +35,7 @@ pub(crate) use authorize::{Authority, Verdict};
 pub(crate) use operation::Operation;
 pub(crate) use permit::Permit;
 
-/// What an entry point may use before a request is admitted.
+/// The part of the server that an entry point may use before a request is admitted.
 #[derive(Clone)]
 pub(crate) struct Pipeline(Arc<Api>);
 
@@ -66,12 +66,12 @@ impl Pipeline {
         self.0.memory.is_limited()
     }
 
-    /// The phase of the process.
+    /// A receiver that reports when the server starts to shut down.
     pub(crate) fn phase(&self) -> watch::Receiver<Phase> {
         self.0.phase.clone()
     }
 
-    /// Changes each time that streams which require a leader are to be ended.
+    /// A receiver that changes whenever streams that require a leader must be closed.
     pub(crate) fn leaderless(&self) -> watch::Receiver<u64> {
         self.0.leaderless.clone()
     }
@@ -88,7 +88,7 @@ impl Pipeline {
         self.0.member.cluster_id()
     }
 
-    /// Nanoseconds since 1970.
+    /// The current time in nanoseconds since the Unix epoch.
     pub(crate) fn unix_ns(&self) -> i64 {
         self.0.unix_ns()
     }

@@ -1,4 +1,4 @@
-//! One request on its way through the pipeline.
+//! Takes one request through the checks of the pipeline.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use crate::audit::{Name, Outcome, Record};
 use crate::auth::Caller;
 use crate::limits::Meter;
 
-/// A request from its arrival to its line in the audit log.
+/// The state of a request from its arrival until its audit line is written.
 pub(crate) struct Operation {
-    /// It is handed out only after the checks.
+    /// The permit, which is handed out only after all checks have passed.
     permit: Permit,
     name: Name,
     record: Option<Box<Record>>,
-    /// What the response is charged to, if the user is limited.
+    /// The account that the response is charged to, if the user has a rate limit.
     meter: Option<Meter>,
 }
 
@@ -29,7 +29,7 @@ impl Operation {
         Self { permit, name, record: None, meter: None }
     }
 
-    /// Another operation of the same caller, for one request within a stream.
+    /// Creates another operation for the same caller, for one request within a stream.
     pub(crate) fn sibling(&self) -> Self {
         Self::new(self.permit.pipeline.clone(), self.permit.caller.clone(), self.name)
     }
@@ -46,7 +46,7 @@ impl Operation {
         self.name.method
     }
 
-    /// Runs all checks of a request. `message` is its encoding.
+    /// Runs all checks on a request. `message` is the encoded request.
     pub(crate) async fn admit(
         &mut self,
         request: &dyn Request,
@@ -62,7 +62,7 @@ impl Operation {
         Box::pin(self.admit_by(None, request, message)).await
     }
 
-    /// The same with further credentials, which `authority` checks first.
+    /// Like [`Self::admit`], but `authority` first checks additional credentials.
     pub(crate) async fn admit_by(
         &mut self,
         authority: Option<&dyn Authority>,
@@ -73,7 +73,7 @@ impl Operation {
         self.permit.checked_at = self.permit.store.auth().changes();
         let planned = self.permit.plan(request);
         let Verdict { user, result } = match &planned {
-            // As in etcd, a malformed request is refused for its form, whoever sends it.
+            // As in etcd, a malformed request fails validation before any permission is checked.
             Err(Refusal::Because(reason)) => {
                 Verdict { user: self.presented_user(), result: Err(reason.clone()) }
             }
@@ -100,8 +100,9 @@ impl Operation {
         Ok(permit)
     }
 
-    /// Admits a request whose responses go on without end, such as a new watcher. Its audit line
-    /// is written now, and the responses are not charged, because the client does not ask for them.
+    /// Admits a request with an unbounded stream of responses, such as a new watcher. The audit
+    /// line is written immediately. The responses are not charged, because the client does not
+    /// control their rate.
     pub(crate) async fn subscribe(
         mut self,
         request: &dyn Request,
@@ -112,13 +113,14 @@ impl Operation {
         admitted
     }
 
-    /// Admits the opening of a stream whose requests are admitted one by one, each as a
-    /// [`Self::sibling`]. `None` for any other kind of call.
+    /// Admits a bidirectional stream, whose requests must then be admitted one by one through
+    /// [`Self::sibling`]. Returns `None` for any other kind of call.
     pub(crate) fn admit_stream(&self) -> Option<&Permit> {
         (self.name.method.info().kind == Kind::BidiStream).then_some(&self.permit)
     }
 
-    /// Starts the audit record. An entry point calls this for a request that it refuses itself.
+    /// Starts the audit record. An entry point calls this directly for a request that it rejects
+    /// itself.
     pub(crate) fn begin(&mut self, request: &dyn Request, message: &Bytes) {
         if self.permit.auditor.is_some() {
             let record = Record::new(self.name, &self.permit.caller, request, message);
@@ -126,7 +128,7 @@ impl Operation {
         }
     }
 
-    /// The same for a stream that is refused before its first request.
+    /// Starts the audit record for a stream that is rejected before its first request.
     pub(crate) fn begin_without_request(&mut self) {
         if self.permit.auditor.is_some() {
             self.record = Some(Box::new(Record::of_caller(self.name, &self.permit.caller)));
@@ -154,13 +156,14 @@ impl Operation {
         Verdict { user, result: result.map(|auth_info| self.permit.auth_info = auth_info) }
     }
 
-    /// The user of the caller's token or certificate, where no permission was checked.
+    /// The user that the caller's token or certificate names, for requests without a permission
+    /// check.
     fn presented_user(&self) -> Arc<str> {
         self.permit.auth.known_user(&self.permit, &self.permit.caller)
     }
 
-    /// Whose rate limit applies: a login with the right password is charged to its user, and a
-    /// caller without a user to the name in its certificate.
+    /// The user whose rate limit applies. A login with the correct password is charged to the user
+    /// who logs in. A caller without a user is charged to the name in its certificate.
     fn payer(&self, user: Arc<str>, request: &dyn Request, is_permitted: bool) -> Arc<str> {
         if is_permitted && self.name.method == Method::Authenticate {
             return request.subject().user.into();
@@ -171,27 +174,28 @@ impl Operation {
         }
     }
 
-    /// What the response is charged to, if the user is limited.
+    /// The account that the response is charged to, if the user has a rate limit.
     pub(crate) fn meter(&self) -> Option<&Meter> {
         self.meter.as_ref()
     }
 
-    /// The audit record, to add what only the execution has found out.
+    /// The audit record, so that a handler can add facts that are known only after execution.
     pub(crate) fn record(&mut self) -> Option<&mut Record> {
         self.record.as_deref_mut()
     }
 
-    /// [`Self::end`] for a result without details.
+    /// Like [`Self::end`], for a result that has no details beyond its status.
     pub(crate) fn end_with<T>(&mut self, result: &Result<T, Rejected>) {
         if self.record.is_some() {
             self.end(&Outcome::of(&result.as_ref().map_err(|reason| reason.clone().into())));
         }
     }
 
-    /// Writes the line in the audit log, unless that is done already.
+    /// Writes the audit line, unless it has already been written.
     pub(crate) fn end(&mut self, outcome: &Outcome<'_>) {
         if let (Some(mut record), Some(auditor)) = (self.record.take(), &self.permit.auditor) {
-            // It has ended before its authorization, or authentication was enabled after that.
+            // The user is unset if the operation ended before authorization, or if authentication
+            // was enabled afterwards.
             if record.user.is_empty() && record.name.is_v3() {
                 record.user = self.presented_user();
             }

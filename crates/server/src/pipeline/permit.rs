@@ -1,9 +1,10 @@
-//! The proof that a request was admitted, and the way to execute it.
+//! A permit proves that a request was admitted, and provides the methods to execute the request.
 //!
 //! *Invariants.*
-//! 1. No response is from a state that is newer than the last check of its reader's permissions.
-//! 2. A call that streams or waits belongs to the user who began it. Its token is checked once, and
-//!    that user's permissions again whenever users or roles change.
+//! 1. A response never comes from a state that is newer than the last check of the reader's
+//!    permissions.
+//! 2. A streaming or waiting call belongs to the user who started it. The token is checked once,
+//!    and the user's permissions are checked again whenever users or roles change.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -21,13 +22,13 @@ use super::authorize::authorize;
 use crate::api::Api;
 use crate::auth::{AuthInfo, Caller};
 
-/// A request for the log, of any kind: what waits for its result is compiled once and not once a
-/// kind, which a first build would feel.
+/// A type-erased request for the raft log. The code that waits for the result is then compiled once
+/// instead of once per request type, which shortens the build.
 pub(crate) trait Proposal: Request + Send {
-    /// What is proposed.
+    /// Builds the log entry from a copy of the request.
     fn entry(&self) -> InternalRaftRequest;
 
-    /// The same without a copy.
+    /// Builds the log entry without copying the request.
     fn into_entry(self: Box<Self>) -> InternalRaftRequest;
 }
 
@@ -41,7 +42,7 @@ impl<E: Entry> Proposal for E {
     }
 }
 
-/// How often a request is proposed again because users or roles have changed on its way.
+/// How often a request is proposed again because users or roles changed before it was applied.
 const STALE_TRIES_MAX: usize = 8;
 
 /// Access to the store and the member on behalf of an admitted caller.
@@ -49,9 +50,9 @@ const STALE_TRIES_MAX: usize = 8;
 pub(crate) struct Permit {
     pub(super) pipeline: Pipeline,
     pub(super) caller: Caller,
-    /// The user that was authorized; `None` while authentication is disabled.
+    /// The authorized user, or `None` while authentication is disabled.
     pub(super) auth_info: Option<AuthInfo>,
-    /// The number of changes of users and roles before that.
+    /// The count of user and role changes, read just before the permission check.
     pub(super) checked_at: u64,
 }
 
@@ -69,8 +70,8 @@ impl Permit {
         self.caller.token()
     }
 
-    /// A permit for a call that streams or waits. It remains the same user's after the token has
-    /// expired or become outdated.
+    /// Returns a permit for a streaming or waiting call. The permit stays bound to the same user
+    /// after the token expires or becomes stale.
     pub(crate) fn for_long_call(&self) -> Self {
         let caller = match &self.auth_info {
             Some(auth_info) => self.caller.admitted_as(&auth_info.user),
@@ -89,7 +90,7 @@ impl Permit {
         Box::pin(authorize(self, &self.caller, request)).await.result.map(drop)
     }
 
-    /// Checks the admitted request again if users or roles have changed since.
+    /// Checks the admitted request again if users or roles have changed since the admission.
     pub(crate) async fn recheck(&self, request: &dyn Request) -> Result<(), Rejected> {
         if self.is_current() { Ok(()) } else { self.authorize(request).await }
     }
@@ -99,7 +100,8 @@ impl Permit {
         self.store.auth().changes() == self.checked_at
     }
 
-    /// Waits until this member's state is new enough for the admitted request.
+    /// Waits until this member's state is recent enough for the admitted request, then rechecks
+    /// permissions.
     pub(crate) async fn catch_up(&self, request: &dyn Request) -> Result<(), Rejected> {
         if request.way() == Way::ConfirmedView {
             self.read_index().await?;
@@ -107,7 +109,7 @@ impl Permit {
         self.recheck(request).await
     }
 
-    /// Runs `work`, and fails if the caller loses the permission for `request` before it is done.
+    /// Runs `work`, and fails if the caller loses permission for `request` before the work is done.
     pub(crate) async fn while_permitted<T>(
         &self,
         request: &dyn Request,
@@ -131,24 +133,25 @@ impl Permit {
         Ok(result)
     }
 
-    /// Checks the quota and the form of a request.
+    /// Validates a request and checks the space quota.
     pub(super) fn plan(&self, request: &dyn Request) -> Result<Way, Refusal> {
         plan::plan(request, &Standing { store: &self.store, txn_ops_max: self.options.txn_ops_max })
     }
 
-    /// The reason of a refusal. A refusal for lack of space raises the alarm.
+    /// Converts a refusal to the error for the client. Exceeding the quota also raises the
+    /// `NOSPACE` alarm.
     pub(super) async fn refuse(&self, refusal: Refusal) -> Rejected {
         match refusal {
             Refusal::Because(reason) => reason,
             Refusal::NoSpace => {
-                // This request is refused whether or not the alarm is raised.
+                // The request is rejected even if raising the alarm fails.
                 drop(self.propose(alarm_request(AlarmAction::Activate, self.member.id())).await);
                 Rejected::NoSpace
             }
         }
     }
 
-    /// Checks the quota and the form of a request that the admitted one consists of.
+    /// Validates one step of the admitted request and checks the space quota for that step.
     pub(crate) async fn check_step(&self, request: &dyn Request) -> Result<(), Rejected> {
         match self.plan(request) {
             Ok(_) => Ok(()),
@@ -156,7 +159,8 @@ impl Permit {
         }
     }
 
-    /// Checks and proposes a write that the admitted request consists of, as a lock does.
+    /// Checks and proposes a write that is one step of the admitted request, such as creating a
+    /// lock's key.
     pub(crate) async fn write_step<E: Entry>(&self, request: E) -> Result<E::Response, Status> {
         self.authorize(&request).await?;
         self.check_step(&request).await?;
@@ -169,7 +173,8 @@ impl Permit {
         self.answer::<E>(response)
     }
 
-    /// The same for a request of any kind; `answer` makes the response of its kind from the result.
+    /// Proposes a request of any type. [`Self::answer`] converts the result to the matching
+    /// response type.
     pub(crate) async fn carry_out(&self, request: Box<dyn Proposal>) -> Result<Response, Rejected> {
         if self.limits.is_some() || self.store.auth().is_enabled() {
             return Box::pin(self.propose_within_limits(&*request)).await;
@@ -185,7 +190,8 @@ impl Permit {
         result
     }
 
-    /// Proposes in the caller's name: permissions are checked again when it is applied.
+    /// Proposes with the caller's identity, so that permissions are checked again when the entry is
+    /// applied.
     async fn propose_as_user(&self, request: &dyn Proposal) -> Result<Response, Rejected> {
         let mut admitted = self.auth_info.clone().filter(|_| self.is_current());
         for _ in 0..STALE_TRIES_MAX {
@@ -201,7 +207,8 @@ impl Permit {
             };
             let entry = InternalRaftRequest { header: Some(header), ..request.entry() };
             match self.propose(entry).await {
-                // It had no effect, and the revision is not the caller's.
+                // The entry had no effect. Retry, unless the stale revision is fixed in a signed
+                // token.
                 Err(Rejected::AuthOldRevision) if !auth_info.is_signed => {}
                 result => return result,
             }
@@ -209,11 +216,11 @@ impl Permit {
         Err(Rejected::AuthOldRevision)
     }
 
-    /// The response to a request of this kind, with its header.
+    /// Extracts the response for a request of type `E`, and fills in its header.
     pub(crate) fn answer<E: Entry>(&self, response: Response) -> Result<E::Response, Status> {
         let kind = response.kind();
         let Some(mut own) = E::answer(response) else {
-            // The member and the store disagree.
+            // The store returned the wrong response type, which is a bug.
             return Err(Status::new(Code::Internal, format!("answered with a {kind}")));
         };
         self.fill(E::header(&mut own));

@@ -1,4 +1,4 @@
-//! The service Auth: users, roles, and whether authentication is enabled.
+//! The Auth service: manages users and roles, and enables or disables authentication.
 
 use bytes::Bytes;
 use grpc::method::Method;
@@ -18,7 +18,7 @@ use crate::api::Api;
 use crate::auth::Caller;
 use crate::pipeline::{Authority, Verdict};
 
-/// The password of a login is what permits it.
+/// A login request is authorized by its own password.
 impl Authority for AuthenticateRequest {
     fn authorize<'a>(&'a self, api: &'a Api, _: &'a Caller) -> BoxFuture<'a, Verdict> {
         Box::pin(async {
@@ -27,7 +27,7 @@ impl Authority for AuthenticateRequest {
     }
 }
 
-/// Serves a unary call of the service Auth.
+/// Serves a unary call of the Auth service.
 pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
     match call.method() {
         Method::AuthEnable => {
@@ -66,7 +66,7 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
     }
 }
 
-/// Serves calls that only read.
+/// Serves the read-only calls of the Auth service.
 async fn read(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
     Ok(match call.method() {
         Method::AuthStatus => {

@@ -17,14 +17,14 @@ use crate::audit::{Name, Outcome, Source};
 use crate::auth::{Caller, Origin};
 use crate::pipeline::{Operation, Permit, Pipeline};
 
-/// The numbers of codes Canceled and DeadlineExceeded.
+/// The numeric values of the gRPC codes `Canceled` and `DeadlineExceeded`.
 const CANCELED: usize = 1;
 const DEADLINE_EXCEEDED: usize = 4;
 
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
-/// A call in progress. When it is dropped unfinished, its client is gone, or its deadline has
-/// passed.
+/// A gRPC call in progress. A call that is dropped unfinished was cancelled by its client or has
+/// passed its deadline.
 pub(crate) struct Call {
     pub(super) operation: Operation,
     client_version: Option<HeaderValue>,
@@ -65,7 +65,7 @@ impl Call {
         self.operation.method()
     }
 
-    /// Decodes a unary request, and admits it.
+    /// Decodes a unary request and passes it through the pipeline.
     pub(super) async fn open<M: Shaped + Request>(
         &mut self,
         message: Bytes,
@@ -82,7 +82,7 @@ impl Call {
         Ok(request)
     }
 
-    /// Opens a request, and waits until this member's state is new enough for it.
+    /// Admits a request, and waits until this member's state is recent enough to serve it.
     pub(super) async fn ready<M: Shaped + Request>(
         &mut self,
         message: Bytes,
@@ -105,7 +105,7 @@ impl Call {
         permit.answer::<E>(response).map(|response| EncodedResponse::of(&response))
     }
 
-    /// Runs the checks of every call that need no request.
+    /// Counts the call as started, and runs the checks that depend only on its metadata.
     pub(super) fn check(&mut self, is_for_learners: bool) -> Result<(), Status> {
         let pipeline = self.operation.pipeline();
         let metrics = pipeline.metrics();
@@ -126,17 +126,17 @@ impl Call {
         Ok(admitted?)
     }
 
-    /// Whether the client asks for an error instead of silence when there is no leader.
+    /// Whether the client wants an error, instead of waiting, when the cluster has no leader.
     pub(super) fn wants_leader(&self) -> bool {
         self.wants_leader
     }
 
-    /// Whether the client is etcd's library for Go, or behaves like it.
+    /// Whether the client is etcd's Go client library, or sends the same version header.
     pub(super) fn is_go_client(&self) -> bool {
         self.client_version.is_some()
     }
 
-    /// Notes a message of the client.
+    /// Counts a message from the client.
     pub(super) fn received(&mut self, bytes: usize) {
         self.request_bytes += bytes.max(1);
         self.pipeline().metrics().received_bytes.add(bytes as u64);
@@ -145,33 +145,33 @@ impl Call {
         }
     }
 
-    /// Notes a message to the client.
+    /// Counts a message to the client.
     pub(super) fn sent(&mut self, bytes: usize) {
         self.sent_many(1, bytes);
     }
 
-    /// Notes a refusal, which counts as a message to the client.
+    /// Counts an error response, which the metrics treat as a message to the client.
     pub(super) fn refused(&mut self) {
         if self.is_counted {
             self.pipeline().metrics().method(self.method()).sent.increment();
         }
     }
 
-    /// Notes that the client has closed its half of the stream, which counts as a message, once.
+    /// Counts the end of the client's request stream. The metrics treat it as one received message.
     pub(super) fn received_end(&mut self) {
         if !std::mem::replace(&mut self.is_end_counted, true) {
             self.pipeline().metrics().method(self.method()).received.increment();
         }
     }
 
-    /// Notes that the last message of the stream was invalid: that ends it, and counts as if the
-    /// client had cancelled the call, whatever its status is.
+    /// Records that the client sent an invalid message. That ends the stream, and the metrics count
+    /// the call as cancelled regardless of its actual status.
     pub(super) fn received_invalid(&mut self) {
         self.is_end_counted = true;
         self.finish(CANCELED);
     }
 
-    /// Notes several messages to the client.
+    /// Counts several messages to the client, and charges their bytes to the user's rate limit.
     pub(super) fn sent_many(&mut self, count: u64, bytes: usize) {
         self.pipeline().metrics().sent_bytes.add(bytes as u64);
         self.pipeline().metrics().method(self.method()).sent.add(count);
@@ -180,7 +180,7 @@ impl Call {
         }
     }
 
-    /// Notes the end by the number of its code.
+    /// Records the end of the call, with its gRPC code, in the audit log and the metrics.
     pub(super) fn finish(&mut self, code: usize) {
         self.operation.end(&Outcome { code, ..Outcome::default() });
         if std::mem::take(&mut self.is_counted) {
@@ -194,7 +194,7 @@ impl Call {
         self.timeout.map(|timeout| timeout.saturating_sub(self.began.elapsed()))
     }
 
-    /// The address of its client.
+    /// The client's address.
     pub(super) fn peer(&self) -> &RemoteAddress {
         self.operation.caller().address()
     }
@@ -209,8 +209,8 @@ impl Drop for Call {
         if self.method().info().kind == Kind::Unary {
             stats::report_abandoned(self, took);
         }
-        // As in etcd, this is a race at the deadline between the client's disconnect and this
-        // member's own timeout.
+        // At the deadline, the client's disconnect races with this member's own timeout, as in
+        // etcd.
         let is_late = self.timeout.is_some_and(|timeout| took >= timeout);
         self.finish(if is_late { DEADLINE_EXCEEDED } else { CANCELED });
     }

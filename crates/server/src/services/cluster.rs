@@ -1,4 +1,4 @@
-//! The service Cluster: members.
+//! The Cluster service: lists and changes members.
 
 use base::MemberId;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use super::call::Call;
 use crate::api::Api;
 use crate::cluster::members;
 
-/// etcd sends no revision here.
+/// The response header of the Cluster service, in which etcd leaves the revision at 0.
 fn header(api: &Api) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision: 0, ..api.header() })
 }

@@ -8,10 +8,10 @@ use grpc::{Body, EncodedResponse, Status};
 
 use crate::pipeline::Pipeline;
 
-/// An executor compresses up to this many bytes itself.
+/// The largest message that is compressed on the executor thread.
 const ON_EXECUTOR_BYTES_MAX: usize = 32 * 1024;
 
-/// Compressing more than this is not a short job.
+/// The largest message that is compressed on the pool for short jobs.
 const SHORT_JOB_BYTES_MAX: usize = 2 << 20;
 
 /// Compresses a framed message.
@@ -29,7 +29,7 @@ pub(super) async fn compress(
         .await
 }
 
-/// The body of a unary response in the encoding that the client has asked for.
+/// Builds the body of a unary response in the encoding that the client requested.
 pub(super) async fn body(
     pipeline: &Pipeline,
     response: EncodedResponse,
@@ -38,9 +38,9 @@ pub(super) async fn body(
     let pieces = match response {
         EncodedResponse::Single(framed) if encoding == Encoding::Gzip => [framed].into(),
         EncodedResponse::Pieces(pieces) if encoding == Encoding::Gzip => pieces,
-        // A long response takes care of its own compression.
+        // A long response handles its own compression.
         response => return Ok(response.into_body()),
     };
-    // Boxed, because this future is part of every call's.
+    // Boxed, so that this future does not enlarge the future of every call.
     Box::pin(compress(pipeline, pieces)).await.map(Body::Chunks)
 }

@@ -1,4 +1,5 @@
-//! The standard health service: of the entire server, which has the empty name.
+//! The standard gRPC health service. It knows only the empty service name, which means the whole
+//! server.
 
 use bytes::Bytes;
 use grpc::{EncodedResponse, Status, wire};

@@ -1,4 +1,4 @@
-//! The service Lease.
+//! The Lease service.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -48,23 +48,24 @@ pub(super) async fn list(
     Ok(EncodedResponse::of(&LeaseLeasesResponse { header: Some(permit.header()), ..leases }))
 }
 
-/// Renewals of one stream that may be under way at once: one that waits for the log, or for the
-/// leader, does not hold up the others.
+/// The maximum number of concurrent renewals on one stream. Concurrency keeps a renewal that waits
+/// for the log or the leader from delaying the others.
 const RENEWALS_MAX: usize = 256;
 
-/// A renewal under way.
+/// A renewal in progress.
 struct Renewal {
     operation: Operation,
     permit: Permit,
-    /// From before the renewal, so that a lease seen alive at a revision was alive at it.
+    /// The header is taken before the renewal, so a lease reported as alive was alive at the
+    /// header's revision.
     header: Option<ResponseHeader>,
     id: i64,
-    /// Waits for the renewal. Without one, this member leads, and the log may be told of the
-    /// renewal together with others.
+    /// The task that performs the renewal. The leader starts no task at first, so that several
+    /// renewals can share one log entry.
     task: Option<Task>,
 }
 
-/// A task that ends when nobody waits for it.
+/// A renewal task that is aborted on drop.
 struct Task(JoinHandle<Result<i64, Rejected>>);
 
 impl Task {
@@ -80,12 +81,12 @@ impl Drop for Task {
     }
 }
 
-/// Waits for the first renewal, and takes it out. May be dropped while it waits.
+/// Waits for the oldest renewal and removes it from the queue. This function is cancel safe.
 async fn first(renewals: &mut VecDeque<Renewal>) -> Result<LeaseKeepAliveResponse, Status> {
     let Some(Renewal { operation, permit: api, header, id, task }) = renewals.front_mut() else {
         return std::future::pending().await;
     };
-    // Those behind one that waited for the log need not wait any more.
+    // Once one renewal has waited for the log, the renewals behind it can often finish immediately.
     let at_once = if task.is_none() { leases::renew_at_once(api, LeaseId(*id)) } else { None };
     let ttl = match at_once {
         Some(ttl) => Ok(ttl),
@@ -154,7 +155,7 @@ pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> R
     ended
 }
 
-/// Counts a broken stream; a disconnect is none.
+/// Counts a stream failure in the metrics, unless the client simply disconnected.
 fn count_broken(pipeline: &Pipeline, status: &Status) {
     if *status != Rejected::Canceled.into() {
         pipeline.metrics().broken(Broken::Lease);

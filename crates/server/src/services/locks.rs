@@ -12,7 +12,7 @@ use super::call::Call;
 use super::stream::Stream;
 use crate::services::concurrency::{Observer, election, lock, without_inner_code};
 
-/// Serves a unary call of them.
+/// Serves a unary call of the Lock or Election service.
 pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
     let response = match call.method() {
         Method::Lock => lock::lock(open(call, message).await?).await.map(encode),
@@ -25,7 +25,8 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
     response.map_err(without_inner_code)
 }
 
-/// Opens a request. etcd checks permissions inside the recipe, so a refusal has no code.
+/// Decodes and admits a request. etcd checks permissions in the inner requests, so a rejection has
+/// the code `Unknown`.
 async fn open<M: Shaped + Request>(
     call: &mut Call,
     message: Bytes,
@@ -39,7 +40,7 @@ fn encode(response: impl prost::Message) -> EncodedResponse {
     EncodedResponse::of(&response)
 }
 
-/// Sends an observer every leader until it disconnects.
+/// Streams every leader change to an observer until the observer disconnects.
 pub(super) async fn observe(stream: &mut Stream, message: Bytes) -> Result<(), Status> {
     let request: LeaderRequest = wire::decode_streamed(&message)?;
     let permit = stream.call.operation.sibling().subscribe(&request, &message).await;

@@ -1,4 +1,4 @@
-//! The service Maintenance.
+//! The Maintenance service.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -21,7 +21,7 @@ use crate::api::Api;
 use crate::cluster::downgrade;
 use crate::corruption;
 
-/// An alarm as Go's text form of its message.
+/// Formats an alarm in the protobuf text format, as Go prints it.
 pub(crate) fn alarm_text(alarm: &AlarmMember) -> String {
     let kind = AlarmType::try_from(alarm.alarm).unwrap_or_default();
     match (alarm.member_id, kind) {
@@ -65,8 +65,8 @@ pub(super) fn status((api, _): Admitted<'_, StatusRequest>) -> EncodedResponse {
     })
 }
 
-/// No request stops for it: the file shrinks by a slice with each commit. It goes on to its end
-/// also when the caller disconnects.
+/// Shrinks the database file by a small step with each commit, so that no request is blocked.
+/// Defragmentation continues even if the caller disconnects.
 pub(super) async fn defragment(
     (api, _): Admitted<'_, DefragmentRequest>,
 ) -> Result<EncodedResponse, Status> {
@@ -84,7 +84,7 @@ async fn shrink(api: &Api) -> Result<(), Rejected> {
     };
     line("starting defragment").emit();
     api.member.commit_now().await?.ask_to_shrink();
-    // It ends: each commit makes progress.
+    // This loop terminates, because each commit makes progress.
     while api.member.commit_now().await?.is_shrinking() {}
     line("finished defragment").emit();
     Ok(())
@@ -147,7 +147,8 @@ pub(super) async fn move_leader(
 pub(super) async fn downgrade(
     (api, request): Admitted<'_, DowngradeRequest>,
 ) -> Result<EncodedResponse, Status> {
-    // VALIDATE returns the version from before it waits, which cannot change meanwhile.
+    // etcd's VALIDATE reports the version from before its wait, but the version cannot change
+    // meanwhile.
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => drop(downgrade::validate(api, &request.version).await?),
         Ok(DowngradeAction::Enable) => downgrade::enable(api, &request.version).await?,

@@ -6,7 +6,7 @@
 //!  response ◄── Body ◄── EncodedResponse ◄── handler ◄── Permit ◄──────────────┘
 //! ```
 //!
-//! *Invariants.* A handler decodes, executes, encodes; what a request means is decided in
+//! *Invariants.* A handler only decodes, executes and encodes. The semantics of requests are in
 //! `node::requests` and `store`.
 //!
 //! *Contract.* `server/etcdserver/api/v3rpc` of etcd v3.7.
@@ -54,7 +54,7 @@ use crate::pipeline::{Permit, Pipeline};
 use call::Call;
 use stream::Stream;
 
-/// Serves one HTTP/2 request, or one of the gateway.
+/// Serves one gRPC request, which comes from an HTTP/2 connection or from the gateway.
 pub(crate) async fn serve(pipeline: Pipeline, origin: Origin, request: Request) -> Response<Body> {
     let Request { head, mut body } = request;
     let early::Head { timeout, content_type } = match early::check(&head) {
@@ -103,8 +103,8 @@ async fn unary(
     let (result, timing, message) = match messages.only().await {
         Ok(received) => {
             call.received(received.len());
-            // Shares the bytes, for the log line and the spans after the call. Calls that wait for
-            // other clients may take long, and do without.
+            // Keep a reference to the request for the slow log and for tracing. Lock and Campaign
+            // may wait a long time for other clients, so they do not keep it.
             let message = match call.method() {
                 Method::Lock | Method::Campaign => Bytes::new(),
                 _ => received.clone(),
@@ -141,7 +141,7 @@ async fn unary(
     }
 }
 
-/// The response to a unary request.
+/// Runs the handler of a unary request.
 async fn dispatch(
     call: &mut Call,
     message: Bytes,
@@ -163,7 +163,8 @@ async fn dispatch(
             let (permit, request) = call.open(message).await?;
             txn::txn(permit, request, encoding).await
         }
-        // A future is as large as its largest branch: that of the frequent calls stays small.
+        // A future is as large as its largest branch. Boxing the rare calls keeps the frequent
+        // calls small.
         _ => {
             let response: BoxFuture<'_, _> = Box::pin(rare(call, message));
             response.await
@@ -171,7 +172,7 @@ async fn dispatch(
     }
 }
 
-/// The response to a unary request of a kind that is not frequent.
+/// Runs the handler of an infrequent unary request.
 async fn rare(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
     match call.method() {
         Method::Compact => call.write::<CompactionRequest>(message).await,
@@ -216,8 +217,8 @@ async fn rare(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status
         | Method::RoleDelete
         | Method::RoleGrantPermission
         | Method::RoleRevokePermission => auth::unary(call, message).await,
-        // `dispatch` and `streaming` have these. They are listed so that a new method that has no
-        // handler does not compile.
+        // `dispatch` and `streaming` handle these methods. They are listed explicitly so that a new
+        // method without a handler fails to compile.
         Method::Range
         | Method::Put
         | Method::DeleteRange
@@ -238,7 +239,7 @@ fn unimplemented(method: Method) -> Status {
     Status::new(Code::Unimplemented, method::unknown(method.info().path))
 }
 
-/// Starts a streaming call; it runs in a task of its own, on the same thread.
+/// Starts a streaming call, which runs in its own task on the same thread.
 async fn streaming(
     mut call: Call,
     mut messages: Messages,
@@ -253,7 +254,7 @@ async fn streaming(
         stats::report_stream(sampled, &Bytes::new(), Err(&status));
         return failure(&status);
     }
-    // A stream with one request is refused before it starts.
+    // For a server stream, a missing or malformed request is rejected before the response starts.
     let request = match method.info().kind {
         Kind::ServerStream => match messages.only_of_stream().await {
             Ok(message) => {
@@ -274,7 +275,8 @@ async fn streaming(
         stream.output.outlast_stop();
     }
     net::contain::spawn(async move {
-        // An observer may wait for other clients for long.
+        // An observer may wait a long time for other clients, so its request is not kept for
+        // tracing.
         let message = if method == Method::Observe { Bytes::new() } else { request.clone() };
         let running = async {
             match method {
@@ -307,14 +309,14 @@ async fn streaming(
 mod tests {
     use super::*;
 
-    /// The size of the future of `begin`.
+    /// The size of the future that `begin` returns.
     fn size_of_future<A, B, C, F>(_begin: impl Fn(A, B, C) -> F) -> usize {
         size_of::<F>()
     }
 
     #[test]
     fn the_future_of_a_call_stays_small() {
-        // It is moved three times for every request.
+        // The future is moved three times per request, so its size affects throughput.
         let bytes = size_of_future(serve);
         assert!(bytes <= 2_800, "{bytes} bytes");
     }

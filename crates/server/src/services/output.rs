@@ -1,5 +1,5 @@
-//! The sending side of a streaming call. It needs nothing else of the call, so requests can be
-//! handled while it waits for the client.
+//! The sending side of a streaming call. It is independent of the rest of the call, so that
+//! requests can be handled while sending waits for the client.
 
 use std::collections::VecDeque;
 
@@ -13,21 +13,22 @@ use tokio::sync::{mpsc, watch};
 use crate::core::Phase;
 use crate::pipeline::Pipeline;
 
-/// Items that may wait for the connection. Each holds one message, or small ones together.
+/// The number of items that may be queued for the connection. An item holds one message or a batch
+/// of small messages.
 const ITEMS_MAX: usize = 4;
 
-/// Small messages are sent together up to this many bytes. Thousands of watchers may have stopped
-/// to read, and each of them holds a few of these.
+/// Small messages are batched up to this size. The size is small because thousands of stalled
+/// watchers may each hold a few batches.
 pub(super) const ITEM_BYTES: usize = 16 * 1024;
 
-/// The messages of a stream on their way to the connection.
+/// Batches the messages of a stream and queues them for the connection.
 pub(super) struct Output {
     pipeline: Pipeline,
     wants_leader: bool,
     encoding: Encoding,
     items: mpsc::Sender<Item>,
     gathered: BytesMut,
-    /// Only a part of the last message has been sent.
+    /// Whether only part of the current message has been sent.
     is_in_message: bool,
     leaderless: watch::Receiver<u64>,
     phase: watch::Receiver<Phase>,
@@ -61,12 +62,12 @@ impl Output {
         )
     }
 
-    /// For a stream that ends by itself: at a stop it gets as much time as a unary request.
+    /// Lets a finite stream continue during shutdown, for as long as a unary request may.
     pub(super) fn outlast_stop(&mut self) {
         self.ends_at_stop = false;
     }
 
-    /// Adds a message that is framed already; it is sent by the next [`Self::flush`].
+    /// Adds an already framed message. The next [`Self::flush`] sends it at the latest.
     pub(super) async fn push(&mut self, framed: Bytes) -> Result<(), Status> {
         match self.encoding {
             Encoding::Identity => self.push_bytes(framed).await,
@@ -74,7 +75,7 @@ impl Output {
         }
     }
 
-    /// Adds a framed message that is in pieces.
+    /// Compresses and adds a framed message that is given in pieces.
     async fn push_compressed(&mut self, pieces: VecDeque<Bytes>) -> Result<(), Status> {
         for piece in super::compression::compress(&self.pipeline, pieces).await? {
             self.push_bytes(piece).await?;
@@ -82,7 +83,7 @@ impl Output {
         Ok(())
     }
 
-    /// Adds few bytes to the next item; many are an item, and are not copied.
+    /// Adds bytes to the output. Short data is batched, and long data is sent without a copy.
     pub(super) async fn push_bytes(&mut self, bytes: Bytes) -> Result<(), Status> {
         if bytes.len() < ITEM_BYTES / 2 {
             self.gather(&bytes);
@@ -95,7 +96,8 @@ impl Output {
         self.send(Item::Message(bytes)).await
     }
 
-    /// Adds bytes to the next item. Its buffer is as long as one message, or as an item may be.
+    /// Appends bytes to the current batch. The buffer starts at the size of one message, and grows
+    /// to the full batch size for a second message.
     fn gather(&mut self, bytes: &[u8]) {
         let length = self.gathered.len() + bytes.len();
         if length > self.gathered.capacity() {
@@ -106,7 +108,7 @@ impl Output {
         self.gathered.extend_from_slice(bytes);
     }
 
-    /// Compresses and sends a message of `length` bytes that has these parts.
+    /// Compresses and sends a message of `length` bytes that consists of these parts.
     pub(super) async fn push_compressed_parts(
         &mut self,
         length: usize,
@@ -134,13 +136,13 @@ impl Output {
         Ok(())
     }
 
-    /// Sends a part of a message, after a flush. If this is dropped while it waits, the part has
-    /// not been sent.
+    /// Sends part of a message; the output must have been flushed before. If this future is dropped
+    /// while it waits, the part has not been sent.
     pub(super) async fn send_block(&mut self, block: Bytes) -> Result<(), Status> {
         self.send(Item::Message(block)).await
     }
 
-    /// Sends what was added.
+    /// Sends the current batch.
     pub(super) async fn flush(&mut self) -> Result<(), Status> {
         if self.gathered.is_empty() {
             return Ok(());
@@ -149,7 +151,7 @@ impl Output {
         self.send(Item::Message(bytes)).await
     }
 
-    /// Sends a response now.
+    /// Sends a complete response without batching.
     pub(super) async fn respond(&mut self, response: EncodedResponse) -> Result<(), Status> {
         match response {
             EncodedResponse::Single(framed) => {
@@ -191,8 +193,8 @@ impl Output {
         }
     }
 
-    /// Waits for an external reason to end the stream: the client is gone, the process stops, or
-    /// the leader is lost and the client requires one.
+    /// Waits for an external reason to end the stream: the client disconnects, the server shuts
+    /// down, or the leader is lost and the client requires a leader.
     pub(super) async fn interrupted(&mut self) -> Status {
         let wants_leader = self.wants_leader;
         let (items, leaderless, phase) =
@@ -203,14 +205,14 @@ impl Output {
         }
     }
 
-    /// The sending end, to wait until the connection has taken everything.
+    /// Returns a handle for waiting until the output queue has room or is empty.
     pub(super) fn sender(&self) -> StreamSender {
         StreamSender(self.items.clone())
     }
 
     /// Ends the stream with a status.
     pub(super) async fn end(mut self, ended: Result<(), Status>) {
-        // What was added is sent before the end.
+        // Send the current batch before the status.
         if !self.gathered.is_empty() {
             let bytes = self.gathered.split().freeze();
             drop(self.items.send(Item::Message(bytes)).await);
@@ -222,7 +224,7 @@ impl Output {
         drop(self.items.send(end).await);
     }
 
-    /// The compression that the client has asked for.
+    /// The compression that the client requested.
     pub(super) fn encoding(&self) -> Encoding {
         self.encoding
     }
@@ -232,12 +234,13 @@ impl Output {
 pub(super) struct StreamSender(mpsc::Sender<Item>);
 
 impl StreamSender {
-    /// Waits until nothing is left that was sent; forever if the connection is gone.
+    /// Waits until the output queue is empty. Never returns if the connection is closed.
     pub(super) async fn drained(&self) {
         self.wait_for_room(ITEMS_MAX).await;
     }
 
-    /// Waits until an item can be sent at once; forever if the connection is gone.
+    /// Waits until the output queue has room for an item. Never returns if the connection is
+    /// closed.
     pub(super) async fn has_room(&self) {
         self.wait_for_room(1).await;
     }
@@ -255,7 +258,7 @@ async fn interrupted(
     wants_leader: bool,
 ) -> Status {
     let leader_lost = async {
-        // A dropped sender means that the process stops, which `phase` reports.
+        // A dropped sender means that the server is shutting down, which `phase` reports.
         if !wants_leader || leaderless.changed().await.is_err() {
             std::future::pending::<()>().await;
         }

@@ -1,7 +1,7 @@
-//! Reads of keys, short and long.
+//! Serves `Range` and `RangeStream`.
 //!
-//! *Invariants.* An executor's thread reads at most one slice of `SLICE_ROWS` and `SLICE_BYTES` for
-//! a request. Anything longer goes to `long_read`.
+//! *Invariants.* An executor thread reads at most `SLICE_ROWS` rows and `SLICE_BYTES` bytes for a
+//! request. Longer reads go to `long_read`.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,19 +23,19 @@ use super::stream::Stream;
 use crate::api::Api;
 use crate::pipeline::Permit;
 
-/// What an executor reads for one request before the pool takes over.
+/// The most rows and bytes that an executor reads for one request before the pool takes over.
 const SLICE_ROWS: usize = 128;
 const SLICE_BYTES: usize = 32 * 1024;
 
-/// The longest response that is held in memory without a reservation, with and without a memory
-/// limit. Thousands of clients may each leave one unread.
+/// The longest response that is held in memory without a reservation, without and with a memory
+/// limit. It is small because thousands of clients may each leave such a response unread.
 const SHORT_BYTES_MAX: usize = 256 * 1024;
 const SHORT_BYTES_MAX_LIMITED: usize = 64 * 1024;
 
-/// How often a read of the newest revision is tried again when a compaction overtakes its view.
+/// How often a read of the latest revision is retried because a compaction invalidated its view.
 pub(super) const NEWER_VIEWS_MAX: usize = 8;
 
-/// Rows of the first response of a stream.
+/// The number of rows in the first response of a range stream.
 const STREAM_ROWS_FIRST: i64 = 10;
 
 /// The longest response that may be held in memory without a reservation.
@@ -43,7 +43,8 @@ pub(super) fn short_bytes_max(api: &Api) -> usize {
     if api.memory.is_limited() { SHORT_BYTES_MAX_LIMITED } else { SHORT_BYTES_MAX }
 }
 
-/// Reads from the newest view; again from a newer one when a compaction overtook it.
+/// Runs `read` on the latest view, and retries on a newer view if a compaction invalidated the
+/// first.
 pub(super) fn with_newest_view<T, E>(
     api: &Api,
     mut read: impl FnMut(&View) -> Result<T, E>,
@@ -68,7 +69,7 @@ where
     }
 }
 
-/// Serves a range.
+/// Serves a `Range` request.
 pub(super) async fn range(
     permit: &Permit,
     request: &RangeRequest,
@@ -115,7 +116,8 @@ async fn read(
     } else {
         None
     };
-    // One row may be megabytes long. Without a memory limit it is not worth reading it again.
+    // A single row may be megabytes long. Under a memory limit, such a response is read again
+    // through `long_read`, which accounts for its memory.
     let fits = |response: &EncodedResponse| {
         !api.memory.is_limited() || response.message_bytes() <= SHORT_BYTES_MAX_LIMITED
     };
@@ -125,7 +127,7 @@ async fn read(
     Ok(Box::pin(long_read::read(api, Query::Range(request.clone()), encoding)).await?.response)
 }
 
-/// The complete response.
+/// Reads the complete response into memory.
 fn read_all(api: &Api, view: &View, request: &RangeRequest) -> Result<EncodedResponse, ReadError> {
     let mut rows = Rows::new();
     let RangeSummary { count, more } = view.range(request, &mut |row| rows.push(row))?;
@@ -133,12 +135,12 @@ fn read_all(api: &Api, view: &View, request: &RangeRequest) -> Result<EncodedRes
     Ok(rows.finish(Some(&header), more, count))
 }
 
-/// Whether the response has another order than the index.
+/// Whether the requested order differs from ascending key order.
 fn is_sorted(request: &RangeRequest) -> bool {
     request.sort_target != SortTarget::Key as i32 || request.sort_order == SortOrder::Descend as i32
 }
 
-/// Whether the rows can be read in the order of the response.
+/// Whether the request is a plain scan in key order: no sorting, no filters, and not count-only.
 fn in_key_order(request: &RangeRequest) -> bool {
     let is_filtered = request.min_mod_revision != 0
         || request.max_mod_revision != 0
@@ -147,7 +149,7 @@ fn in_key_order(request: &RangeRequest) -> bool {
     !is_sorted(request) && !is_filtered && !request.count_only
 }
 
-/// The response to a read in key order, if it is short.
+/// Reads a range in key order if the response is short. Returns `None` otherwise.
 fn first_slice(
     api: &Api,
     view: &View,
@@ -162,11 +164,11 @@ fn first_slice(
     Ok(summary.map(|RangeSummary { count, more }| rows.finish(Some(&header), more, count)))
 }
 
-/// Serves a range with a stream.
+/// Serves a `RangeStream` request.
 pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), Status> {
     let asked = Streamed(wire::decode_streamed(&message)?);
     let permit = stream.call.operation.admit(&asked, &message).await?.for_long_call();
-    // The rest is read at the revision of this moment, or at the requested one.
+    // All chunks are read at the requested revision, or else at the revision of the first chunk.
     permit.catch_up(&asked).await?;
     let (mut request, encoding) = (asked.0.clone(), stream.output.encoding());
     let limit = if request.limit == 0 { i64::MAX } else { request.limit };
@@ -193,12 +195,12 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
         }
         request.key = [&last_key[..], &[0]].concat().into();
         request.limit = adjusted(request.limit, bytes, permit.options.request_bytes_max);
-        // A negative limit is none in etcd, and one response has everything then.
+        // As in etcd, a negative limit means no limit, and a single response then has all rows.
         request.limit = request.limit.min(limit - sent);
     }
 }
 
-/// Twice as many rows after a small response, half as many after a large one.
+/// Doubles the row limit after a small response, and halves it after a large response.
 fn adjusted(limit: i64, bytes: usize, request_bytes_max: usize) -> i64 {
     if bytes < request_bytes_max / 2 {
         limit.saturating_mul(2)

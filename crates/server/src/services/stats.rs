@@ -1,4 +1,5 @@
-//! Reports a call after its end: a log line when it was slow, spans when it is traced.
+//! Reports finished calls: writes the audit line, logs slow calls, and emits spans for traced
+//! calls.
 
 use std::time::Duration;
 
@@ -14,29 +15,29 @@ use telemetry::trace::timing::Timing;
 use super::call::Call;
 use crate::audit::Outcome;
 
-/// Field numbers of responses.
+/// Protobuf field numbers in response messages.
 const HEADER: u64 = 1;
 const REVISION: u64 = 3;
 const KVS: u64 = 2;
-/// Keys deleted, or whether a transaction took its branch of success.
+/// The field number of both `DeleteRangeResponse.deleted` and `TxnResponse.succeeded`.
 const OUTCOME: u64 = 2;
 const COUNT: u64 = 4;
 
-/// Counts in a response.
+/// The numbers that the logs need from an encoded response.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ResponseCounts {
-    /// Bytes of its header without the revision.
+    /// The size of the header's fields other than the revision, in bytes.
     pub(super) identity: usize,
-    /// Keys with their values.
+    /// The number of key-value pairs.
     pub(super) rows: i64,
     outcome: i64,
     count: i64,
-    /// Of its header.
+    /// The revision in the response header.
     revision: i64,
 }
 
 impl ResponseCounts {
-    /// Reads the fields of a response.
+    /// Extracts the counts from an encoded response without decoding its rows.
     pub(super) fn of(response: &EncodedResponse) -> Option<Self> {
         let mut counts = Self::default();
         match response {
@@ -44,7 +45,7 @@ impl ResponseCounts {
                 counts.read(bytes.get(PREFIX..)?)?;
             }
             EncodedResponse::Pieces(pieces) => {
-                // The responses of a transaction may each go on in the next pieces.
+                // A nested response of a transaction may continue in the following pieces.
                 let mut skipped = PREFIX;
                 for piece in pieces {
                     skipped = match piece.get(skipped..) {
@@ -61,7 +62,7 @@ impl ResponseCounts {
         Some(counts)
     }
 
-    /// Returns how much of the last field is in the pieces behind this one.
+    /// Reads the fields in one piece. Returns how many bytes of the last field are in later pieces.
     fn read(&mut self, mut rest: &[u8]) -> Option<usize> {
         while rest.has_remaining() {
             let tag = decode_varint(&mut rest).ok()?;
@@ -107,7 +108,7 @@ impl ResponseCounts {
     }
 }
 
-/// A unary request that has ended.
+/// A finished unary request.
 pub(super) struct Finished<'a> {
     pub(super) message: &'a Bytes,
     pub(super) result: &'a Result<EncodedResponse, Status>,
@@ -115,7 +116,7 @@ pub(super) struct Finished<'a> {
     pub(super) timing: Timing,
 }
 
-/// Records in the audit log how a unary request has ended.
+/// Records the result of a unary request in the audit log.
 pub(super) fn audit_unary(call: &mut Call, result: &Result<EncodedResponse, Status>) {
     let mut outcome = Outcome::of(result);
     if let Some(counts) = result.as_ref().ok().and_then(ResponseCounts::of) {
@@ -125,7 +126,7 @@ pub(super) fn audit_unary(call: &mut Call, result: &Result<EncodedResponse, Stat
     call.operation.end(&outcome);
 }
 
-/// Reports a unary call that has ended.
+/// Logs a finished unary call if it was slow, and finishes its trace.
 pub(super) fn report_unary(
     call: &Call,
     sampled: Option<Box<SampledCall>>,
@@ -156,8 +157,8 @@ pub(super) fn report_unary(
     finish(sampled, message, timing, result.as_ref().map(|_| ()));
 }
 
-/// Reports a unary call that ends without a response, because its client is gone or its deadline
-/// has passed.
+/// Logs a slow unary call that ended without a response, because the client disconnected or the
+/// deadline passed.
 pub(super) fn report_abandoned(call: &Call, took: Duration) {
     if call.pipeline().options().live.thresholds.is_slow(took) {
         let request = slow::Request {
@@ -173,7 +174,7 @@ pub(super) fn report_abandoned(call: &Call, took: Duration) {
     }
 }
 
-/// Reports a stream that has ended. `message` is the request, if that is one message.
+/// Finishes the trace of a stream. `message` is the request, if the stream has only one.
 pub(super) fn report_stream(
     sampled: Option<Box<SampledCall>>,
     message: &Bytes,

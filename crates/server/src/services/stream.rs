@@ -1,4 +1,4 @@
-//! A streaming call: its accounting and its output.
+//! A streaming call, which combines the call's metrics with its output.
 
 use bytes::Bytes;
 use grpc::encoded::EncodedResponse;
@@ -10,7 +10,8 @@ use tokio::sync::mpsc;
 use super::call::Call;
 use super::output::Output;
 
-/// A stream in progress. A handler that sends through `output` itself reports that to `call`.
+/// A stream in progress. A handler that sends through `output` directly must count the messages in
+/// `call`.
 pub(super) struct Stream {
     pub(super) call: Call,
     pub(super) output: Output,
@@ -23,19 +24,19 @@ impl Stream {
         (Self { call, output }, receiver)
     }
 
-    /// Adds a message that is framed already; it is sent by the next [`Output::flush`].
+    /// Adds an already framed message. The next [`Output::flush`] sends it at the latest.
     pub(super) async fn push(&mut self, framed: Bytes) -> Result<(), Status> {
         self.call.sent(framed.len() - wire::PREFIX);
         self.output.push(framed).await
     }
 
-    /// Sends one message now.
+    /// Encodes and sends one message without batching.
     pub(super) async fn message(&mut self, message: &impl Message) -> Result<(), Status> {
         self.push(wire::frame(message)).await?;
         self.output.flush().await
     }
 
-    /// Sends a response now.
+    /// Sends an encoded response without batching.
     pub(super) async fn respond(&mut self, response: EncodedResponse) -> Result<(), Status> {
         self.call.sent(response.message_bytes());
         self.output.respond(response).await

@@ -1,7 +1,7 @@
-//! Transactions.
+//! Serves `Txn` requests.
 //!
-//! *Invariants.* An executor's thread reads only single keys, and only a short response. Anything
-//! else goes to `long_read`, so that writes on the same executor do not wait for it.
+//! *Invariants.* An executor thread reads only single keys, and only if the response is short. All
+//! other reads go to `long_read`, so that they do not delay writes on the same executor.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -50,10 +50,10 @@ pub(super) async fn txn(
     result.map(|found| found.response)
 }
 
-/// What a transaction has read.
+/// The result of a read-only transaction.
 struct Found {
     response: EncodedResponse,
-    /// The rows of each of its ranges.
+    /// The number of rows in each range.
     rows: Vec<usize>,
 }
 
@@ -89,7 +89,7 @@ async fn read(api: &Arc<Api>, request: &TxnRequest, encoding: Encoding) -> Resul
     Ok(Found { response: found.response, rows: found.rows })
 }
 
-/// Whether it looks only at single keys, and its rows are known to be few bytes together.
+/// Whether the transaction reads only single keys whose total size is known to be small.
 fn is_short(api: &Api, view: &View, request: &TxnRequest) -> bool {
     let bytes: Option<usize> = txn_ranges(request).map(|range| view.single_row_bytes(range)).sum();
     request.compare.iter().all(|compare| compare.range_end.is_empty())

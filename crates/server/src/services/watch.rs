@@ -1,10 +1,13 @@
-//! The service Watch: passes requests to a session, and its responses to the connection.
+//! The Watch service: passes requests to a watch session, and the session's responses to the
+//! connection.
 //!
-//! *Invariants.* 1. An executor reads history only for watchers that lag by a few revisions; all
-//! other history is read in the pool. 2. History is read only when the client has taken the
-//! previous responses, and then without delay. 3. Requests are handled while the client is not
-//! reading, so a new watcher starts when it was requested. 4. Existing watchers get their events
-//! while a new one waits for its admission.
+//! *Invariants.*
+//! 1. An executor reads history only for watchers that lag by a few revisions. All other history is
+//!    read on the pool.
+//! 2. History is read only after the client has taken the previous responses, but then immediately.
+//! 3. Requests are handled even while the client is not reading, so a new watcher starts at the
+//!    time it was requested.
+//! 4. Existing watchers keep getting events while a new watcher waits for admission.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -32,14 +35,15 @@ use super::watch_response::{self, Header};
 use crate::api::Api;
 use crate::pipeline::Permit;
 
-/// Slices of history that one job of the pool may scan without finding a response: a few
-/// milliseconds of work, after which other jobs and the stream's own requests get their turn.
+/// The number of history slices that one pool job may scan without finding an event. That takes a
+/// few milliseconds, after which other jobs and the stream's own requests get a turn.
 const SLICES_PER_JOB_MAX: usize = 16;
 
-/// While a stream is blocked, it handles requests until this many responses wait.
+/// A stream whose client is not reading keeps handling requests until this many responses are
+/// queued.
 const WAITING_RESPONSES_MAX: usize = 128;
 
-/// Counts a stream and its watchers while they live.
+/// Counts a stream and its watchers in the metrics until the stream is dropped.
 struct Gauge {
     metrics: Arc<Metrics>,
     watchers: u64,
@@ -66,7 +70,8 @@ impl Drop for Gauge {
     }
 }
 
-/// The reason of a refused watcher: as in etcd, with its code, as Go prints it.
+/// The cancel reason for a rejected watcher. As in etcd, it is a gRPC status formatted as Go prints
+/// it.
 fn refusal(reason: &Rejected) -> String {
     let reason = match reason {
         Rejected::InvalidAuthToken
@@ -80,10 +85,12 @@ fn refusal(reason: &Rejected) -> String {
     format!("rpc error: code = {code:?} desc = {text}")
 }
 
-/// Ends the watchers whose keys the client may no longer read, and drops their pending responses.
+/// Cancels the watchers whose keys the client may no longer read, and drops their pending
+/// responses.
 ///
-/// The Go client does not report why a watcher was cancelled, so its stream is ended instead. It
-/// then logs in again and resumes its watchers, and reports those that are refused.
+/// The Go client does not report why a watcher was cancelled, so its whole stream is closed
+/// instead. The Go client then logs in again, resumes its watchers, and reports the watchers that
+/// are rejected.
 async fn recheck_permissions(
     call: &Call,
     owner: &Permit,
@@ -104,32 +111,33 @@ async fn recheck_permissions(
     Ok(())
 }
 
-/// A request for a watcher, and whether it is admitted.
+/// A request to create a watcher, with the pipeline's decision about it.
 type Admission = (WatchRequest, Result<Permit, Rejected>);
 
-/// What the requests of a stream lead to.
+/// A message from the client, or the pipeline's decision about an earlier message.
 enum Incoming {
     Message(Result<Option<Bytes>, Status>),
     Decided(Box<Admission>),
 }
 
-/// The requests of a stream.
+/// The receiving side of a watch stream.
 struct Requests {
     messages: Messages,
-    /// The client has not closed its half of the stream.
+    /// Whether the client may still send requests.
     is_open: bool,
-    /// A request that waits in the pipeline. No other is read meanwhile, which keeps their order.
+    /// A request that is waiting in the pipeline. No other request is read meanwhile, to preserve
+    /// their order.
     admission: Option<BoxFuture<'static, Admission>>,
-    /// Whose permissions the existing watchers depend on. As in etcd, each new watcher needs a
-    /// valid token, whose user becomes the owner.
+    /// The permit of the user whose permissions the existing watchers depend on. As in etcd, each
+    /// new watcher needs a valid token, and the token's user becomes the owner.
     owner: Permit,
-    /// The permissions of a watcher may be outdated.
+    /// The count of user and role changes up to which the permissions of all watchers are checked.
     needs_recheck: bool,
     gauge: Gauge,
 }
 
 impl Requests {
-    /// Waits for something to handle. May be dropped while it waits.
+    /// Waits for the next message or admission decision. This method is cancel safe.
     async fn next(&mut self) -> Incoming {
         let Some(admission) = &mut self.admission else {
             return Incoming::Message(self.messages.next().await);
@@ -139,7 +147,8 @@ impl Requests {
         Incoming::Decided(Box::new(decided))
     }
 
-    /// Passes a request to the session, or to the pipeline first.
+    /// Passes a request to the session. A request to create a watcher goes through the pipeline
+    /// first.
     fn handle(
         &mut self,
         call: &mut Call,
@@ -165,7 +174,8 @@ impl Requests {
             call.received_invalid();
         })?;
         let create = match &request.request_union {
-            // The session refuses a negative revision, whoever sends it.
+            // The session rejects a negative revision for any user, so that case skips the
+            // pipeline.
             Some(RequestUnion::CreateRequest(create)) if create.start_revision >= 0 => {
                 create.clone()
             }
@@ -179,7 +189,8 @@ impl Requests {
         let mut admission = Box::pin(async move {
             (request, operation.subscribe(&WatchedKeys::of(&create), &message).await)
         });
-        // Most are decided at once. The next poll of any other leaves the real waker.
+        // Admission usually needs no waiting, so poll it once here. A no-op waker is enough: if the
+        // future is pending, `next` polls it again and registers the task's real waker.
         match admission.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(decided) => self.create(session, decided),
             Poll::Pending => self.admission = Some(admission),
@@ -190,7 +201,8 @@ impl Requests {
     fn create(&mut self, session: &mut WatchStream, (request, admitted): Admission) {
         match admitted {
             Ok(permit) => {
-                // Users or roles may have changed while it waited.
+                // If users or roles changed during the admission, the next response triggers a
+                // recheck.
                 self.needs_recheck |= !permit.is_current();
                 self.owner = permit;
                 session.handle(request);
@@ -201,11 +213,11 @@ impl Requests {
     }
 }
 
-/// What the stream waits for.
+/// The next event for the stream's main loop.
 enum Next {
     Request(Incoming),
     Responses(Vec<Response>),
-    /// There is history to read.
+    /// A lagging watcher has history to read, and the client is ready for it.
     Slice,
     Tick,
     /// Permissions may have changed.
@@ -279,14 +291,14 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
                 }
                 send_beside_requests(stream, responses, &mut requests, &mut session).await?;
                 requests.gauge.set(session.watchers());
-                // A watcher that catches up must not block the executor.
+                // Yield, so that a watcher that is catching up does not block the executor.
                 tokio::task::yield_now().await;
             }
         }
     }
 }
 
-/// Reads history until there are responses, or for a bounded time.
+/// Reads history for lagging watchers until there are responses or the work limit is reached.
 async fn read_history(
     api: &Api,
     mut session: WatchStream,
@@ -299,7 +311,7 @@ async fn read_history(
     Ok((session, responses.map_err(|error| api.damage.status(error))?))
 }
 
-/// Sends responses, and handles the requests that arrive while that waits for the client.
+/// Sends responses, and handles any requests that arrive while sending waits for the client.
 async fn send_beside_requests(
     Stream { call, output }: &mut Stream,
     responses: Vec<Response>,
@@ -319,13 +331,13 @@ async fn send_beside_requests(
             request = requests.next(), if has_room => request,
         };
         if let Err(status) = requests.handle(call, session, request) {
-            // The status must not cut a message in two.
+            // Finish sending first, so that the error status does not cut a message in two.
             return sending.await.map_err(canceled).and(Err(status));
         }
     }
 }
 
-/// Sends responses of these lengths together, and measures how long that takes.
+/// Sends a batch of responses, each given with its encoded length, and records the time taken.
 async fn send_all(
     api: &Api,
     output: &mut Output,
@@ -335,7 +347,8 @@ async fn send_all(
     let (begun, mut sent) = (Instant::now(), Vec::with_capacity(responses.len()));
     for (mut response, length) in responses {
         watch_response::send(api, output, &response, header, length).await?;
-        // Freed one response at a time: all together could keep the executor busy for long.
+        // Free the events after each response. Freeing all at once could block the executor for
+        // long.
         let events = std::mem::take(&mut response.events).len();
         sent.push((response, events as u32));
     }
@@ -344,12 +357,12 @@ async fn send_all(
     Ok(())
 }
 
-/// Records the time for each response, which comes with the number of its events.
+/// Records the send time of each response. Each response is given with its number of events.
 fn measure(to: &WatchLoop, responses: &[(Response, u32)], took: Duration) {
     for &(ref response, events) in responses {
         let is_asked_for = response.compact_revision == Revision(0);
         match (response.created, response.canceled && is_asked_for) {
-            // etcd does not measure these.
+            // etcd does not measure cancellations, except those caused by a compaction.
             (_, true) => {}
             (true, false) => to.control.observe(took),
             (false, false) => to.events.observe(took),
@@ -360,14 +373,14 @@ fn measure(to: &WatchLoop, responses: &[(Response, u32)], took: Duration) {
     }
 }
 
-/// Counts a broken stream; a disconnect is none.
+/// Counts a stream failure in the metrics, unless the client simply disconnected.
 fn count_broken(api: &Api, status: &Status) {
     if *status != Rejected::Canceled.into() {
         api.metrics.broken(Broken::Watch);
     }
 }
 
-/// The status of a cancelled stream, in etcd's words for watches.
+/// Replaces a generic cancellation with etcd's specific error for cancelled watches.
 fn canceled(status: Status) -> Status {
     if status == Rejected::Canceled.into() { Rejected::WatchCanceled.into() } else { status }
 }

@@ -1,10 +1,10 @@
 //! Sends one response of a watch stream.
 //!
-//! A long response is encoded while it is sent: a thousand revisions may take a gigabyte, and
-//! events that are not copied are shared by all watchers.
+//! A long response is encoded while it is sent. A thousand revisions may take a gigabyte, so their
+//! events are shared between all watchers instead of copied.
 //!
-//! *Invariants.* Under a memory limit, a large event that has to be read from the database counts
-//! as a buffer, and a client that stops reading gives that buffer back.
+//! *Invariants.* Under a memory limit, a large event that must be read from the database counts as
+//! a buffer. That buffer is reclaimed if the client stops reading.
 
 use base::{ClusterId, MemberId, Term};
 use bytes::{Bytes, BytesMut};
@@ -18,10 +18,10 @@ use super::range::short_bytes_max;
 use crate::api::Api;
 use crate::memory::Purpose;
 
-/// What the header of a response has beside its revision.
+/// The fields of a response header other than the revision.
 pub(super) type Header = (ClusterId, MemberId, Term);
 
-/// Adds a response of `length` bytes to the stream; the next flush sends the end of it.
+/// Adds a response of `length` bytes to the stream. The next flush sends whatever remains of it.
 pub(super) async fn send(
     api: &Api,
     output: &mut Output,
@@ -30,7 +30,7 @@ pub(super) async fn send(
     length: usize,
 ) -> Result<(), Status> {
     if length > ITEM_BYTES {
-        // Boxed, because this future is part of that of other calls.
+        // Boxed, so that this future does not enlarge the futures of other calls.
         return Box::pin(send_long(api, output, length, response.parts(header, ITEM_BYTES))).await;
     }
     let mut bytes = BytesMut::with_capacity(PREFIX + length);
@@ -47,7 +47,8 @@ async fn send_long(
 ) -> Result<(), Status> {
     let load = |part: Part<'_>| part.load().map_err(|error| api.damage.status(error));
     let is_limited = api.memory.is_limited();
-    // A compressed message has to be complete in memory, so a limit rules out long ones.
+    // A compressed message must fit in memory, so long messages are sent uncompressed under a
+    // memory limit.
     if output.encoding() == Encoding::Gzip && (!is_limited || length <= short_bytes_max(api)) {
         return output.push_compressed_parts(length, parts.map(load)).await;
     }
@@ -63,7 +64,8 @@ async fn send_long(
     output.end_message().await
 }
 
-/// Sends an event in small copies. Reads it again if the client was too slow to keep it in memory.
+/// Sends a stored event in small blocks. If the client is too slow, the event is dropped from
+/// memory and later read again.
 async fn send_stored(api: &Api, output: &mut Output, event: &Event) -> Result<(), Status> {
     output.flush().await?;
     let (sender, mut sent) = (output.sender(), 0);

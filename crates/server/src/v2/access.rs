@@ -1,4 +1,4 @@
-//! Permissions of the v2 API, whose users are not those of v3.
+//! Checks the permissions of the v2 API, whose users are separate from the v3 users.
 //!
 //! *Contract.* `hasKeyPrefixAccess` and `hasRootAccess` of
 //! `server/etcdserver/api/v2http/client_auth.go` of etcd v3.4.23.
@@ -18,15 +18,15 @@ use crate::api::Api;
 use crate::auth::{Caller, Origin};
 use crate::pipeline::{Authority, Verdict};
 
-/// The text of a refusal.
+/// The error text for a v2 user who lacks a permission.
 pub(super) const INSUFFICIENT: &str = "Insufficient credentials";
 
-/// What a request needs of its v2 user.
+/// The permission that a request requires of its v2 user.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Permission<'a> {
     None,
     Root,
-    /// `key` is the client's name of it.
+    /// Access to a key. `key` is the name as the client sent it.
     Key {
         key: &'a [u8],
         is_write: bool,
@@ -34,28 +34,29 @@ pub(super) enum Permission<'a> {
     },
 }
 
-/// The credentials of a request, with what they must permit.
+/// The credentials of a request, and the permission that they must grant.
 pub(super) struct Credentials<'a> {
     pub(super) header: Option<&'a HeaderValue>,
     pub(super) permission: Permission<'a>,
-    /// The request waits until the tree is served.
+    /// Whether the request must wait until the v2 key tree is available.
     pub(super) needs_tree: bool,
-    /// Receives the name of the user, if there is one.
+    /// Receives the user's name.
     pub(super) user: OnceLock<String>,
 }
 
-/// Reads a key of the users' store; `None` where it does not exist, or is invalid.
+/// Reads a JSON value from the v2 auth data. Returns `None` if the key is missing or the JSON is
+/// invalid.
 pub(super) fn stored<T: DeserializeOwned>(api: &Api, path: &str) -> Option<T> {
     let found = api.store.v2().get(path.as_bytes()).ok()?;
     serde_json::from_slice(found.node.value()?).ok()
 }
 
-/// Whether authentication is enabled.
+/// Whether v2 authentication is enabled.
 pub(super) fn is_enabled(api: &Api) -> bool {
     stored(api, "/2/enabled").unwrap_or(false)
 }
 
-/// Warns if the v3 API demands a login and the v2 API does not.
+/// Logs a warning if the v3 API requires a login and the v2 API does not.
 pub(crate) fn warn_if_open(api: &Api) {
     if api.store.auth().is_enabled() && !is_enabled(api) {
         log::warn(
@@ -66,7 +67,8 @@ pub(crate) fn warn_if_open(api: &Api) {
     }
 }
 
-/// The caller by its v3 token or its certificate. The name and password of a v2 user are no token.
+/// Builds the v3 caller from the request's token or certificate. v2 basic authentication is not
+/// treated as a token.
 pub(super) fn v3_caller(origin: Origin, headers: &HeaderMap) -> Caller {
     let mut metadata = HeaderMap::new();
     if let Some(given) = headers.get(header::AUTHORIZATION)
@@ -77,7 +79,7 @@ pub(super) fn v3_caller(origin: Origin, headers: &HeaderMap) -> Caller {
     Caller::new(origin, &metadata)
 }
 
-/// A user with its roles; the user root has the role root.
+/// Looks up a v2 user. The user `root` always has the role `root`.
 pub(super) fn user(api: &Api, name: &str) -> Option<User> {
     let mut user: User = stored(api, &format!("/2/users/{name}"))?;
     if user.user == ROOT && !user.has(ROOT) {
@@ -86,7 +88,7 @@ pub(super) fn user(api: &Api, name: &str) -> Option<User> {
     Some(user)
 }
 
-/// A role with its permissions.
+/// Looks up a v2 role. The role `root` is built in.
 pub(super) fn role(api: &Api, name: &str) -> Option<Role> {
     match name {
         ROOT => Some(Role::everything(ROOT)),
@@ -99,7 +101,8 @@ impl Authority for Credentials<'_> {
         Box::pin(async {
             let anonymous = |result| Verdict { user: Default::default(), result };
             let ready = if self.needs_tree { api.native.ready().await } else { Ok(()) };
-            // Each look at the users counts in the statistics of the store, as it does in etcd.
+            // As in etcd, each read of the auth data counts in the store's statistics, so avoid
+            // needless reads.
             let has_credentials = self.header.is_some() || caller.certificate().is_some();
             let is_open = matches!(self.permission, Permission::None) && !has_credentials;
             if ready.is_err() || is_open || !is_enabled(api) {
@@ -120,7 +123,8 @@ impl Authority for Credentials<'_> {
 }
 
 impl Credentials<'_> {
-    /// The user, by name and password or by certificate. `Err` for wrong credentials.
+    /// Identifies the user by password or by certificate. Returns `Err` for wrong credentials, and
+    /// `None` for a guest.
     async fn identify(&self, api: &Api, caller: &Caller) -> Result<Option<User>, ()> {
         let Some(given) = self.header.filter(|given| !given.is_empty()) else {
             let name = caller.certificate().filter(|_| api.auth.takes_certificates());
@@ -133,12 +137,12 @@ impl Credentials<'_> {
     }
 }
 
-/// Whether the pipeline has refused a request because of its v2 user.
+/// Whether the pipeline rejected a request because its v2 user lacks a permission.
 pub(super) fn is_refusal(reason: &Rejected) -> bool {
     matches!(reason, Rejected::Other(Code::PermissionDenied, text) if text == INSUFFICIENT)
 }
 
-/// Name and password of a header.
+/// Extracts the user name and the password from a basic `Authorization` header.
 fn credentials(header: &[u8]) -> Option<(String, String)> {
     let (kind, encoded) = header.split_at_checked(6)?;
     let decoded = kind.eq_ignore_ascii_case(b"Basic ").then(|| STANDARD.decode(encoded).ok())??;
@@ -146,7 +150,7 @@ fn credentials(header: &[u8]) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// Whether a user who has logged in earlier, or a guest, has a permission now.
+/// Whether a previously authenticated user, or a guest if `name` is `None`, still has a permission.
 pub(super) fn still_permits(api: &Api, name: Option<&str>, permission: Permission<'_>) -> bool {
     !is_enabled(api)
         || match name.map(|name| user(api, name)) {

@@ -1,4 +1,4 @@
-//! A request of the v2 API on its way through the pipeline.
+//! Takes a v2 request through the pipeline.
 
 use bytes::Bytes;
 use grpc::method::Method as Rpc;
@@ -16,22 +16,24 @@ use crate::audit::{self, Name, Outcome};
 use crate::auth::Caller;
 use crate::pipeline::{Operation, Permit, Pipeline};
 
-/// What the pipeline needs to know about a request.
+/// The description of a v2 request that the pipeline needs for its checks.
 pub(super) struct Demand<'a> {
     /// The gRPC method with the same effect.
     pub(super) method: Rpc,
     pub(super) permission: Permission<'a>,
-    /// The key as the store reads it, where the client's name of it may not be clean.
+    /// The normalized key that the store accesses, which may differ from the name that the client
+    /// sent.
     pub(super) clean_key: Option<&'a [u8]>,
-    /// It writes a new key below the one that it names.
+    /// Whether the request creates a new key inside the directory that it names.
     pub(super) appends: bool,
     pub(super) subject: Subject<'a>,
-    /// The request as that method would have it, where its size or its value matter.
+    /// The equivalent encoded gRPC request, if the rate limit or the audit log needs its size or
+    /// value.
     pub(super) message: Bytes,
 }
 
 impl Demand<'_> {
-    /// One that needs no permission.
+    /// Describes a request that needs no permission.
     pub(super) fn open(method: Rpc) -> Self {
         let (subject, message) = Default::default();
         Self {
@@ -44,12 +46,14 @@ impl Demand<'_> {
         }
     }
 
-    /// The members belong to both APIs, so a change needs root of both.
+    /// Whether the request changes members. Both APIs share the members, so a change needs root in
+    /// both.
     fn changes_members(&self) -> bool {
         matches!(self.method, Rpc::MemberAdd | Rpc::MemberRemove | Rpc::MemberUpdate)
     }
 
-    /// Whether it concerns the tree of keys and users, which not every cluster can serve.
+    /// Whether the request uses the v2 tree of keys and users, which is unavailable in some
+    /// clusters.
     fn needs_tree(&self) -> bool {
         !self.changes_members() && !matches!(self.method, Rpc::MemberList | Rpc::Status)
     }
@@ -97,18 +101,18 @@ impl plan::Request for Demand<'_> {
     }
 }
 
-/// A request with its decoded path.
+/// A v2 request with its decoded path.
 pub(super) struct Call<'a> {
     pub(super) pipeline: &'a Pipeline,
     /// The caller as the v3 API would see it.
     caller: Caller,
     pub(super) path: Vec<u8>,
     pub(super) request: Request<Source>,
-    /// From the moment at which the request has been understood.
+    /// The operation in the pipeline. It is set once the request has been parsed.
     pub(super) operation: Option<Operation>,
-    /// Its user of the v2 API, once it is admitted.
+    /// The v2 user of the request, once the request is admitted.
     pub(super) user: Option<String>,
-    /// Why the pipeline has refused it.
+    /// The reason why the pipeline rejected the request, if it did.
     refusal: Option<Status>,
 }
 
@@ -126,7 +130,7 @@ impl<'a> Call<'a> {
         matches!(*self.request.method(), Method::GET | Method::HEAD)
     }
 
-    /// Runs all checks of the request.
+    /// Runs all checks of the pipeline on the request.
     pub(super) async fn admit(&mut self, demand: Demand<'_>) -> Result<Permit, Rejected> {
         let name = Name { source: audit::Source::V2, method: demand.method };
         let operation = Operation::new(self.pipeline.clone(), self.caller.clone(), name);
@@ -142,7 +146,7 @@ impl<'a> Call<'a> {
         admitted.cloned().inspect_err(|reason| self.refusal = Some(reason.clone().into()))
     }
 
-    /// Charges the response, and writes the line in the audit log.
+    /// Charges the response to the user's rate limit, and writes the audit line.
     pub(super) fn end(self, response: &Response<Body>) {
         let Some(mut operation) = self.operation else { return };
         if let (Some(meter), Body::Plain(text)) = (operation.meter(), response.body()) {

@@ -1,6 +1,6 @@
-//! `/new?size=N`: creates a discovery token, as the public service did.
+//! Serves `/new?size=N`, which creates a discovery token as the public discovery service did.
 //!
-//! What members then write and read under it are keys like others.
+//! Members then read and write ordinary v2 keys under that token.
 
 use grpc::Body;
 use grpc::method::Method as Rpc;
@@ -16,19 +16,19 @@ use super::{Call, Demand, refuse_method};
 
 const NEW: &str = "/new";
 
-/// The directory of tokens among the keys of users.
+/// The v2 directory that holds the discovery tokens.
 const DIRECTORY: &str = "/discovery";
 
-/// The default size of a cluster, and the largest.
+/// The default and the maximum cluster size.
 const SIZE_DEFAULT: u64 = 3;
 const SIZE_MAX: u64 = 99;
 
-/// Whether a path is that of new tokens.
+/// Whether this is the path that creates discovery tokens.
 pub(super) fn serves(path: &str) -> bool {
     path == NEW
 }
 
-/// Creates a token; the response is the URL for `--discovery`.
+/// Creates a token, and responds with the URL for `--discovery`.
 pub(super) async fn create(call: &mut Call<'_>) -> Response<Body> {
     if let Some(refusal) = refuse_method(call, "GET,PUT,POST") {
         return refusal;
@@ -65,7 +65,7 @@ async fn write(call: &mut Call<'_>, token: &str, size: u64) -> Result<(), Failur
     change(api, request).await.map(drop)
 }
 
-/// The address at which the client has reached this member.
+/// The scheme and the host through which the client reached this member.
 fn address(call: &Call<'_>) -> String {
     let is_tls = call.request.extensions().get::<net::RemoteIdentity>().is_some();
     let host = call.request.headers().get(header::HOST).and_then(|host| host.to_str().ok());

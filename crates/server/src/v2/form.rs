@@ -1,6 +1,6 @@
-//! The parameters of a request, from its query and its body.
+//! Parses the parameters of a v2 request from its query string and its form body.
 //!
-//! *Contract.* `ParseForm` of Go's `net/http`, and how etcd reads numbers and truth.
+//! *Contract.* `ParseForm` of Go's `net/http`, and etcd's parsing of numbers and booleans.
 
 use grpc::{Source, percent};
 use http::header;
@@ -8,20 +8,20 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::Request;
 use store::v2::Code;
 
-/// Bytes of a body, as Go reads them.
+/// The maximum size of a form body, the same as in Go.
 const BODY_BYTES_MAX: usize = 10 << 20;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// What is wrong with the parameters.
+/// The v2 error code and the cause for invalid parameters.
 pub(super) type FormError = (Code, String);
 
-/// Names and values, those of the body first.
+/// The parameters as names and values. Parameters from the body come before those from the query.
 #[derive(Debug, Default)]
 pub(super) struct Form(Vec<(Vec<u8>, Vec<u8>)>);
 
 impl Form {
-    /// Reads a request's parameters. Methods that carry none in their body have it ignored.
+    /// Reads a request's parameters. The body is used only for POST, PUT and PATCH.
     pub(super) async fn read(request: &mut Request<Source>) -> Result<Self, FormError> {
         let (mut form, mut wrong) = (Self::default(), None);
         let has_body = matches!(request.method().as_str(), "POST" | "PUT" | "PATCH");
@@ -38,7 +38,7 @@ impl Form {
         wrong.map_or(Ok(form), |why| Err(invalid(&why)))
     }
 
-    /// Adds pairs; returns the error of the first invalid one.
+    /// Adds all valid `name=value` pairs, and returns the error for the first invalid pair.
     fn add(&mut self, text: &[u8]) -> Option<String> {
         let mut wrong = None;
         for pair in text.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
@@ -63,7 +63,7 @@ impl Form {
         named.map(|(_, value)| value.as_slice())
     }
 
-    /// A number; 0 for one that is not given.
+    /// Parses a numeric parameter. A missing parameter is 0.
     pub(super) fn number(&self, name: &str, code: Code) -> Result<u64, FormError> {
         let Some(text) = self.first(name) else { return Ok(0) };
         let text = std::str::from_utf8(text).ok().filter(|text| !text.starts_with('+'));
@@ -71,14 +71,14 @@ impl Form {
         number.ok_or_else(|| (code, format!("invalid value for \"{name}\"")))
     }
 
-    /// A boolean; `None` for one that is not given.
+    /// Parses a boolean parameter. Returns `None` if the parameter is missing.
     pub(super) fn parse_bool(&self, name: &str) -> Result<Option<bool>, FormError> {
         let Some(text) = self.first(name) else { return Ok(None) };
         match text {
             b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True" => Ok(Some(true)),
             b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False" => Ok(Some(false)),
             _ => {
-                // etcd quotes some of them.
+                // etcd quotes the parameter's name in this error, except for these two names.
                 let is_plain = matches!(name, "prevExist" | "refresh");
                 let name = if is_plain { name.to_owned() } else { format!("\"{name}\"") };
                 Err((Code::InvalidField, format!("invalid value for {name}")))
@@ -86,7 +86,7 @@ impl Form {
         }
     }
 
-    /// The same, where a missing one is false.
+    /// Parses a boolean parameter. A missing parameter is false.
     pub(super) fn is(&self, name: &str) -> Result<bool, FormError> {
         Ok(self.parse_bool(name)?.unwrap_or(false))
     }

@@ -1,7 +1,7 @@
-//! `/v2/keys`.
+//! Serves `/v2/keys`.
 //!
-//! *Contract.* `parseKeyRequest` of `server/etcdserver/api/v2http/client.go` of etcd v3.4.23; the
-//! order of its checks decides which error a client gets.
+//! *Contract.* `parseKeyRequest` of `server/etcdserver/api/v2http/client.go` of etcd v3.4.23. The
+//! order of the checks determines which error a client gets.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::pipeline::{Operation, Permit};
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// What a log entry adds to a change at most: its header and the framing.
+/// The most bytes that a log entry adds to a change for its header and framing.
 const ENTRY_OVERHEAD_BYTES: usize = 24;
 
 /// A parsed request about a key.
@@ -34,11 +34,11 @@ struct KeyRequest {
     is_quorum: bool,
     is_wait: bool,
     watched: Watched,
-    /// The response needs no node.
+    /// Whether the response omits the node (`noValueOnSuccess`).
     is_short: bool,
 }
 
-/// Serves one request.
+/// Serves a request under `/v2/keys`.
 pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
     if let Some(refusal) = refuse_method(call, "HEAD,GET,PUT,POST,DELETE") {
         return refusal;
@@ -117,7 +117,7 @@ pub(super) async fn change(api: &Permit, change: Change) -> Result<Arc<Event>, F
     }
 }
 
-/// Refuses a write that cannot succeed, before it marks the directories.
+/// Rejects a first write that is certain to fail, so that it does not mark the data directories.
 async fn check_first_write(api: &Api, change: &Change) -> Result<(), Failure> {
     api.read_index().await?;
     if change.encoded_len() + ENTRY_OVERHEAD_BYTES > api.options.request_bytes_max {
@@ -137,7 +137,7 @@ fn read(form: &Form, method: &Method, path: &Bytes, now: i64) -> Result<KeyReque
     let prev_index = form.number("prevIndex", Code::IndexNotNumber)?;
     let since = form.number("waitIndex", Code::IndexNotNumber)?;
     let is_recursive = form.is("recursive")?;
-    // Directories are always sorted.
+    // `sorted` is only validated, because directories are always sorted.
     form.is("sorted")?;
     let is_wait = form.is("wait")?;
     let dir = form.is("dir")?;

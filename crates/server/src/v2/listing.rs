@@ -1,7 +1,7 @@
-//! A key or a directory with what is in it, written piece by piece: the text of a tree may be
-//! larger than the memory.
+//! Writes the JSON for a key or a directory piece by piece, because the text of a whole tree may
+//! not fit in memory.
 //!
-//! *Invariants.* The tree is that of one moment. Hidden keys are left out.
+//! *Invariants.* The listing shows a consistent snapshot of the tree. Hidden keys are omitted.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -16,25 +16,25 @@ use super::response::{Fields, indexed};
 use crate::api::Api;
 use crate::limits::Meter;
 
-/// Bytes that are written at once.
+/// The number of bytes that are collected before they are sent.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Pieces that may wait for the client.
+/// The number of pieces that may be queued for the client.
 const PIECES_AHEAD: usize = 2;
 
-/// A directory that is being written.
+/// A directory whose children are being written.
 struct Open {
     node: Arc<Node>,
-    /// How long its name is.
+    /// The length of the directory's path.
     name_len: usize,
     /// The name of the child that was written last.
     last: Option<Bytes>,
 }
 
-/// The rest to write.
+/// The state of a listing in progress.
 struct Listing {
     open: Vec<Open>,
-    /// The name of the directory that is written.
+    /// The path of the node that is being written.
     path: Vec<u8>,
     now: i64,
     is_recursive: bool,
@@ -45,7 +45,8 @@ fn is_visible(name: &Bytes) -> bool {
 }
 
 impl Listing {
-    /// Writes a node up to its children.
+    /// Writes a node's fields. If its children must be listed, opens the list; otherwise closes the
+    /// node.
     fn begin(&mut self, node: &Arc<Node>, out: &mut String) {
         let mut fields = Fields::begin(out);
         let value = node.value().map(|value| &value[..]);
@@ -62,7 +63,7 @@ impl Listing {
         }
     }
 
-    /// Writes up to a full piece; false when nothing is left.
+    /// Writes until `out` holds a full piece. Returns false when the listing is complete.
     fn write(&mut self, out: &mut String) -> bool {
         while out.len() < PIECE_BYTES {
             let Some(open) = self.open.last_mut() else { return false };
@@ -91,7 +92,7 @@ impl Listing {
     }
 }
 
-/// The response with a node that was found. One that is streamed is charged to `meter`.
+/// Builds the response for a node that was found. A streamed response is charged to `meter`.
 pub(super) fn respond(
     api: &Api,
     path: &[u8],
@@ -120,7 +121,7 @@ pub(super) fn respond(
             is_more = listing.write(&mut text);
         }
         text.push_str("}\n");
-        // Fails when the client is gone.
+        // Sending fails only if the client has disconnected.
         drop(pieces.send(Item::Message(text.into())).await);
     });
     indexed(api, Body::Stream(body), found.index)

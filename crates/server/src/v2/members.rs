@@ -1,4 +1,4 @@
-//! `/v2/members` and `/v2/machines`.
+//! Serves `/v2/members` and `/v2/machines`.
 //!
 //! *Contract.* `server/etcdserver/api/v2http/client.go` of etcd v3.4.23.
 
@@ -24,10 +24,10 @@ use crate::api::Api;
 use crate::cluster::members;
 use crate::pipeline::{Operation, Permit};
 
-/// Bytes of a request about a member.
+/// The maximum body size of a request about a member.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// The addresses of all members, for clients.
+/// Serves `/v2/machines`, which lists the client URLs of all members.
 pub(super) fn machines(api: &Permit) -> Response<Body> {
     let members = api.store.members();
     let mut urls: Vec<_> = members.into_iter().flat_map(|member| member.client_urls).collect();
@@ -35,7 +35,7 @@ pub(super) fn machines(api: &Permit) -> Response<Body> {
     plain::with_type(plain::PLAIN, urls.join(", "))
 }
 
-/// Serves one request.
+/// Serves a request under `/v2/members`.
 pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
     if let Some(refusal) = refuse_method(call, "GET,POST,DELETE,PUT") {
         return refusal;
@@ -58,7 +58,7 @@ pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
             response
         }
         Err(Some(refusal)) => failure(refusal),
-        // There is no member without a name to change.
+        // PUT and DELETE require a member ID in the path.
         Err(None) => plain::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed"),
     };
     sign(call.pipeline.cluster_id(), &mut response);
@@ -131,7 +131,7 @@ fn show_members(api: &Api, name: &str) -> Result<(StatusCode, String), Refusal> 
     }
 }
 
-/// The refusal of a membership change.
+/// Converts the error of a membership change to an HTTP status and message.
 fn refusal(error: Rejected, id: MemberId) -> Option<Refusal> {
     Some(match error {
         Rejected::PeerUrlExists => (StatusCode::CONFLICT, "membership: peerURL exists".to_owned()),
@@ -151,7 +151,7 @@ struct Addresses {
     peer_urls: Option<Vec<String>>,
 }
 
-/// The addresses that a request names.
+/// Reads and validates the peer URLs in the body of a request.
 async fn urls(call: &mut Call<'_>) -> Result<Vec<String>, Option<Refusal>> {
     let kind = call.request.headers().get(header::CONTENT_TYPE);
     let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();

@@ -7,10 +7,10 @@
 //!                       └─ /members, /machines, /stats
 //! ```
 //!
-//! *Invariants.* Nothing of it is served, and none of its requests is in the log, before every
-//! member is known to support them ([`native`]).
+//! *Invariants.* No key or auth request is served, and no v2 request enters the log, until every
+//! member is known to support the v2 API ([`crate::native`]).
 //!
-//! *Absent.* What a request does: `store::v2`.
+//! *Absent.* The semantics of requests are in `store::v2`.
 //!
 //! *Contract.* `server/etcdserver/api/v2http` of etcd v3.4.23: paths, headers, codes, bodies.
 
@@ -56,13 +56,13 @@ pub(crate) fn is_own_path(path: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// The response to such a path without the flag.
+/// The response for a `/v2` path when `--enable-v2` is not set.
 pub(crate) fn not_enabled() -> Response<Body> {
     let text = "404 page not found: the v2 API is served only with --enable-v2";
     plain::error(StatusCode::NOT_FOUND, text)
 }
 
-/// Serves one request.
+/// Serves a v2 request.
 pub(crate) async fn serve(
     pipeline: &Pipeline,
     origin: Origin,
@@ -76,7 +76,7 @@ pub(crate) async fn serve(
         return redirect;
     }
     let caller = access::v3_caller(origin, request.headers());
-    // Keys may have any bytes. The lossy text only selects the handler.
+    // Keys may contain any bytes, so the lossy text is used only to select the handler.
     let route = String::from_utf8_lossy(&path).into_owned();
     let (mut call, path) = (Call::new(pipeline, caller, path, request), route.as_str());
     let response = match path {
@@ -94,7 +94,7 @@ pub(crate) async fn serve(
     response
 }
 
-/// Serves a description of the cluster that anybody may read.
+/// Serves a read-only endpoint that needs no permission, such as the statistics.
 async fn describe(
     call: &mut Call<'_>,
     allowed: &'static str,
@@ -110,7 +110,7 @@ async fn describe(
     }
 }
 
-/// Whether a path is this one, or one below it.
+/// Whether `path` equals `above` or lies below it.
 fn is_in(path: &str, above: &str) -> bool {
     path.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -136,14 +136,14 @@ fn redirect(path: &[u8], request: &Request<Source>) -> Option<Response<Body>> {
         response = plain::with_type(HeaderValue::from_static("text/html; charset=utf-8"), body);
     }
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    // What is encoded is printable ASCII.
+    // A percent-encoded path is always a valid header value.
     if let Ok(location) = HeaderValue::from_str(&location) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     Some(response)
 }
 
-/// Refuses methods that a path does not have; `allowed` names those that it has.
+/// Returns a 405 response unless the request's method is in the comma-separated list `allowed`.
 fn refuse_method(call: &Call<'_>, allowed: &'static str) -> Option<Response<Body>> {
     let is_allowed = allowed.split(',').any(|method| method == call.request.method().as_str());
     (!is_allowed).then(|| plain::method_not_allowed(allowed))

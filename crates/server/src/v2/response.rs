@@ -1,4 +1,4 @@
-//! Responses about keys, in etcd's JSON.
+//! Formats the responses of `/v2/keys` in etcd's JSON format.
 //!
 //! *Contract.* `writeKeyEvent` of `server/etcdserver/api/v2http/client.go`, and
 //! `server/etcdserver/api/v2error` of etcd v3.4.23.
@@ -23,17 +23,17 @@ const ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
-/// The directory of users' keys.
+/// The directory in the v2 tree that holds the clients' keys.
 pub(super) const USERS_KEYS: &[u8] = b"/1";
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
-/// Why a request about keys failed.
+/// The reason why a key request failed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// Refused by the store.
+    /// The store executed the request and returned a v2 error.
     Refused(Refused),
-    /// Not executed by the cluster.
+    /// The request was rejected before the store executed it.
     Rejected(Rejected),
 }
 
@@ -50,12 +50,12 @@ impl From<Rejected> for Failure {
 }
 
 impl Failure {
-    /// An invalid request.
+    /// The failure for a request with invalid parameters.
     pub(super) fn wrong(code: Code, cause: impl Into<Bytes>) -> Self {
         Self::Refused(Refused { code, cause: cause.into(), index: 0 })
     }
 
-    /// The response for the client.
+    /// Builds the error response for the client.
     pub(super) fn into_response(self, cluster: ClusterId) -> Response<Body> {
         let is_limited = matches!(self, Self::Rejected(Rejected::TooManyRequests));
         let refused = match self {
@@ -97,12 +97,12 @@ fn status(code: Code) -> StatusCode {
     }
 }
 
-/// The name of a key as its user knows it.
+/// Strips the internal `/1` prefix from a key, which gives the name that clients use.
 pub(super) fn trim(key: &[u8]) -> &[u8] {
     key.strip_prefix(USERS_KEYS).unwrap_or(key)
 }
 
-/// A response with the indexes of store and log.
+/// Builds a response with the headers for the v2 index, the raft index and the raft term.
 pub(super) fn indexed(api: &Api, body: Body, index: u64) -> Response<Body> {
     let mut response = Response::new(body);
     let headers = response.headers_mut();
@@ -114,9 +114,9 @@ pub(super) fn indexed(api: &Api, body: Body, index: u64) -> Response<Body> {
     response
 }
 
-/// The response to a change.
+/// Builds the response for a successful write.
 pub(super) fn changed(api: &Api, event: &Event, is_short: bool) -> Response<Body> {
-    // A removed node is shown in any case.
+    // A deleted node is shown even with `noValueOnSuccess`.
     let text = match is_short && !event.action().removes() {
         true => format!("{{\"action\":\"{}\"}}\n", event.action().name()),
         false => show_event(event),
@@ -128,7 +128,7 @@ pub(super) fn changed(api: &Api, event: &Event, is_short: bool) -> Response<Body
     response
 }
 
-/// A change, as a line.
+/// Formats an event as one line of JSON.
 pub(super) fn show_event(event: &Event) -> String {
     let mut line = format!("{{\"action\":\"{}\",\"node\":", event.action().name());
     show(&mut line, event.node());
@@ -146,7 +146,7 @@ fn show(out: &mut String, node: &Shown) {
     fields.end(node.modified, node.created);
 }
 
-/// The fields of a node; those that are empty are left out.
+/// Writes the JSON fields of a node, and omits empty fields.
 pub(super) struct Fields<'a> {
     out: &'a mut String,
 }
@@ -157,7 +157,7 @@ impl<'a> Fields<'a> {
         Self { out }
     }
 
-    /// Goes on with a node whose list has ended.
+    /// Continues a directory node after the list of its children has been written.
     pub(super) fn resume(out: &'a mut String) -> Self {
         Self { out }
     }
@@ -169,7 +169,7 @@ impl<'a> Fields<'a> {
         let _ = write!(self.out, "\"{name}\":");
     }
 
-    /// The fields before the nodes of a directory.
+    /// Writes the fields that come before a directory's children.
     pub(super) fn node(
         &mut self,
         key: &[u8],
@@ -201,13 +201,13 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The name of the list of nodes.
+    /// Opens the list of a directory's children.
     pub(super) fn nodes(&mut self) {
         self.name("nodes");
         self.out.push('[');
     }
 
-    /// The fields after them.
+    /// Writes the index fields and closes the node.
     pub(super) fn end(mut self, modified: u64, created: u64) {
         for (name, index) in [("modifiedIndex", modified), ("createdIndex", created)] {
             if index != 0 {
@@ -219,7 +219,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A list of texts; `null` for none that was ever there.
+/// Writes a JSON array of strings, or `null` for `None`, as Go does for a nil slice.
 pub(super) fn show_list(out: &mut String, list: Option<&[String]>) {
     let Some(list) = list else {
         out.push_str("null");
@@ -235,7 +235,7 @@ pub(super) fn show_list(out: &mut String, list: Option<&[String]>) {
     out.push(']');
 }
 
-/// A time as Go writes it: with as many digits as it has.
+/// Writes a time in Go's RFC 3339 format, without trailing zeros in the fraction.
 fn show_time(out: &mut String, nanos: i64) {
     let nanos = u64::try_from(nanos).unwrap_or(0);
     let _ = write!(out, "\"{}", DateTime(nanos / NANOS_PER_SECOND));

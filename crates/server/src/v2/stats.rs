@@ -1,4 +1,4 @@
-//! `/v2/stats`.
+//! Serves `/v2/stats`.
 //!
 //! *Contract.* `server/etcdserver/api/v2stats` and `v2store/stats.go` of etcd v3.4.23.
 
@@ -18,7 +18,7 @@ use store::v2::Counted;
 use super::auth::failure;
 use crate::pipeline::Permit;
 
-/// etcd's names of the counts, in its order.
+/// The names of the operation counters, as etcd spells and orders them.
 const COUNTED: [(&str, Counted); 7] = [
     ("gets", Counted::Get),
     ("sets", Counted::Set),
@@ -29,7 +29,7 @@ const COUNTED: [(&str, Counted); 7] = [
     ("compareAndDelete", Counted::CompareAndDelete),
 ];
 
-/// Counts of the requests to this member's store.
+/// Serves `/v2/stats/store`: the operation counts of this member's v2 store.
 pub(super) fn store(api: &Permit) -> Response<Body> {
     let stats = api.store.v2().stats();
     let mut out = "{".to_owned();
@@ -42,7 +42,7 @@ pub(super) fn store(api: &Permit) -> Response<Body> {
     plain::with_type(JSON, out)
 }
 
-/// The statistics of this member.
+/// Serves `/v2/stats/self`: the state of this member.
 pub(super) fn own(api: &Permit) -> Response<Body> {
     let status = api.member.status();
     let name = api.store.member(api.member.id()).map(|member| member.name).unwrap_or_default();
@@ -73,7 +73,7 @@ fn time(unix_ms: u64) -> String {
     format!("{}.{:03}Z", DateTime(unix_ms / 1_000), unix_ms % 1_000)
 }
 
-/// The leader's statistics of its connections to followers.
+/// Serves `/v2/stats/leader`: the leader's statistics for each follower.
 pub(super) fn leader(api: &Permit) -> Response<Body> {
     let member = &api.member;
     if !member.is_leader() {

@@ -1,4 +1,4 @@
-//! Long polls and streams of changes.
+//! Serves v2 watches, as long polls or as streams.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use super::response::{Failure, indexed, show_event};
 use crate::api::Api;
 use crate::core::Phase;
 
-/// Events that may wait on their way to the connection; others wait in the store.
+/// The number of events that may be queued for the connection. Further events wait in the store.
 const EVENTS_AHEAD: usize = 4;
 
-/// Watches a key. The headers, with the index, are sent at once. The response is broken off
-/// instead of an event that the caller may no longer read.
+/// Watches a key. The headers, which include the index, are sent immediately. If the caller has
+/// lost permission when an event arrives, the response is aborted.
 pub(super) fn respond(
     api: &Arc<Api>,
     path: &[u8],
@@ -33,7 +33,8 @@ pub(super) fn respond(
             () = forward(&watcher, watched.is_stream, is_permitted, &events) => {}
             () = events.closed() => {}
             () = async { drop(phase.wait_for(|phase| *phase == Phase::Stopping).await) } => {
-                // Clients try another member after a broken response, but not after an empty one.
+                // Abort the response: clients then try another member, which they do not after an
+                // empty response.
                 drop(events.send(Item::Cut(Rejected::Canceled.into())).await);
             }
         }

@@ -1,4 +1,4 @@
-//! The responses that wait for room in the connection.
+//! Queues the responses that wait for room in the connection's output.
 //!
 //! *Invariants.* An exchange has a [`Place`] exactly while it is in a queue, so a cancelled call
 //! leaves nothing behind.
@@ -14,8 +14,8 @@ pub(super) struct Place {
     ticket: u64,
 }
 
-/// The tokens of blocked exchanges, in order of arrival. Short responses go first, so that a write
-/// does not wait for the lists of other calls.
+/// The tokens of blocked exchanges, in order of arrival. Short responses go first, so that the
+/// response to a write does not wait behind large range responses.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
     short: BTreeMap<u64, usize>,
@@ -24,8 +24,8 @@ pub(super) struct Blocked {
 }
 
 impl Blocked {
-    /// Queues an exchange that has `bytes` to send. It keeps its place if it has one in the right
-    /// queue.
+    /// Queues an exchange that has `bytes` to send. An exchange that is already in the right queue
+    /// keeps its place.
     pub(super) fn enter(&mut self, place: &mut Option<Place>, token: usize, bytes: usize) {
         let is_long = bytes > SHORT_BYTES_MAX;
         if place.as_ref().is_some_and(|place| place.is_long == is_long) {
@@ -38,7 +38,7 @@ impl Blocked {
         *place = Some(Place { is_long, ticket });
     }
 
-    /// Removes an exchange from its queue, if it is in one.
+    /// Removes an exchange from its queue, if it is queued.
     pub(super) fn leave(&mut self, place: &mut Option<Place>) {
         if let Some(Place { is_long, ticket }) = place.take() {
             self.queue(is_long).remove(&ticket);

@@ -1,6 +1,6 @@
-//! One request and its response.
+//! An exchange drives one request and its response.
 //!
-//! *Invariants.* The future's memory is reused by the next request.
+//! *Invariants.* The allocation for the handler's future is reused by the next request.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,37 +16,39 @@ use super::plain;
 use super::woken::Slot;
 use crate::source::Source;
 
-/// How far an exchange came.
+/// The state of an exchange after it was polled.
 pub(super) enum Progress {
-    /// It will be woken.
+    /// The exchange is waiting, and will be woken when it can continue.
     Waiting,
-    /// Its response waits for room in the connection.
+    /// The response waits for room in the connection's output.
     Blocked,
-    /// The response is on its way.
+    /// The whole response has been handed to the connection.
     Done,
 }
 
 pub(super) struct Exchange<F, B> {
-    /// 0 when it is free.
+    /// The ID of the HTTP/2 stream, or 0 while the exchange is unused.
     pub(super) stream: u32,
-    /// Set while the response waits for room in the connection.
+    /// The position in the queue, while the response waits for room in the connection's output.
     pub(super) place: Option<Place>,
     /// The request's method is HEAD, so the response has no body.
     is_head: bool,
     slot: Arc<Slot>,
     waker: Waker,
-    /// Set when the body had not come to its end.
+    /// Passes body data to the handler. It is set only if the body was incomplete when the request
+    /// started.
     feed: Option<Feed>,
-    /// The outer `Option` is the memory, the inner one the future in it.
+    /// The handler's future. The outer `Option` is the reusable allocation, and the inner `Option`
+    /// is the future in it.
     future: Option<Pin<Box<Option<F>>>>,
     response: Option<Sending<B>>,
 }
 
-/// A response that has begun.
+/// A response whose headers have been sent.
 struct Sending<B> {
     body: B,
     data: Bytes,
-    /// Nothing follows the data.
+    /// Whether `data` is the end of the response.
     is_last: bool,
 }
 
@@ -69,7 +71,7 @@ where
         }
     }
 
-    /// Takes a request, and returns its body.
+    /// Assigns a request to this exchange, and returns the request's body.
     pub(super) fn begin(
         &mut self,
         stream: u32,
@@ -96,19 +98,19 @@ where
         self.future.get_or_insert_with(|| Box::pin(None)).set(Some(future));
     }
 
-    /// Frees the memory that is retained for the next future.
+    /// Frees the allocation that is kept for the next future.
     pub(super) fn shrink(&mut self) {
         self.future = None;
     }
 
-    /// Passes on what has come of the body.
+    /// Passes newly received body data to the handler.
     pub(super) fn receive(&mut self, connection: &mut Connection) {
         if let Some(feed) = &self.feed {
             feed.push(connection.take(self.stream));
         }
     }
 
-    /// Bytes of the response that are ready to be sent.
+    /// The number of response bytes that are ready to be sent.
     pub(super) fn waiting(&self) -> usize {
         self.response.as_ref().map_or(0, |response| response.data.len())
     }
@@ -149,7 +151,7 @@ where
     }
 }
 
-/// Drops a future and retains its memory.
+/// Drops a future but keeps its allocation.
 fn drop_in_place<F>(future: &mut Option<Pin<Box<Option<F>>>>) {
     if let Some(future) = future {
         future.set(None);

@@ -1,7 +1,7 @@
-//! The body of a request that is served before it has come to its end.
+//! Buffers the body of a request whose handler starts before the whole body has arrived.
 //!
-//! *Invariants.* What waits here fits in the window of the stream, which is enlarged when the
-//! reader takes it.
+//! *Invariants.* The buffered data fits in the stream's flow-control window. The window is
+//! replenished only as the handler reads.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,31 +17,31 @@ use crate::source::Reset;
 struct State {
     data: VecDeque<Bytes>,
     is_complete: bool,
-    /// The stream is gone.
+    /// Whether the stream was reset or released.
     is_reset: bool,
     consumed: usize,
     reader: Option<Waker>,
 }
 
-/// The reader's end.
+/// The handler's end of a request body.
 pub struct Inbox {
     state: Arc<Mutex<State>>,
     connection: Waker,
-    /// The connection is woken to enlarge the window whenever this many bytes were read.
+    /// The connection is woken to replenish the window each time this many bytes have been read.
     step: usize,
 }
 
-/// The connection's end.
+/// The connection's end of a request body.
 pub(super) struct Feed(Arc<Mutex<State>>);
 
-/// The two ends of a body whose stream has a window of this size.
+/// Creates both ends of a request body for a stream with this flow-control window.
 pub(super) fn inbox(connection: Waker, window: u32) -> (Feed, Inbox) {
     let state = Arc::new(Mutex::new(State::default()));
     (Feed(Arc::clone(&state)), Inbox { state, connection, step: (window as usize / 4).max(1) })
 }
 
 impl Inbox {
-    /// The next bytes; nothing at the end.
+    /// Polls for the next bytes of the body. Returns `None` at the end of the body.
     pub(crate) fn poll_next(
         &mut self,
         context: &mut Context<'_>,
@@ -69,7 +69,7 @@ impl Inbox {
 }
 
 impl Feed {
-    /// Passes on what has come.
+    /// Passes received data to the handler.
     pub(super) fn push(&self, received: Received) {
         let mut state = self.0.lock();
         if !received.data.is_empty() {
@@ -83,7 +83,7 @@ impl Feed {
         }
     }
 
-    /// Bytes that were read since the last call.
+    /// Returns the number of bytes that the handler has read since the last call.
     pub(super) fn take_consumed(&self) -> usize {
         std::mem::take(&mut self.0.lock().consumed)
     }

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use http2::Connection;
 use tokio::time::Sleep;
 
-/// grpc-go's interval and timeout, which etcd leaves in force when a flag is 0.
+/// grpc-go's default ping interval and timeout, which etcd uses when either keepalive flag is 0.
 const DEFAULT: (Duration, Duration) = (Duration::from_secs(2 * 60 * 60), Duration::from_secs(20));
 
 pub(super) struct Keepalive {
     interval: Duration,
     timeout: Duration,
-    /// When there was last evidence that the client is alive.
+    /// The last time that the client showed any sign of life.
     pub(super) alive_at: Instant,
     pinged: Option<Instant>,
     timer: Pin<Box<Sleep>>,
@@ -27,7 +27,7 @@ impl Keepalive {
         Self { interval, timeout, alive_at: now, pinged: None, timer }
     }
 
-    /// Pings a silent client. Returns false when the client has not responded in time.
+    /// Pings a silent client. Returns false if the client has not responded in time.
     pub(super) fn poll(&mut self, connection: &mut Connection, waker: &Waker) -> bool {
         let mut context = Context::from_waker(waker);
         while self.timer.as_mut().poll(&mut context).is_ready() {

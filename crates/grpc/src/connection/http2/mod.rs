@@ -6,13 +6,13 @@
 //!     └──── one write ◄─ Connection::output ◄──────┘
 //! ```
 //!
-//! A request costs no task and, when its response is there at once, no wake-up; responses that are
-//! ready together are written with one system call.
+//! A request needs no task of its own, and no wake-up if its response is ready immediately.
+//! Responses that are ready together are written with one system call.
 //!
-//! *Invariants.* A stream that waits for a window never stops the reading of the connection.
-//! Reading pauses only for a flood, or while the client does not read its socket. When the
-//! connection is full, short responses go first, and long ones take turns. No future outlives its
-//! stream.
+//! *Invariants.* A stream that waits for a flow-control window never stops the connection from
+//! reading. Reading pauses only during a flood, or while the client does not read from its socket.
+//! When the output is full, short responses go first and long responses take turns. No future
+//! outlives its stream.
 
 mod blocked;
 mod exchange;
@@ -47,33 +47,35 @@ use woken::{Slot, Woken};
 
 pub use inbox::Inbox;
 
-/// Windows: bytes that a client may send before they are read.
+/// The flow-control windows: how many bytes a client may send ahead per stream and per connection.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// Bytes that are read at once, into a buffer that the connections of a thread share.
+/// The size of the read buffer, which all connections of a thread share.
 const READ_BYTES: usize = 64 * 1_024;
 
-/// Pieces of output that are written at once.
+/// The maximum number of slices in one vectored write.
 const SLICES: usize = 32;
 
-/// Requests that are started while the socket accepts no output. Then reading pauses, so that a
+/// Reading pauses after this many requests have started while the socket accepted no output. So a
 /// client that never reads cannot accumulate responses. grpc-go pauses at about the same number.
 const STALLED_REQUESTS_MAX: usize = 128;
 
-/// Reads after which other connections of the thread have their turn.
+/// The number of reads after which the task yields to the thread's other connections.
 const ROUNDS_MAX: usize = 16;
 
-/// Exchanges without a request that are retained for the next ones.
+/// The number of unused exchanges that an idle connection keeps for later requests.
 const IDLE_EXCHANGES_MAX: usize = 64;
 
-/// Free exchanges that retain the memory of their future while other requests are under way.
+/// The number of unused exchanges that keep their future's allocation while other requests are
+/// running.
 const SPARE_FUTURES_MAX: usize = 1_024;
 
-/// How long the client has to close a connection that this end has ended.
+/// How long the server waits for the client to close the connection after the server has closed its
+/// side.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Numbers of futures that are no requests.
+/// The waker numbers of the two futures that are not requests: shutdown and keepalive.
 const STOPPING: usize = usize::MAX;
 const KEEPALIVE: usize = usize::MAX - 1;
 
@@ -81,19 +83,19 @@ thread_local! {
     static READ_BUFFER: std::cell::RefCell<Vec<u8>> = std::cell::RefCell::new(vec![0; READ_BYTES]);
 }
 
-/// What flags set for connections.
+/// The connection settings that come from flags.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Calls that may be open on one connection; 0 means no limit.
+    /// The maximum number of concurrent calls on one connection. 0 means no limit.
     pub streams_max: u32,
-    /// When a silent client is pinged, and how long it may take to respond.
+    /// The idle time after which a client is pinged, and the timeout for the client's reply.
     pub keepalive: (Duration, Duration),
-    /// The Go server that etcd uses for such a connection.
+    /// The Go HTTP/2 server whose behaviour the connection reproduces.
     pub dialect: Dialect,
 }
 
-/// Serves a connection to its end; `first` are the bytes that were read of it. When `stopping` is
-/// ready, only the requests that have come are still served.
+/// Serves a connection until it closes. `first` holds the bytes that were already read from the
+/// stream. Once `stopping` completes, only the requests that have already arrived are finished.
 pub async fn serve<I, F, B>(
     stream: I,
     first: &[u8],
@@ -115,7 +117,7 @@ pub async fn serve<I, F, B>(
     drive(stream, first, connection, limits.keepalive, service, stopping).await;
 }
 
-/// Like [`serve`], with the protocol's state given: tests use one with tiny windows.
+/// Like [`serve`], but with a given protocol state, so that tests can use tiny windows.
 async fn drive<I, F, B>(
     stream: I,
     first: &[u8],
@@ -169,18 +171,18 @@ struct Server<I, S, F, B> {
     stream: I,
     connection: Connection,
     service: S,
-    /// By the tokens of their streams.
+    /// The exchanges, indexed by the tokens of their streams.
     exchanges: Vec<Exchange<F, B>>,
-    /// Tokens without a request. The last one is reused first.
+    /// The tokens of unused exchanges. The most recently freed token is reused first.
     free: Vec<usize>,
     blocked: Blocked,
     woken: Arc<Woken>,
-    /// Reused for those that were woken.
+    /// A reusable buffer for the numbers of the woken futures.
     numbers: Vec<usize>,
     keepalive: Keepalive,
-    /// Set while a flooding client is not read.
+    /// The timer of a pause in reading from a client that floods the connection.
     throttle: Option<Pin<Box<Sleep>>>,
-    /// Requests that were started since the socket last accepted output.
+    /// The number of requests started since the socket last accepted output.
     requests_since_write: usize,
     is_stopping: bool,
     needs_flush: bool,
@@ -193,7 +195,8 @@ where
     F: Future<Output = Response<B>>,
     B: http_body::Body<Data = bytes::Bytes> + Unpin,
 {
-    /// Ready when the connection is over: with an error when the client is gone.
+    /// Drives the connection. Returns `Ready` when the connection ends, with an error if the client
+    /// disconnected.
     fn poll(
         &mut self,
         context: &mut Context<'_>,
@@ -232,7 +235,8 @@ where
                         slots[1].reset();
                         let waker = Waker::from(Arc::clone(&slots[1]));
                         if self.throttle.is_some() {
-                            // The answer to a ping may be among the unread bytes.
+                            // The reply to a ping may be among the unread bytes, so assume that the
+                            // client is alive.
                             self.keepalive.alive_at = Instant::now();
                         }
                         if !self.keepalive.poll(&mut self.connection, &waker) {
@@ -247,7 +251,8 @@ where
             if self.connection.is_over() && written.is_ready() {
                 return Poll::Ready(Ok(()));
             }
-            // Otherwise nothing would wake this task when the client sends more.
+            // If congestion has just ended, read again. Otherwise no waker would be registered for
+            // new input.
             let may_read_again = is_congested && !self.is_congested();
             if !has_read && !may_read_again && !self.connection.has_events() {
                 return Poll::Pending;
@@ -257,15 +262,15 @@ where
         Poll::Pending
     }
 
-    /// Whether the client must read its socket before more of its frames are read. Data that waits
-    /// for a window does not count, because the window update has to be read.
+    /// Whether reading must pause until the client reads from its socket. Data that waits for a
+    /// flow-control window does not count, because the window update has to be read.
     fn is_congested(&self) -> bool {
         let is_stalled = self.requests_since_write >= STALLED_REQUESTS_MAX
             && !self.connection.output().is_empty();
         is_stalled || self.connection.is_congested()
     }
 
-    /// Whether a pause in reading is under way; the task is woken at its end.
+    /// Whether reading is paused because of a flood. The task is woken when the pause ends.
     fn is_throttled(&mut self, context: &mut Context<'_>) -> bool {
         self.throttle.take_if(|pause| pause.as_mut().poll(context).is_ready());
         self.throttle.is_some()
@@ -298,7 +303,8 @@ where
                 return Err(io::ErrorKind::WriteZero.into());
             }
             if self.is_congested() {
-                // The answer to a ping would not be read now, but the client does take output.
+                // A ping reply cannot be read now, but accepting output proves that the client is
+                // alive.
                 self.keepalive.alive_at = Instant::now();
             }
             self.requests_since_write = 0;
@@ -319,7 +325,8 @@ where
         while let Some(event) = self.connection.next_event() {
             match event {
                 Event::Request { stream, head } => self.begin(stream, head),
-                // Tokens may have been released since, or given to another stream.
+                // Since the event was queued, its token may have been released or given to another
+                // stream.
                 Event::Received(token) => {
                     if let Some(exchange) = self.exchanges.get_mut(token) {
                         exchange.receive(&mut self.connection);
@@ -333,7 +340,7 @@ where
                 Event::Writable(token) => self.advance(token),
                 Event::AllWritable => {
                     while let Some(token) = self.blocked.first(&mut self.connection) {
-                        // If it blocks again, it goes to the end of the queue.
+                        // If the exchange blocks again, it goes to the end of the queue.
                         self.blocked.leave(&mut self.exchanges[token].place);
                         self.advance(token);
                     }
@@ -347,7 +354,7 @@ where
             self.exchanges.push(Exchange::new(Slot::new(self.exchanges.len(), &self.woken)));
             self.exchanges.len() - 1
         });
-        // The client may have taken it back meanwhile.
+        // The client may already have reset the stream.
         if !self.connection.accept(stream, token) {
             self.free.push(token);
             return;
@@ -359,9 +366,9 @@ where
         self.advance(token);
     }
 
-    /// Goes on with a request or its response as far as possible.
+    /// Polls a request's handler and sends as much of the response as possible.
     fn advance(&mut self, token: usize) {
-        // Woken, and released since.
+        // The exchange may have been released after it was woken.
         let Some(exchange) = self.exchanges.get_mut(token).filter(|of| of.stream != 0) else {
             return;
         };
@@ -381,12 +388,12 @@ where
         self.blocked.leave(&mut exchange.place);
         exchange.release();
         self.free.push(token);
-        // A connection with a watch is never idle, but must give memory back after a burst, too.
+        // A connection with a watch is never idle, but it must still free memory after a burst.
         if let Some(surplus) = self.free.iter().rev().nth(SPARE_FUTURES_MAX) {
             self.exchanges[*surplus].shrink();
         }
         if self.free.len() == self.exchanges.len() && self.free.len() > IDLE_EXCHANGES_MAX {
-            // After a burst, once nothing is under way.
+            // The connection is idle after a burst, so drop the surplus exchanges.
             self.exchanges.truncate(IDLE_EXCHANGES_MAX);
             self.exchanges.shrink_to(SPARE_FUTURES_MAX);
             self.free = (0..IDLE_EXCHANGES_MAX).collect();

@@ -1,14 +1,14 @@
 //! A seeded model test of one connection: random interleavings of calls, cancellations, window
 //! updates and stalled readers, with tiny windows.
 //!
-//! The test polls the server by hand, and only after the server was woken. It needs no clock: a
-//! lost wake-up shows as a state in which nothing can move while a call is unanswered.
+//! The test polls the server manually, and only after the server was woken. The test needs no
+//! clock: a lost wake-up shows as a state in which nothing can progress while a call is unanswered.
 //!
-//! *Invariants checked.* Every call that is not cancelled is answered in full, also beside streams
-//! that stay stalled. The server never exceeds a window. A finished or cancelled call leaves no
-//! handler behind, and afterwards the connection serves as a new one does.
+//! *Invariants checked.* Every call that is not cancelled is answered in full, even while other
+//! streams stay stalled. The server never exceeds a window. A finished or cancelled call leaves no
+//! handler behind, and afterwards the connection behaves like a new connection.
 //!
-//! `FUZZ_SECONDS` and `FUZZ_SEED` lengthen and repeat a run: see the crate `fuzz`.
+//! `FUZZ_SECONDS` extends a run, and `FUZZ_SEED` reproduces a run. See the `fuzz` crate.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -27,10 +27,10 @@ use tokio::sync::oneshot;
 use super::socket::Socket;
 use super::*;
 
-/// More calls than the server retains exchanges for.
+/// A number of calls that exceeds the number of idle exchanges that the server keeps.
 const BURST: usize = IDLE_EXCHANGES_MAX + 6;
 
-/// What the handler of a call does.
+/// The scripted behaviour of a call's handler.
 struct Plan {
     upload: usize,
     pieces: VecDeque<Bytes>,
@@ -71,7 +71,7 @@ struct Call {
     response_left: usize,
     /// Window updates minus received bytes.
     credit: i64,
-    /// The application does not read this response.
+    /// Whether the simulated application has stopped reading this response.
     is_stalled: bool,
     gate: Option<oneshot::Sender<()>>,
 }
@@ -99,7 +99,8 @@ struct Model {
     /// The server's initial window for a stream, and its window for the connection.
     upload_stream_window: usize,
     upload_window: usize,
-    /// The client's initial windows that the server may be using: the first one is acknowledged.
+    /// The initial stream windows that the server may be using. The server has acknowledged the
+    /// first.
     stream_windows: VecDeque<u32>,
     /// The client's window for the connection, and the part of it that is used.
     connection_window: usize,
@@ -210,7 +211,7 @@ impl Model {
         self.socket.send(|out| frame::write_settings(out, &settings));
     }
 
-    /// Lets a call continue in both directions, unless it is stalled.
+    /// Sends more of a call's request and opens its response window, unless the call is stalled.
     fn tend(&mut self, stream: u32) {
         let (part, grant) = (1 + self.below(2_000), 1 + self.below(60_000) as i64);
         let initial = i64::from(*self.stream_windows.back().expect("a window"));
@@ -240,7 +241,7 @@ impl Model {
         }
     }
 
-    /// Polls the server if it was woken, and reports whether it was.
+    /// Polls the server if it was woken. Returns whether it was woken.
     fn poll_server(&mut self) -> bool {
         let is_woken = self.is_woken.0.swap(false, Ordering::SeqCst);
         if is_woken {
@@ -251,7 +252,7 @@ impl Model {
         is_woken
     }
 
-    /// Reads at most this many bytes from the socket, and reports whether there were any.
+    /// Reads at most `bytes_max` bytes from the socket. Returns whether any bytes were read.
     fn read(&mut self, bytes_max: usize) -> bool {
         let received = self.socket.receive(bytes_max);
         let mut bytes = std::mem::take(&mut self.unparsed);
@@ -331,7 +332,7 @@ impl Model {
         while self.poll_server() | self.read(usize::MAX) {}
     }
 
-    /// Acts as a healthy client until nothing moves. Then only stalled calls may be left.
+    /// Acts as a well-behaved client until nothing progresses. Only stalled calls may remain then.
     fn settle(&mut self) {
         self.socket.limit_reads(usize::MAX);
         loop {
@@ -347,7 +348,7 @@ impl Model {
         assert!(unanswered.is_none(), "a call is never answered: {unanswered:?}");
     }
 
-    /// Ends all calls, and checks that nothing is left of them.
+    /// Finishes or cancels all calls, and checks that no handler remains.
     fn finish(&mut self) {
         if self.rng.one_in(2) {
             self.streams().into_iter().for_each(|stream| self.cancel(stream));
@@ -363,7 +364,8 @@ impl Model {
         assert_eq!(Rc::strong_count(&self.alive), 1, "a handler has outlived its call");
     }
 
-    /// A new connection fills the client's entire window at once, and then continues on demand.
+    /// Checks that the server, as on a new connection, fills the client's whole window at once and
+    /// then continues on demand.
     fn check_like_new(&mut self) {
         let (stream, length) = (self.next_stream, WINDOW_DEFAULT as usize + 30_000);
         self.call(0, &[length], false);
@@ -376,7 +378,8 @@ impl Model {
     }
 }
 
-/// A runtime for the timers that the server creates. It never runs, so they never expire.
+/// A runtime for the timers that the server creates. The runtime never runs, so the timers never
+/// fire.
 fn idle_runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime")
 }

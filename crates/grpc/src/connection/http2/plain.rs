@@ -1,5 +1,5 @@
-//! What Go's `net/http` adds to requests and responses that are not gRPC. For HTTP/1, hyper does
-//! the same.
+//! Reproduces what Go's `net/http` adds to HTTP/2 requests and responses that are not gRPC. For
+//! HTTP/1, hyper does the same.
 
 use std::time::SystemTime;
 

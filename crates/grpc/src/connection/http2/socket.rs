@@ -1,4 +1,4 @@
-//! An in-memory socket for tests, whose client side is driven by hand.
+//! An in-memory socket for tests, whose client side the test drives manually.
 
 use std::io;
 use std::pin::Pin;
@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The server uses it as a stream, and the test as the client.
+/// An in-memory socket. The server uses it as its stream, and the test acts as the client.
 #[derive(Clone)]
 pub(super) struct Socket(Arc<Mutex<State>>);
 
@@ -16,9 +16,9 @@ pub(super) struct Socket(Arc<Mutex<State>>);
 struct State {
     to_server: Vec<u8>,
     to_client: Vec<u8>,
-    /// The most bytes that `to_client` holds.
+    /// The maximum number of bytes that `to_client` holds.
     capacity: usize,
-    /// The most bytes that the server gets with one read.
+    /// The maximum number of bytes that the server gets in one read.
     read_max: usize,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -29,14 +29,14 @@ impl Socket {
         Self(Arc::new(Mutex::new(State { capacity, read_max: usize::MAX, ..State::default() })))
     }
 
-    /// Sends what `write` appends.
+    /// Sends the bytes that `write` appends to the server.
     pub(super) fn send(&self, write: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.0.lock();
         write(&mut state.to_server);
         state.reader.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Takes at most this many of the bytes that the server has written.
+    /// Takes at most `bytes_max` of the bytes that the server has written.
     pub(super) fn receive(&self, bytes_max: usize) -> Vec<u8> {
         let mut state = self.0.lock();
         let count = bytes_max.min(state.to_client.len());
@@ -51,7 +51,7 @@ impl Socket {
         self.0.lock().read_max = bytes_max;
     }
 
-    /// The bytes that the server has not read yet.
+    /// The number of bytes that the server has not read yet.
     pub(super) fn unread(&self) -> usize {
         self.0.lock().to_server.len()
     }

@@ -1,4 +1,4 @@
-//! The server beside hyper's client.
+//! Tests the HTTP/2 server against hyper's client and against a manually driven socket.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -17,7 +17,7 @@ use super::socket::Socket;
 use super::*;
 
 const LIMITS: Limits = Limits {
-    // As for grpc-go, this means no limit.
+    // As in grpc-go, 0 means no limit.
     streams_max: 0,
     keepalive: (Duration::ZERO, Duration::ZERO),
     dialect: Dialect::NetHttp,
@@ -31,13 +31,14 @@ async fn tcp_pair() -> (TcpStream, TcpStream) {
     let (near, far) = tokio::join!(listener.accept(), TcpStream::connect(address));
     let (near, far) = (near.expect("a connection").0, far.expect("a connection"));
     for stream in [&near, &far] {
-        // As in the product: else each small request waits for an acknowledgement of the last one.
+        // Disable Nagle's algorithm, as the product does. Otherwise each small request waits for an
+        // ACK.
         stream.set_nodelay(true).expect("a socket");
     }
     (near, far)
 }
 
-/// A client, and the server that it is connected to.
+/// Starts a server task and connects a client to it.
 async fn connect<F>(
     service: impl Fn(Request) -> F + Send + 'static,
     stopping: impl Future<Output = ()> + Send + 'static,
@@ -66,7 +67,7 @@ async fn read(response: Response<Incoming>) -> Bytes {
     response.into_body().collect().await.expect("a body").to_bytes()
 }
 
-/// Returns the body, doubled, after as many turns of other tasks as the path says.
+/// A handler that yields as many times as the path says, and then returns the request body twice.
 async fn double(request: Request) -> Response<Full<Bytes>> {
     let mut body = request.body;
     let turns: usize = request.head.path[1..].parse().expect("a number");
@@ -85,7 +86,7 @@ async fn many_requests_of_any_size_at_once() {
     let (client, _server) = connect(double, std::future::pending()).await;
     let asked = (0..100_usize).map(|number| {
         let client = client.clone();
-        // From nothing to more than a window.
+        // The sizes range from zero to more than a flow-control window.
         let body = vec![number as u8; number * number * 110];
         async move {
             let path = format!("/{}", number % 5);
@@ -99,7 +100,7 @@ async fn many_requests_of_any_size_at_once() {
     }
 }
 
-/// A request without a body, to `POST /`.
+/// Encodes a `POST /` request without a body.
 fn bare_request(stream: u32) -> Vec<u8> {
     let flags = flag::END_STREAM | flag::END_HEADERS;
     let mut request = Vec::new();
@@ -108,7 +109,7 @@ fn bare_request(stream: u32) -> Vec<u8> {
     request
 }
 
-/// Serves a hand-driven socket that holds `capacity` bytes; every response has `size` bytes.
+/// Serves a manually driven socket that holds `capacity` bytes. Every response has `size` bytes.
 fn serve_socket(capacity: usize, size: usize, limits: Limits) -> (Socket, JoinHandle<()>) {
     let socket = Socket::with_capacity(capacity);
     let stream = socket.clone();
@@ -161,8 +162,8 @@ async fn a_request_that_comes_while_nothing_is_read_is_served() {
 async fn keepalive_spares_a_congested_client_that_takes_output() {
     let pause = Duration::from_millis(2);
     let (socket, server) = serve_socket(1, 0, Limits { keepalive: (pause, pause), ..LIMITS });
-    // Unread acknowledgements congest the connection. The client takes a byte whenever it runs,
-    // which is between any two polls of the server.
+    // Unread ping acknowledgements congest the connection. The client reads one byte between any
+    // two polls of the server.
     socket.send(|out| (0..200_000).for_each(|_| frame::write_ping(out, 0, &[0; 8])));
     let began = Instant::now();
     let mut congested_polls = 0;
@@ -207,7 +208,7 @@ async fn plain_responses_have_a_date_and_a_length_and_head_has_no_body() {
 async fn a_response_that_is_not_read_stops_no_other() {
     let (client, _server) = connect(double, std::future::pending()).await;
     let mut unread = Vec::new();
-    // Two fill their own windows, and not the one that the client has for all.
+    // Two unread responses fill their stream windows, but not the client's connection window.
     for _ in 0..2 {
         unread.push(ask(&client, "/0", vec![1; 3 << 20]).await.expect("a response"));
     }

@@ -1,7 +1,7 @@
-//! Which of the futures that one task polls can go on.
+//! Tracks which of the many futures in one task have been woken.
 //!
-//! *Invariants.* A future is polled only after it was woken. Wakers belong to numbers, not to
-//! futures, so that none is made for a request.
+//! *Invariants.* A future is polled only after it was woken. Wakers belong to numbered slots and
+//! are reused, so a request allocates no waker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use std::task::{Wake, Waker};
 
 use parking_lot::Mutex;
 
-/// The numbers that were woken.
+/// The list of slot numbers that have been woken.
 #[derive(Default)]
 pub(super) struct Woken(Mutex<State>);
 
@@ -20,7 +20,7 @@ struct State {
 }
 
 impl Woken {
-    /// Sets the task that is woken for all.
+    /// Sets the task that is woken when any slot is woken.
     pub(super) fn register(&self, task: &Waker) {
         let mut state = self.0.lock();
         if !state.task.as_ref().is_some_and(|known| known.will_wake(task)) {
@@ -28,16 +28,16 @@ impl Woken {
         }
     }
 
-    /// Takes the numbers that were woken, in their order, into an empty list.
+    /// Moves the woken slot numbers, in wake order, into the empty list `numbers`.
     pub(super) fn take(&self, numbers: &mut Vec<usize>) {
         std::mem::swap(&mut self.0.lock().numbers, numbers);
     }
 }
 
-/// The waker of one number.
+/// The waker of one numbered slot.
 pub(super) struct Slot {
     number: usize,
-    /// It is in the list.
+    /// Whether this slot's number is already in the list of woken slots.
     is_woken: AtomicBool,
     woken: Arc<Woken>,
 }
@@ -47,7 +47,8 @@ impl Slot {
         Arc::new(Self { number, is_woken: AtomicBool::new(false), woken: Arc::clone(woken) })
     }
 
-    /// Must come before the future is polled: what wakes it from now on is noted again.
+    /// Clears the woken flag. Call this before polling the future, so that later wake-ups are
+    /// recorded.
     pub(super) fn reset(&self) {
         self.is_woken.store(false, Ordering::SeqCst);
     }
@@ -64,7 +65,8 @@ impl Wake for Slot {
         }
         let mut state = self.woken.0.lock();
         state.numbers.push(self.number);
-        // Behind the first one the task is awake.
+        // Only the first entry needs to wake the task. For later entries, the task is already
+        // scheduled.
         let task = if state.numbers.len() == 1 { state.task.clone() } else { None };
         drop(state);
         if let Some(task) = task {

@@ -1,4 +1,4 @@
-//! The election service, but for the stream that observes.
+//! The unary calls of the Election service. The `Observe` stream is in `observe`.
 
 use bytes::Bytes;
 use grpc::Status;
@@ -21,7 +21,7 @@ pub(in crate::services) async fn campaign(
 ) -> Result<CampaignResponse, Status> {
     let permit = &permit.for_long_call();
     let CampaignRequest { name, lease: brought, value } = request;
-    // Copied, so that the waiter does not hold the request's buffer.
+    // Copy the name, so that a waiting call does not keep the request's buffer alive.
     let name = Bytes::copy_from_slice(&name);
     let lease = lease(permit, brought).await?;
     let enqueued = OwnKey::enqueue(permit, Queue::of(&name), lease, value.clone()).await?;
@@ -30,7 +30,7 @@ pub(in crate::services) async fn campaign(
     if before.is_some_and(|before| before != value) {
         match own_key.put(permit, lease, value).await {
             Ok(response) if response.succeeded => {}
-            // The key is another's, or gone.
+            // The key was deleted, or was deleted and then created again.
             Ok(_) => return Err(refused(NOT_LEADER)),
             Err(status) => {
                 guard.remove();
@@ -46,12 +46,12 @@ pub(in crate::services) async fn campaign(
     Ok(CampaignResponse { header, leader: Some(leader) })
 }
 
-/// The key of a leader, as the client sends it.
+/// Converts the `LeaderKey` from a client to the key in the election's queue.
 fn own_key(leader: &LeaderKey) -> OwnKey {
     OwnKey { queue: Queue::of(&leader.name), key: leader.key.clone(), created: leader.rev }
 }
 
-/// Sets the value of the leader.
+/// Updates the leader's value.
 pub(in crate::services) async fn proclaim(
     (permit, request): Admitted<'_, ProclaimRequest>,
 ) -> Result<ProclaimResponse, Status> {
@@ -69,13 +69,13 @@ pub(in crate::services) async fn resign(
     (permit, request): Admitted<'_, ResignRequest>,
 ) -> Result<ResignResponse, Status> {
     let leader = request.leader.ok_or_else(|| refused(LEADER_MISSING))?;
-    // etcd opens a session for it, and that has a lease.
+    // etcd opens a session here, which grants a lease if the request has none.
     lease(permit, leader.lease).await?;
     let response = own_key(&leader).leave(permit).await?;
     Ok(ResignResponse { header: response.header })
 }
 
-/// Returns the leader.
+/// Returns the current leader of the election.
 pub(in crate::services) async fn leader(
     (permit, request): Admitted<'_, LeaderRequest>,
 ) -> Result<LeaderResponse, Status> {

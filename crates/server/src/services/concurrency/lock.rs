@@ -9,7 +9,7 @@ use super::queue::{self, Enqueued, KeyGuard, OwnKey, Queue};
 use super::{lease, refused};
 use crate::services::Admitted;
 
-/// The error of a waiter whose key is gone when its turn comes.
+/// The error for a waiter whose own key has been deleted by the time its turn comes.
 const EXPIRED: &str = "mutex: session is expired";
 
 /// Waits until the caller holds the lock.
@@ -19,7 +19,7 @@ pub(in crate::services) async fn lock(
     let permit = &permit.for_long_call();
     let lease = lease(permit, request.lease).await?;
     let queue = Queue::of(&request.name);
-    // The waiter does not hold the request.
+    // A waiting call must not keep the request's buffer alive.
     drop(request);
     let enqueued = OwnKey::enqueue(permit, queue, lease, Bytes::new()).await?;
     let mut guard = KeyGuard::new(permit, &enqueued);
@@ -28,7 +28,7 @@ pub(in crate::services) async fn lock(
         guard.disarm();
         return Ok(LockResponse { header, key: own_key.key });
     }
-    // Meanwhile the lease may have ended, which another member may know first.
+    // The lease may have expired during the wait, and this member may not have applied that yet.
     permit.read_index().await?;
     let view = permit.store.view();
     let own = queue::get(permit, &view, &own_key.key)?;

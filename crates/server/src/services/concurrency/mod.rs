@@ -5,20 +5,21 @@
 //!     holds   ◄───── waits for ◄───── waits for        each for the deletion of the one before it
 //! ```
 //!
-//! Both are recipes on keys, leases and watches, the same as in etcd's client library: users of the
-//! library and of these services share one queue.
+//! Locks and elections are built from keys, leases and watches, exactly as in etcd's client
+//! library. So users of the library and users of these services share the same queue.
 //!
 //! *Invariants.*
-//! 1. A waiter subscribes to one key, the one before its own, and sleeps: when a key is deleted,
-//!    only the waiter behind it is woken.
-//! 2. [`WAITERS_MAX`] calls wait at most.
+//! 1. A waiter subscribes only to the key directly ahead of its own. So deleting a key wakes only
+//!    the next waiter.
+//! 2. The number of waiting calls is bounded (`Api::lock_waiters`).
 //! 3. A caller that gives up while it waits leaves no key behind.
 //!
-//! *Absent.* A lease that is kept alive: its owner does that. Everything below: transactions,
-//! reads and watches are those of the KV and Watch services.
+//! *Absent.* Leases are not kept alive here; their owners must do that. Transactions, reads and
+//! watches are the same as in the KV and Watch services.
 //!
 //! *Contract.* `server/etcdserver/api/v3lock`, `v3election` and `client/v3/concurrency` of etcd
-//! v3.7. What is refused inside keeps its text and loses its code there, so it does here.
+//! v3.7. In etcd, an error from an inner request keeps its text but loses its gRPC code. The same
+//! happens here.
 
 pub(crate) mod election;
 pub(crate) mod lock;
@@ -34,17 +35,16 @@ use crate::pipeline::Permit;
 
 pub(crate) use observe::Observer;
 
-/// The time to live in seconds of a lease for a caller that has none.
+/// The TTL, in seconds, of the lease that is granted to a caller without a lease.
 const LEASE_SECONDS: i64 = 60;
 
-/// An error of the recipe itself.
+/// An error of the lock or election protocol itself, which has the code `Unknown`.
 fn refused(text: &'static str) -> Status {
     Status::new(Code::Unknown, text)
 }
 
-/// The status for the client of an error inside the recipe: the text without its code. Except for a
-/// deadline or a cancellation, and for a stop of this member, where the client may go to another
-/// one.
+/// Replaces the code of an inner request's error with `Unknown`, and keeps the text. Deadlines and
+/// cancellations keep their code. So does a shutdown, so that the client can try another member.
 pub(crate) fn without_inner_code(inside: Status) -> Status {
     match inside.code {
         Code::Canceled | Code::DeadlineExceeded => inside,
@@ -53,7 +53,7 @@ pub(crate) fn without_inner_code(inside: Status) -> Status {
     }
 }
 
-/// The caller's lease, or a new one.
+/// Returns the caller's lease, or grants a new lease if `given` is 0.
 async fn lease(permit: &Permit, given: i64) -> Result<i64, Status> {
     if given != 0 {
         return Ok(given);

@@ -1,4 +1,4 @@
-//! Observes an election: every leader, and every value it proclaims.
+//! Observes an election: reports every new leader and every value that the leader proclaims.
 //!
 //! ```text
 //!        ┌──────────── its key is deleted ◄────────────┐
@@ -24,14 +24,14 @@ use crate::api::Api;
 use crate::feed::Feed;
 use crate::pipeline::Permit;
 
-/// The error of an observer that may have missed an event.
+/// The error for an observer that may have missed an event.
 const CLOSED: &str = "election: observe closed early";
 
 async fn next(feed: &mut Feed) -> Result<(Event, Revision), Status> {
     feed.next().await?.ok_or_else(|| refused(CLOSED))
 }
 
-/// A watch of these keys from a revision on.
+/// Starts a watch on a key range from revision `from`.
 fn feed(api: &Arc<Api>, key: Bytes, range_end: Bytes, from: Revision) -> Feed {
     let start_revision = from.get();
     Feed::new(
@@ -42,13 +42,13 @@ fn feed(api: &Arc<Api>, key: Bytes, range_end: Bytes, from: Revision) -> Feed {
 
 enum State {
     Looking,
-    /// There is no leader.
+    /// There is no leader, so the feed watches the whole election for a new key.
     Waiting(Feed),
-    /// Of the leader's key.
+    /// There is a leader, and the feed watches the leader's key.
     Following(Feed),
 }
 
-/// One observer of one election.
+/// The state of one `Observe` call.
 pub(crate) struct Observer {
     permit: Permit,
     request: LeaderRequest,
@@ -61,7 +61,8 @@ impl Observer {
         Self { permit, queue: Queue::of(&request.name), request, state: State::Looking }
     }
 
-    /// Waits for the next event, for as long as the client may read the election.
+    /// Waits for the next leader or value. Fails if the client loses permission to read the
+    /// election.
     pub(crate) async fn next(&mut self) -> Result<LeaderResponse, Status> {
         let (permit, request) = (self.permit.clone(), self.request.clone());
         permit.while_permitted(&request, self.find_next()).await

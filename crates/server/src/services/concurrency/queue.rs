@@ -1,4 +1,4 @@
-//! The queue of keys under a name, and the caller's own key in it.
+//! The queue of keys for a lock or an election, and the caller's own key in that queue.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -26,20 +26,20 @@ use crate::api::Api;
 use crate::core::Phase;
 use crate::pipeline::Permit;
 
-/// Attempts to remove a key whose owner is gone, and the pause between: together about as long as
-/// an election.
+/// The number of attempts to delete an abandoned key, and the pause between attempts. Together they
+/// last about as long as a raft election.
 const LEAVE_TRIES_MAX: usize = 10;
 const LEAVE_PAUSE: Duration = Duration::from_millis(500);
 
-/// How often a subscription is tried while writes come between, before the queue is read again.
+/// How often subscribing is retried because of concurrent writes, before the queue is read again.
 const SUBSCRIBE_TRIES_MAX: usize = 16;
 
 /// The keys of all callers that wait for the same lock or election.
 #[derive(Debug, Clone)]
 pub(super) struct Queue {
-    /// What all its keys begin with.
+    /// The common prefix of all keys in the queue.
     pub(super) prefix: Bytes,
-    /// The first key after all of them.
+    /// The exclusive end of the queue's key range.
     pub(super) end: Bytes,
 }
 
@@ -56,8 +56,8 @@ impl Queue {
         [&self.prefix[..], lease.as_bytes()].concat().into()
     }
 
-    /// The oldest key, whose owner holds the lock, or leads; with the view it was read from. A
-    /// queue may be long: it is read on the pool, where no connection waits.
+    /// Returns the oldest key, whose owner holds the lock or leads, and the view that it was read
+    /// from. The queue may be long, so the read runs on the pool and does not block connections.
     pub(super) async fn first(
         &self,
         permit: &Permit,
@@ -71,7 +71,7 @@ impl Queue {
         permit.pool.run(look).await?
     }
 
-    /// The newest key that was created before a revision.
+    /// Returns the newest key that was created before the revision `created`.
     fn last_before(
         &self,
         api: &Api,
@@ -97,7 +97,7 @@ impl Queue {
     }
 }
 
-/// The first row of a range.
+/// Reads the single row that a range request selects, if any.
 fn one(api: &Api, view: &View, request: &RangeRequest) -> Result<Option<KeyValue>, Status> {
     let mut found = None;
     view.range(request, &mut |row| found = Some(Bytes::copy_from_slice(row)))
@@ -105,7 +105,7 @@ fn one(api: &Api, view: &View, request: &RangeRequest) -> Result<Option<KeyValue
     found.map(|row| grpc::wire::decode(&row)).transpose()
 }
 
-/// The key of another caller, without its value, as long as it is waited for.
+/// The key that a caller waits for, with its creation revision but without its value.
 #[derive(Debug)]
 pub(super) struct Predecessor {
     key: Bytes,
@@ -114,19 +114,19 @@ pub(super) struct Predecessor {
 
 impl Predecessor {
     fn of(row: KeyValue) -> Self {
-        // Copied: the key is a slice of the row.
+        // Copy the key, because as a slice it would keep the whole row alive.
         Self { key: Bytes::copy_from_slice(&row.key), created: row.create_revision }
     }
 }
 
-/// One key, as it is in a view.
+/// Looks up one key in a view.
 pub(super) fn get(api: &Api, view: &View, key: &Bytes) -> Result<Option<Predecessor>, Status> {
     let (key, serializable, keys_only) = (key.clone(), true, true);
     let request = RangeRequest { key, serializable, keys_only, ..RangeRequest::default() };
     Ok(one(api, view, &request)?.map(Predecessor::of))
 }
 
-/// The caller's key in a queue, and when it was created.
+/// The caller's key in a queue, with its creation revision.
 #[derive(Debug, Clone)]
 pub(super) struct OwnKey {
     pub(super) queue: Queue,
@@ -138,12 +138,12 @@ pub(super) struct OwnKey {
 pub(super) struct Enqueued {
     pub(super) own_key: OwnKey,
     pub(super) header: Option<ResponseHeader>,
-    /// The value of a key that existed already.
+    /// The previous value, if the key already existed.
     pub(super) before: Option<Bytes>,
 }
 
 impl OwnKey {
-    /// Puts a key at the end of the queue, unless the lease has one there already.
+    /// Appends a key to the queue, unless the queue already has a key for this lease.
     pub(super) async fn enqueue(
         permit: &Permit,
         queue: Queue,
@@ -173,7 +173,7 @@ impl OwnKey {
         Ok(Enqueued { own_key: Self { created, ..own_key }, header, before })
     }
 
-    /// Compares the key's revision of creation; 0 means that there is no key.
+    /// A comparison of the key's creation revision. Revision 0 matches a key that does not exist.
     fn is_created_at(&self, revision: i64) -> Compare {
         Compare {
             result: CompareResult::Equal as i32,
@@ -184,7 +184,8 @@ impl OwnKey {
         }
     }
 
-    /// Changes the key, or removes it, if it is still the same. The response has whether it was.
+    /// Runs `op` only if the key still has the same creation revision. `succeeded` in the response
+    /// reports whether it did.
     async fn change(&self, permit: &Permit, op: Request) -> Result<TxnResponse, Status> {
         let request = TxnRequest {
             compare: vec![self.is_created_at(self.created)],
@@ -194,7 +195,7 @@ impl OwnKey {
         permit.write_step(request).await
     }
 
-    /// Gives the key another value.
+    /// Updates the key's value.
     pub(super) async fn put(
         &self,
         permit: &Permit,
@@ -205,17 +206,19 @@ impl OwnKey {
         self.change(permit, Request::RequestPut(put)).await
     }
 
-    /// Removes the key.
+    /// Deletes the key, which leaves the queue.
     pub(super) async fn leave(&self, permit: &Permit) -> Result<TxnResponse, Status> {
         let key = self.key.clone();
         let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
         self.change(permit, Request::RequestDeleteRange(delete)).await
     }
 
-    /// Waits until all older keys are gone. Returns whether there were any. `guard` removes the key
-    /// of a caller that must wait and does not wait to the end, even a key that it had already.
+    /// Waits until all older keys are deleted, and returns whether there were any. Once the caller
+    /// has to wait, `guard` is armed: if the caller gives up, its key is deleted, even a key that
+    /// existed before this call.
     ///
-    /// What is read may be old, as long as the own key is in it: older keys only become fewer.
+    /// A stale read is safe as long as it includes the caller's own key, because older keys can
+    /// only disappear.
     pub(super) async fn wait_deletes(
         &self,
         permit: &Permit,
@@ -244,7 +247,8 @@ impl OwnKey {
         Ok(true)
     }
 
-    /// The next older key. A queue may be long: it is read on the pool, where no connection waits.
+    /// Returns the key directly ahead of this one. The queue may be long, so the read runs on the
+    /// pool and does not block connections.
     async fn ahead(&self, permit: &Permit) -> Result<Option<Predecessor>, Status> {
         let (reading, own_key) = (Arc::clone(permit), self.clone());
         permit
@@ -256,7 +260,7 @@ impl OwnKey {
     }
 }
 
-/// Removes a key when its owner gets no response about it.
+/// Deletes the caller's key on drop, unless the caller has received a response about the key.
 pub(super) struct KeyGuard {
     permit: Permit,
     own_key: OwnKey,
@@ -264,19 +268,19 @@ pub(super) struct KeyGuard {
 }
 
 impl KeyGuard {
-    /// Guards a key that was just created. One that existed before is not removed: the owner may
-    /// hold the lock that it requests again.
+    /// Guards a key that was just created. A key that existed before is not deleted, because its
+    /// owner may already hold the lock that it is requesting again.
     pub(super) fn new(permit: &Permit, enqueued: &Enqueued) -> Self {
         let is_armed = enqueued.before.is_none();
         Self { permit: permit.clone(), own_key: enqueued.own_key.clone(), is_armed }
     }
 
-    /// The owner gets its response now: the key stays.
+    /// Keeps the key, because its owner is about to receive a response.
     pub(super) fn disarm(mut self) {
         self.is_armed = false;
     }
 
-    /// The owner gets an error: the key is removed.
+    /// Deletes the key, because its owner is about to receive an error.
     pub(super) fn remove(mut self) {
         self.is_armed = true;
     }
@@ -287,26 +291,26 @@ impl Drop for KeyGuard {
         if !self.is_armed {
             return;
         }
-        // Without a runtime the process ends; the lease will remove the key.
+        // Without a runtime the process is exiting. The key is then deleted when its lease expires.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(leave(self.permit.clone(), self.own_key.clone()));
         }
     }
 }
 
-/// Removes a key whose owner is gone. If all attempts fail, it goes with its lease.
+/// Deletes an abandoned key. If all attempts fail, the key is deleted when its lease expires.
 async fn leave(permit: Permit, own_key: OwnKey) {
     for _ in 0..LEAVE_TRIES_MAX {
         match own_key.leave(&permit).await {
             Ok(_) => return,
             Err(status) if status == Rejected::Stopped.into() => return,
-            // It is removed only as long as it is the same: another try does no harm.
+            // The delete is conditional on the creation revision, so a retry is harmless.
             Err(_) => tokio::time::sleep(LEAVE_PAUSE).await,
         }
     }
 }
 
-/// Ends with its waiter.
+/// A subscription to the watch hub that is cancelled on drop.
 struct Subscription<'a> {
     api: &'a Api,
     id: SubscriptionId,
@@ -331,7 +335,7 @@ async fn deletion(api: &Api, ahead: &Predecessor) -> Result<(), Status> {
     let mut subscribed = None;
     for _ in 0..SUBSCRIBE_TRIES_MAX {
         let from = api.store.revision().next();
-        // It fails when a write came between; then the next revision is asked for.
+        // Subscribing fails if a write has advanced the revision. Retry with the new revision.
         subscribed = api.store.hub().subscribe(&queue, WatchId(0), &watched, from).ok();
         if subscribed.is_some() {
             break;
@@ -339,10 +343,10 @@ async fn deletion(api: &Api, ahead: &Predecessor) -> Result<(), Status> {
         tokio::task::yield_now().await;
     }
     let Some(id) = subscribed else { return Ok(()) };
-    // The metrics count it like every other watcher, as the hub does.
+    // Count the subscription as a watcher in the metrics, as the hub does.
     api.metrics.watchers.increment();
     let _subscription = Subscription { api, id };
-    // It may have gone before the subscription.
+    // The key may have been deleted before the subscription began.
     let now = get(api, &api.store.view(), &ahead.key)?;
     if now.is_none_or(|now| now.created != ahead.created) {
         return Ok(());

@@ -1,11 +1,11 @@
-//! The bytes of a framed response whose rows have been selected but not read.
+//! Describes the bytes of a framed response whose rows have been selected but not yet read.
 //!
 //! ```text
 //!  prefix, header │ row row row … │ more, count, next range's header │ row row … │ more, count
 //!      literal         rows                    literal                   rows        literal
 //! ```
 //!
-//! *Invariants.* Any part of it can be read any number of times, with the same result.
+//! *Invariants.* Any part of the response can be read any number of times, with the same result.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use store::{Cursor, ReadError, RowSource, Selection, View};
 
 pub(in crate::services) enum Part {
     Literal(Bytes),
-    /// The elements of the field with this number.
+    /// The selected rows, encoded as the repeated protobuf field with this number.
     Rows(u32, Arc<Selection>),
 }
 
@@ -34,12 +34,12 @@ impl Part {
     }
 }
 
-/// The encoded length of all rows: each has one byte for its field's key.
+/// The encoded length of all rows, including one byte per row for the field tag.
 fn rows_len(selection: &Selection) -> usize {
     selection.rows + selection.delimited_bytes
 }
 
-/// A framed response.
+/// A framed response, described as a sequence of literal bytes and row selections.
 #[derive(Clone)]
 pub(super) struct Layout {
     parts: Arc<[Part]>,
@@ -49,10 +49,10 @@ pub(super) struct Layout {
     pub(super) source: RowSource,
 }
 
-/// The start of a part or of a row.
+/// A position in the response, at the start of a part or of a row.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Position {
-    /// From the start of the response.
+    /// The byte offset from the start of the response.
     pub(super) offset: usize,
     part: usize,
     cursor: Cursor,
@@ -60,16 +60,17 @@ pub(super) struct Position {
 
 /// Consecutive bytes of a response.
 pub(super) struct Piece {
-    /// Each is an allocation of its own, so that a block in the connection keeps no other alive.
+    /// The bytes in separately allocated blocks, so that a block in the connection keeps no other
+    /// block alive.
     pub(super) blocks: VecDeque<Bytes>,
-    /// The last position that is not after the first byte.
+    /// The last position at or before the first byte of the piece.
     pub(super) start: Position,
     /// The position after the last byte.
     pub(super) end: Position,
 }
 
 impl Layout {
-    /// A `RangeResponse`.
+    /// The layout of a `RangeResponse`.
     pub(super) fn range(view: &View, header: &ResponseHeader, rows: Selection) -> Self {
         let parts = enclose(&[], Some(header), rows);
         let literals = parts.iter().filter_map(|part| match part {
@@ -80,12 +81,12 @@ impl Layout {
         Self::in_view(view, outline, parts.into())
     }
 
-    /// A `RangeStreamResponse`.
+    /// The layout of a `RangeStreamResponse`.
     pub(super) fn chunk(view: &View, header: Option<&ResponseHeader>, rows: Selection) -> Self {
         Self::in_view(view, Bytes::new(), enclose(&encoded::IN_STREAM, header, rows).into())
     }
 
-    /// A `TxnResponse` with a range response for each selection.
+    /// The layout of a `TxnResponse` with one range response per selection.
     pub(super) fn txn(
         view: &View,
         header: &ResponseHeader,
@@ -105,7 +106,7 @@ impl Layout {
         Self::framed(outline, parts, source)
     }
 
-    /// Any message that consists of these parts.
+    /// The layout of any message that consists of these parts.
     pub(super) fn framed(outline: Bytes, parts: Vec<Part>, source: RowSource) -> Self {
         let mut parts = join_literals(parts);
         let message_bytes = parts.iter().map(Part::len).sum();
@@ -120,12 +121,13 @@ impl Layout {
         self.len
     }
 
-    /// The memory that it takes when it is complete.
+    /// The memory that the selections use when they are complete.
     pub(super) fn memory_bytes(&self) -> usize {
         selections(&self.parts).map(Selection::memory_bytes).sum::<usize>()
     }
 
-    /// The memory that it takes beside its selections. Only the response to a write has much.
+    /// The memory that the layout uses apart from its selections. Only responses to writes use
+    /// much.
     pub(super) fn fixed_bytes(&self) -> usize {
         let bytes = self.parts.iter().map(|part| match part {
             Part::Literal(bytes) => bytes.len(),
@@ -134,7 +136,8 @@ impl Layout {
         bytes.sum::<usize>() + size_of_val(&*self.parts)
     }
 
-    /// Whether all selections have fitted their allowance. Only then can it be read.
+    /// Whether all selections fit within their memory allowance. Only a complete layout can be
+    /// read.
     pub(super) fn is_complete(&self) -> bool {
         selections(&self.parts).all(Selection::is_complete)
     }
@@ -149,8 +152,8 @@ impl Layout {
         selections(&self.parts).map(|it| framed_len(it.row_bytes_max)).max().unwrap_or(0)
     }
 
-    /// Reads the bytes from offset `first` on, to the end of the row that makes them at least
-    /// `bytes` long. `from` must not be after `first`.
+    /// Reads at least `bytes` bytes starting at offset `first`, and continues to the end of the
+    /// current row. `from` must not be after `first`.
     pub(super) fn read(
         &self,
         from: Position,
@@ -191,7 +194,7 @@ impl Layout {
     }
 }
 
-/// Joins adjacent literals, and cuts them into pieces of one block at most.
+/// Joins adjacent literals, and splits the result into pieces of at most one block.
 fn join_literals(parts: Vec<Part>) -> Vec<Part> {
     let (mut joined, mut run) = (Vec::new(), Vec::new());
     for part in parts.into_iter().map(Some).chain([None]) {
@@ -213,7 +216,7 @@ fn selections(parts: &[Part]) -> impl Iterator<Item = &Selection> {
     })
 }
 
-/// The parts of a `RangeResponse` inside the fields `outer`.
+/// The parts of a `RangeResponse` that is nested inside the fields `outer`.
 pub(super) fn enclose(
     outer: &[u32],
     header: Option<&ResponseHeader>,
@@ -225,12 +228,12 @@ pub(super) fn enclose(
     [Part::Literal(head.into()), Part::Rows(KVS, rows), Part::Literal(tail)]
 }
 
-/// Cuts the wanted bytes of a response into blocks.
+/// Collects the requested byte range of a response into blocks.
 struct PieceWriter<'a> {
     piece: Piece,
     /// The block that is being filled.
     open: Vec<u8>,
-    /// Offsets in the response. Bytes before them are skipped.
+    /// The requested offsets in the response. Earlier bytes are skipped.
     wanted: std::ops::Range<usize>,
     cache: &'a BlockCache,
 }
@@ -240,7 +243,7 @@ impl PieceWriter<'_> {
         self.piece.end.offset >= self.wanted.end
     }
 
-    /// Takes the next bytes of the response.
+    /// Appends the next bytes of the response.
     fn write(&mut self, bytes: &[u8]) {
         let skipped = self.wanted.start.saturating_sub(self.piece.end.offset);
         let mut rest = bytes.get(skipped..).unwrap_or_default();
@@ -256,7 +259,7 @@ impl PieceWriter<'_> {
         }
     }
 
-    /// Notes that the bytes so far end at this position.
+    /// Records that the bytes written so far end at this part and cursor.
     fn reach(&mut self, part: usize, cursor: Cursor) {
         self.piece.end = Position { offset: self.piece.end.offset, part, cursor };
         if self.piece.end.offset <= self.wanted.start {

@@ -1,15 +1,15 @@
-//! Ranges and read-only transactions that are too long for an executor.
+//! Serves ranges and read-only transactions that are too long to run on an executor.
 //!
 //! ```text
 //!  select the rows (pool or scans) ─► layout ─┬─ short: the complete response
 //!                                             └─ long: `transfer` reads it as the client takes it
 //! ```
 //!
-//! The response is never complete in memory, whatever its order or filters. While it is sent, the
-//! member holds its selection, a few bytes for each row.
+//! The full response is never held in memory, regardless of its order or filters. While the
+//! response is sent, the member holds only the selection, which takes a few bytes per row.
 //!
-//! *Invariants.* Resources are acquired in the order that [`crate::memory`] states. A job owns the
-//! reservations that it needs, because it may outlive its request.
+//! *Invariants.* Resources are acquired in the order that [`crate::memory`] specifies. A job owns
+//! the reservations that it needs, because the job may outlive its request.
 
 mod layout;
 mod transfer;
@@ -33,23 +33,24 @@ use crate::pool::Pool;
 use layout::Layout;
 pub(super) use transfer::lengths_differ;
 
-/// A read that costs more than visiting this many keys is a scan, and must not delay short jobs.
+/// A read that costs more than visiting this many keys runs on the scan pool, so that it does not
+/// delay short jobs.
 const SHORT_JOB_KEYS_MAX: usize = 4096;
 
-/// The memory that a job may use for a selection, or for a sort, without a reservation. The number
-/// of threads bounds the sum.
+/// The memory that a job may use for a selection or a sort without a reservation. The number of
+/// threads bounds the total.
 const UNRESERVED_BYTES_MAX: usize = 1 << 20;
 
-/// The most that a selection holds of rows without values, to save reading them from the database.
+/// The maximum size of the value-less rows that a selection stores inline to avoid database reads.
 const INLINE_BYTES_MAX: usize = 16 << 20;
 
-/// Such rows may take this fraction of the memory that is free for selections.
+/// Inline rows may use at most the free selection memory divided by this number.
 const INLINE_FRACTION: usize = 16;
 
-/// How often rows are selected again because there are more than memory was reserved for.
+/// How often the selection is retried because the range has outgrown the reserved memory.
 const SELECTIONS_MAX: usize = 8;
 
-/// A request that reads.
+/// A read request.
 pub(super) enum Query {
     Range(RangeRequest),
     Txn(TxnRequest),
@@ -60,11 +61,11 @@ pub(super) enum Query {
 /// The part of a range stream that is sent next.
 pub(super) struct Chunk {
     pub(super) request: RangeRequest,
-    /// The store's revision when the stream began; `None` for the first chunk.
+    /// The store's revision when the stream began, or `None` for the first chunk.
     pub(super) revision: Option<Revision>,
-    /// The rows that earlier chunks have sent.
+    /// The number of rows that earlier chunks have sent.
     pub(super) sent: i64,
-    /// The limit of the whole stream.
+    /// The row limit of the whole stream.
     pub(super) limit: i64,
 }
 
@@ -75,7 +76,7 @@ pub(super) struct Found {
     pub(super) rows: Vec<usize>,
     /// The store's revision when the rows were selected.
     pub(super) revision: Revision,
-    /// The last key of a chunk that another one has to follow.
+    /// The last key of this chunk, if another chunk must follow.
     pub(super) continues_after: Option<Bytes>,
 }
 
@@ -84,7 +85,7 @@ struct Selected {
     layout: Layout,
     revision: Revision,
     continues_after: Option<Bytes>,
-    /// The operations of a transaction, for the metrics.
+    /// The operation counts of a transaction, for the metrics.
     counts: Counts,
     /// The framed response, if it is short.
     complete: Option<Bytes>,
@@ -114,7 +115,8 @@ pub(super) async fn read(
             held.shrink_to(needed);
             transfer::start(api, layout, Some(held), encoding)
         } else {
-            // Holds nothing while it waits. Meanwhile the range may grow a little.
+            // Hold no memory while waiting, and reserve a margin because the range may grow
+            // meanwhile.
             drop(layout);
             allowance = Allowance { bytes: needed + needed / 8, inline_bytes: 0 };
             reserved = Some(memory.reserve(Purpose::Selection, allowance.bytes).await?);
@@ -126,7 +128,7 @@ pub(super) async fn read(
     Err(memory.refuse("a range that keeps growing"))
 }
 
-/// Reserves the memory of a selection if that needs no wait.
+/// Reserves the memory for a selection if it is available without waiting.
 fn reserve_at_once(api: &Api, bytes: usize) -> Option<Reserved> {
     match bytes <= api.options.capacities.free_selection_bytes {
         true => Some(Reserved::default()),
@@ -134,12 +136,12 @@ fn reserve_at_once(api: &Api, bytes: usize) -> Option<Reserved> {
     }
 }
 
-/// The work of selecting a query's rows.
+/// A pool job that selects the rows of a query.
 struct Job {
     api: Arc<Api>,
     query: Arc<Query>,
     allowance: Allowance,
-    /// The memory for the selection, if the request had to wait for it.
+    /// The memory reserved for the selection, if the request had to wait for a reservation.
     reserved: Option<Reserved>,
 }
 
@@ -187,14 +189,14 @@ impl Job {
     }
 }
 
-/// A view whose long reads report their progress to the pool that runs them.
+/// Wraps a view so that long reads report their progress to the pool that runs them.
 fn observed(view: &View, pool: &Pool) -> View {
     let pool = pool.clone();
     view.with_progress(Arc::new(move || pool.report_progress()))
 }
 
 impl Query {
-    /// Its ranges; of a transaction, those of both branches.
+    /// The ranges of the query. For a transaction, these are the ranges of both branches.
     fn ranges(&self) -> Box<dyn Iterator<Item = &RangeRequest> + Send + '_> {
         match self {
             Self::Range(request) | Self::Chunk(Chunk { request, .. }) => {
@@ -204,7 +206,8 @@ impl Query {
         }
     }
 
-    /// Whether it looks at few keys and reads few bytes. A sort of those needs little memory.
+    /// Whether the query visits few keys and reads few bytes. Sorting such a query needs little
+    /// memory.
     fn is_short(&self, view: &View) -> bool {
         let compares = if let Self::Txn(txn) = self { &txn.compare[..] } else { &[] };
         // A comparison may read all rows of its range, as a sort by value does.
@@ -216,13 +219,13 @@ impl Query {
         });
         let mut ranges = self.ranges().cloned().chain(compared);
         let left = ranges.try_fold(SHORT_JOB_KEYS_MAX, |left, range| {
-            // The read itself reports a range that cannot be read.
+            // Errors are ignored here, because the read itself will report them.
             left.checked_sub(view.selection_cost(&range, left + 1).unwrap_or(0))
         });
         left.is_some()
     }
 
-    /// The working memory of its largest sort.
+    /// The working memory that the query's largest sort needs.
     fn sort_bytes(&self, view: &View) -> usize {
         self.ranges().map(|range| view.sort_bytes(range).unwrap_or(0)).max().unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! Sends a long response, reading its rows as fast as the client takes them.
+//! Sends a long response, and reads its rows only as fast as the client receives them.
 //!
 //! ```text
 //!  client wants more ─► reserve a buffer ─► read a piece (pool) ─► queue its blocks
@@ -7,9 +7,10 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A client that does not read holds its selection and one block, and no buffer.
-//! 2. A compaction does not interrupt a response: its rows stay pinned in the database file.
-//! 3. A response is aborted only within the bounds of [`crate::Capacities`].
+//! 1. A client that does not read holds only its selection and one block, but no buffer.
+//! 2. A compaction does not interrupt a response, because the rows stay pinned in the database
+//!    file.
+//! 3. A response is aborted only when it exceeds a limit in [`crate::Capacities`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,14 +27,15 @@ use super::layout::{Layout, Position};
 use crate::api::Api;
 use crate::memory::{Purpose, Reserved, UNCONTENDED_HOLD_FACTOR};
 
-/// The size of a piece while buffers are plentiful. Each piece wakes two threads.
+/// The size of a piece while buffers are plentiful. Pieces are large because each wakes two
+/// threads.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
 /// The size of a piece when buffers are scarce or the client is slow.
 const PIECE_BYTES_MIN: usize = 4 * BLOCK_BYTES;
 
-/// Starts to send a response. `reserved` is the memory of its selections; `None` if a write has
-/// made them although there was none.
+/// Starts to send a response. `reserved` is the memory for its selections. It is `None` for the
+/// response to a write, if no memory was available when the write had already been applied.
 pub(super) fn start(
     api: &Arc<Api>,
     layout: Layout,
@@ -58,16 +60,16 @@ struct Transfer {
     api: Arc<Api>,
     layout: Layout,
     selections: Option<Reserved>,
-    /// Where reading starts again; not after `sent`.
+    /// The position at which the next read starts. It is never after `sent`.
     position: Position,
-    /// The bytes that the connection has taken.
+    /// The number of bytes that the connection has accepted.
     sent: usize,
 }
 
 impl Transfer {
     async fn run(mut self, out: BlockSender, encoding: Encoding) {
-        // gRPC lets the sender choose for each message. A compressed message has to be complete in
-        // memory, because its length comes first.
+        // gRPC lets the sender decide on compression per message. A compressed message must fit in
+        // memory, because its length is sent first. So compress only if there is spare memory.
         let for_compression = (encoding == Encoding::Gzip)
             .then(|| self.api.memory.try_reserve_spare(Purpose::Selection, self.layout.len()));
         let bytes = self.layout.len();
@@ -114,7 +116,8 @@ impl Transfer {
         Ok(())
     }
 
-    /// Waits until the connection asks for more. Fails if the client has stalled at others' cost.
+    /// Waits until the connection asks for more data. Fails if a stalled client holds resources
+    /// that other requests need.
     async fn wait_for_client(&mut self, out: &BlockSender) -> Result<(), Status> {
         let api = Arc::clone(&self.api);
         let (capacities, since) = (&api.options.capacities, Instant::now());
@@ -137,8 +140,9 @@ impl Transfer {
         }
     }
 
-    /// Moves on to the newest state of the store, so that no old pages stay pinned. Returns true
-    /// if a compaction prevents that, and fails if the pinned pages have become too costly.
+    /// Switches to the latest view of the store, so that no old pages stay pinned. Returns true if
+    /// a compaction prevents the switch. Fails if the pinned pages have made the file grow too
+    /// much.
     fn follow_store(&mut self) -> Result<bool, Status> {
         let view = self.api.store.view();
         if self.layout.source.follow(&view) {
@@ -157,7 +161,7 @@ impl Transfer {
         out: &BlockSender,
         is_slow: bool,
     ) -> Result<(usize, Reserved), Status> {
-        // A piece ends with a whole row.
+        // A piece always ends with a whole row, so reserve room for one more row.
         let left = self.layout.len() - self.sent;
         let needed = |bytes: usize| left.min(bytes + self.layout.row_bytes_max());
         let memory = &self.api.memory;
@@ -174,7 +178,8 @@ impl Transfer {
         }
     }
 
-    /// Waits until the connection has taken the queued piece, or has had it for long enough.
+    /// Waits until the connection has taken the queued piece, or until the buffer must be
+    /// reclaimed.
     async fn wait_until_taken(&self, out: &BlockSender) {
         let (interval, since) = (self.api.options.capacities.buffer_hold, Instant::now());
         while timeout(interval, out.wanted()).await.is_err() {
@@ -202,7 +207,8 @@ impl Transfer {
             compressed = compress => compressed??,
             () = out.closed() => return Ok(()),
         };
-        // Small blocks show the client's progress. Copies keep no larger allocation alive.
+        // Use small blocks to observe the client's progress, and copy them so that the large
+        // allocations can be freed.
         let blocks = blocks.into_iter().flat_map(|piece| {
             piece.chunks(BLOCK_BYTES).map(|block| api.memory.blocks.copy(block)).collect::<Vec<_>>()
         });
@@ -237,18 +243,19 @@ impl Transfer {
     }
 }
 
-/// The status of a response that is aborted because others need its memory.
+/// The status for a stalled response that is aborted because other requests need its memory.
 fn not_reading(api: &Api) -> Status {
     api.memory.refuse("a response that its client is not reading")
 }
 
-/// The status of a response whose rows are not as long as announced. That is a bug or damage.
+/// The status for a response whose rows do not have the announced length, which indicates a bug or
+/// a damaged database.
 pub(in crate::services) fn lengths_differ() -> Status {
     Status::new(Code::DataLoss, "etcdserver: stored rows differ from their announced lengths")
 }
 
-/// The status of a response whose compacted revision is not kept any longer. etcd's clients
-/// repeat a read that fails with this code.
+/// The status for a response whose compacted revision can no longer be retained. etcd's clients
+/// retry a read that fails with this code.
 fn compacted(reason: &str) -> Status {
     let text = format!(
         "etcdserver: the revision of this response was compacted while it was sent, and {reason}; \

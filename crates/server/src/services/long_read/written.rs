@@ -1,7 +1,8 @@
-//! Responses to writes that return many rows: ranges in a transaction that goes through the log,
-//! and the previous values of deleted keys.
+//! Encodes responses to writes that return many rows: ranges inside a write transaction, and the
+//! previous values of deleted keys.
 //!
-//! *Invariants.* A write never waits for memory here, and is never refused: it has taken effect.
+//! *Invariants.* A write never waits for memory here and is never rejected, because it has already
+//! been applied.
 
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -27,24 +28,24 @@ const RESPONSE_DELETE_RANGE: u32 = 3;
 const RESPONSE_TXN: u32 = 4;
 const PREV_KVS: u32 = 3;
 
-/// A response that may lack rows.
+/// A response from which the store may have omitted rows, to be read while they are sent.
 pub(in crate::services) trait WithRows: Message {
-    /// Its encoding without rows and nested responses, for the logs.
+    /// Encodes the response without its rows and nested responses, for the logs.
     fn outline(&self) -> Vec<u8>;
 
-    /// Its encoding, with the rows that `missing` has for it.
+    /// Encodes the response as parts, and inserts the omitted rows from `missing`.
     fn parts(self, missing: &mut Missing) -> Vec<Part>;
 }
 
-/// The selections that have not been placed yet.
+/// The selections of omitted rows that have not been inserted into the response yet.
 pub(in crate::services) struct Missing {
     selections: Peekable<std::vec::IntoIter<(usize, Arc<Selection>)>>,
-    /// The number of the next range or deletion.
+    /// The index of the next range or delete operation.
     operation: usize,
 }
 
 impl Missing {
-    /// The rows of the next range or deletion, if they were left out.
+    /// Returns the rows of the next range or delete operation, if they were omitted.
     fn next_operation(&mut self) -> Option<Arc<Selection>> {
         self.operation += 1;
         let found = self.selections.next_if(|(operation, _)| operation + 1 == self.operation);
@@ -68,7 +69,8 @@ where
     let response = api.answer::<E>(response)?;
     let (selections, source) = match deferred {
         Some(DeferredRows { selections, source }) => (selections, source),
-        // Under a limit, a long response must count even if it is complete.
+        // Under a memory limit, a long response counts against the budget even if no rows were
+        // omitted.
         None if api.memory.is_limited() && response.encoded_len() > short_bytes_max(api) => {
             (Vec::new(), api.store.view().row_source(std::iter::empty()))
         }
@@ -130,7 +132,7 @@ fn literal(message: &impl Message) -> Part {
     Part::Literal(message.encode_to_vec().into())
 }
 
-/// Makes the parts of a message a field of another message.
+/// Wraps the parts of a message as a length-delimited field of another message.
 fn field(number: u32, mut parts: Vec<Part>) -> Vec<Part> {
     let mut head = Vec::new();
     encode_key(number, WireType::LengthDelimited, &mut head);

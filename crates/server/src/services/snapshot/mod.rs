@@ -1,15 +1,17 @@
-//! `Maintenance.Snapshot`: the database file of one moment, and its digest.
+//! Serves `Maintenance.Snapshot`: a consistent image of the database file, followed by its SHA-256
+//! digest.
 //!
 //! ```text
 //!  image ─ read, digest, frame (a thread of its own) ─► one piece waits ─► the connection
 //! ```
 //!
 //! *Invariants.*
-//! 1. Three pieces of the image are in memory, beside what waits for the connection.
-//! 2. A snapshot pins the pages of its state until the last of them is read. It is aborted when its
-//!    receiver does not accept a piece within [`STALL_MAX`].
-//! 3. At most [`base::limits::SNAPSHOTS_SERVED_MAX`] run at once; others wait for their turn, and
-//!    pin nothing. While one waits, a receiver that has stopped reading is aborted early.
+//! 1. At most three pieces of the image are in memory, plus the data queued for the connection.
+//! 2. A snapshot pins its database pages until the last page is read. The snapshot is aborted if
+//!    the client does not accept a piece within [`STALL_MAX`].
+//! 3. At most [`base::limits::SNAPSHOTS_SERVED_MAX`] snapshots run at once. Other requests wait and
+//!    pin nothing. While a request waits, a snapshot whose client has stopped reading is aborted
+//!    early.
 
 mod producer;
 
@@ -30,22 +32,23 @@ use crate::damage::DamageReporter;
 use crate::memory::Purpose;
 use producer::{Piece, Producer};
 
-/// Pieces that wait for the connection.
+/// The number of pieces that may be queued for the connection.
 const PIECES_MAX: usize = 1;
 
-/// The memory that one takes: three pieces of 1 MiB, and what waits for the connection.
+/// The memory that one snapshot uses: three pieces of 1 MiB, plus the data queued for the
+/// connection.
 const MEMORY_BYTES: usize = 4 << 20;
 
-/// How long the receiver may take to accept a piece.
+/// How long the client may take to accept a piece.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
-/// The receiver of the messages.
+/// The destination of a snapshot's messages. Tests use their own implementation.
 trait FrameSink: Send {
-    /// Waits until a framed message can be sent.
+    /// Sends a framed message, and waits if the destination is full.
     fn push(&mut self, framed: Bytes) -> impl Future<Output = Result<(), Status>> + Send;
 }
 
-/// A client's stream.
+/// Sends the messages of a snapshot to a client's stream.
 struct Receiver<'a> {
     api: &'a Api,
     stream: &'a mut Stream,
@@ -105,7 +108,8 @@ async fn send_image(api: &Api, stream: &mut Stream) -> Result<(), Status> {
     Ok(())
 }
 
-/// Sends an image, which is released as soon as it is read or cannot be sent, and its digest.
+/// Sends an image and its digest. The image is released as soon as it is fully read or sending
+/// fails.
 async fn copy(
     image: Arc<Image>,
     version: String,
@@ -117,7 +121,7 @@ async fn copy(
     let (gone, image_gone) = oneshot::channel();
     Producer { image, version, damage, pieces: sender, gone }.start()?;
     let sent = forward(&mut pieces, stall_max, sink).await;
-    // Without a receiver the producer ends.
+    // Dropping the receiver makes the producer thread exit.
     drop(pieces);
     let Err(_) = image_gone.await;
     sent
@@ -141,7 +145,7 @@ async fn forward(
     Ok(())
 }
 
-/// Waits for the receiver, for at most `stall_max`.
+/// Waits for `sending`, and aborts the snapshot if that takes longer than `stall_max`.
 async fn unless_stalled(
     stall_max: Duration,
     sending: impl Future<Output = Result<(), Status>>,
@@ -168,7 +172,7 @@ mod tests {
 
     const ROWS: u32 = 20_000;
 
-    /// Accepts so many messages, and no more.
+    /// A sink that accepts `takes` messages and then blocks forever.
     struct Receiver {
         takes: usize,
         taken: Vec<Bytes>,
@@ -248,7 +252,7 @@ mod tests {
             ended.message.starts_with("snapshot aborted: its receiver took less than 1 MiB in")
         );
         drop(image);
-        // Each commit frees the pages of the one before the last.
+        // Each commit frees the pages that the second-to-last commit replaced.
         for value in 2..8 {
             database.commit(batch(value)).unwrap();
         }
@@ -265,7 +269,7 @@ mod tests {
         let frames = image.len().div_ceil(BLOB_BYTES as u64) as usize;
         let mut receiver = Receiver { takes: frames, taken: Vec::new() };
         let mut copied = std::pin::pin!(copied(image, STALL_MAX, &mut receiver));
-        // The digest is not taken.
+        // The receiver blocks before the digest message.
         for _ in 0..10_000 {
             let step = tokio::time::timeout(Duration::from_millis(1), &mut copied);
             assert!(step.await.is_err());

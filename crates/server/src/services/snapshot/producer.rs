@@ -1,7 +1,7 @@
-//! Reads an image and makes its messages, on a thread of its own.
+//! Reads a database image and frames it as messages, on a dedicated thread.
 //!
-//! *Invariants.* The thread holds the image until the last of it is read, and ends when its
-//! receiver is gone.
+//! *Invariants.* The thread holds the image only until it is fully read, and exits when the
+//! receiver is dropped.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::damage::DamageReporter;
 
-/// Bytes of one message, as etcd sends them.
+/// The number of image bytes per message, the same as in etcd.
 pub(super) const BLOB_BYTES: usize = 32 * 1024;
 
-/// Bytes that are read from the disk at once.
+/// The number of bytes that are read from the disk at a time.
 pub(super) const READ_BYTES: usize = 32 * BLOB_BYTES;
 
 /// Reads an image and sends its pieces.
@@ -28,14 +28,14 @@ pub(super) struct Producer {
     pub(super) version: String,
     pub(super) damage: DamageReporter,
     pub(super) pieces: mpsc::Sender<Result<Piece, Status>>,
-    /// Dropped when the image has been.
+    /// This sender is dropped right after the image, to signal that the image's pages are released.
     pub(super) gone: oneshot::Sender<Infallible>,
 }
 
 impl Producer {
     pub(super) fn start(self) -> Result<(), Status> {
         let thread = std::thread::Builder::new().name("snapshot".to_owned());
-        // It ends with its pieces.
+        // The thread is not joined: it exits after the last piece or when the receiver is dropped.
         thread.spawn(move || self.run()).map(drop).map_err(|error| {
             Status::new(Code::ResourceExhausted, format!("snapshot: starting a thread: {error}"))
         })
@@ -45,18 +45,19 @@ impl Producer {
         let Self { image, version, damage, pieces, gone } = self;
         let digest = pass(&image, &version, &damage, &pieces);
         drop(image);
-        // The end of the image does not wait for the digest.
+        // Signal the release now, because sending the digest may block.
         drop(gone);
         let Some(digest) = digest else { return };
         let blob = Bytes::copy_from_slice(&digest.finalize());
         let last = SnapshotResponse { blob, version, ..SnapshotResponse::default() };
         let last = Piece { bytes: 0, frames: vec![wire::frame(&last)] };
-        // Fails when the receiver is gone.
+        // Sending fails only if the receiver was dropped.
         let _gone = pieces.blocking_send(Ok(last));
     }
 }
 
-/// Sends the pieces of an image. Returns its digest, or `None` when the receiver is gone.
+/// Sends the pieces of an image and returns its digest. Returns `None` after a read error or if the
+/// receiver was dropped.
 fn pass(
     image: &Image,
     version: &str,
@@ -68,21 +69,22 @@ fn pass(
         let piece = Piece::read(image, left, version, &mut digest, damage);
         let bytes = piece.as_ref().map(|piece| piece.bytes).ok();
         pieces.blocking_send(piece).ok()?;
-        // An error ends the snapshot.
+        // A read error was just sent to the receiver, and ends the snapshot.
         left -= bytes?;
     }
     Some(digest)
 }
 
-/// A piece of an image, framed.
+/// A piece of an image, as framed messages.
 pub(super) struct Piece {
-    /// Of the image.
+    /// The number of image bytes in the piece.
     pub(super) bytes: u64,
     pub(super) frames: Vec<Bytes>,
 }
 
 impl Piece {
-    /// Reads what begins so many bytes before the end, and adds it to the digest.
+    /// Reads the piece that starts `left` bytes before the end of the image, and adds it to the
+    /// digest.
     fn read(
         image: &Image,
         mut left: u64,

@@ -1,7 +1,7 @@
-//! `/v2/auth`: users, roles, and whether authentication is enabled.
+//! Serves `/v2/auth`: manages v2 users and roles, and enables or disables v2 authentication.
 //!
-//! *Invariants.* They are keys under `/2`, written as etcd writes them: an old directory brings its
-//! users along.
+//! *Invariants.* Users and roles are stored as keys under `/2` in etcd's format, so the users in an
+//! old etcd data directory keep working.
 //!
 //! *Contract.* `server/etcdserver/api/v2http/client_auth.go` and `v2auth` of etcd v3.4.23.
 
@@ -31,23 +31,23 @@ use crate::pipeline::Permit;
 pub(super) use role::Role;
 pub(super) use user::User;
 
-/// The user with all permissions, and its role.
+/// The name of the superuser, and of the role with all permissions.
 pub(super) const ROOT: &str = "root";
 
 /// The role of callers without credentials.
 pub(super) const GUEST: &str = "guest";
 
-/// Bytes of a request about a user or a role.
+/// The maximum body size of a request about a user or a role.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// A code and a text.
+/// An HTTP error status and its message.
 pub(super) type Refusal = (StatusCode, String);
 
 fn refused<T>(code: StatusCode, text: impl Into<String>) -> Result<T, Refusal> {
     Err((code, text.into()))
 }
 
-/// A refusal by the pipeline.
+/// Converts a rejection from the pipeline to an HTTP status and message.
 pub(super) fn refusal_of(reason: &Rejected) -> Refusal {
     match reason {
         _ if access::is_refusal(reason) => (StatusCode::UNAUTHORIZED, INSUFFICIENT.to_owned()),
@@ -57,7 +57,7 @@ pub(super) fn refusal_of(reason: &Rejected) -> Refusal {
     }
 }
 
-/// An error in the form of this part of the API.
+/// Builds an error response in the JSON format of the auth and members endpoints.
 pub(super) fn failure((code, text): Refusal) -> Response<Body> {
     let mut body = "{\"message\":".to_owned();
     base::go::json_string(&mut body, &text);
@@ -67,7 +67,7 @@ pub(super) fn failure((code, text): Refusal) -> Response<Body> {
     response
 }
 
-/// Serves one request.
+/// Serves a request under `/v2/auth`.
 pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
     let path = String::from_utf8_lossy(&call.path).into_owned();
     let parts: Vec<&str> = path[AUTH.len()..].trim_matches('/').split('/').collect();
@@ -107,7 +107,8 @@ pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
     response
 }
 
-/// A `PUT` counts as an addition, although it may change a user or a role that exists.
+/// Describes a request for the pipeline. A `PUT` is audited as an addition, even if it changes an
+/// existing user or role.
 fn demand<'a>(method: &Method, parts: &[&'a str]) -> Demand<'a> {
     let (subject, [get, put, delete]) = match *parts {
         ["enable"] if method == Method::GET => return Demand::open(Rpc::AuthStatus),
@@ -153,17 +154,17 @@ async fn enable(api: &Permit, method: &Method) -> Result<(StatusCode, String), R
     }
 }
 
-/// Reads the body of a request.
+/// Reads and parses the JSON body of a request.
 async fn body<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T, Refusal> {
     let read = Limited::new(call.request.body_mut(), BODY_BYTES_MAX).collect().await;
     let read = read.map(|body| body.to_bytes()).unwrap_or_default();
-    // What follows the first value is ignored.
+    // As in Go's decoder, anything after the first JSON value is ignored.
     let value = serde_json::Deserializer::from_slice(&read).into_iter().next();
     let invalid = || (StatusCode::BAD_REQUEST, "Invalid JSON in request body.".to_owned());
     value.and_then(Result::ok).ok_or_else(invalid)
 }
 
-/// The body of a request about the user or the role that its path names.
+/// Reads the body of a request about a user or a role, and checks that its name matches the path.
 async fn body_about<T: DeserializeOwned>(
     call: &mut Call<'_>,
     (kind, name): (&str, &str),
@@ -177,7 +178,7 @@ async fn body_about<T: DeserializeOwned>(
     Ok(requested)
 }
 
-/// Why a key of the users' store was not written.
+/// The reason why a write to the v2 auth data failed.
 #[derive(Debug, PartialEq, Eq)]
 enum WriteError {
     Refused(Code),
@@ -202,7 +203,7 @@ async fn put(api: &Permit, request: Change) -> Result<(), WriteError> {
     }
 }
 
-/// Makes the directories of users and roles, as etcd does before their first change.
+/// Creates the directories for users and roles, as etcd does before the first change.
 async fn prepare(api: &Permit) -> Result<(), WriteError> {
     if api.store.v2().get(b"/2/enabled").is_ok() {
         return Ok(());
@@ -226,7 +227,7 @@ async fn prepare(api: &Permit) -> Result<(), WriteError> {
     Ok(())
 }
 
-/// Writes a key of the users' store, which must exist or must not.
+/// Writes a key of the v2 auth data. `is_there` states whether the key must already exist.
 async fn write(api: &Permit, path: &str, value: String, is_there: bool) -> Result<(), WriteError> {
     prepare(api).await?;
     let request = Change {
@@ -239,9 +240,10 @@ async fn write(api: &Permit, path: &str, value: String, is_there: bool) -> Resul
     put(api, request).await
 }
 
-/// Removes one.
+/// Deletes a key of the v2 auth data.
 async fn delete(api: &Permit, path: &str) -> Result<(), WriteError> {
-    // Before the first write there is nothing to remove, and that must not mark the directories.
+    // Before the first v2 write there is nothing to delete, and a failed delete must not mark the
+    // data directories.
     if api.store.is_native() {
         prepare(api).await?;
     }
@@ -254,7 +256,7 @@ async fn delete(api: &Permit, path: &str) -> Result<(), WriteError> {
     put(api, request).await
 }
 
-/// The names of users or of roles.
+/// Lists the user names or role names in a directory of the auth data.
 fn names(api: &Permit, directory: &str) -> Vec<String> {
     let found = api.store.v2().get(directory.as_bytes());
     let found = found.ok().and_then(|found| {
@@ -264,8 +266,8 @@ fn names(api: &Permit, directory: &str) -> Vec<String> {
     found.unwrap_or_default()
 }
 
-/// Adds and removes names in a sorted list. The error is the first name that exists already, or
-/// does not.
+/// Applies grants and revocations to a list of names, and returns it sorted. The error is `(true,
+/// name)` for a duplicate grant, and `(false, name)` for revoking a missing name.
 fn merged(
     old: &[String],
     grant: &[String],

@@ -1,4 +1,4 @@
-//! `/v2/auth/roles`.
+//! Serves `/v2/auth/roles`.
 
 use http::{Method, StatusCode};
 use serde::Deserialize;
@@ -9,7 +9,7 @@ use crate::pipeline::Permit;
 use crate::v2::response::show_list;
 use crate::v2::{Call, access};
 
-/// Patterns of keys: one that ends with `*` stands for all that begin so.
+/// The key patterns that a role may read and write. A pattern that ends with `*` matches a prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 struct Patterns {
@@ -37,7 +37,7 @@ impl Permissions {
     }
 }
 
-/// A role, as it is stored and as requests have it.
+/// A v2 role, in the JSON format of both storage and requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub(in crate::v2) struct Role {
@@ -48,14 +48,15 @@ pub(in crate::v2) struct Role {
 }
 
 impl Role {
-    /// A role that may do everything.
+    /// Creates a role with full access to all keys.
     pub(in crate::v2) fn everything(name: &str) -> Self {
         let all = || Some(vec!["/*".to_owned()]);
         let kv = Patterns { read: all(), write: all() };
         Self { role: name.to_owned(), permissions: Permissions { kv }, ..Self::default() }
     }
 
-    /// Whether it allows to read or write a key, or all that is below it.
+    /// Whether the role may read or write a key, including all keys below it if `is_recursive` is
+    /// set.
     pub(in crate::v2) fn allows(&self, key: &[u8], is_write: bool, is_recursive: bool) -> bool {
         let kv = &self.permissions.kv;
         let patterns = if is_write { &kv.write } else { &kv.read };
@@ -154,7 +155,7 @@ async fn change(api: &Permit, requested: Role) -> Result<(StatusCode, Role), Ref
                 return refused(StatusCode::CONFLICT, text);
             }
         }
-        // Revoking one that it does not have is no error.
+        // Revoking a pattern that the role does not have is not an error.
         all.retain(|pattern| !revoke.iter().flatten().any(|revoked| revoked == pattern));
         *list = Some(all.into_iter().collect());
     }

@@ -1,4 +1,4 @@
-//! `/v2/auth/users`.
+//! Serves `/v2/auth/users`.
 
 use http::{Method, StatusCode};
 use serde::Deserialize;
@@ -9,7 +9,7 @@ use crate::pipeline::Permit;
 use crate::v2::response::show_list;
 use crate::v2::{Call, access};
 
-/// A user, as it is stored and as requests have it.
+/// A v2 user, in the JSON format of both storage and requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub(in crate::v2) struct User {
@@ -25,12 +25,12 @@ fn list_of(names: &Option<Vec<String>>) -> &[String] {
 }
 
 impl User {
-    /// Whether it has a role.
+    /// Whether the user has this role.
     pub(in crate::v2) fn has(&self, role: &str) -> bool {
         list_of(&self.roles).iter().any(|has| has == role)
     }
 
-    /// As it is stored; without its password for clients.
+    /// Formats the user as JSON. The password hash is included for storage, but not for clients.
     fn show(&self, with_password: bool) -> String {
         let mut out = "{\"user\":".to_owned();
         base::go::json_string(&mut out, &self.user);
@@ -45,7 +45,7 @@ impl User {
     }
 }
 
-/// A user with what its roles allow.
+/// Formats a user as JSON, with the permissions of each of its roles.
 fn show_with_roles(out: &mut String, user: &User, roles: &[Role]) {
     out.push_str("{\"user\":");
     base::go::json_string(out, &user.user);
@@ -106,7 +106,7 @@ fn show_one(api: &Permit, name: &str) -> Result<(StatusCode, String), Refusal> {
     Ok((StatusCode::OK, out))
 }
 
-/// Creates or changes a user, by its fields.
+/// Creates or updates a user, depending on which fields the request sets.
 async fn change(api: &Permit, requested: User) -> Result<(StatusCode, User), Refusal> {
     let is_merged = !list_of(&requested.grant).is_empty() || !list_of(&requested.revoke).is_empty();
     let has_roles = !list_of(&requested.roles).is_empty();
@@ -118,7 +118,7 @@ async fn change(api: &Permit, requested: User) -> Result<(StatusCode, User), Ref
         return Ok((StatusCode::OK, update(api, requested).await?));
     }
     if has_roles {
-        // As in etcd, it is created, and the response is that of a change.
+        // As in etcd, this creates the user but responds with 200 instead of 201.
         return Ok((StatusCode::OK, create(api, requested).await?));
     }
     match access::user(api, &requested.user) {
