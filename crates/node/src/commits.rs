@@ -1,4 +1,4 @@
-//! Commits of the database and snapshots on disk: when, and in which order.
+//! Decides when the database is committed and when a snapshot is written, and orders the steps.
 //!
 //! ```text
 //!   apply worker      Freeze ─────────────► Frozen(upto)
@@ -10,12 +10,12 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. One commit at a time; `database <= synced commit index`.
-//! 2. A snapshot is made from the database after its commit: its index is the database's.
-//! 3. Segments are released only behind the snapshot's record, through the same queue.
-//! 4. A snapshot for another member is the state of a commit that was frozen after it was asked
-//!    for: index, term, configuration, members and pages are of one point.
-//! 5. Nothing is frozen while another state is about to replace this one.
+//! 1. Only one commit runs at a time, and `database <= synced commit index`.
+//! 2. A snapshot is made right after a database commit, and has the index of that commit.
+//! 3. Log segments are released only after the snapshot's record, through the same queue.
+//! 4. A snapshot for another member comes from a commit that was frozen after the request. Its
+//!    index, term, configuration, members and pages all describe the same state.
+//! 5. No changes are frozen while a received database is about to replace the current one.
 
 use std::time::Duration;
 
@@ -26,70 +26,70 @@ use crate::effect::{ApplyEffect, CommitEffect, Completion, Effects, LogEffect, S
 use crate::input::{Pending, Ticket};
 use crate::node::is_lent;
 
-/// Memory of uncommitted changes that forces a commit.
+/// The size of uncommitted changes that forces a database commit.
 const COMMIT_BYTES_MAX: usize = 16 << 20;
 
-/// Memory of uncommitted changes, those being committed included, beyond which nothing more is
-/// applied until the commit is done.
+/// The size of uncommitted changes, including those being committed, above which applying pauses
+/// until the commit is done.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 
-/// Changes since the last snapshot on disk that make the next one due, however few entries they
-/// are: a start reads the log behind it into memory.
+/// The size of changes since the last snapshot that triggers the next snapshot, however few entries
+/// there are. This bounds the log that a restart reads into memory.
 const SNAPSHOT_BYTES_MAX: usize = 128 << 20;
 
-/// Callers that may wait for a commit; more are refused.
+/// The maximum number of callers that wait for a commit. Further callers are rejected.
 const TICKETS_MAX: usize = 4096;
 
 enum Stage {
     Idle,
-    /// The apply worker hands changes over.
+    /// The apply worker is handing its changes to the commit worker.
     Freezing,
-    /// Changes up to here wait until the log has what they need.
+    /// The frozen changes wait until the log has synced a commit index that covers them.
     Frozen(LogIndex),
-    /// The database is being written, and perhaps a snapshot on disk after it.
+    /// The database is being written. With `to_disk`, a snapshot is written afterwards.
     Committing {
         upto: LogIndex,
         to_disk: bool,
     },
 }
 
-/// The state of the database, and its next step.
+/// The state machine for database commits and snapshots.
 pub(crate) struct Commits {
     stage: Stage,
-    /// The last entry that the database has.
+    /// The index of the last entry in the database.
     database: LogIndex,
     pending: Pending,
-    /// Since when something is pending.
+    /// When the oldest pending change was made.
     since: Option<Moment>,
-    /// They came before the freeze under way, and after the one before.
+    /// Callers that wait for the next commit.
     waiting: Vec<Ticket>,
-    /// They came before the commit under way was frozen.
+    /// Callers that wait for the commit in progress.
     served: Vec<Ticket>,
-    /// `MsgSnap`s that came before the freeze under way, and after the one before.
+    /// `MsgSnap` messages that wait for the next commit.
     wanted: Vec<Message>,
-    /// `MsgSnap`s that came before the commit under way was frozen.
+    /// `MsgSnap` messages that wait for the commit in progress.
     described: Vec<Message>,
-    /// Another state is about to replace this one.
+    /// Whether commits are paused because the database is about to be replaced.
     is_held: bool,
-    /// The commit worker is to take over the database that was installed.
+    /// Whether a newly installed database has yet to be passed to the commit worker.
     is_replaced: bool,
-    /// The last snapshot on disk, or on its way there.
+    /// The index of the last snapshot that was written or is being written.
     snapshot: LogIndex,
     snapshot_count: u64,
-    /// What was committed since.
+    /// The size of the changes committed since the last snapshot.
     snapshot_bytes: usize,
     pace: CommitPace,
     snapshot_forced: bool,
-    /// The member stops: what counts is that the database has every entry.
+    /// Whether the member is stopping, so that only a final commit is needed.
     draining: bool,
 }
 
-/// When changes are committed, unless a caller asks before or their bytes are many.
+/// The limits that trigger a database commit. A caller or a large batch can trigger one earlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommitPace {
-    /// How long the oldest may wait.
+    /// The longest time that a change may stay uncommitted.
     pub interval: Duration,
-    /// How many may wait.
+    /// The number of uncommitted changes that triggers a commit.
     pub changes_max: usize,
 }
 
@@ -126,7 +126,8 @@ impl Commits {
         }
     }
 
-    /// Waits until everything that is applied now is in the database. False: too many wait.
+    /// Registers a caller that waits until everything applied so far is in the database. Returns
+    /// false if too many callers are waiting.
     pub(crate) fn want(&mut self, ticket: Ticket) -> bool {
         let fits = self.waiting.len() < TICKETS_MAX;
         if fits {
@@ -135,17 +136,18 @@ impl Commits {
         fits
     }
 
-    /// A leader wants to send its state: `message` leaves with that of the next commit.
+    /// Queues a `MsgSnap`, to be sent with the state of the next commit.
     pub(crate) fn want_snapshot(&mut self, message: Message) {
         self.wanted.push(message);
     }
 
-    /// Takes back the `MsgSnap`s of raft for which no commit is under way.
+    /// Removes and returns raft's `MsgSnap` messages that still wait for the next commit. Snapshots
+    /// for a repair stay queued.
     pub(crate) fn abandon_snapshots(&mut self) -> Vec<Message> {
         self.wanted.extract_if(.., |message| !is_lent(message)).collect()
     }
 
-    /// The commit under way has failed, and changed nothing: the database is damaged.
+    /// Handles a commit that failed without effect because the database is damaged.
     pub(crate) fn failed(&mut self) {
         assert!(matches!(self.stage, Stage::Committing { .. }), "a failure that nobody asked for");
         self.stage = Stage::Idle;
@@ -153,13 +155,13 @@ impl Commits {
         self.wanted.append(&mut self.described);
     }
 
-    /// While held, nothing new is begun.
+    /// Pauses or resumes starting new commits.
     pub(crate) fn hold(&mut self, is_held: bool) {
         self.is_held = is_held;
     }
 
-    /// Another state has replaced this one: all of it is in its database, and it is a snapshot on
-    /// disk.
+    /// Records that a received database has replaced the state. That database is complete up to
+    /// `index`, and also counts as a snapshot on disk.
     pub(crate) fn installed(&mut self, index: LogIndex) {
         assert!(matches!(self.stage, Stage::Idle), "a commit during an install");
         assert!(index >= self.database, "an install of what the database has");
@@ -180,8 +182,8 @@ impl Commits {
         };
     }
 
-    /// When the pending changes are due. Never when the member ends: then they are due as soon as
-    /// everything is applied.
+    /// When the pending changes must be committed. A stopping member has no deadline: it commits as
+    /// soon as everything is applied.
     pub(crate) fn deadline(&self) -> Option<Moment> {
         match self.stage {
             Stage::Idle if !self.is_held && !self.draining => {
@@ -191,7 +193,7 @@ impl Commits {
         }
     }
 
-    /// Whether nothing more may be applied for now.
+    /// Whether applying must pause until the commit in progress frees memory.
     pub(crate) fn is_full(&self) -> bool {
         self.pending.bytes > PENDING_BYTES_MAX && !matches!(self.stage, Stage::Idle)
     }
@@ -200,23 +202,23 @@ impl Commits {
         matches!(self.stage, Stage::Idle) && self.waiting.is_empty() && self.wanted.is_empty()
     }
 
-    /// Whether no commit is under way.
+    /// Whether no commit is in progress.
     pub(crate) fn is_quiet(&self) -> bool {
         matches!(self.stage, Stage::Idle)
     }
 
-    /// Whether the database has everything up to `applied`. What a compaction still has to sweep
-    /// does not count: the next start goes on with it.
+    /// Whether the database has all entries up to `applied`. Rows that a compaction has yet to
+    /// remove do not count, because the next start resumes that work.
     pub(crate) fn is_drained(&self, applied: LogIndex) -> bool {
         self.is_idle() && self.database >= applied
     }
 
-    /// From now on nothing is due but the last commit, as soon as the complete log is applied.
+    /// Stops periodic commits. A final commit follows once the whole log is applied.
     pub(crate) fn drain(&mut self) {
         self.draining = true;
     }
 
-    /// The last entry that the database has.
+    /// The index of the last entry in the database.
     pub(crate) fn database(&self) -> LogIndex {
         self.database
     }
@@ -227,15 +229,15 @@ impl Commits {
             || at.0.saturating_sub(self.snapshot.0) > self.snapshot_count
     }
 
-    /// The changes up to `upto` are handed over; `None`: there were none, the database has
-    /// everything.
+    /// Records that the changes up to `upto` were handed to the commit worker. `None` means that
+    /// there were no changes.
     pub(crate) fn frozen(&mut self, upto: Option<LogIndex>) {
         assert!(matches!(self.stage, Stage::Freezing), "frozen without having been asked to");
         self.stage = Stage::Frozen(upto.unwrap_or(self.database));
         self.since = None;
     }
 
-    /// The database has been written. True when a snapshot goes to disk now.
+    /// Handles a finished commit. Returns true if a snapshot is now being written to disk.
     pub(crate) fn committed(
         &mut self,
         upto: LogIndex,
@@ -254,10 +256,10 @@ impl Commits {
                 let snapshot = Some((**snapshot).clone());
                 SendSnapshot { message: Message { snapshot, ..message } }
             })),
-            // The apply worker had nothing to hand over, since the database is damaged.
+            // The database is damaged, so the commit produced no snapshot. Wait for the next one.
             None => self.wanted.append(&mut self.described),
         }
-        // The log may have a newer one already, which must stay the last.
+        // While commits are paused the log may already have a newer snapshot, which must stay last.
         let snapshot = snapshot.filter(|_| to_disk && !self.is_held);
         let is_written = snapshot.is_some();
         if let Some(snapshot) = snapshot {
@@ -271,9 +273,9 @@ impl Commits {
         is_written
     }
 
-    /// Takes the next step, if it is due. `synced_commit` is the commit index that the log is
-    /// known to have on disk; true when that is too little and a sync would help. `last` is the
-    /// last entry that will be applied before the member ends, if it does.
+    /// Takes the next step if it is due. `synced_commit` is the commit index that is durable in the
+    /// log, and `last` is the last entry that a stopping member will apply. Returns true if the
+    /// commit waits for a sync of the log.
     pub(crate) fn advance(
         &mut self,
         now: Moment,

@@ -1,4 +1,4 @@
-//! What a node wants done, by the worker that does it.
+//! The effects that a node produces, grouped by the worker that executes them.
 
 use base::{LogIndex, RequestId};
 use proto::raftpb::{Entry, HardState, Message, Snapshot};
@@ -7,64 +7,63 @@ use crate::input::Ticket;
 use crate::node::Progress;
 use crate::requests::Rejected;
 
-/// An effect for the log worker. They are done in order.
+/// An effect for the log worker, which executes its effects in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum LogEffect {
     /// Append to the log; the receipt is [`crate::LogReceipt::Appended`].
     Append {
-        /// A snapshot that replaces everything before: its file is written first, then its record.
+        /// A snapshot that replaces all earlier entries. Its file is written before its log record.
         snapshot: Option<Box<Snapshot>>,
-        /// They replace the entries from the first one's index on.
+        /// Entries that replace the log from the first entry's index on.
         entries: Vec<Entry>,
         /// Term, vote and commit index, when they changed.
         hard_state: Option<HardState>,
-        /// It must be durable before the receipt.
+        /// Whether the write must be synced before the receipt.
         must_sync: bool,
     },
-    /// Make everything before durable; the receipt is [`crate::LogReceipt::Synced`].
+    /// Make all earlier writes durable; the receipt is [`crate::LogReceipt::Synced`].
     Sync,
     /// Write the snapshot file, then its record in the log, and make both durable; the receipt is
     /// [`crate::LogReceipt::Snapshotted`].
     Snapshot(Box<Snapshot>),
-    /// Give up the segments that hold nothing after this index. Comes after the snapshot.
+    /// Release the log segments that have no entry after this index. Follows the snapshot.
     Release(LogIndex),
-    /// Remove a received database that is not to be installed.
+    /// Delete the received database with this index, which will not be installed.
     Discard(LogIndex),
-    /// Remove the oldest files of those that are not needed.
+    /// Delete the oldest log and snapshot files that are no longer needed.
     Purge,
 }
 
-/// An effect for the apply worker. They are done in order.
+/// An effect for the apply worker, which executes its effects in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ApplyEffect {
-    /// Apply entries and answer those who wait for them; the receipt is
-    /// [`crate::ApplyReceipt::Entries`].
+    /// Apply entries and respond to their callers; the receipt is [`crate::ApplyReceipt::Entries`].
     Entries(Vec<Entry>),
     /// Hand the changes so far over to the commit worker; the receipt is
     /// [`crate::ApplyReceipt::Frozen`].
     Freeze,
-    /// Replace all state by the received database of that snapshot; the receipt is
-    /// [`crate::ApplyReceipt::Installed`]. The commit worker has nothing to do meanwhile.
+    /// Replace all state with the received database of this snapshot; the receipt is
+    /// [`crate::ApplyReceipt::Installed`]. The commit worker is idle meanwhile.
     Install(Box<Snapshot>),
-    /// Publish the database after its commit, and drop the changes that it holds; the receipt is
-    /// [`crate::ApplyReceipt::Changed`].
+    /// Publish the newly committed database to readers, and drop its changes from memory; the
+    /// receipt is [`crate::ApplyReceipt::Changed`].
     Publish,
 }
 
-/// An effect for the commit worker: commit what was frozen, if anything was; the receipt is
+/// An effect for the commit worker: commit the frozen changes, if any; the receipt is
 /// [`crate::CommitReceipt`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommitEffect {
-    /// The last entry whose changes are in it. The log has it, and a hard state that commits it.
+    /// The last entry in the commit. The log has synced it, and a hard state that commits it.
     pub upto: LogIndex,
-    /// Return the members at that point, for a snapshot.
+    /// Whether the receipt must include a snapshot, with the members as of `upto`.
     pub snapshot: bool,
-    /// Views of exactly that state to put into the handoff, for [`SendSnapshot`]s.
+    /// The number of views of the committed state to keep, one for each [`SendSnapshot`].
     pub views: usize,
 }
 
-/// To be sent with the pages of the view that the handoff holds for its index (see
-/// `worker::Handoff::take_snapshot_view`), and answered by [`crate::Input::SnapshotSent`].
+/// A snapshot to send to another member, together with the database pages of the view that the
+/// commit worker kept for its index. The result is reported by [`crate::Input::SnapshotSent`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct SendSnapshot {
     /// `MsgSnap` with index, term, configuration and members as of that view.
@@ -74,46 +73,46 @@ pub struct SendSnapshot {
 /// The outcome of a request, for its caller.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Completion {
-    /// A proposal is not in the log, and will not be.
+    /// A proposal was rejected, and will never enter the log.
     Refused {
         /// The id of the request.
         id: RequestId,
-        /// The reason.
+        /// Why the proposal was rejected.
         reason: Rejected,
     },
     /// A read may be answered from the view that is published now.
     ReadReady(Ticket),
-    /// A read cannot be confirmed, or a commit cannot be had.
+    /// The request with this ticket, such as a read or a database commit, has failed.
     TicketRefused(Ticket, Rejected),
-    /// The database has everything that was applied when it was asked for.
+    /// Everything that was applied before the request is now in the database.
     DatabaseCommitted(Ticket),
-    /// The member that was asked for leads.
+    /// The requested member has become leader.
     Transferred(Ticket),
-    /// How far each member has come; `None` when this member does not lead, and cannot know.
+    /// The replication progress of all members; `None` if this member is not the leader.
     Progress(Ticket, Option<Progress>),
-    /// The cluster knows this member's name and addresses: it can serve.
+    /// This member's name and client URLs are published to the cluster, so it can serve clients.
     Published,
-    /// A committed change has removed this member, and others have had time to receive it: the
-    /// process logs that and ends.
+    /// This member was removed from the cluster, and the others have had time to receive the
+    /// change. The process logs the removal and exits.
     Removed,
-    /// Everything is done; the log may be closed.
+    /// The node has stopped, and the log may be closed.
     Stopped,
 }
 
-/// Everything to be done since the last call.
+/// The effects produced since the last call of [`crate::Node::take_effects`].
 #[derive(Debug, Default, PartialEq)]
 pub struct Effects {
-    /// For the log worker.
+    /// Effects for the log worker.
     pub log: Vec<LogEffect>,
-    /// For the apply worker.
+    /// Effects for the apply worker.
     pub apply: Vec<ApplyEffect>,
-    /// For the commit worker.
+    /// Effects for the commit worker.
     pub commit: Vec<CommitEffect>,
-    /// For other members.
+    /// Messages for other members.
     pub send: Vec<Message>,
-    /// For other members, with a database each.
+    /// Snapshots for other members, each sent with a database.
     pub snapshots: Vec<SendSnapshot>,
-    /// For the callers.
+    /// Results for the callers of requests.
     pub completions: Vec<Completion>,
 }
 

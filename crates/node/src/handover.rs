@@ -1,7 +1,6 @@
 //! Leadership transfers: on request, when the member stops, or when its database is damaged.
 //!
-//! *Invariants.* One transfer at a time; each is bounded by an election timeout, after which raft
-//! gives it up.
+//! *Invariants.* Only one transfer runs at a time, and raft aborts it after an election timeout.
 //!
 //! *Contract.* `MoveLeader`, `TryTransferLeadershipOnShutdown` of `server/etcdserver/server.go` of
 //! etcd v3.7.
@@ -15,7 +14,7 @@ use crate::effect::Completion;
 use crate::input::Ticket;
 use crate::requests::Rejected;
 
-/// Callers that may wait for a transfer.
+/// The maximum number of callers that wait for a leadership transfer.
 const TRANSFERS_MAX: usize = 64;
 
 struct Transfer {
@@ -24,10 +23,10 @@ struct Transfer {
     until: Moment,
 }
 
-/// A caller that waits for another leader.
+/// The callers that wait for a leadership transfer.
 pub(crate) struct Transfers {
     waiting: Vec<Transfer>,
-    /// How long raft tries.
+    /// The election timeout, after which raft aborts a transfer.
     election: Duration,
 }
 
@@ -36,7 +35,7 @@ impl Transfers {
         Self { waiting: Vec::new(), election }
     }
 
-    /// Hands leadership to `to`, or returns why not.
+    /// Starts a transfer to `to`. Returns a completion if the request is answered at once.
     pub(crate) fn begin(
         &mut self,
         raft: &mut Raft,
@@ -60,7 +59,7 @@ impl Transfers {
         Some(Completion::TicketRefused(ticket, refused))
     }
 
-    /// Answers the callers whose leader leads, and those that have waited for too long.
+    /// Completes the requests whose target is now the leader, and fails those that have timed out.
     pub(crate) fn answer(
         &mut self,
         leader: MemberId,
@@ -80,7 +79,7 @@ impl Transfers {
     }
 }
 
-/// Begins to hand over to the first of `connected` that may lead. False when there is none.
+/// Starts a transfer to the first voter in `connected`. Returns false if no transfer was started.
 pub(crate) fn hand_over(raft: &mut Raft, connected: &[MemberId]) -> bool {
     if raft.status().role != Role::Leader || raft.is_sole_voter() {
         return false;
@@ -92,8 +91,8 @@ pub(crate) fn hand_over(raft: &mut Raft, connected: &[MemberId]) -> bool {
     true
 }
 
-/// Begins to hand over to the member that has most of the log, of those that respond. False when
-/// there is none.
+/// Starts a transfer to the recently active voter with the longest log. Returns false if no
+/// transfer was started.
 pub(crate) fn hand_over_to_best(raft: &mut Raft) -> bool {
     let own = raft.id();
     let mut others: Vec<_> = raft

@@ -1,9 +1,10 @@
-//! Proposals that came without a leader, during a leadership transfer, or at a follower whose disk
-//! does not respond. They wait as long as their caller does, and at most for the request timeout.
-//! Those that other members have forwarded wait for a leader too.
+//! Queues for proposals that cannot go to raft yet: there is no leader, leadership is being
+//! transferred, or this follower's disk has stalled. A proposal waits until its caller gives up,
+//! and at most for the request timeout. Proposals forwarded by other members also wait for a
+//! leader.
 //!
-//! *Invariants.* `count <= HELD_MAX` and `bytes <= HELD_BYTES_MAX`; what is older than the request
-//! timeout is refused with etcd's error for that.
+//! *Invariants.* `count <= HELD_MAX` and `bytes <= HELD_BYTES_MAX`. A proposal that outlasts the
+//! request timeout fails with the same error as in etcd.
 //!
 //! *Contract.* `raft.Node.Propose` of go.etcd.io/raft v3.7.0, which blocks its caller until there
 //! is a leader.
@@ -18,18 +19,18 @@ use proto::raftpb::{ConfChange, Message};
 use crate::effect::Completion;
 use crate::requests::Rejected;
 
-/// Proposals that may wait for a leader.
+/// The maximum number of proposals that wait for a leader.
 const HELD_MAX: usize = 16_384;
 
-/// Their data.
+/// The maximum total size of the proposals that wait for a leader.
 const HELD_BYTES_MAX: usize = 256 << 20;
 
-/// What is to be proposed.
+/// The content of a proposal.
 #[derive(Debug, Clone)]
 pub(crate) enum Proposal {
     /// An encoded request.
     Request(Bytes),
-    /// A change of the members.
+    /// A membership change.
     Change(Box<ConfChange>),
 }
 
@@ -51,13 +52,14 @@ struct Waiting {
 /// Messages with the proposals of other members, in order of arrival.
 #[derive(Default)]
 pub(crate) struct Forwarded {
-    /// Each with the moment from which it is dropped.
+    /// The messages, each with its expiry time.
     waiting: Vec<(Moment, Message)>,
     bytes: usize,
 }
 
 impl Forwarded {
-    /// Takes a message in. If there are too many, it is lost as on the network.
+    /// Queues a message. If the queue is full, the message is dropped as if the network had lost
+    /// it.
     pub(crate) fn push(&mut self, message: Message, until: Moment) {
         let bytes = message.entries.iter().map(|entry| entry.data().len()).sum::<usize>();
         if self.waiting.len() < HELD_MAX && self.bytes + bytes <= HELD_BYTES_MAX {
@@ -66,7 +68,7 @@ impl Forwarded {
         }
     }
 
-    /// Takes out all messages that have not waited for too long.
+    /// Empties the queue, and returns the messages that have not expired.
     pub(crate) fn take(&mut self, now: Moment) -> impl Iterator<Item = Message> + use<> {
         let waiting = std::mem::take(self).waiting.into_iter();
         waiting.filter(move |(until, _)| now < *until).map(|(_, message)| message)
@@ -81,7 +83,7 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// Takes a proposal in; false when there are too many.
+    /// Queues a proposal. Returns false if the queue is full.
     pub(crate) fn push(&mut self, id: RequestId, proposal: Proposal, until: Moment) -> bool {
         let bytes = self.bytes + proposal.bytes();
         let fits = self.waiting.len() < HELD_MAX && bytes <= HELD_BYTES_MAX;
@@ -92,14 +94,14 @@ impl Held {
         fits
     }
 
-    /// Takes the oldest one out.
+    /// Removes and returns the oldest proposal.
     pub(crate) fn pop(&mut self) -> Option<(RequestId, Proposal)> {
         let first = self.waiting.pop_front()?;
         self.bytes -= first.proposal.bytes();
         Some((first.id, first.proposal))
     }
 
-    /// Drops a proposal if it waits here.
+    /// Drops the proposal with this ID, if it is queued.
     pub(crate) fn remove(&mut self, id: RequestId) {
         let position = self.waiting.iter().position(|waiting| waiting.id == id);
         if let Some(removed) = position.and_then(|position| self.waiting.remove(position)) {
@@ -107,12 +109,12 @@ impl Held {
         }
     }
 
-    /// When the oldest one will have waited for too long.
+    /// When the oldest proposal expires.
     pub(crate) fn deadline(&self) -> Option<Moment> {
         self.waiting.front().map(|first| first.until)
     }
 
-    /// Refuses what has waited for too long.
+    /// Rejects the proposals that have expired.
     pub(crate) fn expire(&mut self, now: Moment, completions: &mut Vec<Completion>) {
         while self.deadline().is_some_and(|until| until <= now)
             && let Some((id, proposal)) = self.pop()
@@ -122,14 +124,14 @@ impl Held {
         }
     }
 
-    /// The caller has gone: drops its proposal.
+    /// Drops an expired proposal. The mutant keeps it, so that it takes effect after its rejection.
     fn forget(&mut self, id: RequestId, proposal: Proposal, now: Moment) {
         if is_on(Mutant::RefuseAndPropose) {
             self.push(id, proposal, now + std::time::Duration::from_secs(3_600));
         }
     }
 
-    /// Refuses everything.
+    /// Rejects all queued proposals.
     pub(crate) fn refuse(&mut self, reason: &Rejected, completions: &mut Vec<Completion>) {
         while let Some((id, _)) = self.pop() {
             completions.push(Completion::Refused { id, reason: reason.clone() });

@@ -6,135 +6,139 @@ use proto::raftpb::{ConfChange, Message, Snapshot};
 
 use crate::placement::RoundTrips;
 
-/// Names a request that waits for an answer which is not an entry's.
+/// Identifies a request that the node answers itself, without an entry in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Who found damaged data.
+/// The component that found damaged data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Finder {
-    /// A reader, who may have read a database that is replaced already.
+    /// A reader. It may have read a database that has since been replaced.
     Reader,
     /// The apply worker. It holds back its receipts until another database is installed.
     Apply,
-    /// The commit worker, during a commit: this is its receipt.
+    /// The commit worker. The report takes the place of the receipt for its commit.
     Commit,
 }
 
 /// Everything that can happen to a node.
 #[derive(Debug)]
 pub enum Input {
-    /// Time has passed. Due at [`crate::Node::deadline`], welcome at any time.
+    /// Advances the clock. It must be sent by [`crate::Node::deadline`], and may be sent earlier.
     Tick {
         /// The time now.
         now: Moment,
     },
-    /// An encoded request is to go into the log. Refused by [`crate::Completion::Refused`];
-    /// answered by the apply worker otherwise.
+    /// Proposes an encoded request. The node may reject it with [`crate::Completion::Refused`];
+    /// otherwise the apply worker responds.
     Propose {
         /// The id in the request.
         id: RequestId,
         /// The request.
         data: Bytes,
     },
-    /// A change of the members is to go into the log. Answered like a proposal.
+    /// Proposes a membership change. It is answered like [`Input::Propose`].
     ProposeConfChange {
         /// The id in the change.
         id: RequestId,
         /// The change.
         change: ConfChange,
     },
-    /// The caller of a proposal or a change has given up. If it still waits here, it is dropped.
+    /// The caller has given up on a proposal. The proposal is dropped if it is still queued here.
     Withdraw {
-        /// Its id.
+        /// The ID of the proposal.
         id: RequestId,
     },
-    /// From when on may a read be answered? [`crate::Completion::ReadReady`].
+    /// Requests a linearizable read; answered by [`crate::Completion::ReadReady`].
     ReadIndex {
-        /// The caller.
+        /// Identifies the request in its completion.
         ticket: Ticket,
     },
-    /// All that is applied now is to be in the database: [`crate::Completion::DatabaseCommitted`].
+    /// Requests a database commit of everything applied so far; answered by
+    /// [`crate::Completion::DatabaseCommitted`].
     CommitDatabase {
-        /// The caller.
+        /// Identifies the request in its completion.
         ticket: Ticket,
     },
-    /// Leadership is to go to that member: [`crate::Completion::Transferred`].
+    /// Requests a leadership transfer; answered by [`crate::Completion::Transferred`].
     TransferLeader {
-        /// The transferee.
+        /// The member that is to become leader.
         to: MemberId,
-        /// The caller.
+        /// Identifies the request in its completion.
         ticket: Ticket,
     },
-    /// How far has each member come? [`crate::Completion::Progress`].
+    /// Requests the replication progress of all members; answered by
+    /// [`crate::Completion::Progress`].
     Progress {
-        /// The caller.
+        /// Identifies the request in its completion.
         ticket: Ticket,
     },
-    /// Another member sent something. Not a snapshot: see [`Input::SnapshotReceived`].
+    /// A raft message from another member. Snapshots arrive as [`Input::SnapshotReceived`].
     Message(Box<Message>),
-    /// Something for that member was lost on its way.
+    /// A message to another member could not be delivered.
     Unreachable {
-        /// The recipient.
+        /// The member that was unreachable.
         member: MemberId,
     },
-    /// The end of a [`crate::SendSnapshot`]: one report for each.
+    /// Reports the result of a [`crate::SendSnapshot`], exactly once for each.
     SnapshotSent {
-        /// The recipient.
+        /// The member that the snapshot was sent to.
         member: MemberId,
-        /// Whether it has the complete snapshot.
+        /// Whether the member received the complete snapshot.
         ok: bool,
     },
-    /// A leader sent a snapshot, and the database that belongs to it is on disk, synced, verified
-    /// (see `worker::verify_received`), and then named `%016x.snap.db`.
+    /// A snapshot has arrived. Its database has been written, synced, verified (see
+    /// `worker::verify_received`), and renamed to `%016x.snap.db`.
     SnapshotReceived {
-        /// The `MsgSnap`.
+        /// The `MsgSnap` message that came with the database.
         message: Box<Message>,
     },
     /// The database is damaged.
     Damaged {
-        /// Who found it.
+        /// The component that found the damage.
         by: Finder,
-        /// The line with which the member ends if it cannot be repaired.
+        /// The error that the member exits with if the database cannot be repaired.
         what: String,
     },
-    /// A lent database (see [`crate::is_lent`]) begins to arrive, or did not arrive in the end.
+    /// A database for a repair (see [`crate::is_lent`]) has begun to arrive (`true`), or its
+    /// transfer has failed (`false`).
     LentComing(bool),
-    /// The versions of the members' servers, as far as they responded. Wanted while this member
-    /// leads: at once, and every [`crate::VERSIONS_INTERVAL`].
+    /// The server versions of the members. A leader needs them right after its election, and then
+    /// every [`crate::VERSIONS_INTERVAL`].
     MemberVersions {
-        /// `major.minor.patch` each; `None` for a member that did not respond. This member need not
-        /// be there.
+        /// Each member's `major.minor.patch`, or `None` if it did not respond. This member may be
+        /// omitted.
         versions: Vec<(MemberId, Option<String>)>,
     },
-    /// Renewals wait for the log: [`store::lease::RenewError::Checkpointed`].
+    /// Lease renewals are waiting for a checkpoint to be cleared through the log; see
+    /// [`store::lease::RenewError::Checkpointed`].
     LeasesRenewed,
-    /// The round trips that this member and others have measured. Wanted while this member leads,
-    /// as the versions are.
+    /// The round-trip times that the members have measured. A leader needs them as often as
+    /// [`Input::MemberVersions`].
     RoundTrips(Vec<RoundTrips>),
-    /// Enough other members are connected for an election: this member, when it has just started,
-    /// need not wait a full election timeout for one.
+    /// Enough members are connected for an election, so a member that has just started need not
+    /// wait a full election timeout.
     Connected,
-    /// The log worker reports.
+    /// A receipt from the log worker.
     Logged(LogReceipt),
-    /// The apply worker reports.
+    /// A receipt from the apply worker.
     Applied(ApplyReceipt),
-    /// The commit worker reports.
+    /// A receipt from the commit worker.
     Committed(CommitReceipt),
-    /// The member is to end: it hands leadership over if it can, takes nothing new, applies what is
-    /// committed and brings it into the database; then comes [`crate::Completion::Stopped`].
+    /// Stops the member. It transfers leadership if it can, rejects new requests, applies the
+    /// committed entries and commits the database. Then it reports [`crate::Completion::Stopped`].
     Stop {
-        /// The members that are connected, those that have been for the longest time first.
+        /// The connected members, longest connected first.
         connected: Vec<MemberId>,
     },
 }
 
-/// Reports of the log worker, one for each effect but those that remove files, in order.
+/// Receipts from the log worker, in the order of the effects. Effects that delete files have none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogReceipt {
     /// [`crate::LogEffect::Append`] is written.
     Appended {
-        /// It, and all before it, is durable.
+        /// Whether this write and all earlier writes are durable.
         synced: bool,
     },
     /// [`crate::LogEffect::Sync`] is done.
@@ -143,58 +147,59 @@ pub enum LogReceipt {
     Snapshotted,
 }
 
-/// What waits for a commit of the database.
+/// The changes that wait for a database commit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pending {
-    /// Rows and other changes not frozen yet.
+    /// The number of rows and other changes that are not frozen yet.
     pub changes: usize,
-    /// Memory of the changes not committed yet, frozen ones included.
+    /// The memory used by uncommitted changes, including frozen changes.
     pub bytes: usize,
 }
 
-/// Reports of the apply worker.
+/// Receipts from the apply worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ApplyReceipt {
-    /// [`crate::ApplyEffect::Entries`] are applied, and the view that readers see has them.
+    /// [`crate::ApplyEffect::Entries`] are applied and visible to readers.
     Entries {
-        /// The last one of them.
+        /// The index of the last applied entry.
         index: LogIndex,
-        /// The changes of the configuration for raft.
+        /// The configuration changes among the entries, to be passed to raft.
         conf_changes: Vec<ConfChange>,
-        /// Requests that only a node proposes, and revoked leases: the node knows its own.
+        /// The IDs of applied lease revocations and of requests that only nodes propose. The node
+        /// picks out those that it proposed itself.
         finished: Vec<RequestId>,
-        /// A snapshot is to be written whatever the count is.
+        /// Whether a snapshot must be written regardless of the snapshot count.
         force_snapshot: bool,
-        /// What waits for a commit now.
+        /// The changes that now wait for a database commit.
         pending: Pending,
     },
     /// [`crate::ApplyEffect::Freeze`] is done.
     Frozen {
-        /// The last entry whose changes are handed over. `None` when nothing was pending: then
-        /// the database has everything that was applied.
+        /// The last entry among the frozen changes. `None` if nothing was pending, so that the
+        /// database already has everything that was applied.
         upto: Option<LogIndex>,
-        /// What waits for a commit now.
+        /// The changes that now wait for a database commit.
         pending: Pending,
     },
     /// [`crate::ApplyEffect::Install`] is done, and readers see the state that was received.
     Installed {
-        /// The last entry that it has.
+        /// The index of the last entry in the installed database.
         index: LogIndex,
-        /// What waits for a commit now.
+        /// The changes that now wait for a database commit.
         pending: Pending,
     },
-    /// [`crate::ApplyEffect::Publish`] is done, or the sweeping after a compaction made changes.
+    /// [`crate::ApplyEffect::Publish`] is done, or rows were removed after a compaction.
     Changed {
-        /// What waits for a commit now.
+        /// The changes that now wait for a database commit.
         pending: Pending,
     },
 }
 
-/// Reports of the commit worker.
+/// The receipt from the commit worker.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CommitReceipt {
-    /// The last entry that the database has.
+    /// The index of the last entry in the database.
     pub upto: LogIndex,
-    /// The snapshot that was asked for.
+    /// The snapshot, if [`crate::CommitEffect::snapshot`] asked for one.
     pub snapshot: Option<Box<Snapshot>>,
 }

@@ -1,15 +1,16 @@
-//! What a member proposes by itself: its name and addresses when it has started; as leader the
-//! version of the cluster, the revocation of expired leases, and checkpoints of leases.
+//! The proposals that a member makes on its own. Every member publishes its name and client URLs
+//! after it starts. The leader also sets the cluster version, revokes expired leases, and
+//! checkpoints leases.
 //!
 //! *Invariants.*
-//! 1. At most one proposal of the attributes and one of the version is under way, and at most
-//!    [`REVOKES_MAX`] revocations; each is given up after the request timeout and may be proposed
-//!    again, because proposing twice does no harm.
-//! 2. At most one entry with lease checkpoints is under way: the next one may contradict it. It is
-//!    never given up while this member leads, since its own log has it.
+//! 1. At most one attribute proposal, one version proposal and [`REVOKES_MAX`] revocations are in
+//!    flight. Each may be proposed again after the request timeout, because a duplicate is
+//!    harmless.
+//! 2. At most one entry with lease checkpoints is in flight, because the next one may contradict
+//!    it. It never times out while this member leads, since it is in the leader's own log.
 //!
-//! *Absent.* Asking other members for their versions: they come as an input. Which checkpoints are
-//! due: `store::lease`.
+//! *Absent.* Fetching the members' versions, which come as an input. Deciding which checkpoints are
+//! due, which `store::lease` does.
 //!
 //! *Contract.* `publishV3`, `monitorClusterVersions`, `monitorDowngrade`, `revokeExpiredLeases` of
 //! `server/etcdserver/server.go`, etcd v3.7.
@@ -31,43 +32,43 @@ use store::{Operation, Version};
 use crate::requests::{lease, versions};
 use crate::state::State;
 
-/// Revocations of expired leases under way at once.
+/// The maximum number of lease revocations in flight.
 const REVOKES_MAX: usize = 256;
 
-/// Revocations that are proposed together.
+/// The maximum number of lease revocations proposed in one batch.
 const REVOKES_AT_ONCE_MAX: usize = 64;
 
-/// One revocation in this time, on average: fourteen thousand a second, so that the writes of
-/// others hardly notice. (etcd revokes a thousand.)
+/// The average time between two lease revocations: about 14,000 a second, which barely affects
+/// client writes. (etcd revokes 1,000 a second.)
 const REVOKE_PACE: Duration = Duration::from_micros(70);
 
-/// How long revocations wait for a client's write, to share its sync: with one of their own, the
-/// next write would wait for both.
+/// How long revocations wait for a client write whose sync they can share. If they had their own
+/// sync, the next client write would have to wait for two syncs.
 const REVOKE_WAIT: Duration = Duration::from_millis(3);
 
 /// How often leases are checked for expiry.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The same while more are due than one look brings.
+/// How often leases are checked while more have expired than one check returns.
 const EXPIRY_INTERVAL_BUSY: Duration = Duration::from_millis(1);
 
-/// Leases in one entry of checkpoints: it is applied in less than a millisecond.
+/// The maximum number of leases in one checkpoint entry, so that applying it takes under 1 ms.
 const CHECKPOINTS_MAX: usize = 1_000;
 
-/// How often a leader decides whether the cluster's version changes. It needs the versions of all
-/// members before.
+/// How often the leader decides whether the cluster version changes. Each decision needs the
+/// versions of all members.
 pub const VERSIONS_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The parameters of a member's own proposals.
 pub(crate) struct Own {
     pub(crate) member: MemberId,
     pub(crate) attributes: Attributes,
-    /// Major and minor of the version that this server announces.
+    /// The major and minor version that this server announces.
     pub(crate) server_version: (u64, u64),
     pub(crate) ids: Arc<RequestIds>,
-    /// After this time a proposal is made again.
+    /// The time after which an unapplied proposal is repeated.
     pub(crate) timeout: Duration,
-    /// What a new leader adds to every lease.
+    /// The time by which a new leader extends every lease.
     pub(crate) extend: Duration,
 }
 
@@ -81,36 +82,36 @@ struct Asked {
 /// The member's role, as raft sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Leadership {
-    /// A leader is known.
+    /// Whether a leader is known.
     pub(crate) has_leader: bool,
-    /// This member leads, and has applied an entry of its term.
+    /// Whether this member leads and has applied an entry of its own term.
     pub(crate) leads: bool,
 }
 
-/// The proposals under way, and when to look again.
+/// The member's own proposals in flight, and the timers for the next ones.
 pub(crate) struct OwnProposals {
     own: Own,
     published: bool,
     publishing: Option<Asked>,
     version: Option<Asked>,
-    /// The members' versions, until the next decision.
+    /// The members' versions, kept until the next decision on the cluster version.
     member_versions: Option<BTreeMap<MemberId, Option<Version>>>,
     next_version: Moment,
     revokes: BTreeMap<RequestId, Moment>,
     expired: VecDeque<LeaseId>,
-    /// Leases whose revocation was proposed; not taken yet.
+    /// Expired leases whose revocation was proposed, until the caller takes them.
     ended_leases: Vec<LeaseId>,
     next_expiry: Moment,
     /// When revocations were proposed last.
     revoked: Moment,
-    /// The entry with lease checkpoints that is under way.
+    /// The ID of the lease checkpoint request in flight.
     checkpointing: Option<RequestId>,
     is_primary: bool,
-    /// Own requests that are applied, and how long each took; not taken yet.
+    /// The member's own applied requests and their durations, until the caller takes them.
     done: Vec<(Operation, Duration)>,
 }
 
-/// Finished own requests that are remembered until they are taken.
+/// The maximum number of finished requests that are kept for the caller to take.
 const DONE_MAX: usize = 64;
 
 impl OwnProposals {
@@ -133,7 +134,7 @@ impl OwnProposals {
         }
     }
 
-    /// Takes the own requests that are done, and how long each took.
+    /// Takes the member's own finished requests, each with its duration.
     pub(crate) fn take_done(&mut self) -> Vec<(Operation, Duration)> {
         std::mem::take(&mut self.done)
     }
@@ -156,7 +157,7 @@ impl OwnProposals {
         } else if self.revokes.len() < REVOKES_MAX {
             self.revoked + REVOKE_WAIT
         } else {
-            // The next one follows the end of another.
+            // The limit is reached, so the next revocation waits for a receipt, not for a timer.
             self.next_version
         };
         self.is_primary.then(|| next_lease.min(self.next_version))
@@ -169,7 +170,7 @@ impl OwnProposals {
             Some(versions.into_iter().map(|(id, version)| (id, parse(version))).collect());
     }
 
-    /// A request of ours is applied. True when it made this member known to the cluster.
+    /// Records that a request was applied. Returns true if it published this member's attributes.
     pub(crate) fn finished(&mut self, id: RequestId, now: Moment) -> bool {
         if let Some(until) = self.revokes.remove(&id) {
             self.note(Operation::LeaseRevoke, until, now);
@@ -186,13 +187,13 @@ impl OwnProposals {
         true
     }
 
-    /// A proposal did not get into the log.
+    /// Records that a proposal was dropped before it reached the log.
     pub(crate) fn dropped(&mut self, id: RequestId) {
         self.checkpointing.take_if(|checkpointing| *checkpointing == id);
     }
 
-    /// Appends what is to be proposed now. `beside_others`: clients' proposals go to the log at the
-    /// same time.
+    /// Adds the proposals that are due to `proposals`. `beside_others` says that client proposals
+    /// are going to the log now, so that their sync can be shared.
     pub(crate) fn due(
         &mut self,
         now: Moment,
@@ -241,7 +242,7 @@ impl OwnProposals {
         self.revokes.clear();
         (self.version, self.checkpointing) = (None, None);
         if leads {
-            // Earlier versions were requested before this member led.
+            // Any member versions stored so far were requested before this member became leader.
             state.promote(now, self.own.extend);
             (self.next_version, self.next_expiry) = (now, now + EXPIRY_INTERVAL);
         } else {
@@ -250,8 +251,8 @@ impl OwnProposals {
         }
     }
 
-    /// Sets the cluster's version to the lowest of its members, or ends a downgrade that all of
-    /// them have made.
+    /// Proposes the lowest member version as the cluster version, or ends a downgrade that all
+    /// members have completed.
     fn decide_version(
         &mut self,
         now: Moment,
@@ -267,7 +268,7 @@ impl OwnProposals {
         let lowest = all.and_then(|all| all.into_iter().min_by_key(|version| version.pair()));
         let (current, downgrade) = (state.cluster_version(), state.downgrade());
         let current = match current.as_deref().map(Version::parse) {
-            // It cannot be read: then it is not ours to change.
+            // Leave a cluster version that cannot be parsed unchanged.
             Some(None) => return,
             current => current.flatten(),
         };
@@ -280,7 +281,7 @@ impl OwnProposals {
             });
             (Operation::DowngradeInfoSet, request)
         } else {
-            // A target that no member can reach is for the operator to cancel.
+            // If the downgrade target is invalid, the operator has to cancel the downgrade.
             let Ok(Some(version)) = versions::decide(current.as_ref(), lowest, &downgrade) else {
                 return;
             };
@@ -304,7 +305,7 @@ impl OwnProposals {
         self.next_expiry = now + interval;
     }
 
-    /// Proposes as many revocations as are due since the last ones.
+    /// Proposes as many revocations as the rate limit allows since the last batch.
     fn revoke_expired(
         &mut self,
         now: Moment,
@@ -321,8 +322,8 @@ impl OwnProposals {
         for lease in self.expired.drain(..count).collect::<Vec<_>>() {
             let (id, data) = self.request(|request| {
                 request.lease_revoke = Some(LeaseRevokeRequest { id: lease.0 });
-                // The revocation is the cluster's own, whoever may write the attached keys: root
-                // proposes it.
+                // Propose as root: an expired lease must be revoked regardless of who may write its
+                // keys.
                 if let (Some(header), Some(revision)) = (&mut request.header, state.auth_revision())
                 {
                     (header.username, header.auth_revision) = (ROOT.to_owned(), revision);

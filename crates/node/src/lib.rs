@@ -10,12 +10,13 @@
 //!                                           └──► completions ─► callers
 //! ```
 //!
-//! The queue of a worker is first in, first out; workers run independently. A dependency between
-//! them is an effect that is withheld here until the receipt of another has come, and nothing else.
+//! Each worker executes its queue in order, independently of the other workers. When an effect
+//! depends on another worker, the node withholds it until that worker's receipt has arrived. There
+//! is no other ordering between workers.
 //!
-//! *Invariants.* See [`node`] for the order on disk.
+//! *Invariants.* See [`node`] for the order of writes to disk.
 //!
-//! *Absent.* Clocks, threads, files, sockets: time is an argument, receipts come when they come.
+//! *Absent.* Clocks, threads, files and sockets. The time and all receipts arrive as inputs.
 
 mod commits;
 mod effect;

@@ -1,17 +1,17 @@
-//! The node: the order of writes to log, state and database, and every task of a member that is not
-//! a request's.
+//! The node: orders the writes to the log, the state and the database, and runs a member's
+//! background tasks.
 //!
-//! *Invariants* (the order on disk; each is asserted where the effect is made).
-//! 1. A message that promises durability, and the own vote, leave when the receipt of the append
-//!    before them reports *synced*.
+//! *Invariants* (the order of writes to disk; each is asserted where the effect is produced).
+//! 1. A message that promises durability, including this member's own vote, is sent only after the
+//!    preceding append is reported as synced.
 //! 2. A database commit up to *i* starts when the log has synced *i* and a hard state with a
 //!    commit index of at least *i*.
 //! 3. A snapshot record follows the database commit that covers it, and the release of segments
 //!    follows the record.
-//! 4. database <= applied <= committed; applied + `limits::APPLY_BACKLOG_MAX` bounds what is
-//!    taken in.
-//! 5. A received snapshot is installed when the log has synced it, everything handed out before is
-//!    applied, and no commit of the database is under way; nothing after it is handed out before.
+//! 4. database <= applied <= committed. Proposals are rejected while more than
+//!    `limits::APPLY_BACKLOG_MAX` committed entries are not applied.
+//! 5. A received snapshot is installed once the log has synced it, all earlier entries are applied,
+//!    and no database commit is in progress. No later entry is handed out before that.
 //!
 //! *Absent.* The state itself, the disk, the network.
 //!
@@ -56,64 +56,65 @@ pub use proposals::DroppedChange;
 pub use repair::{RepairStep, is_lent};
 pub use status::{Progress, Sent, Status};
 
-/// How long a removed member goes on, so that others receive the removal (`stopWithDelay` of etcd).
+/// How long a removed member keeps running, so that the others receive the removal (`stopWithDelay`
+/// in etcd).
 const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often files that are not needed any more are removed.
+/// How often obsolete log and snapshot files are deleted.
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Entries in one append to a follower, as in etcd (`server/etcdserver/raft.go`).
+/// The size limit of one append to a follower, as in etcd (`server/etcdserver/raft.go`).
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// Appends that a follower may leave unacknowledged, as in etcd.
 const INFLIGHT_MESSAGES_MAX: usize = 512;
 
-/// The context of the read by which a member learns, after a pause, that the leader is reachable.
-/// It has eight bytes, as all others do.
+/// The context of the read index request that checks, after the process was paused, that the leader
+/// is still reachable. Like every read context it is eight bytes long.
 const PAUSE_CONTEXT: &[u8] = b"on pause";
 
 /// The parameters of a node.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// This member.
+    /// The ID of this member.
     pub member: MemberId,
-    /// Its attributes in the cluster.
+    /// The name and client URLs that this member publishes.
     pub attributes: Attributes,
     /// The length of a tick.
     pub heartbeat: Duration,
     /// Ticks without a leader before an election.
     pub election_ticks: u32,
-    /// Whether candidates ask first.
+    /// Whether candidates hold a pre-vote before an election.
     pub pre_vote: bool,
-    /// Whether a leader that is badly off hands leadership over by itself.
+    /// Whether a leader with a stalled disk or slow links transfers leadership automatically.
     pub hands_over: bool,
     /// Applied entries between two snapshots on disk.
     pub snapshot_count: u64,
-    /// Applied entries retained in memory.
+    /// The number of applied entries kept in memory for lagging followers.
     pub catchup_entries: u64,
-    /// When changes of the database are committed.
+    /// The limits that trigger a database commit.
     pub commit_pace: CommitPace,
-    /// Major and minor of the version that this server announces.
+    /// The major and minor version that this server announces.
     pub server_version: (u64, u64),
-    /// Decides the election timeouts.
+    /// The seed for the randomized election timeouts.
     pub seed: u64,
 }
 
-/// What the disk held when the node started.
+/// The state that was read from disk at startup.
 #[derive(Debug)]
 pub struct Started {
-    /// The log since its last snapshot, and the members as the database has them.
+    /// The log since the last snapshot, and the members according to the database.
     pub restored: raft::Restored,
-    /// The last entry that the database has.
+    /// The index of the last entry in the database.
     pub database: LogIndex,
-    /// The database is damaged, and the state empty: the line with which the member ends if nobody
-    /// lends another one. The members in `restored` are then those as of its commit index.
+    /// Set if the database is damaged: the error to exit with if no other member sends a copy. The
+    /// state is then empty, and `restored` has the members as of the log's commit index.
     pub damage: Option<String>,
     /// The time now.
     pub now: Moment,
 }
 
-/// The decisions of one member.
+/// The state machine that makes all decisions of one member.
 pub struct Node {
     config: NodeConfig,
     raft: Raft,
@@ -126,57 +127,59 @@ pub struct Node {
     next_tick: Moment,
     next_purge: Moment,
     logging: VecDeque<Logging>,
-    /// Reports of the log worker so far.
+    /// The number of receipts from the log worker so far.
     logged: u64,
     stall: Stall,
     placement: Placement,
     /// The largest commit index in hard states that the log worker has written.
     written_commit: LogIndex,
-    /// The largest one that is on disk. `synced_commit <= written_commit`.
+    /// The largest commit index that is durable. `synced_commit <= written_commit`.
     synced_commit: LogIndex,
-    /// A sync is under way for the sake of a database commit.
+    /// Whether a sync of the log, requested for a database commit or a repair, is in progress.
     syncing: bool,
     applying: VecDeque<Applying>,
     /// The next snapshot to be installed.
     install: Option<Install>,
-    /// The apply worker installs the snapshot at this index.
+    /// The index of the snapshot that the apply worker is installing.
     installing: Option<LogIndex>,
-    /// Up to where the log is released when that is done.
+    /// The index up to which the log is released once the current installation is done.
     release_at: Option<LogIndex>,
-    /// The newest snapshot that replaced raft's log: its configuration is in force although entries
-    /// before it may still be in the apply worker's queue.
+    /// The index of the newest snapshot that replaced raft's log. Its configuration is in force,
+    /// although earlier entries may still be in the apply worker's queue.
     restored: LogIndex,
-    /// The commit index when the configuration changed last: removed members may have acknowledged
-    /// everything up to there.
+    /// The commit index at the last configuration change. A removed member may have acknowledged
+    /// writes up to this index to its clients.
     changed_at: LogIndex,
-    /// Data of entries that the log has been given and the state has not, and up to where.
+    /// The size of the entries given to the log worker but not applied yet, and their last index.
     unapplied: (usize, LogIndex),
-    /// Data that this leader has proposed and not given to the log.
+    /// The size of the proposals that this leader has not given to the log worker yet.
     proposed_bytes: usize,
-    /// Where the log in memory was cut last: applied then.
+    /// The applied index at the last compaction of the in-memory log.
     compacted_at: LogIndex,
-    /// Snapshots on their way to other members (`None`), and those that arrived not long ago.
+    /// The recipients of snapshots: `None` while the transfer runs, and after a successful transfer
+    /// the time until which the log is retained for that member.
     sending: BTreeMap<MemberId, Option<Moment>>,
-    /// The process was paused. Until then at the latest, this member waits for a read or a new
-    /// leader to show that its proposals would get into the log.
+    /// Set after the process was paused, because the leader may have changed meanwhile. Proposals
+    /// are held until a read index confirms the leader, a new leader is known, or this deadline
+    /// passes.
     doubts_leader_until: Option<Moment>,
-    /// Proposals without a leader.
+    /// Proposals of this member's clients that wait for a leader.
     held: Held,
     forwarded: Forwarded,
-    /// Changes of the members that came while one before them was not applied.
+    /// Membership changes that wait until an earlier change is applied.
     changes: VecDeque<Postponed>,
-    /// The last one that was dropped, until it is taken.
+    /// The last forwarded membership change that was dropped, until the caller takes it.
     dropped_change: Option<DroppedChange>,
     transfers: Transfers,
     repair: Option<Repair>,
-    /// When the last one was done.
+    /// When the last repair finished.
     repaired_at: Option<Moment>,
-    /// What the operator is to know of it.
+    /// Repair events to be logged, until the caller takes them.
     repair_steps: VecDeque<RepairStep>,
     leader: MemberId,
-    /// When this member became leader last.
+    /// When this member last became leader.
     elected: Option<Moment>,
-    /// Since when this member is removed, until that is reported.
+    /// When this member was removed from the cluster. Cleared once the removal is reported.
     removed: Option<Moment>,
     ending: Ending,
     completions: Vec<Completion>,
@@ -184,7 +187,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node from what its disk held.
+    /// Creates a node from the state that was read from disk.
     pub fn new(
         config: NodeConfig,
         started: Started,
@@ -268,21 +271,21 @@ impl Node {
             config,
         };
         if let Some(damage) = damage {
-            // This member may be the only one whose log can win an election.
+            // Allow campaigning: this member may have the only log that can win an election.
             node.raft.assume_configured();
             node.damaged(Finder::Apply, damage);
         }
         Ok(node)
     }
 
-    /// When [`Input::Tick`] is due at the latest.
+    /// The latest time at which the next [`Input::Tick`] must arrive.
     pub fn deadline(&self) -> Moment {
         let handing_over = match self.ending {
             Ending::HandingOver(until) => Some(until),
             _ => None,
         };
         let removed = self.removed.map(|since| since + REMOVED_INTERVAL);
-        // A stopping member does none of its periodic tasks, nor does a damaged one.
+        // A stopping or damaged member makes no proposals of its own.
         let is_idle = self.is_stopping() || self.is_damaged();
         let own_proposals = self.own_proposals.deadline().filter(|_| !is_idle);
         let commits = self.commits.deadline();
@@ -294,7 +297,7 @@ impl Node {
 
     // ---- inputs ----
 
-    /// Takes an input in. Its effects come with [`Self::take_effects`].
+    /// Handles an input. Collect its effects with [`Self::take_effects`].
     pub fn handle(&mut self, input: Input) {
         match input {
             Input::Tick { now } => self.tick(now),
@@ -319,7 +322,7 @@ impl Node {
             Input::SnapshotSent { member, ok } => self.snapshot_sent(member, ok),
             Input::SnapshotReceived { message } => self.snapshot_received(*message),
             Input::MemberVersions { versions } => self.own_proposals.note_versions(versions),
-            // What is due is proposed with the next effects.
+            // Nothing to do here: the next `take_effects` proposes the checkpoints that are due.
             Input::LeasesRenewed => {}
             Input::RoundTrips(reports) => {
                 if self.config.hands_over && self.leads() && self.ending == Ending::None {
@@ -348,14 +351,14 @@ impl Node {
         self.now = self.now.max(now);
         if self.now >= self.next_tick + self.election() && !self.raft.is_sole_voter() {
             self.doubts_leader_until = Some(self.now + self.election());
-            // Responses that are waiting in the sockets are from before the pause. A read is
-            // confirmed only by newer ones.
+            // Responses waiting in the sockets predate the pause and prove nothing. A read index is
+            // confirmed only by newer responses.
             self.raft.read_index(Bytes::from_static(PAUSE_CONTEXT));
         }
         self.doubts_leader_until.take_if(|until| *until <= self.now);
         if self.now >= self.next_tick {
-            // Ticks that a stalled process missed are not made up for: time without a leader counts
-            // only while this member could have received messages of one.
+            // Skip the ticks that a paused process missed. Time counts towards an election only
+            // while this member was able to receive the leader's messages.
             self.next_tick = self.now + self.config.heartbeat;
             self.tick_raft();
         }
@@ -386,8 +389,7 @@ impl Node {
         self.raft.tick();
     }
 
-    /// Enough members are connected: without a leader, an election need not wait for its full
-    /// timeout.
+    /// Shortens the wait for an election, once enough members are connected and there is no leader.
     fn hasten_election(&mut self) {
         let status = self.raft.status();
         if status.role == Role::Follower && status.leader == MemberId::NONE {
@@ -412,7 +414,8 @@ impl Node {
 
     fn step(&mut self, message: Message) {
         let is_ours = message.to() == self.config.member.0;
-        // A snapshot needs its database: it comes as [`Input::SnapshotReceived`].
+        // `MsgSnapStatus` from a peer asks for a database for its repair. `MsgSnap` is ignored
+        // here, because a snapshot arrives with its database as `Input::SnapshotReceived`.
         if is_ours && message.r#type() == MessageType::MsgSnapStatus {
             self.lend(MemberId(message.from()), LogIndex(message.index()));
         } else if is_ours && !self.ignores_members() && message.r#type() != MessageType::MsgSnap {
@@ -438,7 +441,7 @@ impl Node {
                 }
                 _ => {}
             }
-            // A message that is refused is dropped, as if the network had lost it.
+            // A rejected message is dropped, as if the network had lost it.
             let _dropped = self.raft.step(message);
         }
     }
@@ -447,8 +450,8 @@ impl Node {
 
     /// Takes all effects since the last call.
     pub fn take_effects(&mut self) -> Effects {
-        // Some steps make others possible (a sole voter's read, say); the loop ends because each
-        // step consumes what it acts on.
+        // The order matters: a step can enable later steps. For example, a sole voter's read is
+        // requested, confirmed and released within one call.
         self.campaign_alone();
         self.follow_leader();
         self.release_held();
@@ -494,7 +497,7 @@ impl Node {
         }
     }
 
-    /// Notes the present leader.
+    /// Reacts to a change of leader.
     fn follow_leader(&mut self) {
         let status = self.raft.status();
         if status.leader != self.leader {
@@ -520,7 +523,7 @@ impl Node {
     }
 }
 
-/// The timeout of requests.
+/// The request timeout for a given election timeout, computed as in etcd.
 pub fn request_timeout(election: Duration) -> Duration {
     Duration::from_secs(5) + 2 * election
 }

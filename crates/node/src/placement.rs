@@ -1,24 +1,24 @@
-//! Whether another member would lead better than this one, because it is nearer to a quorum.
+//! Transfers leadership to a member that has a much lower latency to a quorum than the leader.
 //!
 //! ```text
 //!  round trips of all members ─► the delay of a commit under each ─► much less under another one,
 //!                                                   report after report ─► leadership goes there
 //! ```
 //!
-//! A leader behind a slow link still sends heartbeats in time, so no other member campaigns; but
-//! each write waits for that link. The round trip counts, whichever direction is slow.
+//! A leader behind a slow link still sends heartbeats in time, so no other member campaigns, but
+//! each write waits for that link. Only the round-trip time matters, whichever direction is slow.
 //!
 //! *Invariants.*
-//! 1. Only a voter that reports round trips of its own is chosen: no member of etcd does.
-//! 2. No member hands over for this reason within [`REST`] of having done so, or of having been
-//!    handed leadership.
-//! 3. A leader that was handed leadership, perhaps by an operator, keeps it until its delay has
-//!    become [`TIMES_SHORTER`] times what it was then.
+//! 1. Only a voter that reports its own round-trip times is chosen, so never an etcd member.
+//! 2. A member makes no such transfer within [`REST`] after making one, or after receiving
+//!    leadership by a transfer.
+//! 3. A leader that received leadership by a transfer, perhaps from an operator, keeps it until its
+//!    delay has grown to [`TIMES_SHORTER`] times the initial delay.
 //!
-//! *Absent.* Measuring: round trips come as an input. Only how long a follower needs for an append
-//! is measured here.
+//! *Absent.* Measuring round-trip times, which come as an input. This module measures only how long
+//! each follower takes to acknowledge an append.
 //!
-//! *Contract.* None: etcd's leader stays.
+//! *Contract.* None: etcd never moves its leader because of latency.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,70 +30,70 @@ use raft::{Progress, ProgressState, Raft};
 
 use crate::handover::hand_over;
 
-/// How many times shorter the delay must be elsewhere: members that are spread over continents
-/// differ by less, unless one is apart from all others.
+/// The factor by which another member's delay must be shorter than the leader's. Members spread
+/// over continents differ by less, unless one is far from all others.
 const TIMES_SHORTER: u32 = 2;
 
-/// How much shorter it must be: less is not worth an election.
+/// The smallest reduction of the delay that is worth an election.
 const GAIN_MIN: Duration = Duration::from_millis(25);
 
-/// Election timeouts during which every report must say so.
+/// The number of election timeouts during which every report must favor the other member.
 const ELECTIONS: u32 = 10;
 
-/// Reports that must say so, where elections are quick.
+/// The minimum number of reports that must favor the other member, for short election timeouts.
 const REPORTS: u32 = 3;
 
-/// How long leadership stays where it went.
+/// The time after a leadership transfer during which latency causes no further transfer.
 const REST: Duration = Duration::from_secs(300);
 
-/// The round trips between a member and others, as it has measured them lately.
+/// The round-trip times that one member has recently measured to the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoundTrips {
-    /// The member.
+    /// The member that measured the times.
     pub from: MemberId,
-    /// Those that respond.
+    /// The round-trip time to each member that responds.
     pub to: BTreeMap<MemberId, Duration>,
 }
 
-/// Leadership was given to a member that is better placed.
+/// A leadership transfer to a member with a lower latency to a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Relocation {
-    /// That member.
+    /// The member that leadership is transferred to.
     pub to: MemberId,
-    /// How long a quorum took to respond to this one.
+    /// The time that the old leader needed to reach a quorum.
     pub delay: Duration,
-    /// How long it takes to respond to that one.
+    /// The estimated time that the new leader needs to reach a quorum.
     pub delay_there: Duration,
 }
 
 /// How long a follower takes to acknowledge an append.
 #[derive(Debug, Default)]
 struct Acknowledging {
-    /// The last entry of the append that is being timed, and when that left.
+    /// The last index of the append that is being timed, and when the append was sent.
     waiting: Option<(LogIndex, Moment)>,
-    /// Smoothed, in halves: what was before the links changed is to be forgotten soon.
+    /// A moving average that gives the newest sample half the weight, to adapt quickly.
     took: Option<Duration>,
 }
 
-/// A member that is better placed.
+/// For how long, and in how many reports, a member has had a lower delay than the leader.
 #[derive(Debug)]
 struct Better {
     since: Moment,
     reports: u32,
 }
 
-/// What a leader knows of where it stands.
+/// The leader's measurements for deciding whether another member should lead.
 pub(crate) struct Placement {
     election: Duration,
     followers: BTreeMap<MemberId, Acknowledging>,
     better: BTreeMap<MemberId, Better>,
     /// The commit index at the last report.
     committed: LogIndex,
-    /// Until when leadership is not given away.
+    /// The earliest time for the next transfer.
     rests_until: Moment,
-    /// The first delay that this leader measured, if it was handed leadership.
+    /// The first delay that this leader measured, if it received leadership by a transfer.
     accepted_delay: Option<Duration>,
-    /// What was done, until that is taken.
+    /// The last transfer that was started, until the caller takes it.
     pub(crate) relocated: Option<Relocation>,
 }
 
@@ -110,7 +110,7 @@ impl Placement {
         }
     }
 
-    /// Another member leads, or this one in another term.
+    /// Discards all measurements after a change of leader.
     pub(crate) fn leader_changed(&mut self) {
         self.followers.clear();
         self.better.clear();
@@ -118,12 +118,12 @@ impl Placement {
         self.accepted_delay = None;
     }
 
-    /// Leadership moves, by whoever's wish.
+    /// Blocks transfers for [`REST`]. Called when leadership is transferred, whoever asked for it.
     pub(crate) fn rest(&mut self, now: Moment) {
         self.rests_until = now + REST;
     }
 
-    /// A message leaves: an append with entries is timed, if none is.
+    /// Starts timing an outgoing append with entries, unless one to that follower is being timed.
     pub(crate) fn sent(&mut self, message: &Message, now: Moment) {
         let Some(last) = message.entries.last() else { return };
         if message.r#type() == MessageType::MsgApp {
@@ -132,7 +132,7 @@ impl Placement {
         }
     }
 
-    /// A follower has entries up to `index`.
+    /// Records that a follower has acknowledged the entries up to `index`.
     pub(crate) fn acknowledged(&mut self, from: MemberId, index: LogIndex, now: Moment) {
         let Some(follower) = self.followers.get_mut(&from) else { return };
         if let Some((_, left)) = follower.waiting.take_if(|(last, _)| *last <= index) {
@@ -141,7 +141,7 @@ impl Placement {
         }
     }
 
-    /// How long a follower has taken lately to acknowledge an append, or is taking now.
+    /// A follower's recent time to acknowledge an append, or the current wait if that is longer.
     pub(crate) fn ack_time(&self, id: MemberId, now: Moment) -> Duration {
         self.followers.get(&id).map_or(Duration::ZERO, |follower| {
             let waits = follower.waiting.map_or(Duration::ZERO, |(_, left)| now - left);
@@ -149,15 +149,15 @@ impl Placement {
         })
     }
 
-    /// Judges the round trips of all members, this one included, and hands over when another one
-    /// has been better placed for long enough.
+    /// Evaluates the round-trip times of all members, and transfers leadership if another member
+    /// has had a much lower delay for long enough.
     pub(crate) fn judge(&mut self, raft: &mut Raft, reports: &[RoundTrips], now: Moment) {
         let of = |id: MemberId| reports.iter().find(|report| report.from == id);
         let delay = of(raft.id()).and_then(|report| quorum_delay(raft, report));
         let mut found = Vec::new();
         for report in reports.iter().filter(|report| report.from != raft.id()) {
             let there = self.delay_there(raft, report, of(raft.id()), now);
-            // When no quorum responds to this member, its own probes are what fails.
+            // If the leader has no delay to a quorum, only its probes are failing: do nothing.
             if let (Some(here), Some(there)) = (delay, there)
                 && here >= there * TIMES_SHORTER
                 && here - there >= GAIN_MIN
@@ -193,8 +193,8 @@ impl Placement {
         }
     }
 
-    /// How long a commit would take if the member led that reports this; `None` when it must not
-    /// lead, or is not known to do better.
+    /// Estimates the commit delay with the author of `report` as leader. Returns `None` if that
+    /// member is not a caught-up voter, or if measurements are missing.
     fn delay_there(
         &self,
         raft: &Raft,
@@ -209,14 +209,14 @@ impl Placement {
             return None;
         }
         let way = own?.to.get(&report.from)?;
-        // What is not the way is its disk, or its processor.
+        // The acknowledgement time beyond the round trip is spent on the member's disk or CPU.
         let itself = self.ack_time(report.from, now).saturating_sub(*way);
         Some(quorum_delay(raft, report)? + itself)
     }
 }
 
-/// How long a member waits until a quorum has responded, itself included; `None` when none does, or
-/// when it has no vote.
+/// The time that the author of `report` needs to reach a quorum, counting itself. Returns `None` if
+/// it reaches no quorum or is not a voter.
 fn quorum_delay(raft: &Raft, report: &RoundTrips) -> Option<Duration> {
     let voters = &raft.tracker().configuration().voters;
     let one = |voters: &Majority| {

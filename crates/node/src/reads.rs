@@ -1,18 +1,19 @@
-//! Linearizable reads: joined into batches, confirmed by raft, released when the state is there.
+//! Linearizable reads: batches them, gets a read index from raft, and releases them once that index
+//! is applied.
 //!
 //! ```text
 //!  ReadIndex ─► waiting ─► asked (one batch at a time) ─► found at index ─► applied? ─► ReadReady
 //! ```
 //!
-//! The leader is asked, by this member itself or by message, with a unique context. Without an
-//! answer, or after a change of the leader, it is asked again with another context; an answer to
-//! any of them will do.
+//! Each request to the leader has a unique context. If no answer comes or the leader changes, the
+//! batch is requested again with a new context. An answer to any of its contexts confirms the
+//! batch.
 //!
-//! *Invariants.* A read joins only a batch that has not been asked for yet: the index found is
-//! one that the leader had after the read came.
+//! *Invariants.* A read never joins a batch that was already requested, so its read index is a
+//! commit index that the leader had after the read arrived.
 //!
-//! *Contract.* `server/etcdserver/read` of etcd v3.7, which fails a batch when the leader
-//! changes, where we ask the new one.
+//! *Contract.* `server/etcdserver/read` of etcd v3.7. When the leader changes, etcd fails the
+//! batch, while this module asks the new leader.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,25 +28,24 @@ use crate::effect::Completion;
 use crate::input::Ticket;
 use crate::requests::Rejected;
 
-/// After this time without an answer a batch is asked for again (`readIndexRetryTime`).
+/// The time without an answer after which a batch is requested again (etcd's `readIndexRetryTime`).
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Reads that may wait; more are refused.
+/// The maximum number of waiting reads. Further reads are rejected.
 pub(crate) const WAITING_MAX: usize = 65_536;
 
-/// Contexts with which one batch may be asked for: more than fit into its time, unless leaders
-/// change very often. Answers to older ones are of no use then.
+/// The number of contexts remembered for one batch. Retries stay below this unless the leader
+/// changes very often; answers to older contexts are then ignored.
 const CONTEXTS_MAX: usize = 32;
 
-/// How long a leader lets reads wait for the round before theirs, at most: members that are far
-/// away do not delay them by it.
+/// The longest time that a leader lets new reads wait for the previous heartbeat round. This keeps
+/// distant members from adding a second round trip to a read.
 const ROUND_WAIT_MAX: Duration = Duration::from_millis(1);
 
-/// Begins a leader's next round of heartbeats for reads before the one under way is over, when that
-/// takes long.
+/// Starts the leader's next heartbeat round for reads early when the current round is slow.
 #[derive(Debug, Default)]
 pub(crate) struct Rounds {
-    /// Since when reads wait for the end of a round.
+    /// When reads began to wait for the current round to finish.
     waiting: Option<Moment>,
 }
 
@@ -55,7 +55,7 @@ impl Rounds {
         self.waiting.map(|since| since + ROUND_WAIT_MAX)
     }
 
-    /// To be called before what raft has ready is taken.
+    /// Starts the next round if reads have waited too long. Call this before taking raft's `Ready`.
     pub(crate) fn advance(&mut self, raft: &mut Raft, now: Moment) {
         if !raft.has_held_reads() {
             self.waiting = None;
@@ -72,30 +72,30 @@ impl Rounds {
 struct Asked {
     contexts: VecDeque<u64>,
     tickets: Vec<Ticket>,
-    /// When the leader was asked last; `None` when it is to be asked now.
+    /// When the leader was last asked; `None` if it must be asked now.
     at: Option<Moment>,
-    /// When the batch is given up.
+    /// When the batch times out.
     until: Moment,
 }
 
-/// Reads in their three stages.
+/// The linearizable reads in progress: waiting, requested from the leader, or confirmed.
 pub(crate) struct Reads {
     ids: Arc<RequestIds>,
     timeout: Duration,
     waiting: Vec<Ticket>,
     asked: Option<Asked>,
     found: VecDeque<(LogIndex, Vec<Ticket>)>,
-    /// How many `asked` and `found` hold.
+    /// The number of reads in `asked` and `found` together.
     later: usize,
 }
 
 impl Reads {
-    /// No reads yet; each is given up when it was not confirmed after `timeout`.
+    /// Creates an empty set of reads. A batch fails if it is not confirmed within `timeout`.
     pub(crate) fn new(ids: Arc<RequestIds>, timeout: Duration) -> Self {
         Self { ids, timeout, waiting: Vec::new(), asked: None, found: VecDeque::new(), later: 0 }
     }
 
-    /// Takes a read in; false when there are too many.
+    /// Queues a read. Returns false if too many reads are waiting.
     pub(crate) fn push(&mut self, ticket: Ticket) -> bool {
         if self.waiting.len() + self.later >= WAITING_MAX {
             return false;
@@ -104,8 +104,8 @@ impl Reads {
         true
     }
 
-    /// Those for whom the index is asked next. What was found for a batch that is asked already may
-    /// be older than what a new read must see.
+    /// The batch that a new read joins. It must not be the batch already requested, whose read
+    /// index may be older than a write that the new read has to see.
     fn next_batch(&mut self) -> &mut Vec<Ticket> {
         match &mut self.asked {
             Some(asked) if is_on(Mutant::ReadJoinsAsked) => {
@@ -116,13 +116,13 @@ impl Reads {
         }
     }
 
-    /// When there is something to do next.
+    /// When the requested batch must be retried or times out.
     pub(crate) fn deadline(&self) -> Option<Moment> {
         let asked = self.asked.as_ref()?;
         Some(asked.until.min(asked.at.map_or(asked.until, |at| at + RETRY)))
     }
 
-    /// The context with which raft is to be asked now, if it is.
+    /// Returns the context for a new read index request, if one is due.
     pub(crate) fn ask(&mut self, now: Moment, has_leader: bool) -> Option<Bytes> {
         if self.asked.is_none() && !self.waiting.is_empty() {
             let tickets = std::mem::take(&mut self.waiting);
@@ -143,14 +143,14 @@ impl Reads {
         Some(Bytes::copy_from_slice(&context.to_be_bytes()))
     }
 
-    /// The leader has changed: requests to the one before are lost.
+    /// Schedules an immediate retry, because requests to the previous leader are lost.
     pub(crate) fn leader_changed(&mut self) {
         if let Some(asked) = &mut self.asked {
             asked.at = None;
         }
     }
 
-    /// Raft has found the index for the batch with that context.
+    /// Records the read index that raft returned for the batch with this context.
     pub(crate) fn found(&mut self, context: &[u8], index: LogIndex) {
         let Ok(context) = context.try_into().map(u64::from_be_bytes) else { return };
         if let Some(asked) = self.asked.take_if(|asked| asked.contexts.contains(&context)) {
@@ -158,7 +158,7 @@ impl Reads {
         }
     }
 
-    /// Releases what the state has reached.
+    /// Completes the reads whose read index is applied.
     pub(crate) fn release(&mut self, applied: LogIndex, completions: &mut Vec<Completion>) {
         let is_due = |found: &mut (LogIndex, Vec<Ticket>)| is_readable(found.0, applied);
         while let Some((_, tickets)) = self.found.pop_front_if(is_due) {
@@ -167,7 +167,7 @@ impl Reads {
         }
     }
 
-    /// Gives up the batch that was not confirmed in time.
+    /// Fails the requested batch if it was not confirmed in time.
     pub(crate) fn expire(&mut self, now: Moment, completions: &mut Vec<Completion>) {
         if let Some(asked) = self.asked.take_if(|asked| asked.until <= now) {
             self.later -= asked.tickets.len();
@@ -176,12 +176,12 @@ impl Reads {
         }
     }
 
-    /// Whether no read waits.
+    /// Whether no read is in progress.
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.later == 0
     }
 
-    /// Refuses all reads.
+    /// Rejects all reads in progress.
     pub(crate) fn refuse(&mut self, reason: &Rejected, completions: &mut Vec<Completion>) {
         let asked = self.asked.take().into_iter().flat_map(|asked| asked.tickets);
         let found = self.found.drain(..).flat_map(|(_, tickets)| tickets);
@@ -191,7 +191,7 @@ impl Reads {
     }
 }
 
-/// Whether a view of everything that is applied shows what a read of that index must see.
+/// Whether a read with this read index may be answered from the applied state.
 fn is_readable(index: LogIndex, applied: LogIndex) -> bool {
     index <= applied || is_on(Mutant::ReadBeforeApplied)
 }

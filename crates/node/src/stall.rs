@@ -5,8 +5,8 @@
 //! process is not mistaken for a stalled disk.
 //!
 //! *Invariants.*
-//! 1. A transfer needs evidence that it helps: a quorum without this member has stored entries
-//!    that this member has not, and did so [`TIMES_FASTER`] times faster.
+//! 1. A transfer needs evidence that it helps: a quorum of other members has stored entries that
+//!    this member has not, and at least [`TIMES_FASTER`] times faster.
 //! 2. Each recent transfer from or to this member doubles the stall that it tolerates.
 //!
 //! *Contract.* None; see decision 007.
@@ -20,7 +20,8 @@ use raft::quorum::Majority;
 use crate::handover::hand_over;
 use crate::placement::Placement;
 
-/// Equal disks can differ by a factor of two, when a write has to wait for the previous one.
+/// How many times faster the other members must be. Equal disks can differ by a factor of two, when
+/// a write has to wait for the previous write.
 const TIMES_FASTER: u32 = 3;
 
 /// The tolerated stall is one election timeout, doubled at most this often.
@@ -33,11 +34,11 @@ const BACKOFF_RESET: Duration = Duration::from_secs(300);
 pub(crate) struct Stall {
     heartbeat: Duration,
     election_ticks: u32,
-    /// Ticks without a report while one was due.
+    /// Consecutive ticks during which a receipt from the log worker was outstanding and none came.
     ticks: u32,
-    /// Reports so far, at the last tick.
+    /// The number of receipts from the log worker as of the last tick.
     reports: u64,
-    /// Recent transfers, and when they are forgotten.
+    /// The number of recent transfers. It counts as 0 from `reset_at` on.
     doublings: u32,
     reset_at: Moment,
     /// How often this member handed over because of a stall.
@@ -67,12 +68,14 @@ impl Stall {
         if now < self.reset_at { self.doublings } else { 0 }
     }
 
-    /// Whether the log worker has owed a report for a whole tick, and still has made `reports`.
+    /// Whether a receipt has been outstanding for a whole tick. `reports` is the current number of
+    /// receipts from the log worker.
     pub(crate) fn is_waiting(&self, reports: u64) -> bool {
         self.ticks > 0 && reports == self.reports
     }
 
-    /// Counts a tick. The log worker has made `reports` reports, and may owe another one.
+    /// Counts a tick. `reports` is the number of receipts so far, and `is_due` says whether another
+    /// receipt is outstanding.
     pub(crate) fn tick(&mut self, reports: u64, is_due: bool) {
         let is_stalled = is_due && reports == self.reports;
         self.ticks = if is_stalled { self.ticks.saturating_add(1) } else { 0 };

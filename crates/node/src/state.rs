@@ -1,4 +1,4 @@
-//! What a node reads and changes of the replicated state directly, without a worker.
+//! The parts of the store that a node accesses directly, without a worker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,24 +6,24 @@ use std::time::Duration;
 use base::{LeaseId, Moment};
 use store::lease::Expired;
 
-/// The part of the state that a leader has to propose changes of. Reads what is applied; changes
-/// nothing that is replicated.
+/// The state from which a leader derives its own proposals. The methods read applied state, and
+/// change nothing that is replicated.
 pub trait State: Send {
     /// The version of the cluster: `major.minor.patch`.
     fn cluster_version(&self) -> Option<String>;
-    /// The downgrade under way.
+    /// The downgrade in progress, if any.
     fn downgrade(&self) -> store::Downgrade;
-    /// Leases whose time is over, at most `max` of them. Each is named again only after a while.
+    /// Up to `max` expired leases. A lease is returned again only after a retry interval.
     fn expired_leases(&self, now: Moment, max: usize) -> Expired;
-    /// Whether a renewal waits for the log, or checkpoints of leases are due.
+    /// Whether lease checkpoints are due, or a renewal waits for a checkpoint to be cleared.
     fn has_lease_checkpoints(&self, now: Moment) -> bool;
-    /// The checkpoints to propose, at most `max` of them: ids and remaining seconds.
+    /// Up to `max` checkpoints to propose, as lease IDs with their remaining seconds.
     fn lease_checkpoints(&self, now: Moment, max: usize) -> Vec<(LeaseId, i64)>;
-    /// The revision of users and roles, while authentication is on.
+    /// The revision of the auth store; `None` if authentication is disabled.
     fn auth_revision(&self) -> Option<u64>;
-    /// This member leads: it watches over leases, all of which live at least `extend` more.
+    /// Starts tracking lease expiry as the new leader, and extends every lease by `extend`.
     fn promote(&self, now: Moment, extend: Duration);
-    /// This member does not lead any more.
+    /// Stops tracking lease expiry, because this member is no longer the leader.
     fn demote(&self);
 }
 

@@ -1,4 +1,4 @@
-//! One request to another member, and its response.
+//! HTTP/1.1 requests to other members, and the connections that carry them.
 
 use std::io;
 use std::pin::Pin;
@@ -25,15 +25,15 @@ use crate::dial::Dial;
 use crate::limits;
 use crate::pool::ConnectionPool;
 
-/// A request failed without a response.
+/// The reasons why a request got no usable response.
 #[derive(Debug, Error)]
 pub enum CallError {
     /// No connection could be made.
     #[error("dial {url}: {source}")]
     Dial {
-        /// Where.
+        /// The URL that was dialed.
         url: String,
-        /// Why.
+        /// The error from the connection attempt.
         source: io::Error,
     },
     /// No connection could be made in time.
@@ -42,7 +42,7 @@ pub enum CallError {
     /// The response did not arrive in time.
     #[error("request timed out ({0:?})")]
     Timeout(Duration),
-    /// The connection broke, or what came is no HTTP.
+    /// The connection broke, or the response is not valid HTTP.
     #[error("{}", show(.0))]
     Http(#[from] hyper::Error),
     /// The response is longer than allowed.
@@ -50,7 +50,7 @@ pub enum CallError {
     TooLong(u64),
 }
 
-/// hyper's own text leaves the cause out, which is in the error's sources.
+/// Formats a hyper error with its chain of causes, which hyper's own message omits.
 fn show(error: &hyper::Error) -> String {
     let mut text = error.to_string();
     let mut source = std::error::Error::source(error);
@@ -61,7 +61,7 @@ fn show(error: &hyper::Error) -> String {
     text
 }
 
-/// The error of a body that ended early, with Go's text where the other end closed the connection.
+/// Converts the error of an incomplete body. A closed connection gets Go's text, "unexpected EOF".
 pub(crate) fn body_error(error: &hyper::Error) -> io::Error {
     let cause = std::error::Error::source(error).and_then(|error| error.downcast_ref());
     match cause.map(io::Error::kind) {
@@ -73,13 +73,13 @@ pub(crate) fn body_error(error: &hyper::Error) -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected EOF")
 }
 
-/// What is sent with a request.
+/// The body of an outgoing request.
 #[derive(Debug)]
 pub(crate) enum OutBody {
-    /// All at once.
+    /// A body that is entirely in memory.
     Full(Option<Bytes>),
-    /// Piece by piece, `left` bytes; `taken` counts those that were sent. The request is aborted if
-    /// the sender is dropped early.
+    /// A streamed body with `left` bytes to go; `taken` counts the bytes sent. The request is
+    /// aborted if the channel's sender is dropped early.
     Pieces { left: u64, pieces: mpsc::Receiver<io::Result<Bytes>>, taken: Arc<AtomicU64> },
 }
 
@@ -127,7 +127,7 @@ impl Body for OutBody {
     }
 }
 
-/// A request without its address.
+/// An HTTP request, without the address that it goes to.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) method: Method,
@@ -183,7 +183,7 @@ pub(crate) struct FullResponse {
 }
 
 impl FullResponse {
-    /// The body as text, without the newline of Go's errors.
+    /// The body as text, without the trailing newline that Go adds to error responses.
     pub(crate) fn text(&self) -> String {
         let text = String::from_utf8_lossy(&self.body);
         text.strip_suffix('\n').unwrap_or(&text).to_owned()
@@ -194,13 +194,14 @@ impl FullResponse {
     }
 }
 
-/// A connection to a member, closed when this goes.
+/// A connection to a member. Dropping it closes the connection.
 #[derive(Debug)]
 pub(crate) struct Connection {
     sender: SendRequest<OutBody>,
     task: AbortHandle,
     host: HeaderValue,
-    /// The proxy that forwards requests, and the prefix that paths need for it.
+    /// The HTTP proxy, if one is used, and the prefix that turns a path into an absolute URL for
+    /// it.
     forwarder: Option<(Forwarder, String)>,
 }
 
@@ -211,7 +212,7 @@ impl Drop for Connection {
 }
 
 impl Connection {
-    /// Sends a request; the body of the response lives as long as the connection.
+    /// Sends a request. The response body can be read only while the connection is alive.
     pub(crate) async fn send(&mut self, call: Call) -> Result<Response<Incoming>, CallError> {
         let mut request = Request::new(call.body);
         *request.method_mut() = call.method;
@@ -224,14 +225,14 @@ impl Connection {
                 request.headers_mut().insert(header::PROXY_AUTHORIZATION, value);
             }
         }
-        // Paths are ours, and ids in them are hexadecimal.
+        // Parsing cannot fail: this crate builds all paths, from constants and numeric IDs.
         *request.uri_mut() = target.parse().unwrap_or_default();
         request.headers_mut().insert(header::HOST, self.host.clone());
         self.sender.ready().await?;
         Ok(self.sender.send_request(request).await?)
     }
 
-    /// Sends a request and reads the complete response, of `max` bytes at most.
+    /// Sends a request and reads the whole response, with a body of at most `max` bytes.
     pub(crate) async fn request(
         &mut self,
         call: Call,
@@ -243,13 +244,13 @@ impl Connection {
         Ok(FullResponse { status: head.status.as_u16(), headers: head.headers, body })
     }
 
-    /// Whether another request can go over it.
+    /// Whether the connection can carry another request.
     pub(crate) fn is_open(&self) -> bool {
         !self.sender.is_closed()
     }
 }
 
-/// Reads a complete body, of `max` bytes at most.
+/// Reads a whole body of at most `max` bytes.
 pub(crate) async fn collect(mut body: Incoming, max: u64) -> Result<Bytes, CallError> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
@@ -262,7 +263,7 @@ pub(crate) async fn collect(mut body: Incoming, max: u64) -> Result<Bytes, CallE
     Ok(bytes.into())
 }
 
-/// Opens connections in bounded time.
+/// Opens and pools connections to other members, with timeouts.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) dial: Arc<dyn Dial>,
@@ -277,7 +278,7 @@ impl Caller {
 
     /// Opens a connection.
     pub(crate) async fn connect(&self, url: &Url) -> Result<Connection, CallError> {
-        // The dialler bounds each step; this bounds one that does not.
+        // The dialer should time out each step itself. This overall timeout is a safety net.
         let within = self.dial_timeout + HANDSHAKE_TIMEOUT + HANDSHAKE_TIMEOUT;
         let Dialled { stream, forwarder } = timeout(within, self.dial.dial(url, self.dial_timeout))
             .await
@@ -289,7 +290,7 @@ impl Caller {
             .max_buf_size(limits::RESPONSE_HEADERS_BYTES_MAX)
             .handshake(TokioIo::new(stream))
             .await?;
-        // The request that waits for its response gets the connection's error.
+        // A connection error can be ignored here, because the pending request receives it too.
         let task = tokio::spawn(async move { drop(connection.await) }).abort_handle();
         let forwarder =
             forwarder.map(|forwarder| (forwarder, format!("http://{}", url.authority())));
@@ -314,7 +315,7 @@ impl Caller {
                         address.put(connection);
                         return Ok(response);
                     }
-                    // The other end had closed it meanwhile, or does not respond any more.
+                    // The pooled connection was closed or is dead, so retry on a new connection.
                     Ok(Err(CallError::Http(_))) | Err(_) => {}
                     Ok(Err(error)) => return Err(error),
                 }
@@ -324,11 +325,11 @@ impl Caller {
             address.put(connection);
             Ok(response)
         };
-        // In a box, because the futures of all callers contain it.
+        // Box the future, so that it does not enlarge the futures of all callers.
         timeout(within, Box::pin(exchange)).await.unwrap_or(Err(CallError::Timeout(within)))
     }
 
-    /// Sends a request once, over a connection of its own.
+    /// Sends a request without retrying, over a new connection.
     pub(crate) async fn request_once(
         &self,
         url: &Url,
@@ -341,7 +342,7 @@ impl Caller {
     }
 }
 
-/// A connection that is reused for the next request.
+/// Holds at most one idle connection for the next request.
 #[derive(Debug, Default)]
 pub(crate) struct IdleConnection(Option<(Connection, String, Instant)>);
 

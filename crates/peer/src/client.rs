@@ -1,9 +1,9 @@
-//! Requests to other members beside raft: members, versions, hashes, leases.
+//! The client for the peer API outside raft: members, versions, hashes and leases.
 //!
-//! *Invariants.* Every request ends within the time it is given, and takes no more than its bound
-//! in memory. Redirects are not followed.
+//! *Invariants.* Every request finishes within its timeout, and its response size is bounded.
+//! Redirects are not followed.
 //!
-//! *Absent.* The choice of an address, retries and logging: they are the caller's.
+//! *Absent.* Choosing an address, retrying and logging, which the caller does.
 //!
 //! *Contract.* `cluster_util.go`, `corrupt.go` in `server/etcdserver` and
 //! `server/lease/leasehttp/http.go` of etcd v3.7.
@@ -36,11 +36,11 @@ use crate::local::CLUSTER_ID;
 /// How long a joining member waits for the list of members (etcd: `GetClusterFromRemotePeers`).
 pub const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The key `quorate` in `/version` of a Quorate member that understands requests of the v2 API in
-/// the log. Earlier ones have 1.
+/// The value of `quorate` in `/version` for a member that understands v2 requests in the log.
+/// Earlier Quorate releases report 1.
 pub const KNOWS_V2: u64 = 2;
 
-/// The same, and its data directory is marked so that etcd does not open it.
+/// Like [`KNOWS_V2`], and the member's data directory is marked so that etcd does not open it.
 pub const MARKED: u64 = 3;
 
 /// A request to another member failed.
@@ -49,57 +49,57 @@ pub enum ClientError {
     /// There was no response.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// It responded with an error.
+    /// The member responded with an error status.
     #[error("unknown error: {text}")]
     Refused {
         /// The HTTP status.
         status: u16,
-        /// The body, without a newline at its end.
+        /// The response body, without its trailing newline.
         text: String,
     },
-    /// Its response cannot be parsed.
+    /// The response cannot be parsed.
     #[error("failed to unmarshal response: {0}")]
     Malformed(String),
 }
 
-/// A learner was not promoted.
+/// The reasons why a learner was not promoted.
 #[derive(Debug, Error)]
 pub enum PromoteError {
     /// No such member (etcd: `ErrIDNotFound`).
     #[error("membership: ID not found")]
     NotFound,
-    /// It has a vote already (etcd: `ErrMemberNotLearner`).
+    /// The member is already a voter (etcd: `ErrMemberNotLearner`).
     #[error("membership: can only promote a learner member")]
     NotLearner,
-    /// It lags (etcd: `ErrLearnerNotReady`).
+    /// The learner has not caught up with the leader (etcd: `ErrLearnerNotReady`).
     #[error("etcdserver: can only promote a learner member which is in sync with leader")]
     NotReady,
-    /// The other member waited too long.
+    /// The request timed out on the leader.
     #[error("etcdserver: request timed out")]
     Timeout,
-    /// Anything else.
+    /// The request failed for another reason.
     #[error("member promote: {0}")]
     Other(ClientError),
 }
 
-/// A member has no hash of a revision.
+/// The reasons why a member returned no hash for a revision.
 #[derive(Debug, Error)]
 pub enum HashError {
-    /// The revision is compacted there.
+    /// The member has compacted the revision.
     #[error("etcdserver: mvcc: required revision has been compacted")]
     Compacted,
-    /// The revision is not there yet.
+    /// The member has not reached the revision yet.
     #[error("etcdserver: mvcc: required revision is a future revision")]
     Future,
-    /// The member is of another cluster.
+    /// The member belongs to another cluster.
     #[error("etcdserver: cluster ID mismatch")]
     ClusterMismatch,
-    /// Anything else.
+    /// The request failed for another reason.
     #[error(transparent)]
     Other(#[from] ClientError),
 }
 
-/// A lease was not renewed or shown.
+/// The reasons why a forwarded lease renewal or TTL query failed.
 #[derive(Debug, Error)]
 pub enum LeaseError {
     /// There is no such lease.
@@ -108,27 +108,27 @@ pub enum LeaseError {
     /// The leader has not applied its own log in time.
     #[error("waiting for node to catch up its applied index has timed out")]
     Behind,
-    /// Anything else; also that the member is no leader.
+    /// The request failed for another reason, for example because the member is not the leader.
     #[error("lease: {0}")]
     Other(ClientError),
 }
 
-/// A member as `/members` shows it.
+/// A member as listed by `/members`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Member {
-    /// Never changes.
+    /// The member ID, which never changes.
     #[serde(deserialize_with = "member_id")]
     pub id: MemberId,
-    /// Where other members reach it.
+    /// The URLs at which other members reach this member.
     #[serde(rename = "peerURLs", default, deserialize_with = "or_default")]
     pub peer_urls: Vec<String>,
-    /// It has no vote.
+    /// Whether the member is a learner.
     #[serde(rename = "isLearner", default, deserialize_with = "or_default")]
     pub is_learner: bool,
-    /// Empty until it has started.
+    /// The name of the member; empty until it has started.
     #[serde(default, deserialize_with = "or_default")]
     pub name: String,
-    /// Where clients reach it.
+    /// The URLs at which clients reach this member.
     #[serde(rename = "clientURLs", default, deserialize_with = "or_default")]
     pub client_urls: Vec<String>,
 }
@@ -136,36 +136,36 @@ pub struct Member {
 /// A cluster as one of its members knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
-    /// Its id.
+    /// The cluster ID.
     pub id: ClusterId,
-    /// Its members.
+    /// The members of the cluster.
     pub members: Vec<Member>,
 }
 
-/// The response of `/version`. Strings, because some values are no versions: `not_decided`,
+/// The response of `/version`. The versions are strings, because they can also be `not_decided` or
 /// `unknown`.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Deserialize)]
 pub struct Versions {
-    /// Of the program.
+    /// The version of the server binary.
     #[serde(rename = "etcdserver", default, deserialize_with = "or_default")]
     pub server: String,
-    /// Of the cluster.
+    /// The cluster version.
     #[serde(rename = "etcdcluster", default, deserialize_with = "or_default")]
     pub cluster: String,
-    /// Of the data directory; empty in a member before 3.6.
+    /// The storage version of the data directory; empty for a member before 3.6.
     #[serde(default, deserialize_with = "or_default")]
     pub storage: String,
-    /// What a Quorate member can do beyond etcd; 0 in a member of etcd.
+    /// The level of Quorate extensions that the member supports; 0 for an etcd member.
     #[serde(default, deserialize_with = "or_default")]
     pub quorate: u64,
-    /// The round trip times that it has measured, in microseconds, by the ids of the others as they
-    /// are written in logs; empty in a member of etcd.
+    /// The member's round-trip times in microseconds, keyed by the hexadecimal IDs of the other
+    /// members; empty for an etcd member.
     #[serde(rename = "roundTrips", default, deserialize_with = "or_default")]
     pub round_trips: BTreeMap<String, u64>,
 }
 
 impl Versions {
-    /// The round trip times that the member has measured. What is no id is skipped.
+    /// The round-trip times that the member has measured. Keys that are not valid IDs are skipped.
     pub fn round_trips(&self) -> BTreeMap<MemberId, Duration> {
         let read = |(id, micros): (&String, &u64)| {
             Some((MemberId(parse_uint(id, 16).ok()?), Duration::from_micros(*micros)))
@@ -174,7 +174,7 @@ impl Versions {
     }
 }
 
-/// Round trip times as a member tells them with its version.
+/// Formats round-trip times as the JSON object `roundTrips` of the `/version` response.
 pub fn show_round_trips(round_trips: &BTreeMap<MemberId, Duration>) -> String {
     let one = |(id, took): (&MemberId, &Duration)| format!("\"{id}\":{}", took.as_micros());
     format!("{{{}}}", round_trips.iter().map(one).collect::<Vec<_>>().join(","))
@@ -187,18 +187,18 @@ pub struct HashKv {
     pub revision: Revision,
     /// The hash.
     pub hash: u32,
-    /// What was compacted when it was taken.
+    /// The compaction revision when the hash was computed.
     pub compact_revision: Revision,
-    /// The revision it is of.
+    /// The revision that the hash covers.
     pub hash_revision: Revision,
 }
 
-/// A client of other members. Cheap to clone.
+/// A client for requests to other members. Cheap to clone.
 #[derive(Clone)]
 pub struct Client(Caller);
 
 impl Client {
-    /// A client over connections of `dial`, each opened within `dial_timeout`.
+    /// Creates a client that opens connections with `dial`, each within `dial_timeout`.
     pub fn new(dial: Arc<dyn Dial>, dial_timeout: Duration) -> Self {
         Self(Caller::new(dial, dial_timeout))
     }
@@ -218,7 +218,7 @@ impl Client {
         Ok(Cluster { id: ClusterId(id), members })
     }
 
-    /// `GET /version`.
+    /// `GET /version`: the member's server, cluster and storage versions.
     pub async fn version(&self, url: &Url, within: Duration) -> Result<Versions, ClientError> {
         let call = Call::get("/version");
         let response =
@@ -279,7 +279,7 @@ impl Client {
         Ok(succeed(response).map_err(PromoteError::Other)?.body)
     }
 
-    /// `GET /members/hashkv`: the hash of a revision, of the newest one for 0.
+    /// `GET /members/hashkv`: the member's hash at `revision`, or at its newest revision for 0.
     pub async fn hashkv(
         &self,
         url: &Url,
@@ -287,7 +287,7 @@ impl Client {
         revision: Revision,
         within: Duration,
     ) -> Result<HashKv, HashError> {
-        // A field that is zero is left out, as Go does.
+        // Omit a zero field, as Go's JSON encoder does.
         let body = match revision.get() {
             0 => "{}".to_owned(),
             revision => format!("{{\"revision\":{revision}}}"),
@@ -442,7 +442,7 @@ fn member_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MemberId, D::
     u64::deserialize(deserializer).map(MemberId)
 }
 
-/// Go takes `null` for a value that is zero.
+/// Deserializes `null` as the default value, as Go does.
 fn or_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,

@@ -1,4 +1,4 @@
-//! What all parts of a transport share.
+//! The state that all parts of a transport share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(crate) struct Core {
     throttle: Mutex<BTreeMap<EventKey, LastReport>>,
 }
 
-/// The text of an event, and the member that it is about.
+/// The key for rate-limiting an event: its message, and the member that it concerns.
 type EventKey = (&'static str, MemberId);
 
 /// When an event was last reported, and how many were suppressed since.
@@ -36,18 +36,18 @@ struct LastReport {
     suppressed: u64,
 }
 
-/// Events that are remembered for throttling; when there are more, all are forgotten, and may be
-/// reported once more.
+/// The maximum number of events tracked for rate limiting. When the table is full it is cleared, so
+/// each event may be reported once more.
 const EVENT_KEYS_MAX: usize = 1_024;
 
 /// Why a received message is not passed to raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rejection {
-    /// Its sender was removed.
+    /// The sender was removed from the cluster.
     Removed,
-    /// It is for another member.
+    /// The message is addressed to another member.
     Mismatch,
-    /// Members do not send such messages, or not this way.
+    /// Members never send this message type, or not on this endpoint.
     Kind,
 }
 
@@ -71,7 +71,7 @@ impl Core {
         self.event_throttled_with(about, event, |event| event);
     }
 
-    /// The same, with fields that are only built when the event is reported.
+    /// Like `event_throttled`, but adds the fields only if the event is reported.
     pub(crate) fn event_throttled_with(
         &self,
         about: MemberId,
@@ -101,7 +101,7 @@ impl Core {
         self.handler.event(event);
     }
 
-    /// Checks whether a received message is for this member's raft.
+    /// Checks that a received message may be passed to this member's raft.
     pub(crate) fn admit(&self, message: &Message, with_database: bool) -> Result<(), Rejection> {
         let from = MemberId(message.from());
         if self.handler.is_removed(from) {
@@ -150,8 +150,8 @@ impl Drop for Permit {
     }
 }
 
-/// The other kinds are between a member and itself; raft ignores them from others. But a Quorate
-/// member whose database is damaged sends the status of its own.
+/// Whether members send this type of message to each other; the other types are internal.
+/// `MsgSnapStatus` is internal in etcd, but a Quorate member sends it to ask for a database repair.
 fn is_sent_by_members(message: &Message) -> bool {
     let kind = message.r#type.and_then(|kind| MessageType::try_from(kind).ok());
     kind.is_some_and(|kind| {

@@ -1,4 +1,4 @@
-//! Reaches other members: the seam at which TLS comes in, and deadlines on connections.
+//! The interface for connecting to other members, where TLS plugs in, and write timeouts.
 
 use std::fmt;
 use std::future::Future;
@@ -11,17 +11,17 @@ use net::{Dialer, Dialled, Url};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// A future in a box, as the seams of this crate return them.
+/// A boxed future, as returned by the traits of this crate.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Opens connections to members. TLS must offer no ALPN but `http/1.1`: real members speak
-/// nothing else on their peer port, though they would take `h2`.
+/// Opens connections to members. With TLS, ALPN must offer only `http/1.1`: etcd's peer port
+/// negotiates `h2` if it is offered, but then speaks only HTTP/1.1.
 pub trait Dial: Send + Sync + 'static {
-    /// Connects to an address of a member, which must be reached within `reach`.
+    /// Connects to `url`, with `reach` as the timeout for establishing the connection.
     fn dial<'a>(&'a self, url: &'a Url, reach: Duration) -> BoxFuture<'a, io::Result<Dialled>>;
 }
 
-/// Members negotiate nothing and speak HTTP/1.1: the dialer's client must have been made so.
+/// The dialer's TLS client must be configured not to negotiate HTTP/2.
 impl Dial for Dialer {
     fn dial<'a>(&'a self, url: &'a Url, reach: Duration) -> BoxFuture<'a, io::Result<Dialled>> {
         Box::pin(Dialer::dial(self, url, reach))
@@ -30,17 +30,18 @@ impl Dial for Dialer {
 
 /// A connection that fails when the other end reads nothing for `--raft-write-timeout`.
 ///
-/// The peer port wraps what it accepts in it: a member that does not read must not hold a response
-/// for ever. Reading has no deadline here, because a stream's other half is silent for good.
+/// The peer port wraps every accepted connection in this type, so that a member that stops reading
+/// cannot hold a response forever. Reads have no timeout, because a stream's client sends nothing
+/// after its request.
 pub struct WriteDeadline<S> {
     inner: S,
     limit: Duration,
-    /// Runs while a write waits.
+    /// The timer that runs while a write is blocked.
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> WriteDeadline<S> {
-    /// Fails a write that has waited for `limit`.
+    /// Wraps `inner` so that a write fails after it has been blocked for `limit`.
     pub fn with_limit(inner: S, limit: Duration) -> Self {
         Self { inner, limit, waiting: None }
     }

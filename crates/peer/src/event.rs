@@ -1,4 +1,4 @@
-//! What happens between members, with the texts of etcd's log.
+//! Log events of the transport, with the same messages and fields as in etcd.
 //!
 //! *Contract.* The log lines of `server/etcdserver/api/rafthttp` of etcd v3.7.
 
@@ -21,26 +21,26 @@ pub enum Level {
 /// The value of a field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// A text.
+    /// A string.
     Text(String),
-    /// Texts.
+    /// A list of strings.
     Texts(Vec<String>),
     /// A count.
     Number(u64),
-    /// Yes or no.
+    /// A boolean.
     Flag(bool),
-    /// A time, to be shown as Go shows it.
+    /// A duration, which is logged in Go's format.
     Duration(Duration),
 }
 
-/// Something that happened, for the log.
+/// An event to be logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// Its log level.
+    /// The log level.
     pub level: Level,
-    /// etcd's text.
+    /// The log message, in etcd's wording.
     pub message: &'static str,
-    /// etcd's fields, in its order.
+    /// The structured fields, with etcd's names and in etcd's order.
     pub fields: Vec<(&'static str, Value)>,
 }
 
@@ -82,7 +82,7 @@ impl Event {
         self.field(name, Value::Duration(value))
     }
 
-    /// The value of a field.
+    /// The value of the field `name`, if the event has it.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.fields.iter().find_map(|(field, value)| (*field == name).then_some(value))
     }

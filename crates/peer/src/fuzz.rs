@@ -1,5 +1,5 @@
-//! Almost valid responses of other members. How to run these for longer, and a failure again: see
-//! the crate `fuzz`.
+//! Fuzzes the parsers for other members' responses with almost valid input. The crate `fuzz`
+//! explains how to run longer and how to reproduce a failure.
 
 use base::LeaseId;
 use bytes::Bytes;
@@ -63,7 +63,7 @@ fn times_and_versions_are_refused_or_shown_again() {
     });
 }
 
-/// What the numbers of a zone come to may be more than a number holds.
+/// A huge time zone offset must not overflow when it is converted to seconds.
 #[test]
 fn a_zone_of_many_hours_is_refused() {
     for zone in ["+9223372036854775807:00", "-9223372036854775807:00", "+00:9223372036854775807"] {

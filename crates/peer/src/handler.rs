@@ -11,61 +11,61 @@ use crate::dial::BoxFuture;
 use crate::event::{Event, Level};
 use crate::snapshot::SnapshotBody;
 
-/// The member behind a transport. Every call must return at once, and must not call the
-/// transport: it is made where sockets are served, and while locks are held.
+/// The callbacks from a transport to its member. They must return at once and must not call the
+/// transport, because they run on the socket tasks and while locks are held.
 pub trait Handler: Send + Sync + 'static {
-    /// Takes a message of another member. Drops it when its queue is full, which raft expects.
+    /// Delivers a message from another member. It may be dropped if a queue is full; raft retries.
     ///
-    /// It is for this member, its sender was not removed, and it is of a kind that members send;
-    /// a `MsgSnap` never comes this way.
+    /// The transport has checked the recipient and the message type, and that the sender was not
+    /// removed. A `MsgSnap` goes to [`Self::receive_snapshot`] instead.
     fn message(&self, message: Message);
 
-    /// What was sent to a member may be lost.
+    /// Reports that messages to `member` may have been lost.
     fn unreachable(&self, member: MemberId);
 
-    /// A snapshot was taken by a member, or failed to be.
+    /// Reports whether a snapshot transfer to `member` succeeded.
     fn snapshot_sent(&self, member: MemberId, ok: bool);
 
     /// Whether a member was removed from the cluster.
     fn is_removed(&self, member: MemberId) -> bool;
 
-    /// Puts the database part of a snapshot on disk, synced and under its name, then passes the
-    /// message on. The sender gets its response when this returns.
+    /// Writes, syncs and renames the database of a snapshot, and then passes the message to raft.
+    /// The sender gets its response when the future completes.
     fn receive_snapshot(
         &self,
         message: Message,
         body: SnapshotBody,
     ) -> BoxFuture<'static, Result<(), ReceiveError>>;
 
-    /// Another member reports that this one was removed from the cluster: the process must stop.
-    /// May be called many times.
+    /// Called when another member reports that this member was removed from the cluster. The
+    /// process must exit. May be called repeatedly.
     fn removed(&self);
 
     /// Logs an event.
     fn event(&self, event: Event);
 
-    /// Whether events of a level are logged; others are not built.
+    /// Whether events of `level` are logged. The transport skips building other events.
     fn wants(&self, level: Level) -> bool {
         level > Level::Debug
     }
 }
 
-/// Why a snapshot was not taken.
+/// The reasons why a received snapshot was not accepted.
 #[derive(Debug, Error)]
 pub enum ReceiveError {
-    /// It is not on disk.
+    /// The database could not be saved.
     #[error("failed to save KV snapshot ({0})")]
     Save(String),
-    /// It is on disk, and the member did not take the message.
+    /// The database was saved, but the member did not accept the message.
     #[error("failed to process raft message ({0})")]
     Process(String),
 }
 
-/// The database part of a snapshot, as the sender reads it.
+/// The source from which the sender of a snapshot reads the database.
 pub trait SnapshotReader: Send + 'static {
-    /// Bytes in all.
+    /// The size of the database in bytes.
     fn size(&self) -> u64;
 
-    /// At least one and at most `max` bytes at `offset`, which is below the size. May block.
+    /// Reads between 1 and `max` bytes at `offset`, which is below the size. May block.
     fn read_at(&mut self, offset: u64, max: usize) -> io::Result<Bytes>;
 }

@@ -1,5 +1,5 @@
-//! Speaks rafthttp with other members; its codec and connection state are sans-I/O, the sockets
-//! are a thin shell.
+//! The transport between members, which speaks etcd's rafthttp protocol. The codecs and the queue
+//! state do no I/O, and the socket code around them is thin.
 //!
 //! ```text
 //!            send ──► stream_queue ──► body of a response ──► other member    (it dials, we write)
@@ -10,13 +10,14 @@
 //!          ◄── serve  ◄── POST /raft, POST /raft/snapshot
 //! ```
 //!
-//! *Invariants.* 1. No caller waits for another member: `send` returns at once; a message that does
-//! not fit is dropped, and raft is notified. 2. Every queue, buffer and wait has its bound in
-//! [`limits`]. 3. Bytes of other members can neither crash this process nor exhaust its memory.
+//! *Invariants.*
+//! 1. No caller waits for another member. `send` returns at once; if a queue is full, the message
+//!    is dropped and raft is notified.
+//! 2. Every queue, buffer and wait has a bound in [`limits`].
+//! 3. Input from other members can neither crash this process nor exhaust its memory.
 //!
-//! *Absent.* The rules of TLS (`net`'s; see [`net::Dialer`]), log lines (see [`Event`]), files (see
-//! [`SnapshotBody`]), and the serving side of what members request from each other beside raft:
-//! that is in `server`.
+//! *Absent.* TLS policy (see [`net::Dialer`]), writing the log (see [`Event`]), files (see
+//! [`SnapshotBody`]), and the server side of the peer API outside raft, which is in `server`.
 //!
 //! *Contract.* `server/etcdserver/api/rafthttp` of etcd v3.7.
 

@@ -1,125 +1,126 @@
-//! Every bound of this crate, with its unit in its name and its reason.
+//! The limits and timeouts of this crate. Each name includes its unit.
 //!
-//! *Contract.* `server/etcdserver/api/rafthttp` of etcd v3.7, where a comment names its constant.
+//! *Contract.* `server/etcdserver/api/rafthttp` of etcd v3.7, for the limits that name an etcd
+//! constant.
 
 use std::time::Duration;
 
-/// How long a connection may take no byte and give none before it is taken for broken (etcd:
+/// How long a read or write may make no progress before the connection counts as broken (etcd:
 /// `ConnReadTimeout`, `ConnWriteTimeout`).
 pub const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a stream sends a heartbeat. etcd closes a silent stream after [`CONNECTION_TIMEOUT`].
 pub const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(5_000 / 3);
 
-/// How often a stream is dialed at most (etcd: `DialRetryFrequency`).
+/// The minimum time between two attempts to dial a stream (etcd: `DialRetryFrequency`).
 pub const DIAL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What is added to the election timeout to get etcd's time to reach another member.
+/// The dial timeout is the election timeout plus this duration, as in etcd.
 pub const DIAL_TIMEOUT_EXTRA: Duration = Duration::from_secs(1);
 
-/// Bytes of one message, or of one entry in a stream of appends (etcd: `readBytesLimit`). Memory
-/// grows with the bytes that arrive, so that a false length allocates none.
+/// The maximum size of one message, or of all entries in one append (etcd: `readBytesLimit`).
+/// Buffers grow only as bytes arrive, so a false length cannot exhaust memory.
 pub const MESSAGE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
-/// Bytes of the message in front of a database (etcd: `snapshotLimitByte`).
+/// The maximum size of the message that precedes a snapshot's database (etcd: `snapshotLimitByte`).
 pub const SNAPSHOT_MESSAGE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Bytes of message bodies that all posts together may hold while they are read.
+/// The maximum total size of all `POST /raft` bodies that are being read.
 pub const POSTS_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
-/// Entries, and members of configurations, of one message. An entry of six bytes on the wire takes
-/// some eighty in memory; an honest message has 1 MiB of entries at most.
+/// The maximum number of entries and configuration members in one message. An entry of six bytes on
+/// the wire takes about 80 in memory. A correct member sends at most 1 MiB of entries.
 pub const MESSAGE_PARTS_MAX: u64 = 1 << 20;
 
-/// What is reserved at first for a length that another member claims.
+/// The initial buffer size for a message, whatever length its sender announces.
 pub(crate) const PIECE_BYTES: usize = 64 * 1024;
 
-/// Messages that may wait for a stream (etcd: `streamBufSize`).
+/// The maximum number of messages queued for a stream (etcd: `streamBufSize`).
 pub const STREAM_MESSAGES_MAX: usize = 4_096;
 
-/// Bytes of messages that may wait for a stream. etcd has no such bound; the entries are shared
-/// with the log, but a member that does not read must not keep them alive.
+/// The maximum size of the messages queued for a stream. etcd has no such limit. The entries are
+/// shared with the log, but a member that stops reading must not keep them in memory.
 pub const STREAM_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Messages that are taken from a stream's queue at once.
+/// The maximum number of messages taken from a stream's queue at once.
 pub(crate) const BATCH_MESSAGES_MAX: usize = 256;
 
-/// Bytes of messages that are encoded into one piece of a stream, unless one message has more.
+/// The size at which a batch of messages for one chunk of a stream is complete.
 pub(crate) const BATCH_BYTES: usize = 128 * 1024;
 
-/// Messages that may wait to be posted (etcd: `pipelineBufSize`).
+/// The maximum number of messages queued for `POST /raft` (etcd: `pipelineBufSize`).
 pub const PIPELINE_MESSAGES_MAX: usize = 64;
 
-/// Posts to one member at a time (etcd: `connPerPipeline`).
+/// The maximum number of concurrent `POST /raft` requests to one member (etcd: `connPerPipeline`).
 pub const PIPELINE_POSTS_MAX: usize = 4;
 
-/// How long one post of a message may take, beside the time to connect.
+/// The timeout for one `POST /raft` request, not counting the time to connect.
 pub const POST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long an unused connection may be reused. etcd closes it after [`CONNECTION_TIMEOUT`].
+/// How long an idle connection stays reusable. etcd closes it after [`CONNECTION_TIMEOUT`].
 pub(crate) const IDLE_MAX: Duration = Duration::from_millis(4_500);
 
-/// Requests to one address that are under way at a time: each has a connection, and the peer ports
-/// of etcd and Quorate accept few.
+/// The maximum number of concurrent requests to one address. Each needs its own connection, and the
+/// peer ports of etcd and Quorate accept only a limited number.
 pub const REQUESTS_PER_ADDRESS_MAX: usize = 24;
 
-/// Addresses with pooled connections.
+/// The maximum number of addresses in the connection pool.
 pub(crate) const ADDRESSES_MAX: usize = 1_024;
 
-/// Members that are only known by the requests they sent; each may hold a pipeline.
+/// The maximum number of members known only from their requests. Each has its own pipeline.
 pub const REMOTES_MAX: usize = 64;
 
-/// Addresses of one member.
+/// The maximum number of URLs used for one member.
 pub const URLS_MAX: usize = 64;
 
-/// Snapshots that are sent to one member at a time.
+/// The maximum number of snapshots being sent to one member.
 pub const SNAPSHOTS_TO_MEMBER_MAX: usize = 1;
 
-/// Snapshots that are received at a time.
+/// The maximum number of snapshots being received at once.
 pub const SNAPSHOTS_RECEIVING_MAX: usize = 2;
 
-/// Bytes of one read from the database for a snapshot.
+/// The size of one read from the database while a snapshot is sent.
 pub const SNAPSHOT_PIECE_BYTES: usize = 256 * 1024;
 
-/// Pieces of a snapshot that are read ahead.
+/// The number of snapshot chunks that are read ahead.
 pub const SNAPSHOT_PIECES_MAX: usize = 4;
 
-/// How long the receiver of a snapshot may take nothing.
+/// How long the receiver of a snapshot may stop reading before the transfer fails.
 pub const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(30);
 
 /// How often the progress of a snapshot is checked.
 pub(crate) const SNAPSHOT_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the receiver of a snapshot may take to put it on disk once it has all of it.
+/// How long the receiver may take to save a snapshot after it has received all of it.
 pub const SNAPSHOT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How often a member is probed, below [`CONNECTION_TIMEOUT`] so that the connection stays.
+/// How often a member is probed. It is below [`CONNECTION_TIMEOUT`], to keep the connection open.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 
 /// How long a probe may take.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the result of probing is reported while a member is healthy, and while it is not.
+/// How often the result of probing is reported while a member is healthy.
 pub const PROBE_REPORT_INTERVAL: Duration = Duration::from_secs(30);
-/// See [`PROBE_REPORT_INTERVAL`].
+/// How often the result of probing is reported while a member is unhealthy.
 pub const PROBE_REPORT_INTERVAL_FAILING: Duration = Duration::from_secs(5);
 
-/// A difference of clocks that is worth a line.
+/// The clock difference to another member above which a warning is logged.
 pub const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);
 
-/// How often the same event is reported about a member, when it may happen with every message.
+/// The minimum time between two reports of the same rate-limited event about one member.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Bytes of the text with which a request was refused.
+/// The maximum size of an error response's body.
 pub(crate) const REFUSAL_BYTES_MAX: u64 = 64 * 1024;
 
-/// Bytes of the headers of a response.
+/// The maximum size of a response's headers.
 pub(crate) const RESPONSE_HEADERS_BYTES_MAX: usize = 64 * 1024;
 
-/// Bytes of a response about leases, which may name every key (etcd: `maxLeaseHTTPResponseSize`).
+/// The maximum size of a lease response, which may list keys (etcd: `maxLeaseHTTPResponseSize`).
 pub const LEASE_RESPONSE_BYTES_MAX: u64 = 100 * 1024 * 1024;
 
-/// Bytes of any other response.
+/// The maximum size of any other response.
 pub const RESPONSE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 const _: () = {

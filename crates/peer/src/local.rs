@@ -1,4 +1,4 @@
-//! Who this member is, and the headers by which members know each other.
+//! The identity of this member, and the HTTP headers by which members identify each other.
 //!
 //! *Contract.* `checkClusterCompatibilityFromHeader` in
 //! `server/etcdserver/api/rafthttp/http.go` of etcd v3.7.
@@ -22,14 +22,14 @@ pub(crate) const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 pub(crate) const INCOMPATIBLE_VERSION: &str = "incompatible version";
 pub(crate) const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
 
-/// This member.
+/// The identity and versions that this member announces.
 #[derive(Debug, Clone)]
 pub(crate) struct Local {
     pub(crate) id: MemberId,
     pub(crate) cluster: ClusterId,
     pub(crate) version: Version,
     pub(crate) min_cluster_version: Version,
-    /// Where others reach it, joined by commas.
+    /// The peer URLs of this member, separated by commas.
     pub(crate) urls: String,
 }
 
@@ -55,8 +55,8 @@ impl Local {
         if self.urls.is_empty() { call } else { call.header(PEER_URLS, &self.urls) }
     }
 
-    /// Fails, with etcd's text and an event for the log, unless the sender of these headers is
-    /// compatible with this member.
+    /// Checks that the sender of `headers` has a compatible version and the same cluster ID. On
+    /// failure, returns etcd's error text and an event to log.
     pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Box<(&'static str, Event)>> {
         let version = Version::of_header(text(headers, &SERVER_VERSION));
         let oldest = Version::of_header(text(headers, &MIN_CLUSTER_VERSION));
@@ -77,8 +77,7 @@ impl Local {
                 )
         };
         let local = (self.version, self.min_cluster_version);
-        // Members of etcd drop the connection when the version is malformed; we respond with the
-        // reason.
+        // etcd drops the connection on a malformed version. Here the sender is told the reason.
         let is_compatible = version.zip(oldest).is_some_and(|remote| are_compatible(local, remote));
         if !is_compatible {
             let event = describe("failed version compatibility check")
@@ -109,7 +108,7 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a 
     headers.get(name)?.to_str().ok()
 }
 
-/// A header with a text that is ours.
+/// A header value from text that this crate generated, and that is therefore valid.
 pub(crate) fn value(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""))
 }
@@ -144,10 +143,10 @@ mod tests {
         assert_eq!(check(&[versions[0], versions[1], cluster]), Ok(()));
         let newer = [(&SERVER_VERSION, "3.9.0"), (&MIN_CLUSTER_VERSION, "3.8.0"), cluster];
         assert_eq!(check(&newer), Err(INCOMPATIBLE_VERSION));
-        // Members of 2.0 had no such headers.
+        // A request without version headers counts as coming from etcd 2.0.
         assert_eq!(check(&[cluster]), Err(INCOMPATIBLE_VERSION));
         assert_eq!(check(&[(&SERVER_VERSION, "nonsense"), cluster]), Err(INCOMPATIBLE_VERSION));
-        // The version comes first.
+        // The version is checked before the cluster ID.
         assert_eq!(check(&[(&CLUSTER_ID, "c2")]), Err(INCOMPATIBLE_VERSION));
         let other = (&CLUSTER_ID, "0c1");
         assert_eq!(check(&[versions[0], versions[1], other]), Err(CLUSTER_MISMATCH));

@@ -1,4 +1,4 @@
-//! One other member: which way a message goes to it, and the tasks that serve it.
+//! One other member: chooses the route for each message to it, and owns the tasks that serve it.
 //!
 //! *Contract.* `peer.go` and `remote.go` in `server/etcdserver/api/rafthttp` of etcd v3.7.
 
@@ -31,11 +31,11 @@ pub(crate) struct Peer {
     message: Arc<Writer>,
     pipeline: Arc<Pipeline>,
     is_cut: Arc<AtomicBool>,
-    /// Snapshots on their way, at most `SNAPSHOTS_TO_MEMBER_MAX`.
+    /// The number of snapshots being sent, at most `SNAPSHOTS_TO_MEMBER_MAX`.
     snapshots: Arc<AtomicUsize>,
-    /// Readers and probers. They end with this.
+    /// The stream readers and probers, which are aborted when the peer is dropped.
     _tasks: JoinSet<()>,
-    /// The snapshot on its way, if there is one.
+    /// The task that sends a snapshot, if there is one.
     snapshot_task: parking_lot::Mutex<Option<AbortHandle>>,
 }
 
@@ -93,7 +93,7 @@ impl Peer {
         self.picker.update(urls)
     }
 
-    /// Sends a message over the best way there is, or drops it.
+    /// Sends a message over the first available route: append stream, message stream, or pipeline.
     pub(crate) fn send(&self, message: Message, wakes: &mut Wakes) {
         if self.is_cut() {
             return;
@@ -129,7 +129,7 @@ impl Peer {
         *self.snapshot_task.lock() = Some(task.abort_handle());
     }
 
-    /// The member dialed a stream.
+    /// Attaches a stream that the member has dialed, and returns the body of the response.
     pub(crate) fn attach(&self, kind: StreamKind) -> StreamBody {
         match kind {
             StreamKind::App => self.app.attach(),
@@ -164,7 +164,7 @@ impl Drop for Peer {
     }
 }
 
-/// A member that is only known by a request it sent; messages to it are posted.
+/// A member that is known only from a request that it sent. Messages to it use the pipeline.
 pub(crate) struct Remote {
     pipeline: Arc<Pipeline>,
     pub(crate) is_cut: AtomicBool,

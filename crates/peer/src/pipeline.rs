@@ -1,4 +1,4 @@
-//! Posts messages one by one, while there is no stream.
+//! The pipeline: sends each message as its own `POST /raft` while no stream is connected.
 //!
 //! *Contract.* `pipeline.go` in `server/etcdserver/api/rafthttp` of etcd v3.7.
 
@@ -34,20 +34,20 @@ pub(crate) struct Pipeline {
 
 #[derive(Default)]
 struct State {
-    /// At most `PIPELINE_MESSAGES_MAX`.
+    /// The waiting messages, at most `PIPELINE_MESSAGES_MAX`.
     queue: VecDeque<Message>,
-    /// Tasks that post until the queue is empty: `active <= PIPELINE_POSTS_MAX`, and above 0
-    /// while messages wait.
+    /// The number of worker tasks, which post until the queue is empty. It is at most
+    /// `PIPELINE_POSTS_MAX`, and above 0 while messages wait.
     active: usize,
-    /// Of these tasks, and of some that have just ended.
+    /// The abort handles of the worker tasks, including some that have just finished.
     workers: Vec<AbortHandle>,
-    /// Connections of workers that have ended, not more than those.
+    /// Connections left by finished workers, for the next workers to reuse.
     idle: Vec<IdleConnection>,
     is_stopped: bool,
 }
 
 impl State {
-    /// Counts a worker that has found the queue empty, and keeps its connection for the next one.
+    /// Records that a worker has found the queue empty and exits, and keeps its connection.
     fn end_worker(&mut self, idle: IdleConnection) {
         self.active -= 1;
         if self.idle.len() < limits::PIPELINE_POSTS_MAX {
@@ -59,13 +59,13 @@ impl State {
         for worker in &self.workers {
             worker.abort();
         }
-        // An abort takes effect at the next await, so a worker on another thread can still end by
-        // itself and count down.
+        // Keep `active`: an abort takes effect only at the next await, so a worker on another
+        // thread may still exit normally and decrement it.
         *self = Self { is_stopped: true, active: self.active, ..Self::default() };
     }
 }
 
-/// Why a member did not take a post.
+/// The reasons why posting a message or a snapshot failed.
 #[derive(Debug, Error)]
 pub(crate) enum PostError {
     #[error(transparent)]
@@ -84,7 +84,7 @@ pub(crate) enum PostError {
     Forbidden(String),
     #[error("unexpected http status {0}: {1}")]
     Status(u16, String),
-    /// Nothing was taken for this long.
+    /// The receiver of a snapshot has read nothing for `SNAPSHOT_STALL_MAX`.
     #[error("receiver takes nothing")]
     Stalled,
 }
@@ -102,7 +102,7 @@ impl Pipeline {
         Arc::new(pipeline)
     }
 
-    /// Takes a message, or drops it when there is no room.
+    /// Queues a message, or drops it if the queue is full.
     pub(crate) fn push(self: &Arc<Self>, message: Message) {
         let mut state = self.state.lock();
         if state.is_stopped {
@@ -170,7 +170,7 @@ impl Pipeline {
             let body = OutBody::of(message.clone());
             self.core.local.sign(Call::post("/raft", "application/protobuf", body))
         };
-        // An idle connection may have been closed meanwhile; raft tolerates a message twice.
+        // The idle connection may be closed, so retry on a new one. Raft tolerates duplicates.
         if let Some(mut connection) = idle.take(url) {
             let exchange = connection.request(call(), limits::REFUSAL_BYTES_MAX);
             if let Ok(Ok(response)) = timeout(limits::POST_TIMEOUT, exchange).await {
@@ -187,7 +187,7 @@ impl Pipeline {
         judge_post(&self.core, self.id, &response)
     }
 
-    /// Ends all posts; what waits is dropped.
+    /// Aborts all requests and drops the queued messages.
     pub(crate) fn stop(&self) {
         self.state.lock().stop();
         let event = Event::info("stopped HTTP pipelining with remote peer");
@@ -199,7 +199,7 @@ impl Pipeline {
     }
 }
 
-/// Interprets the response to a post, and reports what an operator must know.
+/// Converts the response to a post into a result, and logs configuration mismatches.
 pub(crate) fn judge_post(
     core: &Core,
     id: MemberId,
@@ -225,7 +225,7 @@ pub(crate) fn judge_post(
             Err(PostError::Cluster)
         }
         (412, _) => Err(PostError::Precondition(text)),
-        // A member of etcd responds the same to a message for another id, which is no removal.
+        // etcd also answers 403 to a message for another member ID, which is not a removal.
         (403, text) if text.contains("mismatch member") => {
             let event = Event::warn("request sent was ignored by peer with another ID")
                 .text("remote-peer-id", id);

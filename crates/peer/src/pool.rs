@@ -1,8 +1,8 @@
 //! A pool of connections for short requests, by address.
 //!
-//! *Invariants.* At most [`limits::REQUESTS_PER_ADDRESS_MAX`] requests are under way to one
-//! address; others wait. A request is sent again, over a new connection, only when it is idempotent
-//! and the pooled one had been closed.
+//! *Invariants.* At most [`limits::REQUESTS_PER_ADDRESS_MAX`] requests to one address run at a
+//! time, and others wait. A request is retried on a new connection only if it is idempotent and the
+//! pooled connection has failed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use crate::call::Connection;
 use crate::limits;
 
-/// The connections of a member to all others.
+/// The pooled connections to all other members.
 #[derive(Default)]
 pub(crate) struct ConnectionPool(Mutex<BTreeMap<String, Arc<AddressPool>>>);
 
-/// Those to one address.
+/// The pooled connections to one address.
 pub(crate) struct AddressPool {
     pub(crate) permits: Semaphore,
     idle: Mutex<Vec<(Connection, Instant)>>,
@@ -28,7 +28,7 @@ impl ConnectionPool {
     pub(crate) fn address(&self, url: &Url) -> Arc<AddressPool> {
         let mut addresses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if addresses.len() >= limits::ADDRESSES_MAX {
-            // Most are of members that are gone; requests under way hold their own reference.
+            // Most entries are for former members. Running requests keep their own reference.
             addresses.clear();
         }
         let address = || {
@@ -40,7 +40,7 @@ impl ConnectionPool {
 }
 
 impl AddressPool {
-    /// The connection that was used last, if it is still good. Older ones are closed.
+    /// Takes the most recently used connection, after discarding closed and expired connections.
     pub(crate) fn take(&self) -> Option<Connection> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         idle.retain(|(connection, since)| {
@@ -49,8 +49,8 @@ impl AddressPool {
         idle.pop().map(|(connection, _)| connection)
     }
 
-    /// Stores a connection whose response is complete. There are never more than requests under
-    /// way.
+    /// Returns a connection to the pool after its response is complete. The permits bound the
+    /// number of pooled connections.
     pub(crate) fn put(&self, connection: Connection) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         idle.push((connection, Instant::now()));

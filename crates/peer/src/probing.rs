@@ -1,5 +1,5 @@
-//! Probes members every few seconds: whether they respond, and the time of their clock, for the
-//! log; how long that takes, for a leader that judges its place.
+//! Probes each member every few seconds. Failures and clock differences are logged, and the
+//! round-trip times help a leader decide whether another member should lead.
 //!
 //! *Contract.* `probing_status.go` in `server/etcdserver/api/rafthttp` of etcd v3.7, and
 //! github.com/xiang90/probing.
@@ -18,7 +18,7 @@ use crate::event::Event;
 use crate::limits;
 use crate::status::{Picker, Status};
 
-/// etcd probes the connections of messages and of snapshots apart.
+/// The kind of connection that is probed. etcd probes message and snapshot connections separately.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Route {
     Message,
@@ -43,13 +43,13 @@ pub(crate) struct Prober {
     pub(crate) picker: Arc<Picker>,
 }
 
-/// What probing has found.
+/// The results of probing one member.
 #[derive(Debug, Default, Clone, PartialEq)]
 struct Health {
     is_healthy: bool,
-    /// Smoothed, in eighths.
+    /// A moving average of the round-trip time, in which the newest sample has weight 1/8.
     round_trip: Duration,
-    /// How far our clock is ahead.
+    /// How far this member's clock is ahead of the other member's.
     ahead: Duration,
     error: String,
 }
@@ -71,7 +71,7 @@ impl Health {
 }
 
 impl Prober {
-    /// Probes until the task is ended.
+    /// Probes until the task is aborted.
     pub(crate) async fn run(self) {
         let mut health = Health::default();
         let mut idle = IdleConnection::default();
@@ -95,7 +95,7 @@ impl Prober {
         self.status.counters.newest.lock()[self.route as usize] = took;
     }
 
-    /// Returns how long the response took, if one came.
+    /// Sends one probe and updates `health`. Returns the round-trip time if the probe succeeded.
     async fn exchange(&self, health: &mut Health, idle: &mut IdleConnection) -> Option<Duration> {
         let Some(url) = self.picker.pick() else {
             health.fail("member has no address that can be dialed".to_owned());
@@ -164,7 +164,7 @@ struct ProbeResponse {
     now: String,
 }
 
-/// The time in a response.
+/// Parses a probe response, and returns the other member's clock time.
 fn read(response: &FullResponse) -> Result<SystemTime, String> {
     if response.status != 200 {
         return Err(format!("got unexpected HTTP status code {}", response.status));
@@ -177,14 +177,14 @@ fn read(response: &FullResponse) -> Result<SystemTime, String> {
     parse_time(&probe.now).ok_or_else(|| format!("cannot parse {:?} as time", probe.now))
 }
 
-/// The response to a probe.
+/// The JSON body with which this member answers a probe.
 pub(crate) fn response(now: SystemTime) -> String {
     format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", show_time(now))
 }
 
 const DAY_SECONDS: u64 = 86_400;
 
-/// RFC 3339 with what is needed of nanoseconds, in UTC, as Go writes it.
+/// Formats a time as RFC 3339 in UTC, without trailing zeros in the fraction, as Go does.
 pub(crate) fn show_time(at: SystemTime) -> String {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     let nanos = format!(".{:09}", since.subsec_nanos());
@@ -192,7 +192,7 @@ pub(crate) fn show_time(at: SystemTime) -> String {
     format!("{}{nanos}Z", DateTime(since.as_secs()))
 }
 
-/// Reads RFC 3339 from 1970 on.
+/// Parses an RFC 3339 time. Times before 1970 are rejected.
 pub(crate) fn parse_time(text: &str) -> Option<SystemTime> {
     let number = |range: std::ops::Range<usize>| -> Option<u64> {
         let digits = text.get(range)?;

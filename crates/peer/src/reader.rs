@@ -1,4 +1,4 @@
-//! The reading end of a stream: we dial, and the other member's response never ends.
+//! The reading end of a stream: this member dials, and reads messages from an endless response.
 
 use std::io;
 use std::sync::Arc;
@@ -22,24 +22,25 @@ use crate::status::{Picker, Status, count};
 use crate::version::Version;
 use crate::writer::{StreamKind, Writer};
 
-/// The read timeout is counted in this many slices, and a pause of this process counts as one.
-/// After a pause of all members their streams are intact, and closing them would lose messages.
+/// The read timeout is split into this many intervals, so that a pause of this process counts as
+/// only one. After all members were paused their streams are intact, and closing would lose
+/// messages.
 const TIMEOUT_SLICES: u32 = 5;
 
-/// Reads one stream of one member, over all its connections.
+/// Reads one stream from one member, and redials whenever the connection is lost.
 pub(crate) struct Reader {
     pub(crate) kind: StreamKind,
     pub(crate) id: MemberId,
     pub(crate) core: Arc<Core>,
     pub(crate) status: Arc<Status>,
     pub(crate) picker: Arc<Picker>,
-    /// The other direction.
+    /// The writers of the streams to the same member.
     pub(crate) writers: [Arc<Writer>; 2],
-    /// Received messages are dropped.
+    /// Whether received messages are dropped, to simulate a partition in tests.
     pub(crate) is_cut: Arc<AtomicBool>,
 }
 
-/// Why there is no stream.
+/// The reasons why dialing a stream failed.
 #[derive(Debug, Error)]
 enum DialError {
     #[error(transparent)]
@@ -63,7 +64,7 @@ enum DialError {
     Status(u16),
 }
 
-/// How a stream ended.
+/// The reasons why reading a stream stopped.
 #[derive(Debug, Error)]
 enum ReadError {
     #[error("EOF")]
@@ -77,13 +78,13 @@ enum ReadError {
 }
 
 impl Reader {
-    /// Dials and reads until the task is ended.
+    /// Dials and reads until the task is aborted.
     pub(crate) async fn run(self) {
         let event = Event::info("started stream reader with remote peer");
         self.core.event(self.describe(event));
         let _stopped = Stopped(&self);
         loop {
-            // A stream that lived long may be dialed again at once.
+            // The interval counts from this attempt, so a long-lived stream is redialed at once.
             let next = Instant::now() + limits::DIAL_INTERVAL;
             match self.dial().await {
                 Ok((connection, body)) => self.read(connection, body).await,
@@ -143,7 +144,7 @@ impl Reader {
         let response = timeout(within, connection.send(call)).await;
         let (head, body) = response.map_err(|_| CallError::Timeout(within))??.into_parts();
         let version = head.headers.get(SERVER_VERSION).and_then(|text| text.to_str().ok());
-        // A malformed version would crash a member of etcd; here it counts as one without streams.
+        // A malformed version, which would crash etcd, counts as a version without streams.
         let serves = Version::of_header(version)
             .is_some_and(|version| version.serves_streams(local.version));
         if !serves {
@@ -158,7 +159,7 @@ impl Reader {
         Err(self.judge(&response))
     }
 
-    /// Interprets a refusal.
+    /// Converts an error response into a `DialError`.
     fn judge(&self, response: &FullResponse) -> DialError {
         match (response.status, response.text().as_str()) {
             (410, _) => DialError::Removed,
@@ -182,13 +183,13 @@ impl Reader {
         let event = Event::warn("lost TCP streaming connection with remote peer");
         self.core.event(self.describe(event).text("error", &error));
         if matches!(error, ReadError::Timeout) {
-            // Streams to the member that are as old are dead too, if the network has lost the
-            // connections. A Quorate member notices that and dials again. One of etcd does not: its
-            // read timeout is set on a dialler that is not used.
+            // If the network lost this connection, equally old streams to the member are dead too,
+            // so close them. A Quorate member would notice and redial, but etcd would not: it sets
+            // its read timeout on a dialer that it does not use.
             let silent_since = Instant::now() - self.core.timeouts.read();
             self.writers.iter().for_each(|writer| writer.give_up(silent_since));
         }
-        // An end is how the other member closes a stream; another follows.
+        // EOF is a normal close by the other member, so the member stays active.
         if !matches!(error, ReadError::End) {
             self.status.deactivate("read", self.kind.name(), &error.to_string());
         }
@@ -262,7 +263,7 @@ impl Decoder {
     }
 }
 
-/// Reports the end of a reader's task.
+/// Logs that the reader has stopped when its task is dropped.
 struct Stopped<'a>(&'a Reader);
 
 impl Drop for Stopped<'_> {

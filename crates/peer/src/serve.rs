@@ -1,8 +1,8 @@
 //! Serves other members on the peer port: `/raft` and all below.
 //!
 //! *Contract.* `http.go` in `server/etcdserver/api/rafthttp` of etcd v3.7. One response differs: a
-//! message for another member gets 412 and not 403, because a member of etcd that gets 403 takes
-//! itself for removed and exits.
+//! message for another member gets 412 instead of 403, because an etcd member that gets 403
+//! concludes that it was removed, and exits.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -119,19 +119,19 @@ fn rejection(rejection: Rejection) -> Response<Body> {
             let what = "cannot process message to mismatch member";
             json_message(StatusCode::PRECONDITION_FAILED, what)
         }
-        // As when raft ignores it.
+        // Respond with success, as etcd does when raft ignores a message.
         Rejection::Kind => no_content(),
     }
 }
 
 impl Transport {
-    /// Whether a path of the peer port is this crate's: `/raft` and all below.
+    /// Whether the transport serves `path`: `/raft` and everything below it.
     pub fn serves(path: &str) -> bool {
         path == "/raft" || path.starts_with("/raft/")
     }
 
-    /// Serves a request on the peer port for which [`Self::serves`]. The connection must be in a
-    /// [`crate::WriteDeadline`], and speak HTTP/1.1.
+    /// Serves a request whose path [`Self::serves`] accepts. The connection must speak HTTP/1.1 and
+    /// be wrapped in a [`crate::WriteDeadline`].
     pub async fn serve(&self, request: Request<Incoming>) -> Response<Body> {
         let (allowed, headers): (_, &[HeaderName]) = match request.uri().path() {
             "/raft/probing" => {
@@ -170,7 +170,7 @@ impl Transport {
         response
     }
 
-    /// Serves a request of a member of this cluster.
+    /// Serves a request that has passed the version and cluster ID checks.
     async fn serve_member(&self, request: Request<Incoming>) -> Response<Body> {
         let (head, body) = request.into_parts();
         match head.uri.path() {
@@ -208,7 +208,7 @@ impl Transport {
         self.peer(MemberId(message.from())).is_some_and(|peer| peer.is_cut())
     }
 
-    /// `POST /raft`.
+    /// Handles `POST /raft`, which carries one message.
     async fn message(&self, body: Incoming) -> Response<Body> {
         let core = &self.0.core;
         let failed = |what: &'static str, why: String, response| {
@@ -244,7 +244,7 @@ impl Transport {
         }
     }
 
-    /// `POST /raft/snapshot`.
+    /// Handles `POST /raft/snapshot`, which carries a `MsgSnap` followed by a database.
     async fn snapshot(&self, mut body: Incoming) -> Response<Body> {
         let core = &self.0.core;
         let (message, rest) = match read_snapshot_message(&mut body, core.timeouts.read()).await {
@@ -278,8 +278,8 @@ impl Transport {
             let what = "failed to save KV snapshot (too many snapshots are coming in)";
             return error(StatusCode::INTERNAL_SERVER_ERROR, what);
         };
-        // When the connection breaks this response is dropped, but the handler goes on: it gets an
-        // error from the body, and can clean up.
+        // Receive in a separate task. If the connection breaks, this future is dropped, but the
+        // handler continues, gets an error from the body, and can clean up.
         let body = SnapshotBody::new(rest, body, core.timeouts.read());
         let receiving = receive(Arc::clone(core), message, body);
         let status = self.peer(from).map(|peer| Arc::clone(&peer.status));
@@ -298,7 +298,7 @@ impl Transport {
         }
     }
 
-    /// `GET /raft/stream/KIND/ID`.
+    /// Handles `GET /raft/stream/KIND/ID`, whose response is the stream of messages to member `ID`.
     fn stream(&self, path: &str, headers: &HeaderMap) -> Response<Body> {
         let core = &self.0.core;
         let local = core.local.id;
@@ -325,7 +325,7 @@ impl Transport {
             return error(StatusCode::GONE, "removed member");
         }
         let Some(peer) = self.peer(from) else {
-            // It may have joined after what this member has applied.
+            // The sender may have joined in an entry that this member has not applied yet.
             self.learn_of(from, headers);
             let event = describe("failed to find remote peer in cluster")
                 .text("cluster-id", core.local.cluster);
@@ -344,7 +344,7 @@ impl Transport {
     }
 }
 
-/// Bytes that count against what all posts may hold.
+/// The bytes of one request body that count against `POSTS_BYTES_MAX`; released on drop.
 struct Reservation<'a> {
     all: &'a AtomicU64,
     bytes: u64,
@@ -363,7 +363,7 @@ impl Drop for Reservation<'_> {
     }
 }
 
-/// The complete body of a posted message.
+/// Reads the whole body of a `POST /raft` request.
 async fn read_post(
     mut body: Incoming,
     all: &AtomicU64,
@@ -382,7 +382,7 @@ async fn read_post(
     Ok(bytes.into())
 }
 
-/// Counts a snapshot that comes in.
+/// Updates the sender's metrics while a snapshot is received.
 async fn measure(
     status: &Status,
     receiving: impl Future<Output = Result<u64, ReceiveError>>,
@@ -400,7 +400,7 @@ async fn measure(
     received
 }
 
-/// Has the handler save a snapshot, and logs it; returns its size in bytes.
+/// Lets the handler save a snapshot, logs the outcome, and returns the size in bytes.
 async fn receive(
     core: Arc<Core>,
     message: Message,
@@ -439,7 +439,8 @@ async fn receive(
     Ok(size)
 }
 
-/// The message in front of a database, and the bytes of the database that came with it.
+/// Reads the message at the start of a snapshot request. Also returns the database bytes that
+/// arrived in the same chunk.
 async fn read_snapshot_message(
     body: &mut Incoming,
     timeout: Duration,

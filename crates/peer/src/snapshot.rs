@@ -1,4 +1,4 @@
-//! The database part of a snapshot, in and out.
+//! Reads the database of an incoming snapshot from the request body.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -15,16 +15,16 @@ use tokio::time::timeout;
 
 use crate::call::body_error;
 
-/// The database part of a snapshot while it comes in. Its end is an error unless all has come.
+/// The database of an incoming snapshot, as a stream of chunks. A truncated body yields an error.
 pub struct SnapshotBody {
-    /// What came in one piece with the message.
+    /// The database bytes that arrived in the same chunk as the message.
     first: Option<Bytes>,
     source: Source,
     received: Arc<AtomicU64>,
 }
 
 enum Source {
-    /// The body, and how long its sender may send nothing.
+    /// The request body, and the read timeout.
     Network(Incoming, Duration),
     Pieces(VecDeque<io::Result<Bytes>>),
 }
@@ -44,7 +44,7 @@ impl SnapshotBody {
         Self { first, source, received: Arc::default() }
     }
 
-    /// Counts what [`Self::next`] has returned.
+    /// A counter of the bytes that [`Self::next`] has returned.
     pub(crate) fn counter(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.received)
     }
@@ -59,7 +59,7 @@ impl SnapshotBody {
         Some(first + rest)
     }
 
-    /// The next piece; `None` at the end. After an error nothing more comes.
+    /// The next chunk; `None` at the end. Stop reading after an error.
     pub async fn next(&mut self) -> Option<io::Result<Bytes>> {
         let piece = match self.first.take() {
             Some(first) => Ok(first),
@@ -75,7 +75,7 @@ impl SnapshotBody {
     }
 }
 
-/// The next bytes of a body, which must come within `limit`.
+/// The next chunk of a body, or a timeout error if none arrives within `limit`.
 pub(crate) async fn next_data(body: &mut Incoming, limit: Duration) -> Option<io::Result<Bytes>> {
     loop {
         let frame = match timeout(limit, body.frame()).await {

@@ -4,9 +4,10 @@
 //!  SnapshotReader ──(a thread of its own)──► channel of SNAPSHOT_PIECES_MAX ──► body ──► member
 //! ```
 //!
-//! *Invariants.* 1. Memory is bounded by the channel, whatever the size of the database. 2. The
-//! handler is notified of the end exactly once, whatever ends the task. 3. A receiver that takes
-//! nothing ends the post, and with it the reader.
+//! *Invariants.*
+//! 1. The channel bounds the memory used, whatever the size of the database.
+//! 2. The handler gets the result exactly once, even if the task is aborted.
+//! 3. If the receiver stops reading, the request fails and the reader thread exits.
 //!
 //! *Contract.* `snapshot_sender.go` in `server/etcdserver/api/rafthttp` of etcd v3.7.
 
@@ -30,7 +31,7 @@ use crate::limits;
 use crate::pipeline::{PostError, judge_post};
 use crate::status::{Inflight, Picker, Status, count};
 
-/// A snapshot on its way to one member.
+/// Sends one snapshot to one member.
 pub(crate) struct SnapshotSender {
     pub(crate) id: MemberId,
     pub(crate) core: Arc<Core>,
@@ -39,7 +40,7 @@ pub(crate) struct SnapshotSender {
     pub(crate) completion: Completion,
 }
 
-/// Notifies the handler of the end of a snapshot; of a failure, when it is dropped before.
+/// Reports the result of a snapshot transfer to the handler. Dropping it early reports a failure.
 pub(crate) struct Completion {
     id: MemberId,
     handler: Arc<dyn Handler>,
@@ -65,14 +66,14 @@ impl Drop for Completion {
     }
 }
 
-/// How far a body has been taken.
+/// How many bytes of a request body have been sent, and its total size.
 struct Progress {
     taken: Arc<AtomicU64>,
     size: u64,
 }
 
 impl SnapshotSender {
-    /// Sends it, and reports the end.
+    /// Sends the snapshot, and reports the result.
     pub(crate) async fn run(mut self, message: Message, database: Box<dyn SnapshotReader>) {
         let started = Instant::now();
         let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
@@ -133,7 +134,7 @@ impl SnapshotSender {
     }
 }
 
-/// Starts to read the database.
+/// Starts a thread that reads the database, and returns the request body that it feeds.
 fn open(message: &Message, mut database: Box<dyn SnapshotReader>) -> (OutBody, Progress) {
     let mut first = BytesMut::new();
     MessageEncoder.encode(message, &mut first);
@@ -141,7 +142,7 @@ fn open(message: &Message, mut database: Box<dyn SnapshotReader>) -> (OutBody, P
     let left = first.len() as u64 + size;
     let (send, pieces) = mpsc::channel(limits::SNAPSHOT_PIECES_MAX);
     let taken = Arc::new(AtomicU64::new(0));
-    // Ends when the body is gone, or with the database.
+    // The thread exits when the body is dropped or the whole database is read.
     drop(tokio::task::spawn_blocking(move || {
         if send.blocking_send(Ok(first.freeze())).is_err() {
             return;
@@ -163,7 +164,7 @@ fn open(message: &Message, mut database: Box<dyn SnapshotReader>) -> (OutBody, P
     (OutBody::Pieces { left, pieces, taken }, progress)
 }
 
-/// Waits for the response while the receiver makes progress.
+/// Waits for the response, and fails if the receiver stops reading or takes too long to save.
 async fn await_response(
     connection: &mut Connection,
     call: Call,

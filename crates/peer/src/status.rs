@@ -1,4 +1,4 @@
-//! Whether a member responds, and its counters.
+//! Tracks whether each member is reachable, its metrics, and which of its URLs to use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,7 @@ pub(crate) struct Status {
     pub(crate) counters: Counters,
 }
 
-/// What has been counted of a member since it became a peer.
+/// The metrics of one member since it became a peer.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) sent_bytes: AtomicU64,
@@ -39,16 +39,16 @@ pub(crate) struct Counters {
     pub(crate) newest: Mutex<[Option<Duration>; 2]>,
 }
 
-/// Round trip times, in milliseconds.
+/// Statistics of round-trip times, in milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Latency {
-    /// The last one.
+    /// The most recent round-trip time.
     pub last_ms: f64,
-    /// The fastest.
+    /// The shortest round-trip time.
     pub min_ms: f64,
-    /// The slowest.
+    /// The longest round-trip time.
     pub max_ms: f64,
-    /// How many there were.
+    /// The number of samples.
     pub count: u64,
     sum: f64,
     squares: f64,
@@ -64,19 +64,19 @@ impl Latency {
         self.squares += took * took;
     }
 
-    /// Their mean.
+    /// The mean round-trip time.
     pub fn average_ms(&self) -> f64 {
         self.sum / self.count.max(1) as f64
     }
 
-    /// How far they lie from it.
+    /// The standard deviation of the round-trip times.
     pub fn deviation_ms(&self) -> f64 {
         let average = self.average_ms();
         (self.squares / self.count.max(1) as f64 - average * average).max(0.0).sqrt()
     }
 }
 
-/// Counts one more operation as under way, until it is dropped.
+/// A guard that counts one operation as in progress until it is dropped.
 pub(crate) struct Inflight<'a>(&'a AtomicU64);
 
 impl<'a> Inflight<'a> {
@@ -97,17 +97,17 @@ pub(crate) fn count(counter: &AtomicU64, more: u64) {
     counter.fetch_add(more, Ordering::Relaxed);
 }
 
-/// A histogram of durations: bucket `i` counts what took `first * 2^i` at most, and not what an
-/// earlier bucket counts; what took longer is only in the count.
+/// A histogram of durations. Bucket `i` counts the samples of at most `first * 2^i` that fit no
+/// earlier bucket. Samples above the last bucket appear only in `count` and `sum`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Histogram<const N: usize> {
-    /// The bound of the first bucket.
+    /// The upper bound of the first bucket.
     pub first: Duration,
-    /// See the type.
+    /// The number of samples in each bucket; not cumulative.
     pub buckets: [u64; N],
-    /// How many in all.
+    /// The total number of samples.
     pub count: u64,
-    /// How long in all.
+    /// The sum of all samples.
     pub sum: Duration,
 }
 
@@ -142,12 +142,12 @@ impl Default for Histogram<16> {
     }
 }
 
-/// The figures of one peer, for metrics.
+/// A snapshot of one peer's metrics.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct PeerFigures {
-    /// The peer.
+    /// The member ID of the peer.
     pub id: MemberId,
-    /// It responds (`etcd_network_active_peers`).
+    /// Whether the peer is reachable (`etcd_network_active_peers`).
     pub is_active: bool,
     /// `etcd_network_peer_sent_bytes_total`.
     pub sent_bytes: u64,
@@ -175,7 +175,7 @@ pub struct PeerFigures {
     pub snapshot_receipts: Histogram<10>,
     /// `etcd_network_peer_round_trip_time_seconds`.
     pub round_trips: Histogram<16>,
-    /// Of the same round trips, without buckets.
+    /// Summary statistics of the probes' round-trip times.
     pub latency: Latency,
 }
 
@@ -192,7 +192,7 @@ impl Status {
         self.since.lock().is_some()
     }
 
-    /// It responded.
+    /// Marks the member as reachable.
     pub(crate) fn activate(&self) {
         let mut since = self.since.lock();
         if since.is_none() {
@@ -202,7 +202,7 @@ impl Status {
         }
     }
 
-    /// It did not: what was to be done, over what, and why it failed.
+    /// Marks the member as unreachable, because `action` failed on the connection `source`.
     pub(crate) fn deactivate(&self, action: &str, source: &str, reason: &str) {
         let was_active = self.since.lock().take().is_some();
         let (level, message) = if was_active {
@@ -218,8 +218,8 @@ impl Status {
         }
     }
 
-    /// The member's round trip time now: the shorter one of the two newest, of which one may have
-    /// opened a connection.
+    /// The member's current round-trip time: the shorter of the two probers' latest samples,
+    /// because one of them may include opening a connection.
     pub(crate) fn round_trip(&self) -> Option<Duration> {
         self.counters.newest.lock().iter().flatten().min().copied()
     }
@@ -247,14 +247,14 @@ impl Status {
     }
 }
 
-/// Which of a member's addresses to use.
+/// Chooses which of a member's URLs to use, and moves to the next URL after a failure.
 #[derive(Debug, Default)]
 pub(crate) struct Picker(Mutex<Picked>);
 
 #[derive(Debug, Default)]
 struct Picked {
     urls: Vec<Url>,
-    /// `at < urls.len()`, or both are 0.
+    /// The index of the URL in use. `at < urls.len()`, or both are 0.
     at: usize,
 }
 
@@ -273,13 +273,13 @@ impl Picker {
         true
     }
 
-    /// The address to try; `None` when there is no good one.
+    /// The URL to try; `None` if the member has no valid URL.
     pub(crate) fn pick(&self) -> Option<Url> {
         let picked = self.0.lock();
         picked.urls.get(picked.at).cloned()
     }
 
-    /// An address did not work: the next one is tried from now on.
+    /// Moves to the next URL, if the failed `url` is still the current one.
     pub(crate) fn unreachable(&self, url: &Url) {
         let mut picked = self.0.lock();
         if picked.urls.get(picked.at) == Some(url) {

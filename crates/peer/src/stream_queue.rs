@@ -1,9 +1,11 @@
-//! What waits to be written into a stream: a queue, and which connection empties it.
+//! The queue of messages for one outgoing stream, and the connection that currently drains it.
 //!
-//! *Invariants.* 1. `queue.len() <= STREAM_MESSAGES_MAX`, and `bytes`, the weight of the queue,
-//! exceeds `STREAM_BYTES_MAX` by one message at most. 2. Nothing waits while no connection is
-//! attached. 3. A connection is known by its generation; only the newest one takes messages, and
-//! events of an older one are ignored.
+//! *Invariants.*
+//! 1. `queue.len() <= STREAM_MESSAGES_MAX`, and the queue's size in `bytes` exceeds
+//!    `STREAM_BYTES_MAX` by at most one message.
+//! 2. The queue is empty while no connection is attached.
+//! 3. Each connection has a generation number. Only the newest connection takes messages, and
+//!    events from older connections are ignored.
 //!
 //! *Absent.* Sockets, tasks, locks, time.
 //!
@@ -15,26 +17,26 @@ use proto::raftpb::Message;
 
 use crate::limits;
 
-/// A connection of a stream, by its number.
+/// The sequence number of one connection of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Generation(u64);
 
-/// What became of a message.
+/// The result of queuing a message.
 #[derive(Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "it lives for a moment, on the stack")]
 pub(crate) enum Pushed {
-    /// It waits.
+    /// The message was queued.
     Queued,
-    /// There is no room: it is dropped.
+    /// The queue is full, so the message was dropped.
     Full,
-    /// There is no connection: it must go another way.
+    /// No connection is attached, so the message is returned to be sent another way.
     Detached(Message),
 }
 
-/// What an end of a connection means.
+/// Describes a connection that was detached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Lost {
-    /// Messages that waited are dropped.
+    /// Whether queued messages were dropped with the connection.
     pub(crate) had_messages: bool,
 }
 
@@ -44,7 +46,7 @@ pub(crate) struct StreamQueue {
     queue: VecDeque<Message>,
     bytes: usize,
     attached: Option<u64>,
-    /// Connections so far.
+    /// The number of connections attached so far.
     count: u64,
 }
 
@@ -54,7 +56,7 @@ impl StreamQueue {
         self.attached.is_some()
     }
 
-    /// Takes a message for the attached connection.
+    /// Queues a message for the attached connection.
     pub(crate) fn push(&mut self, message: Message) -> Pushed {
         if self.attached.is_none() {
             return Pushed::Detached(message);
@@ -69,7 +71,7 @@ impl StreamQueue {
         Pushed::Queued
     }
 
-    /// Attaches a new connection, which replaces the one before; returns how that one ended.
+    /// Attaches a new connection. Also describes the previous connection, if one is replaced.
     pub(crate) fn attach(&mut self) -> (Generation, Option<Lost>) {
         let lost = self.close();
         self.count += 1;
@@ -77,12 +79,12 @@ impl StreamQueue {
         (Generation(self.count), lost)
     }
 
-    /// A connection ended by itself. `None` if it was not the newest.
+    /// Detaches a connection that has closed. Returns `None` if it was already replaced.
     pub(crate) fn detach(&mut self, generation: Generation) -> Option<Lost> {
         if self.is_current(generation) { self.close() } else { None }
     }
 
-    /// Ends the attached connection, if there is one.
+    /// Detaches the current connection, if there is one, and drops the queued messages.
     pub(crate) fn close(&mut self) -> Option<Lost> {
         self.attached.take()?;
         let had_messages = !self.queue.is_empty();
@@ -91,12 +93,12 @@ impl StreamQueue {
         Some(Lost { had_messages })
     }
 
-    /// Whether a connection is the newest, and not ended.
+    /// Whether `generation` is the connection that is attached now.
     pub(crate) fn is_current(&self, generation: Generation) -> bool {
         self.attached == Some(generation.0)
     }
 
-    /// Moves the next messages to `batch`, as many as make one piece of the stream.
+    /// Moves the next messages to `batch`, as many as fit into one chunk of the stream.
     pub(crate) fn take(&mut self, generation: Generation, batch: &mut Vec<Message>) {
         if !self.is_current(generation) {
             return;
@@ -186,7 +188,7 @@ mod tests {
             count += 1;
         }
         assert!((limits::STREAM_BYTES_MAX / MIB).abs_diff(count as usize) <= 1, "{count}");
-        // A message that is larger than a piece goes alone.
+        // A message that is larger than the batch size is sent alone.
         assert_eq!(take(&mut stream_queue, generation), [0]);
         assert_eq!(stream_queue.push(message(count, MIB)), Pushed::Queued);
         while !take(&mut stream_queue, generation).is_empty() {}

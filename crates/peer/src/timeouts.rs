@@ -1,4 +1,4 @@
-//! How long the other end of a connection may stand still.
+//! The read and write timeouts of connections between members.
 //!
 //! *Contract.* `ConnReadTimeout` and `ConnWriteTimeout` of `rafthttp` of etcd v3.7.
 
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::limits;
 
-/// How long another member may send nothing, and read nothing, before its connection is closed.
+/// How long another member may stop sending, or stop reading, before its connection is closed.
 ///
-/// Neither is below [`limits::CONNECTION_TIMEOUT`]: members send their heartbeats as often as that
-/// demands.
+/// Neither timeout is below [`limits::CONNECTION_TIMEOUT`], because members time their link
+/// heartbeats for that value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionTimeouts {
     read: Duration,
@@ -17,19 +17,19 @@ pub struct ConnectionTimeouts {
 }
 
 impl ConnectionTimeouts {
-    /// These timeouts, raised to the shortest that is allowed (`--raft-read-timeout`,
-    /// `--raft-write-timeout`).
+    /// Creates the timeouts from `--raft-read-timeout` and `--raft-write-timeout`, raising each to
+    /// the minimum if needed.
     pub fn new(read: Duration, write: Duration) -> Self {
         let min = limits::CONNECTION_TIMEOUT;
         Self { read: read.max(min), write: write.max(min) }
     }
 
-    /// How long a member may send nothing, and a connection be without a request.
+    /// How long a member may send nothing. This also limits how long a connection may be idle.
     pub fn read(&self) -> Duration {
         self.read
     }
 
-    /// How long a member may read nothing.
+    /// How long a write may be blocked because the member does not read.
     pub fn write(&self) -> Duration {
         self.write
     }

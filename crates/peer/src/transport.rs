@@ -27,25 +27,25 @@ use crate::version::Version;
 
 /// The configuration of a transport.
 pub struct TransportConfig {
-    /// This member.
+    /// The ID of this member.
     pub id: MemberId,
-    /// Its cluster.
+    /// The ID of the cluster.
     pub cluster: ClusterId,
-    /// Where others reach it (`--initial-advertise-peer-urls`).
+    /// The URLs at which other members reach this member (`--initial-advertise-peer-urls`).
     pub urls: Vec<Url>,
-    /// What it announces: [`Version::ETCD`].
+    /// The version that this member announces, normally [`Version::ETCD`].
     pub version: Version,
-    /// The oldest version it works with: [`Version::OLDEST_PEER`].
+    /// The oldest version that this member accepts from a peer, normally [`Version::OLDEST_PEER`].
     pub min_cluster_version: Version,
-    /// How others are reached.
+    /// The dialer for connections to other members.
     pub dial: Arc<dyn Dial>,
-    /// How long reaching one may take (etcd: the election timeout and
-    /// [`limits::DIAL_TIMEOUT_EXTRA`]).
+    /// The timeout for connecting to a member. etcd uses the election timeout plus
+    /// [`limits::DIAL_TIMEOUT_EXTRA`].
     pub dial_timeout: Duration,
-    /// How long another member may send nothing and read nothing.
+    /// The read and write timeouts of connections.
     pub timeouts: ConnectionTimeouts,
-    /// Where the tasks of the transport run. It needs timers and sockets, and may run elsewhere
-    /// than what calls [`Transport::serve`].
+    /// The runtime for the transport's tasks. It needs timers and sockets, and may differ from the
+    /// runtime that calls [`Transport::serve`].
     pub runtime: Handle,
 }
 
@@ -56,9 +56,9 @@ pub struct Transport(pub(crate) Arc<Shared>);
 pub(crate) struct Shared {
     pub(crate) core: Arc<Core>,
     table: RwLock<Table>,
-    /// Snapshots that are coming in.
+    /// The number of snapshots being received.
     pub(crate) receiving: Arc<AtomicUsize>,
-    /// Bytes of posts that are being read.
+    /// The total size of the `POST /raft` bodies that are being read.
     pub(crate) posts_bytes: AtomicU64,
 }
 
@@ -66,13 +66,13 @@ pub(crate) struct Shared {
 #[derive(Default)]
 struct Table {
     peers: BTreeMap<MemberId, Arc<Peer>>,
-    /// Never one that is a peer, and at most `REMOTES_MAX`.
+    /// Members known only from their requests. Disjoint from `peers`, and at most `REMOTES_MAX`.
     remotes: BTreeMap<MemberId, Remote>,
     is_stopped: bool,
 }
 
 impl Transport {
-    /// A transport without peers. It does nothing before it has some.
+    /// Creates a transport without peers. It is idle until [`Self::set_members`] adds some.
     pub fn new(config: TransportConfig, handler: Arc<dyn Handler>) -> Self {
         let versions = (config.version, config.min_cluster_version);
         let local = Local::new(config.id, config.cluster, versions, &config.urls);
@@ -85,7 +85,7 @@ impl Transport {
         }))
     }
 
-    /// Makes these the peers: adds, updates and removes. This member itself is skipped.
+    /// Adds, updates and removes peers to match `members`. This member itself is skipped.
     pub fn set_members(&self, members: &[(MemberId, Vec<String>)]) {
         let core = &self.0.core;
         let local = core.local.id;
@@ -121,7 +121,7 @@ impl Transport {
                 .texts("remote-peer-urls", texts);
             core.event(event);
         }
-        // Dropping them needs no lock.
+        // Release the lock before the removed peers and remotes are dropped.
         drop(table);
         drop(remotes);
         for (id, peer) in gone {
@@ -133,7 +133,7 @@ impl Transport {
         }
     }
 
-    /// Adds a member that is not (yet) known to be one, so that messages can be sent to it.
+    /// Adds a member that is not in the configuration yet, so that messages can be sent to it.
     pub fn add_remote(&self, id: MemberId, urls: &[String]) {
         let core = &self.0.core;
         let is_known = |table: &Table| {
@@ -162,7 +162,7 @@ impl Transport {
         core.event(event);
     }
 
-    /// Parses addresses; invalid ones are reported.
+    /// Parses a member's URLs. Invalid URLs are logged and skipped.
     fn read_urls(&self, id: MemberId, texts: &[String]) -> Vec<Url> {
         let mut urls = Vec::new();
         for text in texts.iter().take(limits::URLS_MAX) {
@@ -179,14 +179,16 @@ impl Transport {
         urls
     }
 
-    /// Sends messages, each to its receiver. Never waits: what does not fit is dropped, and the
-    /// receiver reported as unreachable. Messages to unknown members are dropped.
+    /// Sends each message to its recipient, without waiting. If a queue is full, the message is
+    /// dropped and the recipient is reported as unreachable. Messages to unknown members are
+    /// dropped.
     ///
-    /// A `MsgSnap` goes by [`Self::send_snapshot`]; here it fails.
+    /// A `MsgSnap` must go through [`Self::send_snapshot`]; here it is reported as failed.
     pub fn send(&self, messages: Vec<Message>) {
         let core = &self.0.core;
         let table = self.0.table.read();
-        // Dropped after all messages are queued.
+        // The stream tasks are woken together when `wakes` is dropped, after all messages are
+        // queued.
         let mut wakes = Wakes::default();
         for message in messages {
             let to = MemberId(message.to());
@@ -194,7 +196,7 @@ impl Transport {
                 continue;
             }
             if message.r#type == Some(MessageType::MsgSnap.into()) {
-                // Without its database a snapshot would end a real member.
+                // A `MsgSnap` without its database would crash an etcd member.
                 core.handler.snapshot_sent(to, false);
             } else if let Some(peer) = table.peers.get(&to) {
                 peer.send(message, &mut wakes);
@@ -210,8 +212,8 @@ impl Transport {
         }
     }
 
-    /// Sends a `MsgSnap` with its database. [`Handler::snapshot_sent`] reports its end, once, also
-    /// when the receiver is removed meanwhile.
+    /// Sends a `MsgSnap` with its database. [`Handler::snapshot_sent`] reports the result exactly
+    /// once, even if the recipient is removed meanwhile.
     pub fn send_snapshot(&self, message: Message, database: Box<dyn SnapshotReader>) {
         let to = MemberId(message.to());
         match self.peer(to) {
@@ -220,7 +222,7 @@ impl Transport {
         }
     }
 
-    /// Since when a peer is active; `None` while it is not.
+    /// When the peer last became reachable; `None` while it is unreachable.
     pub fn active_since(&self, id: MemberId) -> Option<Instant> {
         self.peer(id)?.status.since()
     }
@@ -230,7 +232,7 @@ impl Transport {
         self.0.table.read().peers.values().filter(|peer| peer.status.is_active()).count()
     }
 
-    /// Whether a peer reads both streams from us, so that messages go to it at once.
+    /// Whether the peer has both outgoing streams attached, so that messages reach it at once.
     pub fn is_streaming(&self, id: MemberId) -> bool {
         self.peer(id).is_some_and(|peer| peer.is_attached())
     }
@@ -242,32 +244,32 @@ impl Transport {
         table.peers.iter().filter_map(known).collect()
     }
 
-    /// The figures of all peers, for metrics.
+    /// The metrics of all peers.
     pub fn figures(&self) -> Vec<PeerFigures> {
         self.0.table.read().peers.values().map(|peer| peer.status.figures()).collect()
     }
 
-    /// A client of other members over the same dialler.
+    /// A client for the peer API that shares this transport's dialer and connection pool.
     pub fn client(&self) -> Client {
         Client::of(self.0.core.caller.clone())
     }
 
-    /// Drops everything to and from all peers of now, for tests.
+    /// Drops all messages to and from the current peers, for tests.
     pub fn pause(&self) {
         self.0.table.read().peers.values().for_each(|peer| peer.cut(true));
     }
 
-    /// Ends [`Self::pause`].
+    /// Undoes [`Self::pause`].
     pub fn resume(&self) {
         self.0.table.read().peers.values().for_each(|peer| peer.cut(false));
     }
 
-    /// Drops everything to and from one member, for tests.
+    /// Drops all messages to and from one member, for tests.
     pub fn cut(&self, id: MemberId) {
         self.set_cut(id, true);
     }
 
-    /// Ends [`Self::cut`].
+    /// Undoes [`Self::cut`].
     pub fn mend(&self, id: MemberId) {
         self.set_cut(id, false);
     }
@@ -282,7 +284,7 @@ impl Transport {
         }
     }
 
-    /// Closes all connections for good. Responses under way end.
+    /// Closes all connections permanently, including the streams being served.
     pub fn stop(&self) {
         let stopped = Table { is_stopped: true, ..Table::default() };
         let ended = std::mem::replace(&mut *self.0.table.write(), stopped);

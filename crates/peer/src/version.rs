@@ -9,39 +9,39 @@ use std::str::FromStr;
 use base::etcd;
 use base::limits::PEER_VERSION_MIN;
 
-/// A semantic version, without what stands behind its third number.
+/// A semantic version, without pre-release and build suffixes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
-    /// First number.
+    /// The major version.
     pub major: u64,
-    /// Second number.
+    /// The minor version.
     pub minor: u64,
-    /// Third number. No comparison between members looks at it.
+    /// The patch version, which compatibility checks ignore.
     pub patch: u64,
 }
 
-/// What a member that names no version has.
+/// The version assumed for a member that sends no version header.
 const UNNAMED: Version = Version::new(2, 0, 0);
 
 /// The oldest version that has streams.
 const STREAMS_SINCE: Version = Version::new(2, 1, 0);
 
 impl Version {
-    /// The version that we announce. A malformed one would crash real members.
+    /// The version that Quorate announces. It must be well-formed, or etcd members would crash.
     pub const ETCD: Self = Self::new(etcd::LINE.0, etcd::LINE.1, etcd::PATCH);
 
-    /// The lowest version of a cluster, which it has until the versions of all members are known.
+    /// The version that a cluster has until the versions of all members are known.
     pub const MIN_CLUSTER: Self = Self::new(3, 0, 0);
 
-    /// The oldest release that we exchange messages with.
+    /// The oldest etcd release that Quorate exchanges messages with.
     pub const OLDEST_PEER: Self = Self::new(PEER_VERSION_MIN.0, PEER_VERSION_MIN.1, 0);
 
-    /// A version by its numbers.
+    /// Creates a version from its three numbers.
     pub const fn new(major: u64, minor: u64, patch: u64) -> Self {
         Self { major, minor, patch }
     }
 
-    /// Reads a header's value; nothing means a member of long ago.
+    /// Parses a version header. A missing or empty header means etcd 2.0.
     pub(crate) fn of_header(value: Option<&str>) -> Option<Self> {
         value.filter(|text| !text.is_empty()).map_or(Some(UNNAMED), |text| text.parse().ok())
     }
@@ -50,19 +50,19 @@ impl Version {
         (self.major, self.minor)
     }
 
-    /// Whether this version is older, its third number apart.
+    /// Whether this version is older than `other`, ignoring the patch version.
     pub fn is_older_than(self, other: Self) -> bool {
         self.line() < other.line()
     }
 
-    /// Whether a member of this version serves the streams that `local` dials. A newer one is
-    /// trusted to.
+    /// Whether a member of this version serves the streams that `local` dials. A newer member is
+    /// assumed to serve them.
     pub(crate) fn serves_streams(self, local: Self) -> bool {
         !self.is_older_than(local) || !self.is_older_than(STREAMS_SINCE)
     }
 }
 
-/// Whether two members are compatible, each given by its own version and the oldest it works with.
+/// Whether two members are compatible. Each pair is a member's version and the oldest it accepts.
 pub(crate) fn are_compatible(local: (Version, Version), remote: (Version, Version)) -> bool {
     !remote.0.is_older_than(local.1) && !local.0.is_older_than(remote.1)
 }
@@ -73,7 +73,7 @@ impl fmt::Display for Version {
     }
 }
 
-/// A text is no version.
+/// The error for text that is not a valid version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("version is not in dotted-tri format")]
 pub struct VersionError;

@@ -1,4 +1,4 @@
-//! The writing end of a stream: another member dialed us, and our response never ends.
+//! The writing end of a stream: another member dials, and this member sends an endless response.
 //!
 //! The body of the response takes messages from the [`StreamQueue`] when hyper has room for them,
 //! so a member that does not read stops the body, the queue fills, and later messages are dropped.
@@ -27,14 +27,14 @@ use crate::stream_queue::{Generation, Lost, Pushed, StreamQueue};
 /// The two kinds of stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StreamKind {
-    /// Every message but snapshots.
+    /// The stream for all message types except snapshots.
     Message,
-    /// Appends alone.
+    /// The stream for appends only.
     App,
 }
 
 impl StreamKind {
-    /// The kind of a path's part between `/raft/stream/` and the id.
+    /// Parses the path segment between `/raft/stream/` and the member ID.
     pub(crate) fn of_path(part: &str) -> Option<Self> {
         match part {
             "message" => Some(Self::Message),
@@ -50,7 +50,7 @@ impl StreamKind {
         }
     }
 
-    /// Its name in etcd's log.
+    /// The name of the stream in etcd's log messages.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Message => "stream Message",
@@ -58,7 +58,7 @@ impl StreamKind {
         }
     }
 
-    /// The name of its queue in etcd's log.
+    /// The name of the stream's queue in etcd's log messages.
     fn queue_name(self) -> &'static str {
         match self {
             Self::Message => "streamMsg",
@@ -67,7 +67,7 @@ impl StreamKind {
     }
 }
 
-/// The writing end of one stream to one member, over all its connections.
+/// The writing end of one stream to one member. It outlives the individual connections.
 pub(crate) struct Writer {
     kind: StreamKind,
     id: MemberId,
@@ -79,9 +79,9 @@ pub(crate) struct Writer {
 #[derive(Default)]
 struct State {
     stream_queue: StreamQueue,
-    /// When its newest connection was attached.
+    /// When the newest connection was attached.
     attached: Option<Instant>,
-    /// Of the body that waits for a message.
+    /// The waker of the response body, while it waits for a message.
     waker: Option<TaskWaker>,
 }
 
@@ -99,7 +99,7 @@ impl Writer {
         Arc::new(Self { kind, id, core, status, state: Mutex::default() })
     }
 
-    /// Queues a message; returns it when there is no stream.
+    /// Queues a message. Gives the message back if no connection is attached.
     pub(crate) fn push(&self, message: Message, wakes: &mut Wakes) -> Option<Message> {
         let kind = kind_name(&message);
         let mut state = self.state.lock();
@@ -124,7 +124,7 @@ impl Writer {
         self.state.lock().stream_queue.is_attached()
     }
 
-    /// Another member dialed; returns the body of the response.
+    /// Attaches a connection that the member has dialed, and returns the body of the response.
     pub(crate) fn attach(self: &Arc<Self>) -> StreamBody {
         let mut state = self.state.lock();
         let (generation, lost) = state.stream_queue.attach();
@@ -149,8 +149,8 @@ impl Writer {
         StreamBody::new(Arc::clone(self), generation)
     }
 
-    /// Ends the connection of now, if it was there before that moment: messages go by posts until
-    /// another comes.
+    /// Closes the current connection if it was attached before `before`. Messages then use the
+    /// pipeline until the member dials again.
     pub(crate) fn give_up(&self, before: Instant) {
         let state = self.state.lock();
         if state.attached.is_some_and(|attached| attached < before) {
@@ -158,7 +158,7 @@ impl Writer {
         }
     }
 
-    /// Ends the stream.
+    /// Closes the stream because the peer is stopped.
     pub(crate) fn stop(&self) {
         self.close(self.state.lock());
         self.core
@@ -185,7 +185,7 @@ impl Writer {
         self.core.event(self.describe(event));
     }
 
-    /// The connection of a body broke.
+    /// Handles the loss of a connection, when its response body is dropped.
     fn broke(&self, generation: Generation) {
         let Some(lost) = self.state.lock().stream_queue.detach(generation) else { return };
         self.status.deactivate("write", self.kind.name(), "connection is closed");
@@ -194,7 +194,7 @@ impl Writer {
         }
         let event = Event::warn("lost TCP streaming connection with remote peer");
         self.core.event(self.describe(event));
-        // What hyper had taken may be lost too.
+        // Messages already handed to hyper may be lost too.
         self.core.handler.unreachable(self.id);
     }
 
@@ -263,7 +263,7 @@ impl StreamBody {
         Self { writer, generation, encoder, heartbeat, batch, buffer }
     }
 
-    /// The next piece; `None` at the end.
+    /// Polls for the next chunk; `None` once the connection is closed or replaced.
     pub(crate) fn poll(
         &mut self,
         context: &mut Context<'_>,
@@ -282,7 +282,7 @@ impl StreamBody {
             self.heartbeat.as_mut().reset(next);
             self.encoder.encode(&link_heartbeat(), &mut self.buffer);
             if self.batch.is_empty() {
-                // The reset timer must be polled to wake us.
+                // Poll the timer after resetting it, so that it registers this task's waker.
                 let _armed = self.heartbeat.as_mut().poll(context);
             }
         }

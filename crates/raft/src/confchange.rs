@@ -1,5 +1,5 @@
-//! How one configuration becomes another: by one voter at a time, or by a joint change that asks
-//! the majorities of both sets of voters while it is under way.
+//! Configuration changes. A simple change affects at most one voter. A joint change may affect
+//! many, and needs majorities of both the old and the new voters while it is in progress.
 //!
 //! ```text
 //!   (1 2 3) ── simple ──► (1 2 3 4)
@@ -8,7 +8,7 @@
 //!
 //! *Invariants.*
 //! 1. A change is applied completely or not at all.
-//! 2. A simple change adds or removes at most one voter, and none removes the last.
+//! 2. A simple change adds or removes at most one voter. No change removes the last voter.
 //! 3. A voter that is to become a learner waits in `learners_next` while it still votes in the
 //!    outgoing set.
 //!
@@ -26,7 +26,7 @@ use thiserror::Error;
 use crate::progress::Progress;
 use crate::tracker::{Configuration, Tracker};
 
-/// Why a configuration change cannot be made.
+/// The reasons why a configuration change is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ConfChangeError {
     /// No voter would be left.
@@ -35,19 +35,19 @@ pub enum ConfChangeError {
     /// A member is both voter and learner.
     #[error("member {0} is voter and learner at once")]
     Overlap(MemberId),
-    /// A member is to become a learner, but is no outgoing voter.
+    /// A member in `learners_next` is not an outgoing voter.
     #[error("member {0} is to become a learner without being an outgoing voter")]
     Staged(MemberId),
-    /// A change of more than one member is under way.
+    /// A joint change is already in progress.
     #[error("a joint configuration change is under way")]
     Joint,
-    /// There is nothing to leave.
+    /// The operation needs a joint configuration, and the current one is not joint.
     #[error("no joint configuration change is under way")]
     NotJoint,
-    /// A joint change needs voters to start from.
+    /// A joint change needs at least one voter to start from.
     #[error("a configuration without voters cannot become joint")]
     Empty,
-    /// Two voters or more at once.
+    /// A simple change would affect more than one voter.
     #[error("a simple change may concern one voter only")]
     TooMany,
     /// An unknown kind of change.
@@ -58,7 +58,7 @@ pub enum ConfChangeError {
     UnknownTransition(i32),
 }
 
-/// A change of one member, in the form that changes of several have.
+/// Converts a single-member change to the general `ConfChangeV2` form.
 pub(crate) fn widened(change: &ConfChange) -> ConfChangeV2 {
     ConfChangeV2 {
         transition: None,
@@ -67,13 +67,13 @@ pub(crate) fn widened(change: &ConfChange) -> ConfChangeV2 {
     }
 }
 
-/// Whether the change ends a joint one.
+/// Whether `change` asks to leave the joint configuration.
 pub(crate) fn leaves_joint(change: &ConfChangeV2) -> bool {
     change.transition.unwrap_or_default() == i32::from(ConfChangeTransition::Auto)
         && change.changes.is_empty()
 }
 
-/// A configuration in the making.
+/// A working copy of the configuration, which replaces the tracker's only if all changes succeed.
 struct Changer<'a> {
     tracker: &'a Tracker,
     last: LogIndex,
@@ -82,8 +82,8 @@ struct Changer<'a> {
 }
 
 impl Tracker {
-    /// Makes a committed change, in the way that it asks for. New members are first tried with
-    /// the entry at `last`.
+    /// Applies a committed change, as a simple or a joint change according to its transition.
+    /// Replication to new members starts with the entry at `last`.
     pub(crate) fn change(
         &mut self,
         change: &ConfChangeV2,
@@ -106,7 +106,7 @@ impl Tracker {
         }
     }
 
-    /// Makes changes that together concern at most one voter.
+    /// Applies changes that together affect at most one voter.
     pub fn change_simply(
         &mut self,
         changes: &[ConfChangeSingle],
@@ -126,8 +126,8 @@ impl Tracker {
         Ok(())
     }
 
-    /// Makes changes of any number of members, which come into force when the joint configuration
-    /// is left: by itself if `auto_leave`.
+    /// Enters a joint configuration that changes any number of members. With `auto_leave`, the
+    /// leader later proposes to leave the joint configuration without being asked.
     pub fn enter_joint(
         &mut self,
         auto_leave: bool,
@@ -148,7 +148,7 @@ impl Tracker {
         Ok(())
     }
 
-    /// Lets the incoming voters decide alone.
+    /// Leaves the joint configuration: from now on only the incoming voters count.
     pub fn leave_joint(&mut self) -> Result<(), ConfChangeError> {
         if !self.configuration.is_joint() {
             return Err(ConfChangeError::NotJoint);
@@ -178,8 +178,8 @@ impl<'a> Changer<'a> {
         (self.configuration, self.progress)
     }
 
-    /// Makes the changes one after the other. Those of addresses alone, and those without a member
-    /// (which is how etcd marks a refused change), leave everything as it is.
+    /// Applies the changes in order. Address updates have no effect here, nor do changes with
+    /// member ID 0, which is how etcd marks a rejected change.
     fn make(&mut self, changes: &[ConfChangeSingle]) -> Result<(), ConfChangeError> {
         for change in changes {
             let id = MemberId(change.node_id());

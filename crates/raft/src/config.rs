@@ -1,4 +1,4 @@
-//! The parameters of the core, and the state it is restored from.
+//! The parameters of the raft core, and the persisted state that it starts from.
 
 use base::{LogIndex, MemberId, Term};
 use proto::raftpb;
@@ -9,73 +9,70 @@ use crate::log::Position;
 /// The parameters of the algorithm, fixed for the life of a process.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// This member. Not [`MemberId::NONE`].
+    /// The ID of this member. Must not be [`MemberId::NONE`].
     pub id: MemberId,
     /// Ticks without a leader after which an election starts; the actual number is drawn from
     /// `election_ticks..2 * election_ticks`.
     pub election_ticks: u32,
     /// Ticks between two heartbeats of a leader. Below `election_ticks`.
     pub heartbeat_ticks: u32,
-    /// Whether a candidate first asks if it could win, without disturbing the term.
+    /// Whether a candidate first checks that it could win, before it increments the term.
     pub pre_vote: bool,
     /// Whether a leader steps down when a quorum has been silent for an election timeout.
     pub check_quorum: bool,
-    /// How much an append carries: entries beyond the first only while they fit together.
+    /// The size limit of the entries in one append message. A single entry may exceed it.
     pub message_bytes_max: u64,
-    /// Appends on their way to a follower that streams. At least 1.
+    /// The number of unacknowledged append messages allowed per follower. At least 1.
     pub inflight_messages_max: usize,
-    /// The data in them, give or take one message; 0 for no bound. Not below
-    /// `message_bytes_max`.
     pub inflight_bytes_max: u64,
-    /// The data of entries that a leader has proposed and not applied, beyond which it takes no
-    /// more; 0 for no bound.
     pub uncommitted_bytes_max: u64,
-    /// How a leader makes sure of its leadership before a read.
+    /// How a leader confirms its leadership before it answers a read.
     pub read_mode: ReadMode,
-    /// Whether a follower refuses proposals, instead of handing them to the leader.
     pub disable_proposal_forwarding: bool,
-    /// Whether changes of the configuration enter the log however they fit the present one.
+    /// Whether configuration changes enter the log without a check against the current
+    /// configuration.
     pub disable_conf_change_validation: bool,
     /// Whether a leader that is removed or becomes a learner steps down at once.
     pub step_down_on_removal: bool,
-    /// Whether what is sent between two calls of [`crate::Raft::ready`] is gathered: entries in as
-    /// few appends as they fit in, one heartbeat for all reads, one acknowledgement for all
-    /// appends. Requests for votes then wait for the disk. Otherwise each message is sent by
-    /// itself, and at once, as in go.etcd.io/raft. Other members see no difference.
+    /// Whether messages are batched between two calls of [`crate::Raft::ready`]: entries go into as
+    /// few appends as possible, one heartbeat serves all reads, and one acknowledgement covers all
+    /// appends. Vote requests then wait until the candidate's own vote is on disk. Without batching
+    /// each message is sent at once, as in go.etcd.io/raft. The wire protocol is the same.
     pub gather: bool,
-    /// Decides the election timeouts.
+    /// The seed for the randomized election timeouts.
     pub seed: u64,
 }
 
-/// How a leader makes sure that no other one has been elected, before it answers a read.
+/// How a leader confirms that no other leader has been elected, before it answers a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ReadMode {
-    /// A quorum answers a heartbeat.
+    /// The leader waits until a quorum has answered a heartbeat.
     #[default]
     Safe,
-    /// A quorum was active lately, and clocks are trusted. Needs `check_quorum`.
+    /// The leader relies on clocks and on recent activity of a quorum. Needs `check_quorum`.
     Lease,
 }
 
-/// Why parameters are refused.
+/// The reasons why the parameters or the restored state are invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ConfigError {
-    /// The id is [`MemberId::NONE`].
+    /// The member ID is [`MemberId::NONE`].
     #[error("a member needs an id other than 0")]
     NoId,
-    /// An election would start before a heartbeat could come.
+    /// The election timeout is not longer than the heartbeat interval, or that interval is 0.
     #[error("election ticks must be more than heartbeat ticks, and those more than 0")]
     Ticks,
-    /// No append could ever be sent.
+    /// `inflight_messages_max` is 0, so no append could ever be sent.
     #[error("at least one message must be allowed on its way, and as many bytes as it may have")]
     Inflight,
-    /// A leader would never notice that it lost its lease.
+    /// Lease reads are on without `check_quorum`: a leader would never notice that it lost its
+    /// lease.
     #[error("reads by lease need the quorum to be checked")]
     Lease,
-    /// The restored log contradicts itself.
+    /// The restored log is inconsistent.
     #[error("restored log is inconsistent: {0}")]
     Log(String),
-    /// The restored configuration contradicts itself.
+    /// The restored configuration is inconsistent.
     #[error("restored configuration is inconsistent: {0}")]
     Configuration(#[from] crate::confchange::ConfChangeError),
 }
@@ -100,12 +97,12 @@ impl Config {
     }
 }
 
-/// What the member's own disk held when it started.
+/// The raft state that was read from the member's disk at startup.
 #[derive(Debug, Clone, Default)]
 pub struct Restored {
-    /// The last entry before `entries`: that of the snapshot, or 0.
+    /// The position just before `entries`: that of the snapshot, or 0 without a snapshot.
     pub base: Position,
-    /// Who votes and who learns.
+    /// The voters and learners.
     pub conf_state: raftpb::ConfState,
     /// Term, vote and commit index as last written.
     pub hard_state: raftpb::HardState,
@@ -114,7 +111,7 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// The first entry that the state has not seen yet is the one after this.
+    /// The last index that counts as applied at startup.
     pub fn applied(&self) -> LogIndex {
         self.base.index
     }

@@ -1,4 +1,4 @@
-//! The interface of the core: its status, the receipts it takes, and its [`Ready`].
+//! The interface of the raft core: its status, storage receipts, and the [`Ready`] it produces.
 
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Rng, Term};
@@ -12,42 +12,42 @@ use crate::read::Reads;
 use crate::ready::{Append, AppendReceipt, Ready, SoftState};
 use crate::tracker::Tracker;
 
-/// A member's part in its term.
+/// The role of a member in the current term.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Role {
-    /// Takes entries from a leader, or waits for one.
+    /// Receives entries from a leader, or waits for a leader to be elected.
     #[default]
     Follower,
-    /// Asks whether it could win an election.
+    /// Checks in a pre-vote whether it could win an election.
     PreCandidate,
-    /// Asks for votes.
+    /// Requests votes to become leader.
     Candidate,
     /// Proposes entries, and decides when they are committed.
     Leader,
 }
 
-/// What may be asked about the core at any time.
+/// A summary of the core's current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Status {
     /// The current term.
     pub term: Term,
-    /// Whom this member voted for in it.
+    /// The member that this member voted for in the current term.
     pub vote: MemberId,
     /// The leader, or [`MemberId::NONE`].
     pub leader: MemberId,
-    /// This member's part.
+    /// The role of this member.
     pub role: Role,
-    /// Up to where a quorum agreed.
+    /// The commit index.
     pub committed: LogIndex,
-    /// Up to where the state has taken the entries in.
+    /// The index of the last applied entry.
     pub applied: LogIndex,
     /// The last entry of the log.
     pub last: Position,
-    /// Who is to lead next.
+    /// The target of the leadership transfer in progress, if any.
     pub transferee: Option<MemberId>,
 }
 
-/// One member's consensus: a state machine without side effects.
+/// The raft state machine of one member. It performs no I/O.
 #[derive(Debug)]
 pub struct Raft {
     pub(crate) config: Config,
@@ -58,44 +58,42 @@ pub struct Raft {
     pub(crate) log: Log,
     pub(crate) tracker: Tracker,
     pub(crate) reads: Reads,
-    /// Of the own state, as it was made last: for members that need what was compacted.
+    /// The latest snapshot of this member's state, for followers that need compacted entries.
     pub(crate) snapshot: Option<Snapshot>,
-    /// To whom leadership is being handed.
+    /// The target of the leadership transfer in progress, if any.
     pub(crate) transferee: Option<MemberId>,
-    /// No configuration change may be proposed before the state has reached this index.
+    /// No configuration change may be proposed until this index is applied.
     pub(crate) conf_change_until: LogIndex,
     /// See [`Self::assume_configured`].
     configured: LogIndex,
-    /// The data that was proposed in this term and not applied yet. At most an estimate from
-    /// below.
     pub(crate) uncommitted_bytes: u64,
-    /// Ticks since the last message of the leader, or since the last check of the quorum.
+    /// Ticks since the leader's last message or, on a leader, since the last quorum check.
     pub(crate) election_elapsed: u32,
     pub(crate) heartbeat_elapsed: u32,
-    /// Ticks at which this member starts an election: drawn anew for every term.
+    /// The value of `election_elapsed` at which an election starts. Randomized for every term.
     pub(crate) election_timeout: u32,
     pub(crate) rng: Rng,
-    /// To be sent at once.
+    /// Messages that may be sent at once.
     pub(crate) outbox: Vec<Message>,
-    /// To be sent when the next append is durable.
+    /// Messages that may be sent only when the next write to the log is durable.
     pub(crate) after_append: Vec<Message>,
     /// Entries or a commit index are to be sent with the next ready.
     pub(crate) append_due: bool,
     /// Reads wait for a heartbeat that is to be sent with the next ready.
     pub(crate) heartbeat_due: bool,
-    /// For the log of the process.
+    /// Lines for the process log, until the caller takes them.
     pub(crate) log_lines: Vec<LogLine>,
-    /// A log that lacks entries, until it is reported.
+    /// A member whose log was found to lack acknowledged entries, until the caller takes it.
     pub(crate) lost: Option<Lost>,
-    /// Heartbeats in a row that spoke of an entry that is not here.
+    /// Consecutive heartbeats whose commit index was past the end of this member's log.
     pub(crate) beyond: u32,
-    /// What the last ready reported.
+    /// The hard and soft state as of the last `Ready`, to detect changes.
     prev_hard_state: HardState,
     prev_soft_state: SoftState,
 }
 
 impl Raft {
-    /// A follower with what its disk held.
+    /// Creates a follower from the state that was read from disk.
     pub fn new(config: Config, restored: Restored) -> Result<Self, ConfigError> {
         config.validate()?;
         let hard = restored.hard_state;
@@ -138,12 +136,12 @@ impl Raft {
 
     // ---- status ----
 
-    /// This member.
+    /// The ID of this member.
     pub fn id(&self) -> MemberId {
         self.config.id
     }
 
-    /// Where the core stands.
+    /// The current state of the core.
     pub fn status(&self) -> Status {
         Status {
             term: self.term,
@@ -162,26 +160,26 @@ impl Raft {
         &self.log
     }
 
-    /// The members and what is known of them.
+    /// The configuration and each member's replication progress.
     pub fn tracker(&self) -> &Tracker {
         &self.tracker
     }
 
-    /// Whether this member's vote alone decides.
+    /// Whether this member is the only voter.
     pub fn is_sole_voter(&self) -> bool {
         self.tracker.is_sole_voter(self.config.id)
     }
 
-    /// Whether an election would start at all: not before committed changes of the configuration
-    /// are applied, not without a vote, and not while a snapshot is being installed.
+    /// Whether this member may start an election. It must be a voter, must have applied all
+    /// committed configuration changes, and must not be leading or installing a snapshot.
     pub fn can_campaign(&self) -> bool {
         self.role != Role::Leader
             && self.is_promotable()
             && !self.log.has_unapplied_conf_change(self.configured)
     }
 
-    /// Declares that the configuration has all changes that are committed now, although their
-    /// entries are not applied. They do not prevent an election then.
+    /// Declares that the configuration already includes all changes committed so far, although
+    /// their entries are not applied. Those entries then no longer prevent an election.
     pub fn assume_configured(&mut self) {
         self.configured = self.log.committed();
     }
@@ -193,9 +191,9 @@ impl Raft {
 
     // ---- receipts ----
 
-    /// Reports that an append is done: everything handed out up to it is durable (but for a lone
-    /// commit index). Step its `after` messages to this member before. After a snapshot, report
-    /// its state with [`Self::applied`] when that is in place.
+    /// Reports that an [`Append`] and all earlier ones are durable; a write of only the commit
+    /// index need not be. First pass the append's `after` messages for this member to
+    /// [`Self::step`]. If the append had a snapshot, call [`Self::applied`] once that is installed.
     pub fn appended(&mut self, receipt: &AppendReceipt) {
         assert!(receipt.term <= self.term, "a receipt from a term that has not begun");
         if receipt.term == self.term
@@ -208,7 +206,7 @@ impl Raft {
         }
     }
 
-    /// Reports that the state has taken in all entries up to `at`.
+    /// Reports that all entries up to `at` are applied.
     pub fn applied(&mut self, at: LogIndex) {
         if self.uncommitted_bytes > 0 {
             let bytes = self.log.data_bytes(self.log.applied(), at);
@@ -218,7 +216,7 @@ impl Raft {
         self.maybe_leave_joint();
     }
 
-    /// Drops entries from memory up to `at`, as far as they are applied.
+    /// Drops the applied entries up to `at` from memory.
     pub fn compact(&mut self, at: LogIndex) {
         self.log.compact(at);
     }
@@ -237,7 +235,8 @@ impl Raft {
             || self.reads.has_ready()
     }
 
-    /// Takes everything that is to be done since the last call, committed entries apart.
+    /// Takes all work produced since the last call. For committed entries see
+    /// [`Self::take_committed`].
     pub fn ready(&mut self) -> Ready {
         self.send_gathered();
         let soft = Some(self.soft_state()).filter(|soft| *soft != self.prev_soft_state);
@@ -299,13 +298,13 @@ impl Raft {
         self.log.has_committed()
     }
 
-    /// Takes the next entries to be applied, in order: at least one if there is any, and no more
-    /// than `max_bytes` of them beyond that.
+    /// Takes the next entries to apply, in order, up to `max_bytes`. The first entry is returned
+    /// even if it is larger.
     pub fn take_committed(&mut self, max_bytes: usize) -> Vec<Entry> {
         self.log.take_committed(max_bytes)
     }
 
-    /// Term, vote and commit index as they are to be written.
+    /// The current term, vote and commit index, in the form in which they are persisted.
     pub fn hard_state(&self) -> HardState {
         HardState {
             term: Some(self.term.0),
@@ -318,9 +317,9 @@ impl Raft {
         SoftState { leader: self.leader, role: self.role }
     }
 
-    // ---- shared by the parts ----
+    // ---- helpers for the other modules ----
 
-    /// Puts a message where it belongs: what promises durability waits for the next append.
+    /// Queues a message. A message that promises durability waits for the next write to the log.
     pub(crate) fn send(&mut self, mut message: Message) {
         if message.from() == 0 {
             message.from = Some(self.config.id.0);
@@ -338,19 +337,21 @@ impl Raft {
         }
     }
 
-    /// Whether it promises what is not on the disk yet.
+    /// Whether `message` may be sent only after the next write to the log is durable.
     fn waits_for_disk(&self, message: &Message) -> bool {
         let kind = message.r#type();
         let is_answer = kind == MessageType::MsgAppResp && message.to() != self.config.id.0;
         if is_on(Mutant::AnswerBeforeDisk) && is_answer {
             return false;
         }
-        // A candidate that wins by the votes of others alone, and crashes before its own vote is on
-        // the disk, could win the same term again: with another log, and by votes for the first.
+        // Vote requests wait too. Otherwise a candidate could win with the others' votes alone,
+        // crash before its own vote is on disk, and then win the same term again with a different
+        // log, using late votes from the first attempt.
         message::waits_for_disk(kind) || self.config.gather && kind == MessageType::MsgVote
     }
 
-    /// An acknowledgement covers all earlier ones to the same leader: both become one.
+    /// Merges an acknowledgement into the last queued one if both go to the same leader in the same
+    /// term, since the higher index covers the lower. Returns whether they were merged.
     fn joins_last_promise(&mut self, message: &Message) -> bool {
         let Some(last) = self.after_append.last_mut() else { return false };
         let whose = |it: &Message| (it.r#type, it.to, it.from, it.term);
@@ -364,7 +365,8 @@ impl Raft {
         joins
     }
 
-    /// Raises the commit index to what a quorum holds, if that is an entry of this term.
+    /// Raises the commit index to the highest entry stored by a quorum, if that entry is from the
+    /// current term.
     pub(crate) fn maybe_commit(&mut self) -> bool {
         let at = self.tracker.committed();
         if at <= self.log.committed() || self.log.term(at) != Some(self.term) {
@@ -374,7 +376,7 @@ impl Raft {
         true
     }
 
-    /// Whether an entry of this term is committed: only then the leader knows the commit index.
+    /// Whether an entry of this term is committed. Until then a leader's commit index may be stale.
     pub(crate) fn has_committed_in_term(&self) -> bool {
         if is_on(Mutant::ReadBeforeFirstCommit) {
             return true;
@@ -383,7 +385,7 @@ impl Raft {
     }
 }
 
-/// The last entry that a snapshot stands for.
+/// The position of the last entry that a snapshot covers.
 pub(crate) fn snapshot_position(snapshot: &Snapshot) -> Position {
     let metadata = snapshot.metadata.as_ref();
     Position {
@@ -392,8 +394,8 @@ pub(crate) fn snapshot_position(snapshot: &Snapshot) -> Position {
     }
 }
 
-/// Whether a write must be durable before any message about it leaves: a vote, a term and entries
-/// must, a commit index by itself need not be.
+/// Whether a write must be synced before any message about it is sent. A new term, vote, snapshot
+/// or entries need a sync; a new commit index alone does not.
 fn must_sync(ballot_changed: bool, has_snapshot: bool, has_entries: bool) -> bool {
     let ballot_changed = ballot_changed && !is_on(Mutant::VoteBeforeSync);
     let has_entries = has_entries && !is_on(Mutant::EntriesWithoutSync);

@@ -1,4 +1,4 @@
-//! The passing of time, changing roles, and asking for votes.
+//! Ticks, role changes and elections.
 //!
 //! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0.
 
@@ -13,7 +13,7 @@ use crate::quorum::VoteResult;
 impl Raft {
     // ---- time ----
 
-    /// Time has passed: one heartbeat interval.
+    /// Advances the logical clock by one tick.
     pub fn tick(&mut self) {
         self.election_elapsed += 1;
         if self.role == Role::Leader {
@@ -31,7 +31,7 @@ impl Raft {
             if self.config.check_quorum && !self.check_quorum() {
                 return;
             }
-            // The transferee did not take over within an election timeout.
+            // Abort a leadership transfer that has not finished within an election timeout.
             self.transferee = None;
         }
         if self.heartbeat_elapsed >= self.config.heartbeat_ticks {
@@ -40,7 +40,7 @@ impl Raft {
         }
     }
 
-    /// Steps down when no quorum was active since the last check.
+    /// Steps down and returns false if no quorum was active since the last check.
     fn check_quorum(&mut self) -> bool {
         let id = self.config.id;
         if let Some(own) = self.tracker.progress_mut(id) {
@@ -57,7 +57,7 @@ impl Raft {
         true
     }
 
-    /// Starts an election now, if this member may.
+    /// Starts an election now, if [`Self::can_campaign`] allows it.
     pub fn campaign(&mut self) {
         if self.can_campaign() {
             let term = self.term;
@@ -70,14 +70,13 @@ impl Raft {
         }
     }
 
-    /// Lets the next election without a leader start after `ticks`, until the member's term or
-    /// role changes and a new number is drawn.
+    /// Overrides the randomized election timeout until the member's term or role next changes.
     pub fn set_election_timeout(&mut self, ticks: u32) {
         self.election_timeout = ticks;
     }
 
-    /// Drops the present leader without a change of the term: this member may vote for another one
-    /// at once. Only for followers, and not while reads trust a lease.
+    /// Makes a follower forget its leader without changing the term, so that it can vote for
+    /// another candidate at once. Has no effect with [`ReadMode::Lease`].
     pub fn forget_leader(&mut self) {
         if self.role == Role::Follower && self.config.read_mode != ReadMode::Lease {
             self.leader = MemberId::NONE;
@@ -126,7 +125,7 @@ impl Raft {
 
     fn become_pre_candidate(&mut self) {
         assert_ne!(self.role, Role::Leader, "a leader does not ask for votes");
-        // Neither term nor vote change: others are only asked what they would do.
+        // A pre-vote changes neither the term nor the vote.
         self.tracker.forget_votes();
         self.leader = MemberId::NONE;
         self.role = Role::PreCandidate;
@@ -154,14 +153,16 @@ impl Raft {
             progress.replicate();
             progress.recent_active = true;
         }
-        // There may be a change of the configuration among the entries not committed yet.
+        // The uncommitted entries may include a configuration change, so allow no new change until
+        // they are applied.
         self.conf_change_until = self.log.last().index;
         self.append_empty();
     }
 
     // ---- votes ----
 
-    /// Asks everyone for votes of `kind`. The own vote counts when it is durable.
+    /// Requests votes or pre-votes from all voters. This member's own vote counts once it is
+    /// durable.
     pub(crate) fn run_for_leader(&mut self, kind: MessageType, transfer: bool) {
         let term = if kind == MessageType::MsgPreVote {
             self.become_pre_candidate();
@@ -194,7 +195,7 @@ impl Raft {
         }
     }
 
-    /// A voter has answered a candidate.
+    /// Counts a voter's response, and changes the role if the election is decided.
     pub(crate) fn count_vote(&mut self, from: MemberId, granted: bool) {
         let result = self.tracker.record_vote(from, granted);
         let is_pre_vote = self.role == Role::PreCandidate;
@@ -202,7 +203,7 @@ impl Raft {
         self.log_votes(message::vote_response(kind), from, granted);
         match result {
             VoteResult::Pending => {}
-            // The term of a refused pre-vote is not ours: nothing else changes.
+            // Keep the current term: a pre-vote was held for the next term without entering it.
             VoteResult::Lost => self.become_follower(self.term, MemberId::NONE),
             VoteResult::Won if self.role == Role::PreCandidate => {
                 self.run_for_leader(MessageType::MsgVote, false);

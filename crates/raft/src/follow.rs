@@ -1,8 +1,8 @@
-//! The follower's side of replication: appends, heartbeats and snapshots of the term's leader.
+//! The follower's side of replication: handles the leader's appends, heartbeats and snapshots.
 //!
 //! *Invariants.*
-//! 1. What is committed is never replaced.
-//! 2. A refusal names an index behind which the logs cannot agree.
+//! 1. Committed entries are never replaced.
+//! 2. A rejection carries a hint: the highest index at which the two logs may still match.
 //!
 //! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0.
 
@@ -54,7 +54,8 @@ impl Raft {
         let answer = message::to(from, MessageType::MsgHeartbeatResp);
         if commit > self.log.last().index {
             self.note_beyond(commit);
-            // So that the leader goes on to ask and finds out, too; no read counts on this answer.
+            // Respond anyway, so that the leader keeps probing and detects the lost entries too.
+            // The response has no context, so it confirms no read.
             self.send(answer);
             return Err(StepError::Malformed("a commit index beyond the log"));
         }
@@ -84,7 +85,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Replaces the log by the snapshot, unless the log has what it would bring.
+    /// Replaces the log with the snapshot. Returns false if the log already has the snapshot's
+    /// entries, or if this member is not in the snapshot's configuration.
     fn restore(&mut self, snapshot: Snapshot, position: Position) -> Result<bool, StepError> {
         if position.index <= self.log.committed() {
             return Ok(false);
@@ -111,7 +113,8 @@ impl Raft {
     }
 }
 
-/// Entries of a leader follow each other, with terms that do not descend and not exceed its own.
+/// Checks that the entries have consecutive indexes, and that their terms never decrease or exceed
+/// the leader's `term`.
 fn check_consecutive(before: Position, entries: &[Entry], term: Term) -> Result<(), StepError> {
     let mut last = before;
     for entry in entries {

@@ -1,10 +1,9 @@
-//! The messages with entries that a follower has not acknowledged yet: a window that is bounded in
-//! messages and in bytes.
+//! Flow control for replication: the window of append messages that a follower has not acknowledged
+//! yet.
 //!
 //! *Invariants.*
 //! 1. Indexes ascend from the oldest message to the newest.
-//! 2. `bytes` is the sum over `messages`.
-//! 3. There are at most `messages_max` of them; the bytes may exceed their bound by one message.
+//! 2. The window holds at most `messages_max` messages.
 //!
 //! *Contract.* `tracker/inflights.go` of go.etcd.io/raft v3.7.0.
 
@@ -12,46 +11,43 @@ use std::collections::VecDeque;
 
 use base::LogIndex;
 
-/// A message on its way: its last entry, and the size of its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Inflight {
     last: LogIndex,
     bytes: u64,
 }
 
-/// The window as described above.
+/// The unacknowledged append messages of one follower.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inflights {
     messages: VecDeque<Inflight>,
     bytes: u64,
     messages_max: usize,
-    /// 0 for no bound.
     bytes_max: u64,
 }
 
 impl Inflights {
-    /// An empty window. A `bytes_max` of 0 sets no bound.
+    /// Creates an empty window.
     pub(crate) fn new(messages_max: usize, bytes_max: u64) -> Self {
         Self { messages: VecDeque::new(), bytes: 0, messages_max, bytes_max }
     }
 
-    /// Whether no further message with entries may leave.
+    /// Whether the window is full, so that no more entries may be sent.
     pub fn is_full(&self) -> bool {
         self.messages.len() >= self.messages_max
             || (self.bytes_max != 0 && self.bytes >= self.bytes_max)
     }
 
-    /// How many messages are on their way.
+    /// The number of unacknowledged messages.
     pub fn count(&self) -> usize {
         self.messages.len()
     }
 
-    /// The size of the data on its way.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Notes that a message up to `last` leaves. The window must have room.
+    /// Records a sent message whose last entry is `last`. The window must not be full.
     pub(crate) fn add(&mut self, last: LogIndex, bytes: u64) {
         assert!(!self.is_full(), "a message left although the window is full");
         if let Some(newest) = self.messages.back() {
@@ -61,7 +57,7 @@ impl Inflights {
         self.bytes += bytes;
     }
 
-    /// Notes that all entries up to `index` have arrived.
+    /// Removes the messages that an acknowledgement of `index` covers.
     pub(crate) fn free_to(&mut self, index: LogIndex) {
         while let Some(oldest) = self.messages.front()
             && oldest.last <= index
@@ -71,7 +67,7 @@ impl Inflights {
         }
     }
 
-    /// Forgets them all.
+    /// Empties the window.
     pub(crate) fn clear(&mut self) {
         self.messages.clear();
         self.bytes = 0;

@@ -1,5 +1,5 @@
-//! The raft core, without I/O: it takes ticks, messages, proposals and receipts, and returns what
-//! is ready.
+//! The raft core, without I/O. It takes ticks, messages, proposals and storage receipts, and
+//! returns the work to do as a [`Ready`].
 //!
 //! ```text
 //!            tick, step, propose, read_index            appended(receipt), applied(receipt)
@@ -10,31 +10,30 @@
 //!                       └ take_committed() ──────────► state ──────┘
 //! ```
 //!
-//! Storage is asynchronous: an [`Append`] is written some time later, and the messages that
-//! promise its durability wait inside it. The member's own disk is one vote among others: the
-//! leader counts its own log only when the receipt has come.
+//! Storage is asynchronous. An [`Append`] is written some time later, and it carries the messages
+//! that may be sent only once it is durable. The leader counts its own log towards a quorum only
+//! after the receipt for the write, just as it waits for a follower's acknowledgement.
 //!
 //! A follower that needs compacted entries is sent a `MsgSnap` with the position of the newest
-//! snapshot. The caller adds the state, or replaces the snapshot by a newer one, and reports how
-//! the transmission ended. A snapshot from the leader comes as [`Append::snapshot`]; after its
-//! receipt the caller installs the state, and reports that as for entries.
+//! snapshot. The caller attaches the state, or substitutes a newer snapshot, and reports whether
+//! the transfer succeeded. On the follower the snapshot appears as [`Append::snapshot`]. After the
+//! receipt the caller installs the state and calls [`Raft::applied`].
 //!
 //! *Invariants.*
 //! 1. first - 1 = base <= applied <= applying <= committed <= last, and applying <= stable <=
-//!    taken <= last. A snapshot from the leader lifts base, committed and stable first, applying
-//!    when it is on disk, applied when its state is in place.
+//!    taken <= last. A snapshot from the leader first raises base, committed and stable; applying
+//!    follows when the snapshot is on disk, and applied when its state is installed.
 //! 2. An entry is handed out to be applied only when it is stable in the member's own log.
-//! 3. The same inputs and the same seed give the same ready.
-//! 4. No message brings a member down: what contradicts itself is refused. A leader that repeatedly
-//!    refers to entries missing here is reported ([`Lost`]).
+//! 3. The same inputs and the same seed produce the same output.
+//! 4. No message can crash a member: an inconsistent message is rejected. If the leader repeatedly
+//!    refers to entries that this member lacks, the loss is reported as [`Lost`].
 //!
 //! *Absent.* Clocks, disks, sockets, threads.
 //!
-//! *Contract.* go.etcd.io/raft v3.7.0, whose own scripts are run against this crate. We differ
-//! where it is unsafe or gets stuck: a sole voter answers reads only after its first commit, a
-//! leader that stepped down forgets the reads that waited, a proposal refused for its size leaves
-//! no trace, and a change of the configuration that could not be applied is replaced by an empty
-//! entry.
+//! *Contract.* go.etcd.io/raft v3.7.0, whose own test scripts are run against this crate. This
+//! crate differs where that library is unsafe or gets stuck: a sole voter answers reads only after
+//! its first commit, a leader that steps down drops its waiting reads, and a configuration change
+//! that could not be applied is replaced by an empty entry.
 
 mod confchange;
 mod config;

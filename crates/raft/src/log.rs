@@ -1,5 +1,5 @@
-//! The log in memory: the entries after a base, how far each stage has come, and a snapshot that
-//! is to replace them.
+//! The raft log in memory: the entries after a base position, how far they are written, committed
+//! and applied, and any received snapshot that replaces them.
 //!
 //! ```text
 //!   base      applied   applying   committed          last
@@ -10,15 +10,15 @@
 //!                       on disk ◄─┘ written ◄┘ out yet
 //! ```
 //!
-//! An entry that contradicts the leader's is cut off with all after it, which takes `stable` and
-//! `taken` back: what replaces it must be written again.
+//! An entry that conflicts with the leader's log is removed together with all later entries. That
+//! lowers `stable` and `taken`, because the replacement entries must be written again.
 //!
 //! *Invariants.*
 //! 1. base <= applied <= applying <= committed <= last, applying <= stable <= taken <= last. A
-//!    snapshot from the leader lifts base, committed and stable first; applying follows when it is
-//!    on disk, and applied when the state is in place.
+//!    snapshot from the leader first raises base, committed and stable; applying follows when the
+//!    snapshot is on disk, and applied when its state is installed.
 //! 2. `entries[i]` has the index base + 1 + i.
-//! 3. Terms do not descend.
+//! 3. Terms never decrease.
 //!
 //! *Contract.* `log.go`, `log_unstable.go`, `storage.go` of go.etcd.io/raft v3.7.0.
 
@@ -32,37 +32,38 @@ use proto::raftpb::{Entry, HardState, Snapshot};
 
 use crate::message::{index, is_conf_change, term};
 
-/// An entry by its index and term, which together name it.
+/// The index and term of a log entry, which together identify it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Position {
-    /// Where it stands.
+    /// The index of the entry.
     pub index: LogIndex,
-    /// When it was proposed.
+    /// The term in which the entry was proposed.
     pub term: Term,
 }
 
 impl Position {
-    /// Whether a log that ends here is at least as good as one that ends at `other`.
+    /// Whether a log that ends at this position is at least as up to date as a log that ends at
+    /// `other`.
     pub fn is_up_to_date_with(self, other: Self) -> bool {
         (self.term, self.index) >= (other.term, other.index)
     }
 }
 
-/// A snapshot that came from the leader, until it is durable.
+/// A snapshot from the leader that is not durable yet.
 #[derive(Debug, Clone)]
 struct Install {
     snapshot: Snapshot,
     position: Position,
-    /// Whether it was handed out to be written.
+    /// Whether the snapshot was handed out to be written.
     taken: bool,
 }
 
-/// The log as described above.
+/// The raft log in memory.
 #[derive(Debug, Clone)]
 pub struct Log {
     base: Position,
     entries: VecDeque<Entry>,
-    /// Of the data of `entries`.
+    /// The total size of the data in `entries`.
     bytes: usize,
     install: Option<Install>,
     taken: LogIndex,
@@ -73,8 +74,8 @@ pub struct Log {
 }
 
 impl Log {
-    /// A log whose entries are all on disk. Fails when they do not follow each other, or when
-    /// more is committed than there is.
+    /// Creates a log from entries that are all on disk. Fails if the entries are not consecutive,
+    /// or if the commit index is past the last entry.
     pub(crate) fn restore(
         base: Position,
         entries: Vec<Entry>,
@@ -113,7 +114,7 @@ impl Log {
         })
     }
 
-    /// The position before the first entry held.
+    /// The position just before the first entry in memory.
     pub fn base(&self) -> Position {
         self.base
     }
@@ -125,32 +126,32 @@ impl Log {
             .map_or(self.base, |entry| Position { index: index(entry), term: term(entry) })
     }
 
-    /// Up to where a quorum agreed.
+    /// The commit index.
     pub fn committed(&self) -> LogIndex {
         self.committed
     }
 
-    /// Up to where the state has taken the entries in.
+    /// The index of the last applied entry.
     pub fn applied(&self) -> LogIndex {
         self.applied
     }
 
-    /// Up to where entries were handed out to be applied.
+    /// The index of the last entry that was handed out to be applied.
     pub fn applying(&self) -> LogIndex {
         self.applying
     }
 
-    /// Up to where the own disk has the entries.
+    /// The index of the last entry that is durable on this member's disk.
     pub fn stable(&self) -> LogIndex {
         self.stable
     }
 
-    /// Up to where entries were handed out to be written.
+    /// The index of the last entry that was handed out to be written.
     pub fn taken(&self) -> LogIndex {
         self.taken
     }
 
-    /// The memory that the data of the entries held takes.
+    /// The total size of the data of the entries in memory.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -163,18 +164,18 @@ impl Log {
         self.entry(at).map(term)
     }
 
-    /// The entry at `at`, when it is held.
+    /// The entry at `at`, if it is in memory.
     pub fn entry(&self, at: LogIndex) -> Option<&Entry> {
         let offset = at.0.checked_sub(self.base.index.0 + 1)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// Whether the entry at `position` is in the log, or is where it begins.
+    /// Whether `position` matches an entry in the log, or the log's base.
     pub fn has(&self, position: Position) -> bool {
         self.term(position.index) == Some(position.term)
     }
 
-    /// The entries after `after` up to `upto`, both within the log.
+    /// The entries in `(after, upto]`. Both bounds must be within the log.
     fn slice(&self, after: LogIndex, upto: LogIndex) -> impl Iterator<Item = &Entry> {
         let offset = |at: LogIndex| usize::try_from(at.0 - self.base.index.0).unwrap_or(usize::MAX);
         self.entries.range(offset(after)..offset(upto))
@@ -182,7 +183,7 @@ impl Log {
 
     // ---- growing ----
 
-    /// Adds the leader's own new entries; returns the new last index.
+    /// Appends entries that continue the log, and returns the new last index.
     pub(crate) fn extend(&mut self, entries: impl IntoIterator<Item = Entry>) -> LogIndex {
         for entry in entries {
             assert_eq!(index(&entry), self.last().index.next(), "the log has no gap");
@@ -192,7 +193,7 @@ impl Log {
         self.last().index
     }
 
-    /// Whether the log up to `before` is the leader's.
+    /// Whether this log matches the leader's up to `before`.
     fn may_follow(&self, before: Position) -> bool {
         if is_on(Mutant::AppendWithoutMatch) {
             return self.term(before.index).is_some();
@@ -200,9 +201,9 @@ impl Log {
         self.has(before)
     }
 
-    /// Takes entries that follow `before` from the leader, cutting off what contradicts them, and
-    /// raises the commit index. Returns the index of the last of them, or `None` when `before`
-    /// is not in the log.
+    /// Appends the leader's entries that follow `before`, removes conflicting entries, and raises
+    /// the commit index. Returns the index of the last new entry, or `None` if `before` is not in
+    /// the log.
     pub(crate) fn accept(
         &mut self,
         before: Position,
@@ -229,7 +230,7 @@ impl Log {
         Some(last_new)
     }
 
-    /// Removes the entry at `from` and all after it.
+    /// Removes the entry at `from` and all later entries.
     fn cut(&mut self, from: LogIndex) {
         let before = LogIndex(from.0 - 1);
         let keep = usize::try_from(before.0 - self.base.index.0).unwrap_or(usize::MAX);
@@ -238,13 +239,13 @@ impl Log {
         self.stable = self.stable.min(before);
     }
 
-    /// The largest index at or below `at` whose term is at most `limit`, with its term: where two
-    /// logs may agree. The term is `None` for an index outside of what is held.
+    /// Finds where two logs may still match: the largest index at or below `at` whose term is at
+    /// most `limit`. Also returns that term, or `None` if the index is not in memory.
     pub(crate) fn conflict_hint(&self, at: LogIndex, limit: Term) -> (LogIndex, Option<Term>) {
         if at < self.base.index || at > self.last().index {
             return (at, None);
         }
-        // Terms do not descend.
+        // Terms never decrease, so a binary search works.
         let count = usize::try_from(at.0 - self.base.index.0).unwrap_or(usize::MAX);
         let (mut low, mut high) = (0, count);
         while low < high {
@@ -264,8 +265,8 @@ impl Log {
         (LogIndex(self.base.index.0.saturating_sub(1)), None)
     }
 
-    /// The entries after `after`, which must be held: at least one if there is any, and no more
-    /// than `max_bytes` of them beyond that.
+    /// The entries after `after`, which must be in memory, up to `max_bytes`. The first entry is
+    /// returned even if it is larger.
     pub(crate) fn entries_after(&self, after: LogIndex, max_bytes: u64) -> Vec<Entry> {
         let last = self.last().index;
         if after >= last {
@@ -274,7 +275,6 @@ impl Log {
         limited(self.slice(after, last), max_bytes)
     }
 
-    /// The size of the data after `after` up to `upto`, as far as it is held.
     pub(crate) fn data_bytes(&self, after: LogIndex, upto: LogIndex) -> u64 {
         let (after, upto) = (after.max(self.base.index), upto.min(self.last().index));
         if after >= upto {
@@ -283,8 +283,8 @@ impl Log {
         self.slice(after, upto).map(|entry| data_bytes(entry) as u64).sum()
     }
 
-    /// Raises the commit index; never lowers it. Panics when it lies beyond the log: an entry
-    /// that a quorum has acknowledged got lost.
+    /// Raises the commit index, and never lowers it. Panics if `at` is past the end of the log,
+    /// which means that acknowledged entries were lost.
     pub(crate) fn commit_to(&mut self, at: LogIndex) {
         if at > self.committed {
             let last = self.last().index;
@@ -314,18 +314,18 @@ impl Log {
         Some(install.snapshot.clone())
     }
 
-    /// Whether entries are on their way to the disk or still to be written.
+    /// Whether some entries are not durable yet.
     pub(crate) fn has_unstable_entries(&self) -> bool {
         self.stable < self.last().index
     }
 
-    /// Whether a snapshot is on its way to the disk, or its state is not in place yet.
+    /// Whether a received snapshot is still being written or installed.
     pub(crate) fn is_installing(&self) -> bool {
         self.install.is_some() || self.applied < self.base.index
     }
 
-    /// Notes that the disk has all entries up to `position`. A report about entries that were
-    /// cut off since is stale, and ignored.
+    /// Records that all entries up to `position` are durable. A stale report about entries that
+    /// have since been replaced is ignored.
     pub(crate) fn stable_to(&mut self, position: Position) {
         if position.index > self.stable
             && position.index <= self.taken
@@ -342,8 +342,8 @@ impl Log {
         self.install.is_none() && self.applying < self.committed.min(self.stable)
     }
 
-    /// Hands out the next entries that are committed and on disk: at least one if there is any,
-    /// and no more than `max_bytes` of them beyond that.
+    /// Hands out the next entries that are both committed and durable, up to `max_bytes`. The first
+    /// entry is returned even if it is larger.
     pub(crate) fn take_committed(&mut self, max_bytes: usize) -> Vec<Entry> {
         if !self.has_committed() {
             return Vec::new();
@@ -356,7 +356,7 @@ impl Log {
         entries
     }
 
-    /// Notes that the state has taken in everything up to `at`.
+    /// Records that all entries up to `at` are applied.
     pub(crate) fn applied_to(&mut self, at: LogIndex) {
         if at <= self.applied {
             return;
@@ -373,7 +373,7 @@ impl Log {
 
     // ---- shrinking ----
 
-    /// Drops the entries up to `at`, which must be applied.
+    /// Drops the entries up to `at`, but none that is not applied yet.
     pub(crate) fn compact(&mut self, at: LogIndex) {
         let at = at.min(self.applied);
         let Some(term) = self.term(at) else { return };
@@ -382,14 +382,14 @@ impl Log {
         }
         let count = usize::try_from(at.0 - self.base.index.0).unwrap_or(usize::MAX);
         self.bytes -= self.entries.drain(..count).map(|entry| data_bytes(&entry)).sum::<usize>();
-        // What a long log needed must not stay allocated for ever.
+        // Release the spare capacity left over from a time when the log was long.
         if self.entries.capacity() > 4 * self.entries.len().max(1024) {
             self.entries.shrink_to(2 * self.entries.len());
         }
         self.base = Position { index: at, term };
     }
 
-    /// Replaces everything by a snapshot.
+    /// Replaces the whole log with a snapshot.
     pub(crate) fn install(&mut self, snapshot: Snapshot, position: Position) {
         assert!(position.index > self.committed, "a snapshot behind the log is not installed");
         self.entries.clear();
@@ -401,7 +401,7 @@ impl Log {
         self.install = Some(Install { snapshot, position, taken: false });
     }
 
-    /// Notes that the snapshot at `at` is durable: what follows it may be applied after it.
+    /// Records that the snapshot at `at` is durable, so that later entries may be handed out.
     pub(crate) fn installed(&mut self, at: LogIndex) {
         if self.install.as_ref().is_some_and(|install| install.position.index == at) {
             self.install = None;
@@ -414,7 +414,7 @@ fn data_bytes(entry: &Entry) -> usize {
     entry.data.as_ref().map_or(0, Bytes::len)
 }
 
-/// The first of `entries`, and as many more as fit into `max_bytes` with it.
+/// The longest prefix of `entries` that fits into `max_bytes`, but at least one entry.
 fn limited<'a>(entries: impl Iterator<Item = &'a Entry>, max_bytes: u64) -> Vec<Entry> {
     let mut bytes = 0;
     let mut is_first = true;

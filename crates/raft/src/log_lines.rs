@@ -1,7 +1,7 @@
-//! The log lines of the core: elections, in the words by which operators of etcd search their logs;
-//! and logs that lack acknowledged entries.
+//! Log messages of the raft core, and detection of members that lost acknowledged entries. Messages
+//! about elections use etcd's wording, because operators search their logs for it.
 //!
-//! *Invariants.* Bounded: lines beyond the bound are dropped until the others are taken.
+//! *Invariants.* The buffer is bounded: when it is full, new lines are dropped.
 //!
 //! *Contract.* The lines of `raft.go` and `node.go` of go.etcd.io/raft v3.7.0.
 
@@ -13,43 +13,43 @@ use proto::raftpb::{Message, MessageType};
 use crate::core::Raft;
 use crate::log::Position;
 
-/// Lines that may wait.
+/// The maximum number of buffered log lines.
 const LOG_LINES_MAX: usize = 256;
 
-/// So many heartbeats in a row must speak of an entry that is not here: one may be forged, or be
-/// for another member.
+/// Consecutive heartbeats that must refer to a missing entry before a loss is reported. A single
+/// heartbeat could be forged or meant for another member.
 const LOST_HEARTBEATS: u32 = 10;
 
-/// After so many answered heartbeats in a row a member must refuse from behind what it has
-/// acknowledged. Refusals alone prove little: what was sent ahead of a message that came late is
-/// refused in one go, and some of that may arrive after the acknowledgement.
+/// Consecutive heartbeat rounds in which a follower must reject entries that it had acknowledged,
+/// before a loss is reported. Rejections alone prove little: one delayed message causes a burst of
+/// rejections, and some of those may arrive after the acknowledgement.
 const LOST_REFUSALS: u32 = 5;
 
-/// A line for the log.
+/// A line for the process log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
-    /// Logged as a warning.
+    /// Whether the line is a warning rather than information.
     pub is_warning: bool,
-    /// The line.
+    /// The text of the line.
     pub text: String,
 }
 
-/// A member's log lacks what the member has acknowledged: its disk was lost or replaced by an old
-/// copy. Others count on those entries.
+/// Reports a member whose log lacks entries that it has acknowledged, because its disk was lost or
+/// replaced by an old copy. The other members rely on those entries being stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lost {
-    /// The member whose log it is.
+    /// The member that lost entries.
     pub member: MemberId,
-    /// The last index that it has acknowledged.
+    /// The last index that the member has acknowledged.
     pub acknowledged: LogIndex,
-    /// The last index that it has, at most.
+    /// An upper bound on the last index that the member still has.
     pub last: LogIndex,
 }
 
 impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { member, acknowledged, last } = self;
-        // The first half is what etcd dies with.
+        // The first two sentences are etcd's panic message, which operators search for.
         write!(
             f,
             "tocommit({acknowledged}) is out of range [lastIndex({last})]. Was the raft log corrupted, \
@@ -76,19 +76,19 @@ impl Raft {
         }
     }
 
-    /// Logs a line that names this member already.
+    /// Logs a line as it is, without the usual member ID prefix.
     pub(crate) fn log_unquoted(&mut self, text: String) {
         if self.log_lines.len() < LOG_LINES_MAX {
             self.log_lines.push(LogLine { is_warning: false, text });
         }
     }
 
-    /// Takes the lines since the last call.
+    /// Takes the log lines produced since the last call.
     pub fn take_log_lines(&mut self) -> Vec<LogLine> {
         std::mem::take(&mut self.log_lines)
     }
 
-    /// Takes the member whose log was found to lack entries.
+    /// Takes the report about a member that lost acknowledged entries, if there is one.
     pub fn take_lost(&mut self) -> Option<Lost> {
         self.lost.take()
     }
@@ -136,7 +136,8 @@ impl Raft {
         self.log_info(format_args!("switched to configuration voters=({voters}){learners}"));
     }
 
-    /// The leader knows that this member has `commit`, and the log ends before it.
+    /// Counts a heartbeat whose commit index is past the end of this member's log, and reports a
+    /// loss when that keeps happening.
     pub(crate) fn note_beyond(&mut self, commit: LogIndex) {
         self.beyond = self.beyond.saturating_add(1);
         if self.beyond == LOST_HEARTBEATS {
@@ -145,7 +146,8 @@ impl Raft {
         }
     }
 
-    /// Whether a refusal comes from behind what its sender has acknowledged.
+    /// Whether a rejection shows that the sender's log ends before an index that it has
+    /// acknowledged. Reports a loss when that keeps happening.
     pub(crate) fn is_lost(&mut self, from: MemberId, last: LogIndex) -> bool {
         let Some(progress) = self.tracker.progress_mut(from) else { return false };
         if last >= progress.matched {

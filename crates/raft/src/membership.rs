@@ -1,4 +1,4 @@
-//! Applies committed changes of the configuration.
+//! Applies committed configuration changes.
 //!
 //! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0.
 
@@ -9,8 +9,8 @@ use crate::confchange::{self, ConfChangeError};
 use crate::core::{Raft, Role};
 
 impl Raft {
-    /// Applies a committed change of the configuration. A refused change is given with the member
-    /// id 0, and changes nothing.
+    /// Applies a committed configuration change. The caller passes a rejected change with member ID
+    /// 0, and it has no effect.
     pub fn apply_conf_change(&mut self, change: &ConfChange) -> Result<ConfState, ConfChangeError> {
         self.apply_conf_change_v2(&confchange::widened(change))
     }
@@ -27,8 +27,8 @@ impl Raft {
         Ok(state)
     }
 
-    /// What follows from another configuration for a leader: it may not be part of it any more,
-    /// and other majorities may mean that more is committed.
+    /// Updates a leader after a configuration change. The leader may have been removed, and the new
+    /// quorum may commit more entries.
     fn configuration_changed(&mut self) {
         if self.role != Role::Leader {
             return;
@@ -43,7 +43,7 @@ impl Raft {
             self.release_reads();
             self.broadcast_append();
         } else {
-            // Who is new need not wait for the next heartbeat.
+            // Probe new members now instead of at the next heartbeat.
             self.each_other(|raft, id| {
                 raft.maybe_send_append(id, false);
             });

@@ -11,12 +11,12 @@ pub(crate) fn to(to: MemberId, kind: MessageType) -> Message {
     Message { r#type: Some(kind.into()), to: Some(to.0), ..Message::default() }
 }
 
-/// A refusal of `kind` for `to`.
+/// A rejection of type `kind` for `recipient`.
 pub(crate) fn refusal(recipient: MemberId, kind: MessageType, term: Term) -> Message {
     Message { reject: Some(true), term: Some(term.0), ..to(recipient, kind) }
 }
 
-/// What answers a request for votes of `kind`.
+/// The response type for a vote or pre-vote request.
 pub(crate) fn vote_response(kind: MessageType) -> MessageType {
     match kind {
         MessageType::MsgPreVote => MessageType::MsgPreVoteResp,
@@ -24,12 +24,12 @@ pub(crate) fn vote_response(kind: MessageType) -> MessageType {
     }
 }
 
-/// Whether `kind` promises something that must be on disk before it leaves.
+/// Whether a message of this type promises something that must be on disk before it is sent.
 pub(crate) fn waits_for_disk(kind: MessageType) -> bool {
     matches!(kind, MessageType::MsgAppResp | MessageType::MsgVoteResp | MessageType::MsgPreVoteResp)
 }
 
-/// Whether a message of `kind` only exists within a member.
+/// Whether messages of this type are internal to a member and never valid from the network.
 pub(crate) fn is_local(kind: MessageType) -> bool {
     matches!(
         kind,
@@ -46,7 +46,7 @@ pub(crate) fn is_local(kind: MessageType) -> bool {
     )
 }
 
-/// Whether `kind` answers what was sent to a member.
+/// Whether messages of this type are responses.
 pub(crate) fn is_response(kind: MessageType) -> bool {
     matches!(
         kind,

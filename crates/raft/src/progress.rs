@@ -1,4 +1,4 @@
-//! What a leader knows about one member, and how that changes with each message.
+//! The leader's replication state for one member, and how each message changes it.
 //!
 //! ```text
 //!            answer of success                       needs what is compacted
@@ -9,7 +9,7 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. matched < next; the entries between them are on their way.
+//! 1. matched < next; the entries between them are in flight.
 //! 2. In `Snapshot(at)`, next = at + 1 = sent_commit + 1, unless an acknowledgement raised next.
 //!
 //! *Contract.* `tracker/progress.go` of go.etcd.io/raft v3.7.0.
@@ -18,45 +18,45 @@ use base::LogIndex;
 
 use crate::inflights::Inflights;
 
-/// How a leader sends to a member.
+/// How the leader replicates to a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProgressState {
-    /// One message at a time, until the match is known.
+    /// The leader sends one append at a time, until it finds where the logs match.
     Probe,
-    /// A stream of messages.
+    /// The leader streams appends without waiting for each acknowledgement.
     Replicate,
-    /// Nothing, while it installs the snapshot at this index.
+    /// The leader sends no appends while the member receives the snapshot at this index.
     Snapshot(LogIndex),
 }
 
-/// What a leader knows about a member.
+/// The leader's replication state for one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
-    /// The last entry known to be stable on the member, and equal to ours.
+    /// The last index known to be durable on the member and to match the leader's log.
     pub matched: LogIndex,
     /// The entry to send next. Above `matched`.
     pub next: LogIndex,
-    /// How the leader sends.
+    /// The replication mode.
     pub state: ProgressState,
-    /// Whether it was active since the last check of the quorum.
+    /// Whether the member has responded since the last quorum check.
     pub recent_active: bool,
-    /// Whether it is a learner.
+    /// Whether the member is a learner.
     pub is_learner: bool,
-    /// The largest commit index on its way. May go back when messages are known to be lost.
+    /// The highest commit index sent to the member. It is lowered when messages are known to be
+    /// lost.
     pub(crate) sent_commit: LogIndex,
-    /// Nothing more is sent before an answer, or before the next answer to a heartbeat.
+    /// Whether appends are paused until the member responds to an append or a heartbeat.
     pub(crate) is_held: bool,
-    /// Answered heartbeats in a row after which the member refused from behind what it has
-    /// acknowledged.
+    /// Consecutive heartbeat rounds in which the member rejected entries that it had acknowledged.
     pub(crate) lost_signs: u32,
-    /// It has answered a heartbeat since the last such refusal.
+    /// Whether the member has answered a heartbeat since `lost_signs` was last incremented.
     pub(crate) may_show_loss: bool,
-    /// What is on its way while in `Replicate`.
+    /// The unacknowledged appends, in the `Replicate` state.
     pub(crate) inflights: Inflights,
 }
 
 impl Progress {
-    /// Of a member that nothing is known about but which entry to try first.
+    /// Creates the state for a member whose log is unknown. Probing starts at `next`.
     pub(crate) fn new(next: LogIndex, is_learner: bool, inflights: Inflights) -> Self {
         Self {
             matched: LogIndex(0),
@@ -72,23 +72,23 @@ impl Progress {
         }
     }
 
-    /// Whether nothing may be sent now.
+    /// Whether appends to the member are paused.
     pub fn is_paused(&self) -> bool {
         self.is_held || matches!(self.state, ProgressState::Snapshot(_))
     }
 
-    /// The messages that are not acknowledged.
+    /// The appends that the member has not acknowledged yet.
     pub fn inflights(&self) -> &Inflights {
         &self.inflights
     }
 
-    /// Whether a message may carry entries. When the window is full, only empty ones leave: they
-    /// find out whether everything in it was lost.
+    /// Whether an append may carry entries. While the window is full only empty appends are sent,
+    /// to find out whether all messages in the window were lost.
     pub(crate) fn takes_entries(&self) -> bool {
         self.state != ProgressState::Replicate || !self.inflights.is_full()
     }
 
-    /// Forgets everything but the part: a new term begins, and `next` is tried first.
+    /// Resets everything except `is_learner` for a new term. Probing starts at `next`.
     pub(crate) fn reset(&mut self, next: LogIndex) {
         self.enter(ProgressState::Probe);
         self.matched = LogIndex(0);
@@ -104,7 +104,7 @@ impl Progress {
         self.inflights.clear();
     }
 
-    /// Starts again behind what is known to match, or behind a snapshot that was delivered.
+    /// Switches to probing, starting after the matched index or after a delivered snapshot.
     pub(crate) fn probe(&mut self) {
         let next = match self.state {
             ProgressState::Snapshot(at) => self.matched.max(at).next(),
@@ -114,21 +114,21 @@ impl Progress {
         self.set_next(next);
     }
 
-    /// Starts a stream behind what is known to match.
+    /// Switches to streaming, starting after the matched index.
     pub(crate) fn replicate(&mut self) {
         self.enter(ProgressState::Replicate);
         self.next = self.matched.next();
     }
 
-    /// Sends nothing while the member installs the snapshot at `at`.
+    /// Pauses appends while the member receives the snapshot at `at`.
     pub(crate) fn await_snapshot(&mut self, at: LogIndex) {
         self.enter(ProgressState::Snapshot(at));
         self.next = at.next();
         self.sent_commit = at;
     }
 
-    /// The end of a snapshot's transmission was reported. What follows is held back until the
-    /// member's answer, or after a failure until the next answer to a heartbeat.
+    /// Handles the end of a snapshot transfer. Appends stay paused until the member acknowledges
+    /// the snapshot or, after a failure, answers a heartbeat.
     pub(crate) fn snapshot_sent(&mut self, ok: bool) {
         if !matches!(self.state, ProgressState::Snapshot(_)) {
             return;
@@ -142,11 +142,11 @@ impl Progress {
 
     fn set_next(&mut self, next: LogIndex) {
         self.next = next;
-        // A commit index beyond was on its way in messages that did not arrive.
+        // Any higher commit index was sent in messages that did not arrive.
         self.sent_commit = self.sent_commit.min(LogIndex(next.0 - 1));
     }
 
-    /// Notes that a message with `count` entries, `bytes` of data and the commit index leaves.
+    /// Records a sent append with `count` entries and the commit index `commit`.
     pub(crate) fn sent(&mut self, count: usize, bytes: u64, commit: LogIndex) {
         match self.state {
             ProgressState::Replicate => {
@@ -162,12 +162,12 @@ impl Progress {
         self.sent_commit = commit;
     }
 
-    /// Whether sending `commit` could make the member commit more than the last index it was sent.
+    /// Whether sending `commit` could advance the member's commit index.
     pub(crate) fn can_learn_commit(&self, commit: LogIndex) -> bool {
         commit > self.sent_commit && self.sent_commit.next() < self.next
     }
 
-    /// Notes that everything up to `at` is stable on the member. False when that was known.
+    /// Records that the member has stored all entries up to `at`. Returns false if that was known.
     pub(crate) fn acknowledged(&mut self, at: LogIndex) -> bool {
         if at <= self.matched {
             return false;
@@ -179,8 +179,8 @@ impl Progress {
         true
     }
 
-    /// Takes in that a message behind `rejected` was refused, and that the logs may agree at
-    /// `hint`. False when the refusal is of a message that does not matter any more.
+    /// Handles the rejection of the append that followed index `rejected`; the logs may match at
+    /// `hint`. Returns false if the rejection is stale.
     pub(crate) fn refused(&mut self, rejected: LogIndex, hint: LogIndex) -> bool {
         if self.state == ProgressState::Replicate {
             if rejected <= self.matched {
@@ -189,7 +189,7 @@ impl Progress {
             self.set_next(self.matched.next());
             return true;
         }
-        // One message at a time is on its way to others.
+        // While probing only one append is in flight, so any other rejection is stale.
         if self.next.0 - 1 != rejected.0 {
             return false;
         }

@@ -1,9 +1,9 @@
-//! Proposals: how a member handles them, and how the leader appends them.
+//! Proposals: followers forward them, and the leader appends them to its log.
 //!
 //! *Invariants.*
 //! 1. The entries of one proposal are appended together or not at all.
-//! 2. A change of the configuration is proposed only when all before it are applied, unless that
-//!    is not validated.
+//! 2. A configuration change is appended only when all earlier changes are applied, unless
+//!    validation is disabled.
 //!
 //! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0.
 
@@ -19,39 +19,37 @@ use crate::core::{Raft, Role};
 use crate::log::Position;
 use crate::message;
 
-/// Why a proposal was dropped. Unless it is malformed, it may be tried again.
+/// The reasons why a proposal is dropped. Unless it is malformed, it may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ProposeError {
     /// No leader is known.
     #[error("no leader")]
     NoLeader,
-    /// Another member leads, and this one does not hand proposals over.
     #[error("this member does not forward proposals to the leader")]
     NotForwarded,
-    /// Leadership is being handed over.
+    /// A leadership transfer is in progress.
     #[error("leadership is being transferred")]
     Transferring,
     /// This member has been removed.
     #[error("not a member of the configuration")]
     Removed,
-    /// Too much is proposed and not applied yet.
     #[error("too many bytes are waiting to be committed")]
     Uncommitted,
-    /// The change of the configuration cannot be read.
+    /// The configuration change cannot be decoded.
     #[error("malformed configuration change")]
     Malformed,
 }
 
 impl Raft {
-    /// Proposes data. When this member leads, returns where in the log it stands; else the
-    /// proposal is on its way to the leader.
+    /// Proposes `data`. A leader returns the position of the new entry. A follower forwards the
+    /// proposal to the leader and returns `None`.
     pub fn propose(&mut self, data: Bytes) -> Result<Option<Position>, ProposeError> {
         let entry = Entry { data: Some(data), ..Entry::default() };
         self.propose_entries(vec![entry], MemberId::NONE)
     }
 
-    /// Proposes a change of the configuration. While another one is not applied, an empty entry
-    /// takes its place in the log.
+    /// Proposes a configuration change. If an earlier change is not applied yet, the leader appends
+    /// an empty entry instead.
     pub fn propose_conf_change(
         &mut self,
         change: &ConfChange,
@@ -60,8 +58,9 @@ impl Raft {
         self.propose_entries(vec![entry], MemberId::NONE)
     }
 
-    /// Proposes a change of any number of members, or with no members the end of a joint change.
-    /// An empty entry takes its place when it does not fit the present configuration.
+    /// Proposes a change of any number of members; a change without members leaves the joint
+    /// configuration. If the change is invalid for the current configuration, the leader appends an
+    /// empty entry instead.
     pub fn propose_conf_change_v2(
         &mut self,
         change: &ConfChangeV2,
@@ -70,7 +69,7 @@ impl Raft {
         self.propose_entries(vec![entry], MemberId::NONE)
     }
 
-    /// Proposes what `from` wants to.
+    /// Proposes entries on behalf of the member `from`.
     pub(crate) fn propose_entries(
         &mut self,
         entries: Vec<Entry>,
@@ -98,8 +97,9 @@ impl Raft {
         self.send(forward);
     }
 
-    /// Whether a change of the configuration may be proposed now. A leader that has not applied the
-    /// one before, or its log when it came to lead, would put an empty entry in its place.
+    /// Whether a configuration change may be proposed now. A leader would replace the change with
+    /// an empty entry until it has applied the previous change, and the log that it had when
+    /// elected.
     pub fn takes_changes(&self) -> bool {
         self.role != Role::Leader || self.conf_change_until <= self.log.applied()
     }
@@ -132,15 +132,13 @@ impl Raft {
         Ok(Position { index: first, term: self.term })
     }
 
-    /// Whether the change may follow the present configuration, which is still that when it is
-    /// applied: what failed then would fail with every member.
+    /// Whether `change` is valid for the current configuration, which cannot change again before
+    /// `change` is applied. An invalid change in the log would fail on every member.
     fn is_in_place(&self, change: &ConfChangeV2) -> bool {
         confchange::leaves_joint(change) == change.changes.is_empty()
             && self.tracker.clone().change(change, self.log.last().index).is_ok()
     }
 
-    /// Accounts for data that is going to be proposed. Entries without any are never refused, nor
-    /// is the first after everything was applied, however large.
     fn reserve(&mut self, bytes: u64) -> Result<(), ProposeError> {
         let max = self.config.uncommitted_bytes_max;
         let sum = self.uncommitted_bytes + bytes;
@@ -151,7 +149,7 @@ impl Raft {
         Ok(())
     }
 
-    /// Ends a joint change that does so by itself, once its beginning is applied.
+    /// Proposes to leave a joint configuration with `auto_leave`, once entering it is applied.
     pub(crate) fn maybe_leave_joint(&mut self) {
         let is_due = self.tracker.configuration().auto_leave
             && self.role == Role::Leader
@@ -159,18 +157,18 @@ impl Raft {
         if is_due {
             let kind = EntryType::EntryConfChangeV2.into();
             let leave = Entry { r#type: Some(kind), ..Entry::default() };
-            // Refused during a transfer only. Then the new leader does it, or this one does with
-            // the next entry that is applied.
+            // This fails only during a leadership transfer. Then the new leader proposes it, or
+            // this leader retries when the next entry is applied.
             let _refused = self.append_proposals(vec![leave]);
         }
     }
 
-    /// The empty entry that a new leader begins its term with.
+    /// Appends the empty entry with which a new leader begins its term.
     pub(crate) fn append_empty(&mut self) {
         self.append_own(vec![Entry::default()]);
     }
 
-    /// Appends entries as leader. Its own vote for them comes back when they are durable.
+    /// Appends entries as leader. The leader acknowledges them to itself once they are durable.
     fn append_own(&mut self, mut entries: Vec<Entry>) {
         for (entry, index) in entries.iter_mut().zip(self.log.last().index.next().0..) {
             entry.term = Some(self.term.0);
@@ -186,7 +184,7 @@ fn change_entry(kind: EntryType, data: Vec<u8>) -> Entry {
     Entry { r#type: Some(kind.into()), data: Some(data.into()), ..Entry::default() }
 }
 
-/// The change of the configuration that the entry asks for, if it does.
+/// Decodes the configuration change in `entry`; `None` for a normal entry.
 fn change_of(entry: &Entry) -> Result<Option<ConfChangeV2>, ProposeError> {
     let change = match entry.r#type() {
         EntryType::EntryNormal => return Ok(None),

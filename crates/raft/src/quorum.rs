@@ -1,4 +1,4 @@
-//! What a majority has agreed on: of one set of voters, or of two at once.
+//! Quorum arithmetic for commit indexes and votes, with one set of voters or two joint sets.
 //!
 //! *Contract.* `quorum/` of go.etcd.io/raft v3.7.0.
 
@@ -7,18 +7,18 @@ use std::collections::BTreeSet;
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId};
 
-/// How a vote stands.
+/// The state of an election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VoteResult {
-    /// Not decided yet.
+    /// The election is not decided yet.
     Pending,
-    /// A majority voted no, or so many did that yes is impossible.
+    /// So many voters said no that a majority for yes is impossible.
     Lost,
     /// A majority voted yes.
     Won,
 }
 
-/// More voters than a group has in practice.
+/// The largest number of voters for which computing the commit index does not allocate.
 const VOTERS_USUAL: usize = 9;
 
 /// One set of voters. The empty set agrees to everything.
@@ -32,7 +32,7 @@ impl Majority {
         if count == 0 {
             return LogIndex(u64::MAX);
         }
-        // Asked for every acknowledgement: no allocation for as many voters as there usually are.
+        // This runs for every acknowledgement, so avoid allocating for clusters of usual size.
         let (mut few, mut many) = ([LogIndex(0); VOTERS_USUAL], Vec::new());
         let reached = if count <= VOTERS_USUAL {
             &mut few[..count]
@@ -47,7 +47,7 @@ impl Majority {
         reached[reached_by_majority(count)]
     }
 
-    /// How many must agree.
+    /// The number of voters that make a majority.
     fn majority(&self) -> usize {
         let half = self.0.len() / 2;
         if is_on(Mutant::ElectWithoutQuorum) { half } else { half + 1 }
@@ -74,7 +74,7 @@ impl Majority {
     }
 }
 
-/// Which one of `count` ascending indexes is the largest that a majority has reached.
+/// The position, in `count` sorted indexes, of the largest index that a majority has reached.
 fn reached_by_majority(count: usize) -> usize {
     let at = (count - 1) / 2;
     if is_on(Mutant::CommitWithoutQuorum) { (at + 1).min(count - 1) } else { at }
@@ -83,9 +83,9 @@ fn reached_by_majority(count: usize) -> usize {
 /// Two sets of voters of which both must agree; outside a joint change the second is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Joint {
-    /// The voters, or those that will be.
+    /// The current voters or, during a joint change, the new voters.
     pub incoming: Majority,
-    /// The voters that were, while a change is under way.
+    /// The old voters during a joint change; otherwise empty.
     pub outgoing: Majority,
 }
 
@@ -105,7 +105,7 @@ impl Joint {
         self.incoming.committed(&acknowledged).min(self.outgoing.committed(&acknowledged))
     }
 
-    /// How the vote stands in both sets together.
+    /// The result of the vote so far. Winning needs a majority in both sets.
     pub fn vote(&self, vote: impl Fn(MemberId) -> Option<bool>) -> VoteResult {
         match (self.incoming.vote(&vote), self.outgoing.vote(&vote)) {
             (one, other) if one == other => one,
@@ -123,7 +123,7 @@ mod tests {
         Majority(ids.iter().copied().map(MemberId).collect())
     }
 
-    /// The median by its definition: the largest acknowledged index with a majority at or above.
+    /// Computes the commit index by its definition: the largest index that a majority has reached.
     fn committed_by_counting(voters: &Majority, acknowledged: &[u64]) -> LogIndex {
         let at = |id: &MemberId| acknowledged[usize::try_from(id.0).unwrap()];
         let enough =

@@ -1,4 +1,4 @@
-//! Read requests on their way to an index from which on they are linearizable.
+//! The read index protocol: finds the index that must be applied before a read is linearizable.
 //!
 //! ```text
 //!   request ──► waiting ──────────────► unconfirmed ──────────────► answer: own state, or a
@@ -6,19 +6,19 @@
 //!                the term)               heartbeat sent since)
 //! ```
 //!
-//! Requests are numbered in the order in which they are taken in. A heartbeat carries the number of
-//! the newest one, and its answer confirms that one and all before: any number of reads needs one
-//! round. With [`crate::Config::gather`] requests that come during a round, from whichever member,
-//! have the next one together.
+//! Requests are numbered in order of arrival. A heartbeat carries the number of the newest request,
+//! and its response confirms that request and all earlier ones, so one round serves any number of
+//! reads. With [`crate::Config::gather`], all requests that arrive during a round share the next
+//! round, whichever member they come from.
 //!
 //! *Invariants.*
-//! 1. A leader answers only after an entry of its own term is committed: before, it does not know
-//!    what its predecessors committed.
-//! 2. The index of a request is the commit index when it was taken in; they ascend.
+//! 1. A leader answers only after an entry of its own term is committed. Until then it does not
+//!    know what earlier leaders committed.
+//! 2. The index of a request is the commit index at the time it is queued, so indexes ascend.
 //!
-//! *Contract.* `read_only.go`, `raft.go` of go.etcd.io/raft v3.7.0, which lets a sole voter answer
-//! before its first commit; we wait, because its commit index may be older than what it
-//! acknowledged before a restart.
+//! *Contract.* `read_only.go`, `raft.go` of go.etcd.io/raft v3.7.0. That library lets a sole voter
+//! answer before its first commit. Here a sole voter waits too, because after a restart its commit
+//! index may be behind writes that it has acknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -33,40 +33,40 @@ use crate::message;
 use crate::quorum::Joint;
 use crate::ready::ReadState;
 
-/// Requests that may wait for a new leader's first commit. Beyond, they are dropped, as they are
-/// without a leader: who asked tries again.
+/// The maximum number of reads that wait for a new leader's first commit. Further reads are
+/// dropped, as they are without a leader, and the caller retries.
 const WAITING_MAX: usize = 1024;
 
-/// Requests that may wait for a quorum. Beyond, they are dropped just so.
+/// The maximum number of reads that wait for a quorum. Further reads are dropped.
 const UNCONFIRMED_MAX: usize = 64 * 1024;
 
-/// Who asked, and what the answer is to be called.
+/// A read request: the member that asked, and the context that identifies the answer.
 #[derive(Debug, Clone)]
 pub(crate) struct ReadRequest {
     from: MemberId,
     context: Bytes,
 }
 
-/// Requests in the three states that they go through.
+/// The read requests in progress, by stage.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// Until the first commit of the term.
+    /// Requests that wait for the first commit of the term.
     waiting: Vec<ReadRequest>,
-    /// Until a quorum confirms the leadership. The first one has the number `confirmed + 1`.
+    /// Requests that wait for a quorum to confirm leadership. The first has number `confirmed + 1`.
     unconfirmed: VecDeque<(ReadRequest, LogIndex)>,
     /// How many requests of this term were confirmed.
     confirmed: u64,
-    /// The newest request that a heartbeat has asked for. A round is under way while it is above
-    /// `confirmed`.
+    /// The number of the newest request covered by a sent heartbeat. A round is in progress while
+    /// this is above `confirmed`.
     asked: u64,
-    /// Up to which number each member has confirmed.
+    /// The highest request number that each member has confirmed.
     acknowledged: BTreeMap<MemberId, u64>,
-    /// Until the next ready.
+    /// Answers for this member, to be returned in the next `Ready`.
     ready: Vec<ReadState>,
 }
 
 impl Reads {
-    /// Drops what only the leader of a term can answer.
+    /// Drops the unanswered requests when the term or the role changes.
     pub(crate) fn forget(&mut self) {
         self.waiting.clear();
         self.unconfirmed.clear();
@@ -91,30 +91,30 @@ impl Reads {
         self.confirmed + self.unconfirmed.len() as u64
     }
 
-    /// What a heartbeat carries, so that its answers confirm everything taken in so far.
+    /// Starts a round: returns the heartbeat context whose responses confirm all queued requests.
     pub(crate) fn heartbeat_context(&mut self) -> Option<Bytes> {
         let number = self.newest();
         self.asked = number;
         (!self.unconfirmed.is_empty()).then(|| Bytes::copy_from_slice(&number.to_le_bytes()))
     }
 
-    /// Whether heartbeats are on their way whose answers confirm requests.
+    /// Whether a heartbeat round for reads is waiting for responses.
     pub(crate) fn is_round_under_way(&self) -> bool {
         self.asked > self.confirmed
     }
 
     fn acknowledge(&mut self, from: MemberId, number: u64) {
-        // An answer to what was never asked confirms nothing to come.
+        // Clamp the number, so that a bogus response cannot confirm future requests.
         let number = number.min(self.newest());
         let known = self.acknowledged.entry(from).or_default();
         *known = number.max(*known);
     }
 
-    /// Takes out what a quorum has confirmed.
+    /// Removes and returns the requests that a quorum has confirmed.
     fn take_confirmed(&mut self, voters: &Joint) -> Vec<(ReadRequest, LogIndex)> {
         let by_quorum =
             voters.committed(|id| self.acknowledged.get(&id).map(|&number| LogIndex(number)));
-        // Without voters it has no bound.
+        // Without voters the quorum's number is `u64::MAX`, so clamp it.
         let upto = by_quorum.0.min(self.newest());
         let count = usize::try_from(upto.saturating_sub(self.confirmed)).unwrap_or(0);
         self.confirmed = self.confirmed.max(upto);
@@ -123,13 +123,13 @@ impl Reads {
 }
 
 impl Raft {
-    /// Asks from which index on a read is linearizable. The answer is a [`ReadState`] with the same
-    /// `context`; without a leader, none comes.
+    /// Requests the index that must be applied before a read is linearizable. The answer is a
+    /// [`ReadState`] with the same `context`. Without a leader there is no answer.
     pub fn read_index(&mut self, context: Bytes) {
         self.step_read_request(MemberId::NONE, context);
     }
 
-    /// This member or another one asks: the leader answers, who follows passes it on.
+    /// Handles a read request: a leader answers it, and a follower forwards it to the leader.
     pub(crate) fn step_read_request(&mut self, from: MemberId, context: Bytes) {
         match self.role {
             Role::Leader => self.read_as_leader(ReadRequest { from, context }),
@@ -162,17 +162,17 @@ impl Raft {
         }
     }
 
-    /// Whether reads wait until the round under way is over.
+    /// Whether new reads are waiting for the current heartbeat round to finish.
     pub fn has_held_reads(&self) -> bool {
         self.heartbeat_due && self.reads.is_round_under_way()
     }
 
-    /// Lets the reads that came during a round have theirs before it is over.
+    /// Lets the waiting reads start their heartbeat round before the current round has finished.
     pub fn release_held_reads(&mut self) {
         self.reads.asked = self.reads.confirmed;
     }
 
-    /// Whether a leader need not ask others if it still leads.
+    /// Whether the leader may answer reads without confirming its leadership with a quorum.
     fn reads_alone(&self) -> bool {
         if is_on(Mutant::SkipReadRound) {
             return true;
@@ -180,14 +180,14 @@ impl Raft {
         self.is_sole_voter() || self.config.read_mode == ReadMode::Lease
     }
 
-    /// The first entry of the term is committed: reads that waited for it go on.
+    /// Resumes the reads that waited for the first commit of the term.
     pub(crate) fn release_reads(&mut self) {
         for request in std::mem::take(&mut self.reads.waiting) {
             self.read_as_leader(request);
         }
     }
 
-    /// `from` has answered a heartbeat with that context.
+    /// Handles a heartbeat response from `from`, and answers the reads that now have a quorum.
     pub(crate) fn confirm_reads(&mut self, from: MemberId, context: &[u8]) {
         let Ok(number) = context.try_into().map(u64::from_le_bytes) else { return };
         self.reads.acknowledge(from, number);

@@ -1,4 +1,4 @@
-//! What the core wants done, and the receipts for it.
+//! The work that the core asks its caller to do, and the receipts that report it done.
 
 use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
@@ -7,61 +7,61 @@ use proto::raftpb::{Entry, HardState, Message, Snapshot};
 use crate::core::Role;
 use crate::log::Position;
 
-/// Who leads, as far as this member knows, and its own part.
+/// The leader as known to this member, and this member's role. Neither is persisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SoftState {
     /// The leader, or [`MemberId::NONE`].
     pub leader: MemberId,
-    /// This member's part.
+    /// The role of this member.
     pub role: Role,
 }
 
-/// A read index was found.
+/// The answer to a read index request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadState {
-    /// A read is linearizable once the state has reached this index.
+    /// The read is linearizable once this index is applied.
     pub index: LogIndex,
-    /// What the request was called.
+    /// The context that was passed with the request.
     pub context: Bytes,
 }
 
 /// A write to the member's own log. Writes are done in the order in which they were handed out.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Append {
-    /// Replaces the log, before anything else.
+    /// A snapshot that replaces the log. It is written first.
     pub snapshot: Option<Snapshot>,
-    /// Replace the log from the first one's index on.
+    /// Entries that replace the log from the first entry's index on.
     pub entries: Vec<Entry>,
     /// Term, vote and commit index, when they changed.
     pub hard_state: Option<HardState>,
-    /// Whether it must be durable before the receipt; a commit index alone may wait.
+    /// Whether the write must be synced before its receipt. A new commit index alone need not be.
     pub must_sync: bool,
-    /// Leave after the write only: they promise it. Those to the member itself are stepped.
+    /// Messages to send only after the write. Those addressed to this member go to `Raft::step`.
     pub after: Vec<Message>,
-    /// To be given to [`crate::Raft::appended`] after the write, and after `after` was stepped.
+    /// Pass this to [`crate::Raft::appended`] after the write and after handling `after`.
     pub receipt: AppendReceipt,
 }
 
-/// Reports a write.
+/// Reports to the core that an [`Append`] was written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AppendReceipt {
-    /// The member's term when the write was handed out. A report from an earlier term proves
-    /// nothing about entries: others may have replaced them.
+    /// The member's term when the write was handed out. A receipt from an earlier term says nothing
+    /// about the entries, because a new leader may have replaced them.
     pub term: Term,
-    /// The last entry of the log at that time: all writes up to this one together made it stable.
+    /// The last log entry when the write was handed out. It is durable once this write is done.
     pub last: Option<Position>,
-    /// The snapshot that was written.
+    /// The index of the snapshot that was written, if any.
     pub snapshot: Option<LogIndex>,
 }
 
-/// Everything to be done since the last call.
+/// The work produced since the last call of [`crate::Raft::ready`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Ready {
-    /// Leader or role have changed.
+    /// The new leader and role, if either has changed.
     pub soft: Option<SoftState>,
-    /// To be written to the log.
+    /// A write to this member's log.
     pub append: Option<Append>,
-    /// To be sent, at once.
+    /// Messages to send at once.
     pub messages: Vec<Message>,
     /// Read requests that can be answered.
     pub reads: Vec<ReadState>,

@@ -1,10 +1,10 @@
-//! The leader's side of replication: entries, commit indexes, heartbeats and snapshots to each
-//! member, as its progress allows, and the responses to them.
+//! The leader's side of replication: sends entries, commit indexes, heartbeats and snapshots to
+//! each member as its progress allows, and handles the responses.
 //!
 //! *Invariants.*
-//! 1. An append continues at the member's `next`; a stream is never sent an entry twice without a
-//!    sign that something was lost.
-//! 2. A heartbeat never carries a commit index beyond what is known to match.
+//! 1. An append starts at the member's `next`. While streaming, an entry is sent again only after a
+//!    sign that a message was lost.
+//! 2. A heartbeat never carries a commit index above the member's matched index.
 //!
 //! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0.
 
@@ -21,7 +21,8 @@ use crate::progress::{Progress, ProgressState};
 impl Raft {
     // ---- sending ----
 
-    /// Sends whatever each member can take, and the commit index to whom it is news.
+    /// Sends new entries and the commit index to all other members, or with `gather` schedules that
+    /// for the next `Ready`.
     pub(crate) fn broadcast_append(&mut self) {
         if self.config.gather {
             self.append_due = self.tracker.has_other_than(self.config.id);
@@ -32,14 +33,14 @@ impl Raft {
         });
     }
 
-    /// Sends heartbeats to all members, which also confirm the reads that wait for that.
+    /// Sends a heartbeat to all other members. The responses also confirm waiting reads.
     pub(crate) fn broadcast_heartbeat(&mut self) {
         self.heartbeat_due = false;
         let context = self.reads.heartbeat_context();
         self.each_other(|raft, id| raft.send_heartbeat(id, context.clone()));
     }
 
-    /// Sends what was gathered since the last time.
+    /// Sends the heartbeats and appends that were batched since the last call.
     pub(crate) fn send_gathered(&mut self) {
         if self.heartbeat_due && !self.has_held_reads() {
             self.broadcast_heartbeat();
@@ -69,12 +70,12 @@ impl Raft {
 
     /// Sends as many appends with entries as the member can take.
     pub(crate) fn send_appends(&mut self, to: MemberId) {
-        // Each one moves `next`, or holds or fills the window; the log ends.
+        // The loop ends: each append advances `next` or pauses the member, and the log is finite.
         while self.maybe_send_append(to, false) {}
     }
 
-    /// Sends one append, or the snapshot that must come before it. Without entries only
-    /// `if_empty`. False when nothing was sent.
+    /// Sends one append, or a snapshot if the needed entries are compacted. An append without
+    /// entries is sent only if `if_empty` is set. Returns whether anything was sent.
     pub(crate) fn maybe_send_append(&mut self, to: MemberId, if_empty: bool) -> bool {
         let Some(progress) = self.tracker.progress_mut(to) else { return false };
         if progress.is_paused() {
@@ -105,7 +106,7 @@ impl Raft {
         true
     }
 
-    /// Sends the newest snapshot, to a member that is there to take it.
+    /// Sends the newest snapshot, provided that the member was recently active.
     fn maybe_send_snapshot(&mut self, to: MemberId) -> bool {
         if !self.tracker.progress(to).is_some_and(|progress| progress.recent_active) {
             return false;
@@ -120,8 +121,8 @@ impl Raft {
         true
     }
 
-    /// The newest snapshot; or a description of the applied state, when the log was compacted
-    /// behind that snapshot.
+    /// The newest snapshot. If the log has been compacted past that snapshot, returns a snapshot
+    /// without data that describes the applied state.
     fn newest_snapshot(&self) -> Snapshot {
         let base = self.log.base().index;
         let latest = self.snapshot.as_ref();
@@ -134,9 +135,9 @@ impl Raft {
         described_snapshot(Position { index, term }, conf_state, None)
     }
 
-    /// Records a snapshot of the own state at `at`, to be sent to followers that need compacted
-    /// entries. Returns its position; `None`, and nothing changes, when there is a newer one
-    /// already, or when `at` is compacted or not committed yet.
+    /// Records a snapshot of this member's state at `at`, for followers that need compacted
+    /// entries, and returns its position. Returns `None` and changes nothing if a newer snapshot
+    /// exists, or if `at` is compacted or not committed yet.
     pub fn create_snapshot(
         &mut self,
         at: LogIndex,
@@ -161,9 +162,9 @@ impl Raft {
         self.send(Message { commit: Some(commit.0), context, ..message::to(to, kind) });
     }
 
-    // ---- what comes back ----
+    // ---- responses ----
 
-    /// A member, this one included, has made entries durable, or has refused them.
+    /// Handles the acknowledgement or rejection of an append. The leader acknowledges its own, too.
     pub(crate) fn step_append_response(&mut self, message: &Message, from: MemberId) {
         let last = self.log.last().index;
         let index = LogIndex(message.index());
@@ -174,14 +175,14 @@ impl Raft {
             return;
         }
         let was_probed = progress.state == ProgressState::Probe && progress.matched == index;
-        // Only the leader of this term creates its entries.
+        // Ignore stale acknowledgements, and those of entries that this leader never sent.
         if index > last || !(progress.acknowledged(index) || was_probed) {
             return;
         }
         match progress.state {
             ProgressState::Probe => progress.replicate(),
             ProgressState::Replicate => progress.inflights.free_to(index),
-            // At whatever index a snapshot was installed, what follows it is there to be sent.
+            // The log continues from the member's index, whichever snapshot the member installed.
             ProgressState::Snapshot(_) if progress.matched >= self.log.base().index => {
                 progress.probe();
                 progress.replicate();
@@ -197,7 +198,7 @@ impl Raft {
             self.maybe_send_append(from, true);
         }
         if !is_own {
-            // There may be room for more than one message now.
+            // The window may now have room for several messages.
             self.send_appends(from);
         }
         if self.transferee == Some(from) {
@@ -205,15 +206,15 @@ impl Raft {
         }
     }
 
-    /// A member does not have the entry that an append was to continue.
+    /// Handles a rejection: the member lacks the entry that precedes the append.
     fn step_refusal(&mut self, message: &Message, from: MemberId) {
         let mut hint = LogIndex(message.reject_hint());
         if self.is_lost(from, hint) {
-            // Nothing that could be sent would continue its log; the next heartbeat asks again.
+            // The member lost entries, so no append would fit. The next heartbeat probes again.
             return;
         }
         if message.log_term() > 0 {
-            // Where our terms are above the member's, the logs cannot agree.
+            // Skip the leader's entries with a higher term than the member's: they cannot match.
             (hint, _) = self.log.conflict_hint(hint, Term(message.log_term()));
         }
         let Some(progress) = self.tracker.progress_mut(from) else { return };
@@ -226,7 +227,7 @@ impl Raft {
         self.maybe_send_append(from, true);
     }
 
-    /// A member has answered a heartbeat: it may have lost what was sent before.
+    /// Handles a heartbeat response, and resumes replication in case earlier appends were lost.
     pub(crate) fn step_heartbeat_response(&mut self, message: &Message, from: MemberId) {
         let last = self.log.last().index;
         let Some(progress) = self.tracker.progress_mut(from) else { return };
@@ -239,7 +240,7 @@ impl Raft {
         self.confirm_reads(from, message.context());
     }
 
-    /// Reports that something that was sent to `member` did not arrive.
+    /// Reports that a message to `member` could not be delivered.
     pub fn report_unreachable(&mut self, member: MemberId) {
         if self.role == Role::Leader
             && let Some(progress) = self.tracker.progress_mut(member)
@@ -249,7 +250,7 @@ impl Raft {
         }
     }
 
-    /// Reports how the transmission of a snapshot to `member` ended.
+    /// Reports whether a snapshot transfer to `member` succeeded.
     pub fn report_snapshot(&mut self, member: MemberId, ok: bool) {
         if self.role == Role::Leader
             && let Some(progress) = self.tracker.progress_mut(member)
@@ -259,8 +260,8 @@ impl Raft {
     }
 }
 
-/// The commit index that may be sent to a member: beyond what is known to match, its entries may
-/// differ.
+/// The commit index that is safe to send to a member. It is capped at the matched index, because
+/// the member's later entries may differ from the leader's.
 fn known_commit(progress: &Progress, committed: LogIndex) -> LogIndex {
     if is_on(Mutant::HeartbeatCommitsAll) { committed } else { progress.matched.min(committed) }
 }

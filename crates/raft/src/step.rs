@@ -1,8 +1,8 @@
-//! Messages from other members, and from this one to itself after its disk has written: compared by
-//! term, then handled by role.
+//! Dispatches incoming messages, first by term and then by role. They come from other members, or
+//! from this member itself after a write to its disk.
 //!
-//! *Contract.* `raft.go`, `rawnode.go` of go.etcd.io/raft v3.7.0. A message that contradicts itself
-//! is refused here where it panics there.
+//! *Contract.* `raft.go`, `rawnode.go` of go.etcd.io/raft v3.7.0. Where that library panics on an
+//! inconsistent message, this crate rejects the message.
 
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Term};
@@ -16,29 +16,29 @@ use crate::message;
 use crate::propose::ProposeError;
 use crate::ready::ReadState;
 
-/// Terms and indexes that are taken from others: none beyond is ever reached, and those up to it
-/// can be counted on without an overflow.
+/// The largest term or index accepted from another member. No real cluster reaches it, and it
+/// leaves headroom so that incrementing cannot overflow.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX / 2;
 
-/// A message that changed nothing, and whose sender may want to know.
+/// The reasons why a message is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum StepError {
-    /// Of a kind that only the member itself may use.
+    /// The message type is internal to a member.
     #[error("message {0:?} may not come from outside")]
     Local(MessageType),
-    /// An answer from who is no member.
+    /// The message is a response from a sender that is not a member.
     #[error("an answer from {0}, which is no member")]
     UnknownMember(MemberId),
-    /// A proposal that was forwarded to this member.
+    /// A proposal that was forwarded to this member was dropped.
     #[error("proposal dropped: {0}")]
     Dropped(#[from] ProposeError),
-    /// It contradicts itself.
+    /// The message is inconsistent.
     #[error("malformed message: {0}")]
     Malformed(&'static str),
 }
 
 impl Raft {
-    /// Takes a message in.
+    /// Handles an incoming message.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
         let kind = message.r#type();
         let (term, from) = (Term(message.term()), MemberId(message.from()));
@@ -50,7 +50,7 @@ impl Raft {
             return Err(StepError::UnknownMember(from));
         }
         match kind {
-            // They belong to no term.
+            // Proposals and read requests carry no term.
             MessageType::MsgProp => return self.step_proposals(message.entries, from),
             MessageType::MsgReadIndex => {
                 self.step_read_request(from, only_data(&message)?);
@@ -69,7 +69,7 @@ impl Raft {
         self.step_present_term(message, kind, from)
     }
 
-    /// What no member ever sends, whatever its state.
+    /// Rejects terms and senders that no correct member would ever use.
     fn check_origin(
         &self,
         message: &Message,
@@ -80,7 +80,7 @@ impl Raft {
             return Err(StepError::Malformed("a term out of reach"));
         }
         let from_self = match kind {
-            // Promises of this member's own disk, and what others passed back to it.
+            // A member sends these to itself after a disk write, or gets them forwarded back.
             MessageType::MsgAppResp => !message.reject(),
             MessageType::MsgVoteResp
             | MessageType::MsgPreVoteResp
@@ -92,7 +92,7 @@ impl Raft {
         if from == self.config.id && !from_self {
             return Err(StepError::Malformed("a member does not send this to itself"));
         }
-        // A member that asks in its own name only has none until the message is sent.
+        // Only proposals and read requests may have no sender, which stands for this member.
         let is_anonymous = matches!(kind, MessageType::MsgProp | MessageType::MsgReadIndex);
         if from == MemberId::NONE && !is_anonymous {
             return Err(StepError::Malformed("a message from nobody"));
@@ -131,7 +131,7 @@ impl Raft {
                      leadership.",
                     from.0
                 ));
-                // The leader itself wants the transfer: no pre-vote is needed.
+                // The leader asked for this election, so skip the pre-vote.
                 self.run_for_leader(MessageType::MsgVote, true);
             }
             (Role::Follower, MessageType::MsgReadIndexResp) => {
@@ -143,7 +143,7 @@ impl Raft {
         Ok(())
     }
 
-    /// The message comes from a later term. False when it is to be ignored.
+    /// Handles a message from a later term. Returns false if the message must be ignored.
     fn step_newer_term(
         &mut self,
         message: &Message,
@@ -165,7 +165,7 @@ impl Raft {
             }
         }
         match kind {
-            // Asking changes no term, and a granted answer carries the term that was asked for.
+            // A pre-vote changes no term, and a granted pre-vote carries the proposed future term.
             MessageType::MsgPreVote => return true,
             MessageType::MsgPreVoteResp if !message.reject() => return true,
             _ => {}
@@ -181,15 +181,16 @@ impl Raft {
         true
     }
 
-    /// The message comes from an earlier term: its sender may have to learn of ours.
+    /// Handles a message from an earlier term, and tells its sender the current term if needed.
     fn step_older_term(&mut self, kind: MessageType, from: MemberId) {
         let guarded = self.config.check_quorum || self.config.pre_vote;
         match kind {
             MessageType::MsgHeartbeat | MessageType::MsgApp if guarded => {
                 self.send(message::to(from, MessageType::MsgAppResp));
             }
-            // etcd answers the first kind only. A candidate whose term stays behind that of
-            // another, who cannot win, would ask in vain for as long as both keep the same pace.
+            // etcd rejects only stale pre-votes. Stale votes are rejected here too: otherwise a
+            // candidate could stay behind the term of a rival that cannot win, and keep failing for
+            // as long as both time out at the same rate.
             MessageType::MsgPreVote | MessageType::MsgVote => {
                 self.send(message::refusal(from, message::vote_response(kind), self.term));
             }
@@ -204,7 +205,7 @@ impl Raft {
         let is_granted = self.has_vote_for(message, is_pre_vote) && self.may_lead(message);
         self.log_vote_request(if is_granted { "cast" } else { "rejected" }, message, "");
         if is_granted {
-            // With the term that was asked for: a pre-vote is about a term that is not ours yet.
+            // Respond with the requested term, because a pre-vote is for a future term.
             self.send(Message { term: message.term, ..message::to(from, answer) });
             if !is_pre_vote {
                 self.election_elapsed = 0;
@@ -215,7 +216,7 @@ impl Raft {
         }
     }
 
-    /// Whether this member has not voted for another one in the term that is asked for.
+    /// Whether this member is still free to vote for the sender in the requested term.
     fn has_vote_for(&self, message: &Message, is_pre_vote: bool) -> bool {
         if is_on(Mutant::VoteTwice) {
             return true;
@@ -225,7 +226,7 @@ impl Raft {
             || (is_pre_vote && message.term() > self.term.0)
     }
 
-    /// Whether the candidate's log has all that this one could have helped to commit.
+    /// Whether the candidate's log is at least as up to date as this member's.
     fn may_lead(&self, message: &Message) -> bool {
         if is_on(Mutant::VoteForOlderLog) {
             return true;
@@ -242,7 +243,7 @@ impl Raft {
         Ok(())
     }
 
-    /// A message that only the leader of the term sends.
+    /// Handles an append, heartbeat or snapshot, which only the leader of the term sends.
     fn step_from_leader(
         &mut self,
         message: Message,
@@ -250,7 +251,7 @@ impl Raft {
         from: MemberId,
     ) -> Result<(), StepError> {
         match self.role {
-            // Two leaders in one term cannot be: the message is forged or misrouted.
+            // A term never has two leaders, so the message is forged or misrouted.
             Role::Leader => return Err(StepError::Malformed("another leader in the same term")),
             Role::Follower => {
                 self.election_elapsed = 0;
@@ -266,7 +267,7 @@ impl Raft {
     }
 }
 
-/// What the one entry of a read request, or of its answer, carries.
+/// The context of a read request or response, which is the data of its only entry.
 fn only_data(message: &Message) -> Result<Bytes, StepError> {
     match message.entries.as_slice() {
         [request] => Ok(request.data.clone().unwrap_or_default()),

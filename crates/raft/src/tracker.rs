@@ -1,9 +1,9 @@
-//! The members, their progress, and the votes.
+//! Tracks the configuration, each member's replication progress, and the votes of an election.
 //!
 //! *Invariants.*
 //! 1. Voters (of either set) and learners are disjoint.
 //! 2. There is a progress for every voter and learner, and for no other member.
-//! 3. Who becomes a learner when the joint change ends is an outgoing voter until then.
+//! 3. A member in `learners_next` is an outgoing voter until the joint change ends.
 //!
 //! *Contract.* `tracker/tracker.go`, `confchange/restore.go` of go.etcd.io/raft v3.7.0.
 
@@ -19,16 +19,16 @@ use crate::inflights::Inflights;
 use crate::progress::Progress;
 use crate::quorum::{Joint, Majority, VoteResult};
 
-/// The members by their part.
+/// The voters and learners of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Configuration {
-    /// Those whose votes count.
+    /// The members whose votes count.
     pub voters: Joint,
-    /// Those that receive the log, and do not vote.
+    /// The members that receive the log but do not vote.
     pub learners: BTreeSet<MemberId>,
     /// Voters that become learners when the joint change ends.
     pub learners_next: BTreeSet<MemberId>,
-    /// Whether the joint change ends by itself.
+    /// Whether the leader leaves the joint configuration automatically.
     pub auto_leave: bool,
 }
 
@@ -41,7 +41,7 @@ fn numbers(ids: &BTreeSet<MemberId>) -> Vec<u64> {
 }
 
 impl Configuration {
-    /// Reads it from a snapshot or a database.
+    /// Validates and converts the `ConfState` of a snapshot or a database.
     pub fn from_conf_state(state: &ConfState) -> Result<Self, ConfChangeError> {
         let voters = Joint {
             incoming: Majority(ids(&state.voters)),
@@ -67,7 +67,7 @@ impl Configuration {
         Ok(configuration)
     }
 
-    /// What a snapshot and the database record.
+    /// The configuration in the form that snapshots and the database store.
     pub fn conf_state(&self) -> ConfState {
         ConfState {
             voters: numbers(&self.voters.incoming.0),
@@ -78,13 +78,12 @@ impl Configuration {
         }
     }
 
-    /// Whether a change of more than one member is under way.
+    /// Whether a joint change is in progress.
     pub fn is_joint(&self) -> bool {
         !self.voters.outgoing.0.is_empty()
     }
 }
 
-/// How much may be on its way to each member.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Window {
     pub(crate) messages_max: usize,
@@ -107,8 +106,8 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    /// A tracker without members. At most `inflight_messages_max` messages may be on their way to
-    /// each, with little more than `inflight_bytes_max` of data (0 for no bound).
+    /// Creates a tracker without members. Each member may have at most `inflight_messages_max`
+    /// unacknowledged appends.
     pub fn new(inflight_messages_max: usize, inflight_bytes_max: u64) -> Self {
         Self {
             configuration: Configuration::default(),
@@ -118,8 +117,8 @@ impl Tracker {
         }
     }
 
-    /// Takes over the members of `state`, of whom nothing is known yet but that they would next
-    /// need the entry after `last`.
+    /// Replaces all members with those of `state`. Their logs are unknown, so probing starts at
+    /// `last`.
     pub(crate) fn restore(
         &mut self,
         state: &ConfState,
@@ -139,20 +138,20 @@ impl Tracker {
     }
 
     pub(crate) fn new_progress(&self, last: LogIndex, is_learner: bool) -> Progress {
-        // Before the first answer the leader assumes that the member has all but the last entry.
+        // Until its first response, assume that the member has all entries but the last.
         let next = LogIndex(last.0.max(1));
         let mut progress = Progress::new(next, is_learner, self.window.open());
-        // Else a check of the quorum could fail before the newcomer had a chance.
+        // Otherwise a quorum check could fail before the new member had a chance to respond.
         progress.recent_active = true;
         progress
     }
 
-    /// The members by their part.
+    /// The voters and learners.
     pub fn configuration(&self) -> &Configuration {
         &self.configuration
     }
 
-    /// What the leader knows about `id`.
+    /// The replication progress of the member `id`.
     pub fn progress(&self, id: MemberId) -> Option<&Progress> {
         self.progress.get(&id)
     }
@@ -161,7 +160,7 @@ impl Tracker {
         self.progress.get_mut(&id)
     }
 
-    /// Every member with its progress, ascending.
+    /// Every member with its progress, in ascending order of ID.
     pub fn members(&self) -> impl Iterator<Item = (MemberId, &Progress)> {
         self.progress.iter().map(|(&id, progress)| (id, progress))
     }
@@ -170,7 +169,7 @@ impl Tracker {
         self.progress.iter_mut().map(|(&id, progress)| (id, progress))
     }
 
-    /// The member with the smallest id above `id`: to visit all while each is sent something.
+    /// The member with the smallest ID above `id`. Allows iterating without borrowing the tracker.
     pub(crate) fn member_after(&self, id: MemberId) -> Option<MemberId> {
         let above = (Bound::Excluded(id), Bound::Unbounded);
         self.progress.range(above).next().map(|(&id, _)| id)
@@ -181,7 +180,7 @@ impl Tracker {
         self.progress.len() > usize::from(self.progress.contains_key(&id))
     }
 
-    /// Whether `id` is the only one who votes.
+    /// Whether `id` is the only voter.
     pub fn is_sole_voter(&self, id: MemberId) -> bool {
         let voters = &self.configuration.voters;
         voters.outgoing.0.is_empty()

@@ -1,5 +1,5 @@
-//! Leadership transfer: the transferee is brought up to date, and then asked to start its election
-//! at once, while nothing is proposed. After an election timeout the leader goes on.
+//! Leadership transfer. The leader stops accepting proposals, brings the transferee up to date, and
+//! tells it to start an election at once. The leader aborts the transfer after an election timeout.
 //!
 //! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0, section 3.10 of the raft thesis.
 
@@ -10,8 +10,8 @@ use crate::core::{Raft, Role};
 use crate::message;
 
 impl Raft {
-    /// Hands leadership to `to`, which must be a voter. Who follows asks the leader to do so;
-    /// without a leader nothing happens.
+    /// Transfers leadership to `to`, which must be a voter. A follower forwards the request to the
+    /// leader. Without a leader nothing happens.
     pub fn transfer_leader(&mut self, to: MemberId) {
         match self.role {
             Role::Leader => self.start_transfer(to),
@@ -20,12 +20,12 @@ impl Raft {
         }
     }
 
-    /// To whom leadership is being handed.
+    /// The target of the leadership transfer in progress, if any.
     pub fn transferee(&self) -> Option<MemberId> {
         self.transferee
     }
 
-    /// The sender of this message is the transferee, whichever member asks.
+    /// Forwards a transfer request to the leader. The message's `from` field names the transferee.
     fn forward_transfer(&mut self, to: MemberId) {
         if self.leader != MemberId::NONE {
             let kind = MessageType::MsgTransferLeader;
@@ -38,7 +38,7 @@ impl Raft {
         if !eligible || self.transferee == Some(to) {
             return;
         }
-        // Another one under way is given up, also for this member itself.
+        // Abort any transfer in progress, even if the new target is the leader itself.
         self.transferee = None;
         if to == self.config.id {
             return;
@@ -55,7 +55,7 @@ impl Raft {
         let last = self.log.last().index;
         let is_ready = self.tracker.progress(to).is_some_and(|progress| progress.matched == last);
         if is_ready {
-            // What is committed must not come after a message that ends this term.
+            // Send the batched commit index first, because `MsgTimeoutNow` ends this term.
             self.send_gathered();
             self.send(message::to(to, MessageType::MsgTimeoutNow));
         }

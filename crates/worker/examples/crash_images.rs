@@ -1,8 +1,8 @@
-//! Writes what power losses leave as real data directories, which real etcd must open.
+//! Writes the results of simulated power losses as real data directories, which etcd must open.
 //!
-//! `crash_images OUT SEED COUNT` makes `OUT/000/default.etcd` and so on, each beside an
-//! `expect.json`: what was acknowledged, what was being done when the power went, and the `HashKV`
-//! that the log amounts to, by revision.
+//! `crash_images OUT SEED COUNT` creates `OUT/000/default.etcd` and so on. Next to each is an
+//! `expect.json` with the acknowledged writes, the operation that the power loss interrupted, and
+//! the expected `HashKV` at several revisions.
 
 #![allow(
     dead_code,
@@ -35,14 +35,14 @@ mod workload;
 use lives::Run;
 use workload::Kinds;
 
-/// Lives before the one whose end is written.
+/// The bound on the number of crashes before the crash whose image is written.
 const LIVES_MAX: u64 = 4;
 
-/// Without requests that crash etcd, or whose effect changes while two products open the same image
-/// one after the other.
+/// Excludes requests that crash etcd, and requests whose effect would differ between Quorate and
+/// etcd opening the same image at different times.
 const KINDS: Kinds = Kinds { short_leases: false, members: false, deadly: false, newest: false };
 
-/// What the power loss left in the last life of a seed; `None` when there was no member yet.
+/// The disk image after the seed's last power loss; `None` if the member was not created yet.
 fn image(seed: u64) -> Result<Option<(Image, Value)>, String> {
     let mut run = Run::new(seed, KINDS);
     for _ in 0..run.rng.below(LIVES_MAX) {
@@ -71,13 +71,13 @@ fn image(seed: u64) -> Result<Option<(Image, Value)>, String> {
     Ok(Some((image, expect)))
 }
 
-/// `HashKV` at some revisions.
+/// The `HashKV` at up to four revisions.
 fn hashes(view: &View) -> BTreeMap<i64, u32> {
     let (compacted, newest) = (view.compact_revision().get().max(1), view.revision().get());
     let step = ((newest - compacted) / 4).max(1);
     (0..4)
         .map(|back| newest - back * step)
-        // At the compaction's own revision a hash depends on when it was compacted.
+        // Skip the compaction revision, whose hash depends on when the compaction ran.
         .filter(|at| *at > compacted)
         .filter_map(|at| Some((at, view.hash_kv(Revision(at)).ok()?.hash)))
         .collect()

@@ -1,6 +1,6 @@
-//! The request for the `NOSPACE` alarm.
+//! Proposes the `NOSPACE` alarm when a write exceeds the space quota.
 //!
-//! *Invariants.* One request is under way at a time, but for one that was lost on its way.
+//! *Invariants.* Only one request is in flight at a time, unless an earlier request seems lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 
-/// After that time a request is repeated.
+/// The time after which a request for the alarm is considered lost and may be repeated.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// The alarm of one member.
+/// Rate-limits one member's requests for its `NOSPACE` alarm.
 pub(crate) struct SpaceAlarm {
     member: MemberId,
     ids: Arc<RequestIds>,
-    /// When it was asked for last.
+    /// When the alarm was last requested.
     asked: Option<Moment>,
 }
 
@@ -28,7 +28,7 @@ impl SpaceAlarm {
         Self { member, ids, asked: None }
     }
 
-    /// Something did not fit, and no alarm is raised: the request for one, unless it is under way.
+    /// Returns the proposal that raises the alarm, unless an earlier proposal is still in flight.
     pub(crate) fn ask(&mut self, now: Moment) -> Option<Input> {
         if self.asked.is_some_and(|at| now.since(at) < RETRY) {
             return None;

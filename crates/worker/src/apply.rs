@@ -1,4 +1,5 @@
-//! Owns the replicated state: applies entries, and reports and answers in the right order.
+//! The apply worker. It owns the replicated state, applies entries, and notifies the node and the
+//! callers in the right order.
 //!
 //! ```text
 //!  effect ─► entries, one by one ─► members ─► receipt ─► changes of members ─► a slice of a
@@ -6,13 +7,13 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. The caller of an entry is answered after the view that has it is published.
-//! 2. The answer to a physical compaction comes after a commit that has its removals.
-//! 3. The connections are for the new members before the node has the receipt, and sends to them.
-//! 4. The caller of a change of the members is answered after the node has it: until then, the node
-//!    refuses the next one.
-//! 5. After damage nothing is applied or handed over to be committed until another database is
-//!    installed, which has every entry that was to be applied.
+//! 1. A caller gets its response only after a view with its entry is published.
+//! 2. A physical compaction is answered only after the removal of its rows is committed.
+//! 3. The transport learns of new members before the node gets the receipt and sends to them.
+//! 4. A membership change is answered only after the node has its receipt, because until then the
+//!    node does not accept the next change.
+//! 5. After damage is found, nothing is applied or frozen until another database is installed. That
+//!    database includes every entry that was waiting to be applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,46 +35,46 @@ use crate::sweep::{self, Sweep};
 
 /// Receives the results of applying, on the apply worker's thread. Must not block.
 pub trait Listener {
-    /// An input for the node: a receipt, or a request that this member makes by itself.
+    /// Passes an input to the node: a receipt, or a proposal of this member's own.
     fn input(&mut self, input: Input);
-    /// A request is applied. There may be no caller.
+    /// Delivers the result of an applied request. The request may have no caller on this member.
     fn answer(&mut self, id: RequestId, result: Result<Response, ApplyError>);
-    /// What comes next may take long: the callers that were answered are not to wait for it.
+    /// Wakes the callers that were answered so far, because the next entry may take long.
     fn flush(&mut self) {}
-    /// A physical compaction is applied; it is answered when its rows are gone.
+    /// Reports an applied physical compaction, which is answered once its rows are removed.
     fn removing(&mut self, _: RequestId) {}
-    /// An entry of the log is done; its answer comes after this, if it has one.
+    /// Reports an applied entry. Its response, if it has one, is delivered afterwards.
     fn applied(&mut self, _applied: &Applied, _entry: &Entry) {}
-    /// A snapshot is about to replace all state.
+    /// Reports that a snapshot is about to replace all state.
     fn installing(&mut self, _snapshot: &Snapshot) {}
-    /// The snapshot has replaced all state.
+    /// Reports that a snapshot has replaced all state.
     fn installed(&mut self, _snapshot: &Snapshot) {}
-    /// The members may have changed.
+    /// Reports that the members may have changed.
     fn members_changed(&mut self) {}
-    /// A change of the members is applied or refused; the members after it.
+    /// Delivers the result of a membership change.
     fn conf_changed(&mut self, _: RequestId, _: ConfChanged) {}
-    /// A slice of a compaction is done.
+    /// Reports that one slice of a compaction's rows was removed.
     fn slice_swept(&mut self, _swept: Swept, _took: Duration) {}
-    /// A compaction has removed its rows.
+    /// Reports that a compaction has removed all its rows.
     fn compaction_finished(&mut self, _at: Revision, _took: Duration) {}
 }
 
-/// The members after a change, or why it was refused.
+/// The members after a membership change, or the reason why it was rejected.
 pub type ConfChanged = Result<Vec<Member>, ConfChangeError>;
 
-/// The parameters of an apply worker, beside the state.
+/// The parameters of an apply worker.
 pub struct ApplyOptions {
-    /// This member.
+    /// The ID of this member.
     pub member: MemberId,
-    /// Ids for its requests.
+    /// The source of IDs for the worker's own proposals.
     pub ids: Arc<RequestIds>,
-    /// Paces compactions.
+    /// The clock that paces compactions.
     pub clock: Arc<dyn Clock>,
-    /// The pause between two slices of a compaction; without one the worker yields between them.
+    /// The pause between two slices of a compaction. With `None` it depends on a slice's duration.
     pub compaction_pause: Option<Duration>,
 }
 
-/// How far the removal for a physical compaction is.
+/// The stage that the row removal of a physical compaction has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Removal {
     Sweeping,
@@ -96,17 +97,18 @@ pub struct ApplyWorker {
     alarm: SpaceAlarm,
     pause: Option<Duration>,
     sweep: Option<Sweep>,
-    /// Changes of members that are applied, and that the node does not have yet.
+    /// Results of membership changes, held back until the node has their receipt.
     conf_changed: Vec<(RequestId, ConfChanged)>,
-    /// Physical compactions that wait; at most as many as there are requests.
+    /// Physical compactions that wait for their response. Bounded by the number of pending
+    /// requests.
     physical: Vec<Physical>,
-    /// The database is damaged: the last entries of the batches that wait for another one. The node
-    /// hands out few at once.
+    /// Set while the database is damaged: the last index of each batch that waits for a replacement
+    /// database. The node hands out only a few batches at a time.
     halted: Option<Vec<LogIndex>>,
 }
 
 impl ApplyWorker {
-    /// A worker for an open store, whose database is in these files.
+    /// Creates a worker for an open store whose database is in `files`.
     pub fn new(
         store: Store,
         exchange: Arc<Exchange>,
@@ -133,7 +135,7 @@ impl ApplyWorker {
         self.store.handle()
     }
 
-    /// Does one effect and what follows from it.
+    /// Executes one effect, reports its receipt, and continues a compaction if that is due.
     pub fn run(
         &mut self,
         effect: ApplyEffect,
@@ -152,7 +154,7 @@ impl ApplyWorker {
                     Err(error) => return self.halt(error, vec![last], listener),
                 }
             }
-            // What is in memory may have a part of an entry.
+            // After damage, memory may hold a partly applied entry, which must not be committed.
             ApplyEffect::Freeze if self.is_halted() => {
                 ApplyReceipt::Frozen { upto: None, pending: Pending::default() }
             }
@@ -179,12 +181,12 @@ impl ApplyWorker {
         self.sweep(listener)
     }
 
-    /// Whether the database is damaged, and nothing is applied.
+    /// Whether applying is halted because the database is damaged.
     pub fn is_halted(&self) -> bool {
         self.halted.is_some()
     }
 
-    /// Applies nothing more, if another database may replace the damaged one.
+    /// Halts applying if `error` is damage that a repair can fix. Any other error is returned.
     fn halt(
         &mut self,
         error: Fatal,
@@ -196,13 +198,13 @@ impl ApplyWorker {
         Ok(())
     }
 
-    /// Reports the batches that waited: the new state has them.
+    /// Reports the waiting batches as applied, since the installed database includes them.
     fn resume(&mut self, listener: &mut dyn Listener) {
         for index in self.halted.take().into_iter().flatten() {
             assert!(index <= self.store.applied().0, "the new state lacks what was to be applied");
             listener.input(Input::Applied(ApplyReceipt::Entries {
                 index,
-                // The node has them from the snapshot.
+                // The node takes the configuration from the snapshot.
                 conf_changes: Vec::new(),
                 finished: Vec::new(),
                 force_snapshot: false,
@@ -221,12 +223,12 @@ impl ApplyWorker {
         match &self.sweep {
             _ if self.is_halted() => None,
             Some(sweep) => Some(sweep.next),
-            // One that the last process left unfinished.
+            // A compaction without a sweep yet, such as one resumed after a restart, is due now.
             None => self.is_sweeping().then(Moment::default),
         }
     }
 
-    /// Removes one bounded slice of what compactions left, if it is due.
+    /// Removes one bounded slice of compacted rows, if a slice is due.
     pub fn sweep(&mut self, listener: &mut dyn Listener) -> Result<(), Fatal> {
         if self.is_halted() || (self.sweep.is_none() && !self.is_sweeping()) {
             return Ok(());
@@ -239,7 +241,7 @@ impl ApplyWorker {
         }
         if self.store.changes_pending() > sweep::PENDING_MAX {
             sweep.wait(now);
-            // The node decides about changes that wait for a commit.
+            // Report the pending changes, so that the node schedules a commit.
             listener.input(Input::Applied(self.changed()));
             return Ok(());
         }
@@ -260,7 +262,7 @@ impl ApplyWorker {
         Ok(())
     }
 
-    /// Reports changes that no effect has made to the node.
+    /// A receipt that only updates the node's count of pending changes.
     fn changed(&self) -> ApplyReceipt {
         ApplyReceipt::Changed { pending: self.pending() }
     }
@@ -309,7 +311,8 @@ impl ApplyWorker {
         listener: &mut dyn Listener,
     ) {
         let Some(id) = applied.request else { return };
-        // The node's own requests are among those without a response, or are about leases.
+        // Report every request that the node may have proposed itself. Such a request has no
+        // response, concerns leases, or has failed.
         if matches!(
             applied.result,
             Ok(Response::Empty | Response::LeaseRevoke(_) | Response::LeaseCheckpoint) | Err(_)
@@ -354,8 +357,8 @@ impl ApplyWorker {
         }
     }
 
-    /// Installs a received database in place of all state. The old one is closed when its last view
-    /// is gone, and the commit worker has taken the new one out of the exchange.
+    /// Replaces all state with a received database. The old database is closed once its last view
+    /// is dropped and the commit worker has taken the new database from the exchange.
     fn install(&mut self, snapshot: &Snapshot, now: Moment) -> Result<ApplyReceipt, Fatal> {
         let index = snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index());
         let index = LogIndex(index);
@@ -363,7 +366,7 @@ impl ApplyWorker {
         self.store.replace(database.view(), now).map_err(ReceivedError::from)?;
         old_members::correct_installed(&mut self.store, snapshot);
         self.exchange.put_installed(database);
-        // Callers that wait for the removal of rows wait for that of the new state.
+        // Waiting physical compactions now depend on the row removal in the new state.
         for physical in &mut self.physical {
             physical.removal = Removal::Sweeping;
         }
@@ -383,16 +386,16 @@ impl ApplyWorker {
     }
 
     fn pending(&self) -> Pending {
-        // A swept compaction wants a commit even when it had nothing to remove.
+        // A finished physical compaction needs a commit even if it had no rows to remove.
         let swept = self.physical.iter().any(|physical| physical.removal == Removal::Swept);
         let changes = self.store.changes_pending().max(usize::from(swept));
         Pending { changes, bytes: self.store.bytes_pending() }
     }
 }
 
-/// Whether the entry is a put, which never takes long. Its field comes first in the encoding.
+/// Whether the entry is a put, which never takes long. Only the first encoded byte is checked.
 fn is_put(entry: &Entry) -> bool {
-    /// Field 4 of `InternalRaftRequest`, a message.
+    /// The protobuf key of `InternalRaftRequest.put`: field 4, length-delimited.
     const PUT: u8 = 4 << 3 | 2;
     entry.data().first() == Some(&PUT)
 }
@@ -405,7 +408,7 @@ fn changes_members(receipt: &ApplyReceipt) -> bool {
     }
 }
 
-/// The members, for a snapshot.
+/// The membership document that a snapshot at `index` stores.
 pub(crate) fn document(shared: &Shared, index: LogIndex) -> Document {
     let members = shared.members().into_iter().map(|member| DocumentMember {
         id: member.id,

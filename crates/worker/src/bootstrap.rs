@@ -1,4 +1,4 @@
-//! Creates the data directory of a new member, and opens an existing one: ours or etcd's.
+//! Creates the data directory of a new member, or opens an existing Quorate or etcd directory.
 //!
 //! ```text
 //!  create: metadata, one conf change a member ─► wal      (which makes the member an existing one)
@@ -9,14 +9,13 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. Every first member writes the same entries, byte for byte, without having talked to another.
-//! 3. What cannot be opened is left as it was: everything is read and checked before the first
-//!    change.
-//! 4. A database gets its name only when the log that belongs to it is durable: what was read of it
-//!    may be in the page cache only.
+//! 1. All initial members write the same first entries, byte for byte, without communicating.
+//! 2. A directory that cannot be opened is left unchanged: everything is read and checked before
+//!    the first write.
+//! 3. A database gets its final name only after its log is durable, because the log that was read
+//!    may so far exist only in the page cache.
 //!
-//! *Absent.* Asking the members of a running cluster for this one's identity (crate `server`);
-//! threads.
+//! *Absent.* Asking a running cluster for this member's identity (crate `server`), and threads.
 //!
 //! *Contract.* `server/etcdserver/bootstrap.go`, `server/storage/util.go` and
 //! `server/etcdserver/api/membership/member.go` of etcd v3.7.
@@ -49,17 +48,17 @@ use crate::found::{Found, check_database, check_log, last_entry};
 use crate::old::{Inspection, V2Data, V2Source};
 use crate::old_members::OldMembers;
 
-/// Why a member cannot start. One line.
+/// The reasons why a member cannot start. Each message is a single line.
 #[derive(Debug, Error)]
 pub enum StartError {
     /// The directory cannot be created or read.
     #[error("{}: cannot {action}: {source}", path.display())]
     Directory {
-        /// The path.
+        /// The file or directory that the operation failed on.
         path: PathBuf,
-        /// The operation.
+        /// The operation that failed, as a verb.
         action: &'static str,
-        /// The error of the system.
+        /// The error from the operating system.
         source: io::Error,
     },
     /// The log cannot be opened.
@@ -71,29 +70,29 @@ pub enum StartError {
     /// A snapshot file cannot be removed.
     #[error("snapshots: {0}")]
     Snapshots(#[from] storage::snap::Error),
-    /// The state in it cannot be served.
+    /// The state in the database cannot be loaded.
     #[error(transparent)]
     State(#[from] store::OpenError),
-    /// A change of the members in the log cannot be read.
+    /// A membership change in the log cannot be decoded.
     #[error("write-ahead log: a change of the members is not etcd's: {0}")]
     ConfChange(proto::DecodeError),
-    /// The log has no metadata of a member.
+    /// The log's metadata record, which identifies the member, cannot be decoded.
     #[error("write-ahead log: the metadata record is not etcd's: {0}")]
     Metadata(proto::DecodeError),
-    /// The database is older than the snapshot that the log begins with, and the one received with
-    /// it is missing.
+    /// The database is older than the snapshot that the log begins with, and the database that was
+    /// received with that snapshot is missing.
     #[error(
         "failed to find database snapshot file (snap: snapshot file doesn't exist): the database \
          has entry {database}, the newest snapshot is at {snapshot}"
     )]
     DatabaseBehind {
-        /// The last entry that the database has.
+        /// The index of the last entry in the database.
         database: LogIndex,
-        /// Where the log begins.
+        /// The index of the snapshot that the log begins with.
         snapshot: LogIndex,
     },
-    /// The database has entries that the log does not have any more. New entries would get their
-    /// indexes, and be skipped as applied: etcd goes on like that, and loses writes.
+    /// The database has entries that are missing from the log. New entries would reuse their
+    /// indexes and be skipped as already applied. etcd starts anyway, and loses writes.
     #[error(
         "write-ahead log: {}: it ends at entry {last}, but the database has entry {database}: the \
          end of the log is lost; {REMEDY}",
@@ -101,25 +100,25 @@ pub enum StartError {
         REMEDY = storage::REMEDY
     )]
     LogBehind {
-        /// Where the log is.
+        /// The directory of the log.
         dir: PathBuf,
-        /// Its last entry, or the snapshot that it begins with.
+        /// The index of the log's last entry, or of its snapshot if it has no entries.
         last: LogIndex,
-        /// The last entry that the database has.
+        /// The index of the last entry in the database.
         database: LogIndex,
     },
-    /// The snapshot of an older etcd cannot be read, and it may have keys of users.
+    /// The snapshot file of an older etcd cannot be read, and it may contain v2 keys.
     #[error("snapshots: {}: {what}; {REMEDY}", path.display(), REMEDY = storage::REMEDY)]
     OldSnapshot {
-        /// The file.
+        /// The snapshot file.
         path: PathBuf,
-        /// The reason.
+        /// Why the file cannot be read.
         what: String,
     },
     /// A request in the log of an older etcd cannot be applied.
     #[error("write-ahead log: {0}")]
     OldRequest(String),
-    /// An older etcd has left keys that would not be served.
+    /// The directory has v2 keys from an older etcd, and the v2 API is not enabled.
     #[error(
         "{0} has keys of the v2 API ({census}), which would be lost: start with --enable-v2 to \
          serve them, or make them keys of v3 by `quorate utl v2-to-v3 --data-dir {0}`",
@@ -128,10 +127,11 @@ pub enum StartError {
     KeysNotServed {
         /// The data directory.
         dir: PathBuf,
-        /// The member's files.
+        /// A count of the v2 data that was found.
         census: Census,
     },
-    /// The same, and other members have theirs.
+    /// The directory has v2 keys from an older etcd, which cannot be imported because the cluster
+    /// has several members.
     #[error(
         "{0} has keys of the v2 API ({census}) and is of a cluster of several members, who could \
          take them up each in another state: stop all of them, start this one with \
@@ -141,18 +141,18 @@ pub enum StartError {
     KeysOfSeveral {
         /// The data directory.
         dir: PathBuf,
-        /// The member's files.
+        /// A count of the v2 data that was found.
         census: Census,
     },
-    /// These other members may run an etcd that cannot apply the entries of this one. The caller
-    /// asks them for their versions, and opens the directory again as [`Role::Member`].
+    /// The listed members may run an etcd that is too old to apply this member's entries. The
+    /// caller asks them for their versions, and opens the directory again as [`Role::Member`].
     #[error("the cluster may have members of etcd 3.4 or older")]
     PeersUnconfirmed(Vec<Member>),
-    /// The log needs what is missing.
+    /// The log has an entry that cannot be applied.
     #[error("write-ahead log: {0}")]
     Entry(#[from] store::Fatal),
-    /// The database does not know the member whose log this is, although it has the entry that
-    /// added that member.
+    /// The database belongs to another cluster: it does not list the log's member, although its
+    /// index is past the entry that added that member.
     #[error(
         "database: {}: it is of another cluster than the log: its members are {members}, and the log \
          is of member {own}. Was a restored database copied over the old one? A restored directory \
@@ -161,14 +161,14 @@ pub enum StartError {
         REMEDY = storage::REMEDY
     )]
     ForeignDatabase {
-        /// The database.
+        /// The database file.
         path: PathBuf,
-        /// The members in it.
+        /// The IDs of the members that the database lists.
         members: String,
         /// The member in the log's metadata.
         own: MemberId,
     },
-    /// There is the data of a member, but no log.
+    /// The directory has a database or a snapshot, but no log.
     #[error(
         "write-ahead log: {}: there is none, but {found} is there: the directory was copied in \
          part, or the log is elsewhere (--wal-dir); {REMEDY}",
@@ -176,39 +176,40 @@ pub enum StartError {
         REMEDY = storage::REMEDY
     )]
     LogMissing {
-        /// Where it should be.
+        /// The directory where the log was expected.
         dir: PathBuf,
-        /// The member's files.
+        /// A description of the file that was found.
         found: String,
     },
-    /// There is no member yet, but a part of one.
+    /// The directory holds the temporary files of an unfinished restore.
     #[error(
         "{}: left by a restore that was interrupted, or of one that still goes on; remove it and restore \
          again, or only remove it for a member without data",
         .0.display()
     )]
     Unfinished(PathBuf),
-    /// The initial members do not name this one.
+    /// The initial cluster configuration does not include this member's name.
     #[error("couldn't find local name \"{0}\" in the initial cluster configuration")]
     NotAMember(String),
     /// Two initial members have the same id.
     #[error("initial cluster names two members with the same peer URLs")]
     DuplicateMember,
-    /// The log of a new member ends before its first entries.
+    /// The creation of the directory was interrupted, and cannot be completed with this
+    /// configuration.
     #[error("the log has no entries and the database no members: the directory was left half made")]
     Interrupted,
-    /// A member that was removed cannot be the one that remains.
+    /// `--force-new-cluster` was given for a member that was removed from its cluster.
     #[error(
         "member {0} was removed from its cluster: --force-new-cluster cannot make a cluster of it"
     )]
     Removed(MemberId),
-    /// Raft refuses the restored state.
+    /// Raft rejects the restored state as inconsistent.
     #[error("{0}")]
     Consensus(#[from] raft::ConfigError),
 }
 
 impl StartError {
-    /// Whether the database does not hold what was written to it.
+    /// Whether the error means that the database is damaged.
     pub(crate) fn is_damage(&self) -> bool {
         match self {
             Self::Database(error) => error.is_corrupt(),
@@ -221,14 +222,14 @@ impl StartError {
 /// The identity of a member; fixed when its directory is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
-    /// The member.
+    /// The member ID.
     pub member: MemberId,
-    /// The cluster.
+    /// The cluster ID.
     pub cluster: ClusterId,
 }
 
 impl Identity {
-    /// The record at the head of the log.
+    /// The identity, encoded as the log's metadata record.
     fn metadata(self) -> Bytes {
         let metadata =
             Metadata { node_id: Some(self.member.get()), cluster_id: Some(self.cluster.get()) };
@@ -239,46 +240,46 @@ impl Identity {
 /// A member of a new cluster, as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitialMember {
-    /// Its name.
+    /// The name of the member.
     pub name: String,
-    /// Its peer URLs.
+    /// The peer URLs of the member.
     pub peer_urls: Vec<String>,
 }
 
-/// How files are written.
+/// The options for a member's log and database files.
 #[derive(Debug, Clone, Copy)]
 pub struct FileOptions {
-    /// The log.
+    /// The options for the write-ahead log.
     pub wal: wal::Options,
-    /// The database.
+    /// The options for the database.
     pub database: bolt::Options,
 }
 
-/// Everything that a member's disk holds, opened and locked.
+/// A member's data directory, opened and locked.
 pub struct Opened {
-    /// Its identity.
+    /// The member and cluster IDs.
     pub identity: Identity,
-    /// The log, to append to.
+    /// The write-ahead log, ready for appending.
     pub wal: Wal,
     /// The snapshot files.
     pub snapshots: Snapshots,
     /// The database.
     pub database: Database,
-    /// The state in it.
+    /// The store that was loaded from the database.
     pub store: Store,
     /// The state that raft starts from.
     pub restored: raft::Restored,
-    /// A torn end that was cut off the log.
+    /// The partly written record that was cut off the end of the log, if any.
     pub repaired: Option<wal::Repair>,
-    /// The last entry of the database that was replaced by a received one at this start: the member
-    /// had ended in between.
+    /// Set if this start finished an interrupted snapshot installation: the last index of the
+    /// database that was replaced.
     pub recovered: Option<LogIndex>,
-    /// The database on disk is damaged, and this one empty: nothing may be applied before another
-    /// member has lent its own.
+    /// Set if the database on disk is damaged: the description of the damage. `database` is then an
+    /// empty placeholder, and nothing may be applied until another member has sent a copy.
     pub damage: Option<String>,
-    /// The commit index of the last hard state in the log. The database may have more.
+    /// The commit index of the last hard state in the log. The database may be further ahead.
     commit_in_log: u64,
-    /// The keys of the v2 API that an older etcd has left.
+    /// The v2 data of an older etcd that has yet to be migrated.
     pub(crate) v2_data: Option<V2Data>,
 }
 
@@ -290,7 +291,7 @@ pub(crate) fn directory(
     move |source| StartError::Directory { path, action, source }
 }
 
-/// Creates the directory of a new cluster's member `name`. Does nothing when a member is there.
+/// Creates the data directory for the member `name` of a new cluster, unless a member exists there.
 pub fn create(
     disk: &Arc<dyn Disk>,
     dir: &DataDir,
@@ -314,11 +315,12 @@ pub fn create(
         let is_ours =
             founding.as_ref().is_ok_and(|(_, identity)| identity.metadata() == *log.metadata());
         if *is_opened && !is_ours {
-            // It was added to a cluster, and waits for the leader.
+            // This member joined an existing cluster, and is waiting for its leader.
             return Ok(());
         }
         if members.is_empty() {
-            // The discovery service does not return the members a second time.
+            // The discovery service does not return the members a second time, so the first entries
+            // cannot be rebuilt.
             return Err(StartError::Interrupted);
         }
     }
@@ -326,12 +328,12 @@ pub fn create(
     let metadata = identity.metadata();
     dir.create(&**disk).map_err(directory(dir.root(), "create the data directory"))?;
     let mut wal = match interrupted {
-        // The configured names may differ from those at the first start.
+        // Only the IDs must match: the configured names may have changed since the first start.
         Some(Interrupted { log, .. }) if *log.metadata() == metadata => log.open(options.wal)?.wal,
         Some(_) => return Err(StartError::Interrupted),
         None => Wal::create(Arc::clone(disk), dir.wal(), metadata, options.wal)?,
     };
-    // All of them are committed: they are the same on all members.
+    // The first entries count as committed, because every initial member writes the same entries.
     let entries = first_entries(&all);
     let commit = Some(entries.len() as u64);
     let state = HardState { term: Some(FIRST_TERM.0), vote: Some(0), commit };
@@ -341,7 +343,7 @@ pub fn create(
     Ok(())
 }
 
-/// The members of a new cluster, by their ids, and which of them is this one.
+/// The members of a new cluster, sorted by ID, and the identity of the member `name`.
 fn first_members(
     name: &str,
     members: &[InitialMember],
@@ -367,8 +369,8 @@ fn first_members(
     Ok((all, identity))
 }
 
-/// Creates the directory of a member that was added to a running cluster: its log has its identity,
-/// and nothing else. Does nothing when a member is there.
+/// Creates the data directory for a member that joins a running cluster, unless a member exists
+/// there. The new log holds only the member's identity.
 pub fn join(
     disk: &Arc<dyn Disk>,
     dir: &DataDir,
@@ -385,23 +387,24 @@ pub fn join(
     Ok(())
 }
 
-/// A directory whose creation was interrupted before its first entries were durable, or that of a
-/// member which waits for the leader of the cluster that it was added to.
+/// A directory without committed entries. Either its creation was interrupted, or its member has
+/// joined a cluster and is waiting for the leader.
 struct Interrupted {
     log: Locked,
-    /// Whether there is a database: then the member has been started, or etcd, which creates that
-    /// before the log, was interrupted.
+    /// Whether a database exists. If so, the member has been started, or etcd was interrupted,
+    /// since etcd creates the database before the log.
     is_opened: bool,
 }
 
-/// Reads it, where no entry is in the database (see [`check_new`]) and none committed in the log.
+/// Returns the log if the database has no entry (see [`check_new`]) and the log has no committed
+/// entry.
 fn read_interrupted(
     disk: &Arc<dyn Disk>,
     dir: &DataDir,
     options: &FileOptions,
 ) -> Result<Option<Interrupted>, StartError> {
     let entry = match last_entry(&**disk, dir, options) {
-        // Whoever opens it judges that.
+        // Leave a damaged database for `open` to deal with.
         Err(error) if error.is_damage() => return Ok(None),
         entry => entry?,
     };
@@ -413,23 +416,23 @@ fn read_interrupted(
         return Ok(None);
     }
     let log = Locked::read(Arc::clone(disk), dir.wal(), &start)?;
-    // Entries may be there without the state after them that commits them.
+    // The log may have the first entries but lack the hard state that commits them.
     let is_opened = entry.is_some();
     Ok((log.hard_state().commit() == 0).then_some(Interrupted { log, is_opened }))
 }
 
-/// Why a member is opened.
+/// The purpose for which a data directory is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// To take part in its cluster.
+    /// The member will take part in its cluster.
     Member,
-    /// The same, but the versions of the other members are not known: where they matter, the
-    /// directory is refused with [`StartError::PeersUnconfirmed`].
+    /// Like `Member`, but the versions of the other members are not known yet. If they matter,
+    /// opening fails with [`StartError::PeersUnconfirmed`].
     UnconfirmedMember,
-    /// To leave the other members: what [`Opened::leave_others`] would refuse is refused before the
-    /// first change.
+    /// The member will form a cluster of its own. The checks of [`Opened::leave_others`] run before
+    /// anything is written.
     Leaver,
-    /// To be changed by a tool. No other member can repair its database meanwhile.
+    /// An offline tool will change the directory, so no other member can repair a damaged database.
     Tool,
 }
 
@@ -475,7 +478,7 @@ pub fn open(
     let (state, serves_v2, drops_v2) = (inspected.as_ref(), store.serves_v2, store.drops_v2);
     let v2_data = match &damage {
         None => Inspection { files, log: &log, state, role, serves_v2, drops_v2 }.inspect()?,
-        // Whatever there was is in the database that comes.
+        // Any v2 keys will come with the replacement database.
         Some(_) => None,
     };
     if let Some(old) = old_members.as_ref().filter(|_| is_unconfirmed)
@@ -485,7 +488,7 @@ pub fn open(
     }
     // Everything is checked; changes begin here.
     let recovered = found.replaces();
-    // One that was received is read again under its own name.
+    // A received database is loaded again after it has been renamed.
     let inspected = inspected.filter(|_| recovered.is_none());
     let wal::Opened { wal, hard_state, entries, repaired, .. } = log.open(options.wal)?;
     let mut database = found.take(disk, dir, options)?;
@@ -504,13 +507,13 @@ pub fn open(
         store.found(&founders, Term(at.term()))?;
     }
     dir.remove_leftovers(&**disk).map_err(directory(dir.snap(), "remove leftovers"))?;
-    // etcd's tools take a database without its buckets for a broken one.
+    // Create the buckets now, because etcd's tools consider a database without them broken.
     if database.view().buckets()?.is_empty()
         && let Some(frozen) = store.freeze()
     {
         store.committed(database.commit(frozen.batch())?);
     }
-    // Without any voter the member waits for a leader that knows it: it was added to a cluster.
+    // A configuration without voters is valid: the member has joined and waits for the leader.
     let (row, damage) = match damage {
         Some(Damaged { line, members, conf_state }) => {
             store.assume_members(members);
@@ -537,8 +540,8 @@ pub fn open(
     })
 }
 
-/// Raft starts behind the snapshot. The entries after it that the database has were committed, also
-/// where the log's last hard state lacks that: a commit index alone is not synced.
+/// Builds the state that raft starts from, after the snapshot `at`. Entries in the database count
+/// as committed even if the log's hard state is behind, because a commit index alone is not synced.
 pub(crate) fn restore(
     at: &walpb::Snapshot,
     database: LogIndex,
@@ -564,11 +567,11 @@ pub(crate) fn restore(
 /// The result of [`Opened::leave_others`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Forced {
-    /// The commit index in the log.
+    /// The commit index that the log had recorded.
     pub commit_in_log: LogIndex,
-    /// The commit index now.
+    /// The new commit index, which covers the removal of the other members.
     pub commit: LogIndex,
-    /// Entries after the former one, which are not known to be committed.
+    /// The number of entries that were discarded because they were not known to be committed.
     pub discarded: usize,
 }
 
@@ -578,7 +581,7 @@ impl Opened {
     pub fn leave_others(&mut self) -> Result<Forced, StartError> {
         let member = self.identity.member;
         let restored = &mut self.restored;
-        // At least what the database has: see `restore`.
+        // This commit index already covers the database's entries; see `restore`.
         let commit = restored.hard_state.commit();
         let retained = restored.entries.iter().take_while(|entry| entry.index() <= commit).count();
         let others = members_to_leave(member, Some(&self.store), &restored.entries[..retained])?;
@@ -597,8 +600,8 @@ impl Opened {
     }
 }
 
-/// The members of the cluster of `own`, which is to leave it, when these entries are applied. There
-/// is no state before the first entry is.
+/// The members of the cluster that `own` is leaving, after `entries` are applied. Fails if `own`
+/// was removed. `state` is `None` if there is no database yet.
 fn members_to_leave<'a>(
     own: MemberId,
     state: Option<&Store>,
@@ -610,8 +613,7 @@ fn members_to_leave<'a>(
     members_after(state, BTreeSet::new(), entries)
 }
 
-/// The members when these entries are applied to the state, or, without one, to the initial
-/// members.
+/// The members after `entries` are applied to `state` or, without a state, to `founders`.
 pub(crate) fn members_after<'a>(
     state: Option<&Store>,
     founders: BTreeSet<MemberId>,
@@ -643,8 +645,8 @@ pub(crate) fn members_after<'a>(
     Ok(members)
 }
 
-/// Entries that leave `own` as the only member. It is added first where it is missing: a cluster
-/// needs a voter.
+/// The entries that leave `own` as the only member. If `own` is not a member yet it is added first,
+/// because a cluster needs a voter.
 fn removal_entries(
     own: MemberId,
     members: &BTreeSet<MemberId>,
@@ -652,7 +654,7 @@ fn removal_entries(
     commit: u64,
 ) -> Vec<Entry> {
     let added = (!members.contains(&own)).then(|| {
-        // etcd's own words: the operator updates the address later.
+        // etcd uses the same placeholder URL. The operator updates it later.
         let peer_urls = vec!["http://localhost:2380".to_owned()];
         let member = Member { id: own, peer_urls, ..Member::default() };
         (ConfChangeType::ConfChangeAddNode, own, Some(member.to_json().into()))

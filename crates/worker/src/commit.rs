@@ -1,8 +1,9 @@
-//! Owns the database.
+//! The commit worker, which owns the database file.
 //!
-//! *Invariants.* A commit is durable when its receipt is given; its view waits in the exchange for
-//! the apply worker to publish it. Each is followed by one slice of shrinking the file, if that is
-//! wanted. Between them pages are read that nobody has asked for, at a pace that nobody feels.
+//! *Invariants.* A commit is durable when its receipt is given, and its view waits in the exchange
+//! until the apply worker publishes it. Each commit is followed by one step of shrinking the file,
+//! if needed. Between commits the worker scrubs the database: it slowly reads all pages to find
+//! damage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +22,8 @@ use crate::exchange::{Exchange, FrozenState};
 pub struct CommitWorker {
     database: Database,
     exchange: Arc<Exchange>,
-    /// What was committed last. While it is here, the apply worker, which publishes the new view,
-    /// is not the one who frees it.
+    /// The changes of the last commit. They are kept here so that this worker, not the apply
+    /// worker, spends the time to free them.
     committed: Option<Frozen>,
 }
 
@@ -32,8 +33,8 @@ impl CommitWorker {
         Self { database, exchange, committed: None }
     }
 
-    /// Commits what was frozen, if anything was. Returns the receipt for the node, which is that of
-    /// the damage if there is any.
+    /// Commits the frozen changes, if any. Returns the input for the node: the receipt, or a report
+    /// that the database is damaged.
     pub fn run(&mut self, effect: CommitEffect) -> Result<Input, Fatal> {
         match self.commit(effect) {
             Ok(receipt) => Ok(Input::Committed(receipt)),
@@ -77,12 +78,12 @@ impl CommitWorker {
         Ok(CommitReceipt { upto, snapshot })
     }
 
-    /// Whether memory waits for [`Self::free_committed`].
+    /// Whether [`Self::free_committed`] has memory to free.
     pub fn holds_committed(&self) -> bool {
         self.committed.is_some()
     }
 
-    /// Frees what was committed last, if nobody reads it any more.
+    /// Frees the changes of the last commit, unless a reader still uses them.
     pub fn free_committed(&mut self) {
         if let Some(committed) = self.committed.take() {
             committed.free_in_steps(self.database.pause());
@@ -95,8 +96,8 @@ impl CommitWorker {
         }
     }
 
-    /// Reads the next pages of the database, to find damage that nobody has met yet, which the node
-    /// is to know. Returns the pause before the next, too.
+    /// Reads the next pages of the database to find damage early. Returns the pause before the next
+    /// call, and a damage report for the node if there is one.
     pub fn scrub(&mut self) -> Result<(Duration, Option<Input>), Fatal> {
         self.follow_installation();
         match self.database.scrub() {
@@ -108,13 +109,13 @@ impl CommitWorker {
         }
     }
 
-    /// The newest state of the database.
+    /// A view of the last commit.
     pub fn view(&self) -> storage::bolt::View {
         self.database.view()
     }
 }
 
-/// The pause after `read` bytes of a database of `size`.
+/// The pause after scrubbing `read` bytes of a database of `size` bytes.
 fn scrub_pause(read: u64, size: u64) -> Duration {
     let share = limits::SCRUB_PASS.as_secs_f64() * read as f64 / size.max(1) as f64;
     let shortest = read as f64 / limits::SCRUB_BYTES_PER_SECOND_MAX as f64;

@@ -1,8 +1,8 @@
-//! Prepares a member to start without its database, which is damaged.
+//! Prepares a member to start although its database is damaged.
 //!
-//! The database has the members of the cluster. Without them the member could neither reach the
-//! others nor win an election, although it may be the only one whose log is complete. So they are
-//! rebuilt from the last snapshot file and the committed changes in the log.
+//! The list of members is stored in the database. Without it this member could neither reach the
+//! others nor win an election, although it may have the only complete log. So the list is rebuilt
+//! from the last snapshot file and the committed changes in the log.
 //!
 //! *Invariant.* Raft starts with the configuration as of the commit index of the log.
 //!
@@ -19,7 +19,7 @@ use crate::old::V2Source;
 
 /// What a member with a damaged database starts with.
 pub(crate) struct Damaged {
-    /// The line with which it exits if it is not repaired.
+    /// The error that the member exits with if the repair fails.
     pub(crate) line: String,
     /// The members with their URLs; empty when only their ids are known.
     pub(crate) members: Membership,
@@ -27,7 +27,7 @@ pub(crate) struct Damaged {
     pub(crate) conf_state: ConfStateRow,
 }
 
-/// Refuses a damaged database, unless the member has others that may lend theirs.
+/// Fails on a damaged database, unless the cluster has other members that could send a copy.
 pub(crate) fn judge(
     found: Found,
     role: Role,
@@ -57,7 +57,7 @@ fn rebuild_members(
     let mut committed = log.entries().iter().take_while(|entry| entry.index() <= commit);
     let recorded = files.at.conf_state.as_ref().map(row_of);
     let in_file = files.read().ok().map(|old| old.membership().clone()).filter(|members| {
-        // The log records the members only with a snapshot, and only since etcd 3.5.
+        // Cross-check with the log's snapshot record, which lists the members since etcd 3.5.
         recorded.as_ref().is_none_or(|recorded| *recorded == members.conf_state())
     });
     match in_file {
@@ -66,7 +66,7 @@ fn rebuild_members(
             let conf_state = members.conf_state();
             Some((members.without_version(), conf_state))
         }
-        // Whether a change was refused depends on the members' URLs, which only the file has.
+        // Whether a change was rejected depends on the members' URLs, which only the file has.
         None if committed.any(|entry| entry.r#type() == EntryType::EntryConfChange) => None,
         None => Some((Membership::default(), recorded?)),
     }

@@ -1,6 +1,6 @@
-//! The data that the apply and the commit worker pass to each other, beside the effects.
+//! The data that the apply worker and the commit worker pass directly to each other.
 //!
-//! *Invariants.* The node allows one commit at a time: a slot is empty when something is put.
+//! *Invariants.* The node allows one commit at a time, so a slot is empty whenever it is filled.
 
 use base::{LogIndex, Term};
 use parking_lot::Mutex;
@@ -12,22 +12,22 @@ use store::Frozen;
 /// The state at the index where changes were frozen.
 #[derive(Debug)]
 pub(crate) struct FrozenState {
-    /// The changes; `None` when the database has everything.
+    /// The frozen changes; `None` if the database is already up to date.
     pub(crate) frozen: Option<Frozen>,
     /// The term of the last entry applied.
     pub(crate) term: Term,
-    /// The members, for a snapshot.
+    /// The membership document for a snapshot.
     pub(crate) document: Document,
     /// The voters and learners.
     pub(crate) conf_state: ConfState,
 }
 
-/// The slots.
+/// The slots through which the two workers exchange frozen changes, views and databases.
 #[derive(Debug, Default)]
 pub struct Exchange {
     frozen: Mutex<Option<FrozenState>>,
     committed: Mutex<Option<bolt::View>>,
-    /// For snapshots to be sent; as many as the node has asked for.
+    /// One view for each snapshot that the node wants to send.
     snapshots: Mutex<Vec<(LogIndex, bolt::View)>>,
     /// A received database, which replaces the one that the commit worker has.
     installed: Mutex<Option<bolt::Database>>,
@@ -56,8 +56,8 @@ impl Exchange {
         self.snapshots.lock().push((index, view));
     }
 
-    /// The state of the database at exactly that entry, for one [`node::SendSnapshot`] of it. There
-    /// is one for each; until it is taken, its pages are not reused.
+    /// Takes the view of the database at exactly `index`, for one [`node::SendSnapshot`]. The
+    /// database cannot reuse the view's pages while it waits here.
     pub fn take_snapshot_view(&self, index: LogIndex) -> Option<bolt::View> {
         let mut snapshots = self.snapshots.lock();
         let at = snapshots.iter().position(|(of, _)| *of == index)?;
@@ -65,9 +65,9 @@ impl Exchange {
     }
 
     pub(crate) fn put_installed(&self, database: bolt::Database) {
-        // Another may be there when nothing was committed between two snapshots.
+        // The slot may still be full if there was no commit between two installations.
         self.installed.lock().replace(database);
-        // What was frozen before belongs to the replaced state.
+        // Changes that were frozen earlier belong to the replaced state.
         self.frozen.lock().take();
     }
 

@@ -1,11 +1,11 @@
 //! Inspects a data directory before anything in it is changed.
 //!
 //! *Invariants.*
-//! 1. Nothing here writes, but for [`Found::take`], which is called when everything is checked.
-//! 2. A member is made only where no member has been.
+//! 1. Only [`Found::take`] writes, and it is called after all checks have passed.
+//! 2. A new member is never created in a directory that has another member's data.
 //!
-//! *Contract.* Stricter than `bootstrap` of `server/etcdserver/bootstrap.go` of etcd v3.7, which
-//! makes a log beside whatever database it finds.
+//! *Contract.* Stricter than `bootstrap` in `server/etcdserver/bootstrap.go` of etcd v3.7, which
+//! creates a new log next to any database that it finds.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,18 +24,19 @@ use crate::bootstrap::{FileOptions, Identity, StartError, directory};
 
 /// The database that a member starts with.
 pub(crate) enum Found {
-    /// It exists, with the last entry that it has.
+    /// The member's database, with the index of its last entry.
     There(Box<Database>, LogIndex),
-    /// There is none: the log has everything.
+    /// There is no database yet; the log has all entries.
     Missing,
-    /// It is damaged. It stays until another member has lent its own.
+    /// The database is damaged. Its file is kept until another member has sent a copy.
     Damaged(Box<StartError>),
-    /// The one received with the snapshot at which the log begins is to replace an older one.
+    /// The database that was received with the log's snapshot has yet to replace the older
+    /// database.
     Received { path: PathBuf, view: bolt::View, index: LogIndex, replaces: LogIndex },
 }
 
 impl Found {
-    /// Finds it, and changes nothing.
+    /// Finds the database to start with, without changing anything.
     pub(crate) fn inspect(
         disk: &Arc<dyn Disk>,
         dir: &DataDir,
@@ -51,7 +52,7 @@ impl Found {
                 }
                 Ok((database, index)) => {
                     replaces = index;
-                    // The commit that the snapshot belongs to may be on the damaged meta page.
+                    // The database may be behind because its newest meta page is damaged.
                     damage = database.into_damaged_meta().map(|error| Box::new(error.into()));
                 }
                 Err(error) if error.is_damage() => damage = Some(Box::new(error)),
@@ -73,8 +74,8 @@ impl Found {
         Ok(Self::Received { path, view, index, replaces })
     }
 
-    /// Reads its state. A member's own database with rows that cannot be read counts as damaged
-    /// from then on: without checksums, damage may show only here.
+    /// Loads the store. If rows of the member's own database cannot be read, the database counts as
+    /// damaged from then on: without checksums, damage may show only at this point.
     pub(crate) fn load(
         &mut self,
         options: &StoreOptions,
@@ -90,7 +91,7 @@ impl Found {
         }
     }
 
-    /// The last entry that the database has.
+    /// The index of the last entry in the database.
     pub(crate) const fn index(&self) -> LogIndex {
         match self {
             Self::There(_, index) | Self::Received { index, .. } => *index,
@@ -98,7 +99,7 @@ impl Found {
         }
     }
 
-    /// Its state, to be checked.
+    /// A view of the database, if there is a usable one.
     fn view(&self) -> Option<bolt::View> {
         match self {
             Self::There(database, _) => Some(database.view()),
@@ -107,7 +108,7 @@ impl Found {
         }
     }
 
-    /// The last entry of the one that is replaced.
+    /// The last index of the database that a received database replaces.
     pub(crate) const fn replaces(&self) -> Option<LogIndex> {
         match self {
             Self::Received { replaces, .. } => Some(*replaces),
@@ -115,8 +116,8 @@ impl Found {
         }
     }
 
-    /// Opens it under its own name, when the log that belongs to it is durable and all views of it
-    /// are dropped.
+    /// Opens the database under its final name. Call this only after the log is durable and all
+    /// views of the database are dropped.
     pub(crate) fn take(
         self,
         disk: &Arc<dyn Disk>,
@@ -125,12 +126,13 @@ impl Found {
     ) -> Result<Database, StartError> {
         match self {
             Self::There(database, _) => {
-                // A process may have been killed just after it gave the database its name. A power
-                // loss must not bring the previous one back once its checksums are replaced.
+                // An earlier process may have been killed right after renaming the database. Sync,
+                // so that a power loss cannot bring the old file back once its checksums are
+                // replaced.
                 disk.sync_dir(&dir.snap()).map_err(directory(dir.snap(), "sync"))?;
                 return Ok(*database);
             }
-            // An empty one, which goes with this process.
+            // Use an empty temporary database, which the next start deletes.
             Self::Damaged(_) => {
                 let path = dir.snap().join("tmp-instead-of-damaged");
                 return Ok(Database::open(&**disk, &path, options.database)?);
@@ -150,7 +152,7 @@ impl Found {
     }
 }
 
-/// Opens the member's database, and returns the last entry that it has.
+/// Opens the member's database, and returns it with the index of its last entry.
 fn open_own(
     disk: &Arc<dyn Disk>,
     dir: &DataDir,
@@ -161,7 +163,7 @@ fn open_own(
     Ok((database, index))
 }
 
-/// Whether there is a file that is not empty. An interrupted creation leaves an empty one.
+/// Whether the file exists and is not empty. An interrupted creation leaves an empty file.
 fn has_bytes(disk: &dyn Disk, path: &Path) -> Result<bool, StartError> {
     if !disk.exists(path).map_err(directory(path, "read"))? {
         return Ok(false);
@@ -170,8 +172,8 @@ fn has_bytes(disk: &dyn Disk, path: &Path) -> Result<bool, StartError> {
     Ok(file.len().map_err(directory(path, "measure"))? > 0)
 }
 
-/// Returns the identity in the log, and refuses a log that does not belong to a database that has
-/// the entries up to `database`, or that only etcd can apply.
+/// Returns the identity in the log. Fails if the log ends before `database`, the database's last
+/// index, or if it has committed entries that only etcd can apply.
 pub(crate) fn check_log(
     dir: &DataDir,
     log: &Locked,
@@ -185,7 +187,7 @@ pub(crate) fn check_log(
     }
     let commit = log.hard_state().commit();
     for entry in log.entries().iter().take_while(|entry| entry.index() <= commit) {
-        // These are checked later, together.
+        // Requests of v2 clients are checked later, by the inspection of the v2 data.
         if !store::is_of_users(entry) {
             Store::check(entry)?;
         }
@@ -193,8 +195,8 @@ pub(crate) fn check_log(
     Ok(Identity { member: MemberId(metadata.node_id()), cluster: ClusterId(metadata.cluster_id()) })
 }
 
-/// Refuses a database of another cluster than the log's. Entries have the same indexes in all of
-/// them, so that what follows would be applied to the wrong state unnoticed.
+/// Fails if the database belongs to another cluster than the log. All clusters use the same
+/// indexes, so later entries would otherwise be applied to the wrong state without notice.
 pub(crate) fn check_database(
     dir: &DataDir,
     own: MemberId,
@@ -209,7 +211,7 @@ pub(crate) fn check_database(
     if is_known || members.is_empty() {
         return Ok(());
     }
-    // A member that joined is in the state only when the entry that added it is applied.
+    // A member that joined appears in the database only once the entry that added it is applied.
     let was_there = at.conf_state.as_ref().is_some_and(|state| {
         state.voters.iter().chain(&state.learners).any(|member| *member == own.get())
     });
@@ -231,8 +233,8 @@ pub(crate) fn check_database(
     Err(StartError::ForeignDatabase { path, members, own })
 }
 
-/// The last entry that the database has, if there is one with something in it. Not all of it is
-/// read.
+/// The index of the last entry in the database; `None` if the file is missing or empty. Reads only
+/// a small part of the file.
 pub(crate) fn last_entry(
     disk: &dyn Disk,
     dir: &DataDir,
@@ -246,10 +248,10 @@ pub(crate) fn last_entry(
     Ok(Some(Store::consistent_index(&view)?))
 }
 
-/// Refuses to create a member beside the data of one whose log was lost or is elsewhere: the new
-/// log would begin at the first entry, and give other entries the indexes of those in the database.
-/// (etcd does, and serves the old data as the new cluster's.) etcd creates the database before the
-/// log, so one that no entry has changed is none.
+/// Fails if the directory has data of a member whose log is lost or elsewhere. A new log would
+/// start at index 1 and reuse the indexes of the entries in the database. (etcd does that, and
+/// serves the old data as the new cluster's.) A database without any entry is allowed, because etcd
+/// creates the database before the log.
 pub fn check_new(disk: &dyn Disk, dir: &DataDir, options: &FileOptions) -> Result<(), StartError> {
     wal::check_own(disk, dir.wal())?;
     wal::check_own(disk, &wal::temporary_dir(dir.wal()))?;
@@ -262,7 +264,7 @@ pub fn check_new(disk: &dyn Disk, dir: &DataDir, options: &FileOptions) -> Resul
     let database = dir.database();
     match last_entry(disk, dir, options)? {
         None => {}
-        // It is opened as soon as the log is created, so it must be complete.
+        // This database will be opened right after the log is created, so check it fully now.
         Some(LogIndex(0)) => {
             bolt::View::open(disk, &database, options.database.cache_bytes)?;
         }

@@ -1,5 +1,5 @@
-//! A database received from a leader: verified before raft receives the snapshot, and installed in
-//! place of the present one.
+//! Verifies a database received from another member before raft sees its snapshot, and later
+//! installs it in place of the current database.
 //!
 //! ```text
 //!  tmp* ─► verify_received ─► %016x.snap.db ─► raft ─► log: .snap, record, hard state, sync
@@ -7,10 +7,10 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A received database replaces the other only when the log has its record: a member that is
-//!    stopped in between finds the one or the other when it starts (see [`crate::bootstrap`]).
-//! 2. What was verified is what is installed: no other thread writes to the file in between, or
-//!    opens it under the name that will be moved.
+//! 1. A received database replaces the current one only after the log has recorded its snapshot. A
+//!    member that crashes in between can recover at its next start (see [`crate::bootstrap`]).
+//! 2. The installed file is the verified file: in between, no other thread writes to it or opens it
+//!    under its temporary name.
 //!
 //! *Contract.* `OpenSnapshotBackend`, `RecoverSnapshotBackend` of `server/storage/backend.go` of
 //! etcd v3.7, which verifies less.
@@ -32,55 +32,53 @@ use thiserror::Error;
 pub struct DataFiles {
     /// The file system.
     pub disk: Arc<dyn Disk>,
-    /// The member's directory.
+    /// The member's data directory.
     pub dir: DataDir,
-    /// How the database is opened.
+    /// The options for opening the database.
     pub database: bolt::Options,
 }
 
-/// A received database cannot be used. One line.
+/// The reasons why a received database cannot be used. Each message is a single line.
 #[derive(Debug, Error)]
 pub enum ReceivedError {
-    /// It is not there, cannot be read, or is damaged.
+    /// The file is missing, unreadable or damaged.
     #[error("received database: {0}")]
     Database(#[from] bolt::Error),
-    /// It holds what this version cannot serve: it is refused, and an error is logged.
+    /// The database holds state that this version cannot serve.
     #[error("received database: {0}")]
     State(#[from] store::OpenError),
-    /// Its last entry is not that of the snapshot message.
+    /// The index of the database differs from the index in the snapshot message.
     #[error("received database: it has entry {found}, the snapshot is at {expected}")]
     Index {
-        /// The last entry it has.
+        /// The index of the last entry in the database.
         found: LogIndex,
         /// The snapshot's index.
         expected: LogIndex,
     },
-    /// Its sender is an etcd before 3.6 with keys of the v2 API.
+    /// The snapshot comes from an etcd before 3.6, and has keys of the v2 API.
     #[error(
         "received snapshot: it has keys of the v2 API ({0}), which would be lost: delete them with \
          etcd, or stop all members and migrate the keys"
     )]
     V2Keys(Census),
-    /// It cannot be moved.
+    /// A file operation on the received database failed.
     #[error("received database: cannot {action} {}: {source}", path.display())]
     Move {
-        /// The file.
+        /// The file or directory that the operation failed on.
         path: PathBuf,
-        /// The operation, as an infinitive.
+        /// The operation that failed, as a verb.
         action: &'static str,
-        /// The error of the system.
+        /// The error from the operating system.
         source: io::Error,
     },
 }
 
-/// The page cache of a database that is only verified.
+/// The size of the page cache used while a received database is verified.
 const VERIFY_CACHE_BYTES: usize = 4 << 20;
 
-/// Verifies the complete database at `path`, received with the snapshot at `index` and not renamed
-/// yet: that it is undamaged, belongs to the snapshot, and can be served by a server of that
-/// version. To be called before it gets its name, and that before
-/// [`node::Input::SnapshotReceived`]: afterwards there is no way back. Takes as long as reading the
-/// file.
+/// Verifies that the received database at `path` is undamaged, matches the snapshot at `index`, and
+/// can be served by a server of `server_version`. This reads the whole file. Call it before
+/// renaming the file and sending [`node::Input::SnapshotReceived`], which cannot be undone.
 pub fn verify_received(
     files: &DataFiles,
     path: &Path,
@@ -99,8 +97,8 @@ pub fn verify_received(
     if found == index { Ok(()) } else { Err(ReceivedError::Index { found, expected: index }) }
 }
 
-/// Renames the database received with the snapshot at `index` to that of the member, durably, and
-/// opens it.
+/// Durably renames the database received with the snapshot at `index` to the member's database
+/// file, and opens it.
 pub(crate) fn put_in_place(files: &DataFiles, index: LogIndex) -> Result<Database, ReceivedError> {
     let (received, path) = (files.dir.received(index), files.dir.database());
     let failed = |path, action, source| ReceivedError::Move { path, action, source };

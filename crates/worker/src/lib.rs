@@ -1,5 +1,5 @@
-//! Executes effects on log, state and database: plain synchronous objects, one for each queue, and
-//! the pump that fills the queues.
+//! The workers that execute the node's effects on the log, the state and the database, and the pump
+//! that fills their queues. Each worker is a plain synchronous object.
 //!
 //! ```text
 //!            ┌─ log ────► LogWorker     Wal, snapshot files
@@ -9,15 +9,15 @@
 //!                                                                    a received database
 //! ```
 //!
-//! A server gives each a thread and a bounded channel; a simulator calls the same objects with
-//! delays and crashes between any two operations of the disk. The order is decided here for both:
-//! by [`pump`] for effects, by [`ApplyWorker`] for what follows an applied one.
+//! The server gives each worker a thread and a bounded channel. The simulator calls the same
+//! objects, with delays and crashes between any two disk operations. For both, [`pump`] decides the
+//! order of effects, and [`ApplyWorker`] the order of what follows an applied entry.
 //!
-//! *Invariants.* An error is fatal: the worker's object must not be used after it, and the process
-//! logs its line and stops. A damaged database is none as long as the node can have it replaced.
+//! *Invariants.* Every error is fatal: the worker must not be used again, and the process logs the
+//! error and exits. A damaged database is not an error while the node can still replace it.
 //!
-//! *Absent.* Which effects there are (crate `node`), threads, channels. How many effects a worker
-//! is given at once: a server takes all that wait, a simulator draws a number to crash in between.
+//! *Absent.* Deciding on effects (crate `node`), threads and channels. The size of a worker's
+//! batch: the server passes all waiting effects, and the simulator a random number of them.
 
 mod alarm;
 mod apply;
@@ -43,7 +43,8 @@ pub use install::{DataFiles, ReceivedError, verify_received};
 pub use log::{LogWorker, Logged, Saved};
 pub use old_members::check_snapshot;
 
-/// The disk or the data is broken: log the error and stop the process. One line.
+/// A disk failure or corrupt data: the process must log the error and exit. Each message is a
+/// single line.
 #[derive(Debug, Error)]
 pub enum Fatal {
     /// The log cannot be written.
@@ -58,19 +59,19 @@ pub enum Fatal {
     /// An entry cannot be applied.
     #[error(transparent)]
     Apply(#[from] store::Fatal),
-    /// The log lacks entries that others count on.
+    /// This member's log lacks entries that it has acknowledged.
     #[error("{0}")]
     LogLost(raft::Lost),
     /// A snapshot from the leader cannot be installed.
     #[error(transparent)]
     Install(#[from] ReceivedError),
-    /// The database is damaged, and no other member lends its own.
+    /// The database is damaged, and no other member has sent a copy.
     #[error("{0}")]
     Damaged(String),
 }
 
 impl Fatal {
-    /// The input for the node when another database may take the place of the damaged one.
+    /// Converts database damage into an input that starts a repair. Other errors stay fatal.
     fn into_input(self, by: Finder) -> Result<Input, Self> {
         let is_damage = match &self {
             Self::Database(error) => error.is_corrupt(),

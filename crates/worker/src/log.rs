@@ -1,7 +1,7 @@
-//! Owns the write-ahead log and the snapshot files.
+//! The log worker, which owns the write-ahead log and the snapshot files.
 //!
-//! *Invariants.* A batch of effects costs one sync at most, but for snapshots, which have two
-//! files to make durable in order: the snapshot, then its record in the log.
+//! *Invariants.* A batch of effects costs at most one sync, except for snapshots. Those need two
+//! syncs in order: first the snapshot file, then its record in the log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::Fatal;
 /// The result of a batch of effects.
 #[derive(Debug, Default)]
 pub struct Logged {
-    /// For the node, in the order of the effects.
+    /// The receipts for the node, in the order of the effects.
     pub receipts: Vec<LogReceipt>,
     /// How long each sync took.
     pub syncs: Vec<Duration>,
@@ -33,11 +33,11 @@ pub struct Logged {
 /// A snapshot file that was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Saved {
-    /// The last entry that it covers.
+    /// The index of the last entry that the snapshot covers.
     pub index: LogIndex,
-    /// How long it took to make its bytes.
+    /// The time spent encoding the snapshot.
     pub marshalled: Duration,
-    /// How long that took together with the write and the sync.
+    /// The total time spent encoding, writing and syncing the file.
     pub took: Duration,
 }
 
@@ -53,8 +53,8 @@ pub struct LogWorker {
 }
 
 impl LogWorker {
-    /// A worker for an open log. It retains that many old segments and snapshot files
-    /// (`--max-wals`, `--max-snapshots`; 0 is no bound).
+    /// Creates a worker for an open log. `retained` is the number of log segments and of snapshot
+    /// files to keep (`--max-wals`, `--max-snapshots`; 0 means unlimited).
     pub fn new(
         wal: Wal,
         snapshots: Snapshots,
@@ -68,11 +68,11 @@ impl LogWorker {
         Self { wal, snapshots, disk, wal_dir, segments_max, snapshots_max, clock }
     }
 
-    /// Does everything in order, with one sync for the appends.
+    /// Executes the effects in order, with a single sync for all appends.
     pub fn run(&mut self, effects: Vec<LogEffect>) -> Result<Logged, Fatal> {
         let mut logged = Logged::default();
-        // Receipts of appends wait for the sync that covers them; it comes with the next effect
-        // that needs one, at the end at the latest.
+        // An append is reported as synced once a later sync covers it: that of a snapshot, or the
+        // final sync of the batch.
         let mut must_sync = false;
         let mut since_sync = 0;
         for effect in effects {
@@ -131,9 +131,9 @@ impl LogWorker {
         Ok(())
     }
 
-    /// Writes the file, then the record, and makes both durable. With the hard state that comes
-    /// with a received snapshot also its commit index: entries that follow it may be in the log
-    /// only when every reader of them finds the snapshot (etcd writes them first).
+    /// Writes the snapshot file, then its log record, and syncs both. For a received snapshot the
+    /// hard state is synced too, with the commit index at the snapshot. Entries after the snapshot
+    /// may enter the log only once a restart is sure to find the snapshot (etcd writes them first).
     fn save_snapshot(
         &mut self,
         snapshot: &raftpb::Snapshot,

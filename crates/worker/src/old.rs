@@ -1,5 +1,4 @@
-//! The keys of the v2 API that an etcd before 3.6 has left: found before a member starts, and
-//! migrated.
+//! Detects and migrates the v2 API keys in the data directory of an etcd before 3.6.
 //!
 //! ```text
 //!  .snap, log ─► v2 store ─┬─ nothing of users in it ─────────► (start)
@@ -8,12 +7,12 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. The keys become durable with the mark that no etcd is to open the directory, in one commit.
+//! 1. One commit makes the keys durable and marks the directory so that etcd no longer opens it.
 //!    Until then the directory is unchanged.
-//! 2. The log begins behind the requests of users when the member starts: no follower is sent them.
+//! 2. When the member starts, its log begins after the old v2 requests, so no follower gets them.
 //!
-//! *Absent.* The migration of several members, each for itself: one of them may be an etcd still,
-//! or lag behind.
+//! *Absent.* Migrating each member of a cluster separately, because another member may still run
+//! etcd or lag behind.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,37 +30,37 @@ use store::{Store, Version};
 use crate::apply::{conf_state, document};
 use crate::bootstrap::{Opened, Role, StartError, members_after, restore};
 
-/// The first version of a cluster that has no keys of the v2 API.
+/// The first cluster version that has no keys of the v2 API.
 pub(crate) const FIRST_WITHOUT: (u64, u64) = (3, 6);
 
 /// The first version whose members have a database.
 const FIRST_WITH_DATABASE: (u64, u64) = (3, 0);
 
-/// Bytes of changes that may wait for a commit.
+/// The size of uncommitted changes that triggers a commit during a migration.
 const PENDING_BYTES_MAX: usize = 16 << 20;
 
 /// The data to be migrated.
 pub(crate) struct V2Data {
-    /// The keys; none where only requests are left that have no effect any more.
+    /// The keys to import; `None` if there are none, or if they are dropped.
     keys: Option<Box<Old>>,
-    /// The keys that are deleted instead.
+    /// A count of the keys that are dropped instead of imported.
     dropped: Option<Census>,
-    /// Whether this member alone decides what is committed.
+    /// Whether this is the only member, so that its whole log counts as committed.
     is_alone: bool,
 }
 
-/// The parts of a directory that are inspected.
+/// The inputs for inspecting a data directory for v2 data.
 pub(crate) struct Inspection<'a> {
     pub(crate) files: V2Source<'a>,
     pub(crate) log: &'a Locked,
-    /// The database; none before there is one.
+    /// The store; `None` if there is no database yet.
     pub(crate) state: Option<&'a Store>,
     pub(crate) role: Role,
     pub(crate) serves_v2: bool,
     pub(crate) drops_v2: bool,
 }
 
-/// The position at which the log begins.
+/// Locates the snapshot file that the log begins with, which holds an older etcd's v2 store.
 #[derive(Clone, Copy)]
 pub(crate) struct V2Source<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
@@ -70,7 +69,7 @@ pub(crate) struct V2Source<'a> {
 }
 
 impl V2Source<'_> {
-    /// The v2 store of the last snapshot.
+    /// Reads the v2 store from the last snapshot file.
     pub(crate) fn read(self) -> Result<Old, StartError> {
         let index = LogIndex(self.at.index());
         if index == LogIndex(0) {
@@ -83,7 +82,7 @@ impl V2Source<'_> {
             .map_err(|what| StartError::OldSnapshot { path, what })
     }
 
-    /// The members in an etcd without a database; `None` where one is missing.
+    /// The v2 store of an etcd 2.x, which has no database; `None` for any later version.
     pub(crate) fn founders(self) -> Option<Old> {
         let old = self.read().ok()?;
         let version = old.membership().version()?.pair();
@@ -92,7 +91,7 @@ impl V2Source<'_> {
 }
 
 impl Inspection<'_> {
-    /// Finds what is to be migrated, and refuses what cannot be. Changes nothing.
+    /// Finds the v2 data to migrate, and fails if it cannot be migrated. Changes nothing.
     pub(crate) fn inspect(&self) -> Result<Option<V2Data>, StartError> {
         let entries = self.log.entries();
         let has_requests = entries.iter().any(store::is_of_users);
@@ -100,7 +99,8 @@ impl Inspection<'_> {
         let is_native = shared.as_ref().is_some_and(|shared| shared.is_native());
         let version = shared.and_then(|shared| shared.cluster_version());
         let version = version.as_deref().and_then(Version::parse).map(|version| version.pair());
-        // A cluster has its version before its first snapshot: what is missing here is in the log.
+        // The cluster version is set before the first snapshot. If the database has none, the log
+        // is still complete and shows any v2 request.
         let is_new = version.map_or(self.state.is_some(), |version| version >= FIRST_WITHOUT);
         let has_none = is_native || is_new;
         if has_none && !has_requests {
@@ -115,7 +115,7 @@ impl Inspection<'_> {
         if is_native {
             return Ok(Some(V2Data { keys: None, dropped: None, is_alone }));
         }
-        // None of several members knows what the others have committed since.
+        // With several members, entries after the local commit index may never be committed.
         let commit = if is_alone { u64::MAX } else { self.log.hard_state().commit() };
         replay(&mut old, entries, commit)?;
         let census = old.census();
@@ -137,7 +137,7 @@ impl Inspection<'_> {
     }
 }
 
-/// Applies the entries to a v2 store that it does not have yet.
+/// Applies the entries up to `commit` that the v2 store does not have yet.
 fn replay(old: &mut Old, entries: &[Entry], commit: u64) -> Result<(), StartError> {
     let done = old.upto().get();
     let entries = entries.iter().filter(|entry| entry.index() > done && entry.index() <= commit);
@@ -148,8 +148,8 @@ fn replay(old: &mut Old, entries: &[Entry], commit: u64) -> Result<(), StartErro
 }
 
 impl Opened {
-    /// Applies what is committed, and makes the log begin behind it, so that it is not read again.
-    /// For tools that continue without our own entries. Keys of an older etcd are migrated.
+    /// Applies the committed entries and writes a snapshot, so that they are never replayed. This
+    /// is for tools whose output must not contain Quorate's own entries. Any v2 keys are migrated.
     pub fn settle(&mut self, now: Moment) -> Result<(), StartError> {
         if self.v2_data.is_none() {
             let entries = &self.restored.entries;
@@ -159,7 +159,7 @@ impl Opened {
         self.migrate_v2(now).map(drop)
     }
 
-    /// The keys that an older etcd has left, and that are not migrated yet.
+    /// The v2 keys of an older etcd that are not migrated yet.
     pub fn old_keys(&self) -> Option<&Old> {
         self.v2_data.as_ref().and_then(|v2_data| v2_data.keys.as_deref())
     }
@@ -169,7 +169,7 @@ impl Opened {
         self.v2_data.as_ref()?.dropped
     }
 
-    /// Commits what the store has that is not in the database.
+    /// Commits the store's pending changes to the database.
     pub fn commit(&mut self) -> Result<(), StartError> {
         if let Some(frozen) = self.store.freeze() {
             self.store.committed(self.database.commit(frozen.batch())?);
@@ -177,13 +177,14 @@ impl Opened {
         Ok(())
     }
 
-    /// Migrates the keys that an older etcd has left for the v2 API, and returns how many. To be
-    /// called before the member starts, and after [`Opened::leave_others`].
+    /// Migrates the v2 keys of an older etcd, and returns their count. Call this before the member
+    /// starts, and after [`Opened::leave_others`].
     pub fn migrate_v2(&mut self, now: Moment) -> Result<Option<Census>, StartError> {
         let Some(v2_data) = &self.v2_data else { return Ok(None) };
         let base = self.restored.base;
         if v2_data.is_alone && self.restored.entries.is_empty() {
-            // The last snapshot has the old keys: this one needs another name.
+            // The last snapshot file holds the old keys. Add an empty entry, so that the new
+            // snapshot gets another index and file name.
             let term = Some(self.restored.hard_state.term().max(base.term.get()));
             let index = Some(base.index.next().get());
             self.restored.entries.push(Entry { term, index, ..Entry::default() });
@@ -200,7 +201,7 @@ impl Opened {
             self.store.import(*old);
         }
         self.commit()?;
-        // An existing one is not overwritten.
+        // Write a snapshot only at a new index, so that the existing file is not overwritten.
         if self.store.applied().0 > base.index {
             let at = self.save_snapshot()?;
             let rest = std::mem::take(&mut self.restored.entries);
@@ -211,7 +212,7 @@ impl Opened {
         Ok(census)
     }
 
-    /// Applies what is committed to the state in memory.
+    /// Applies the committed entries to the state in memory.
     pub fn catch_up(&mut self, now: Moment) -> Result<(), StartError> {
         let entries = std::mem::take(&mut self.restored.entries);
         let state = &mut self.restored.hard_state;
@@ -221,7 +222,7 @@ impl Opened {
             state.commit = Some(state.commit().max(last.index()));
         }
         let commit = state.commit();
-        // No database is ahead of the commit index in the log.
+        // Sync the commit index first: the database must never be ahead of it.
         self.wal.append(&[], Some(state))?;
         self.wal.sync()?;
         for entry in entries.iter().take_while(|entry| entry.index() <= commit) {
@@ -237,7 +238,7 @@ impl Opened {
             return Ok(());
         }
         let is_done = store::is_of_users(entry);
-        // The effect of such a request is in the v2 store.
+        // A v2 request takes effect in the v2 store, so apply an empty entry in its place.
         let empty = is_done.then(|| Entry { data: None, ..entry.clone() });
         self.store.apply(empty.as_ref().unwrap_or(entry), now)?;
         if self.store.bytes_pending() > PENDING_BYTES_MAX {
@@ -246,7 +247,7 @@ impl Opened {
         Ok(())
     }
 
-    /// Makes the log begin behind the last entry applied, which is in the database.
+    /// Writes a snapshot at the last applied entry, which must already be in the database.
     fn save_snapshot(&mut self) -> Result<walpb::Snapshot, StartError> {
         let (index, term) = self.store.applied();
         let shared = self.store.handle();

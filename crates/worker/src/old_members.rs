@@ -1,9 +1,9 @@
-//! The members of a cluster as an etcd before 3.6 knows them.
+//! Recovers the list of members from the data of an etcd before 3.6.
 //!
-//! Such an etcd takes the members from the v2 store of its last snapshot and from the log after
-//! it. The rows in its database are a copy that it never reads, and several releases left that copy
-//! wrong: promoted members are still learners, and members from before a restore remain. Raft's
-//! configuration comes from those rows here, so they are corrected before they are used.
+//! Such an etcd reads the members from the v2 store in its last snapshot, and from the log after
+//! it. The member rows in its database are a copy that it never reads, and several releases left
+//! that copy wrong: promoted members are still learners, and members from before a restore remain.
+//! Quorate takes raft's configuration from those rows, so it corrects them first.
 //!
 //! *Invariants.* Nothing here writes to the disk.
 //!
@@ -37,7 +37,7 @@ pub(crate) struct OldMembers {
 }
 
 impl OldMembers {
-    /// Reads them; `None` unless the cluster may have members before 3.6.
+    /// Reads the members. Returns `None` unless the cluster may have members older than 3.6.
     pub(crate) fn read(
         files: V2Source<'_>,
         log: &Locked,
@@ -94,8 +94,8 @@ fn v2_store(snapshot: &Snapshot) -> Option<Old> {
     Old::read(snapshot.data(), LogIndex(index)).ok()
 }
 
-/// Refuses a leader's snapshot with keys of the v2 API. They are not in the database that comes
-/// with it, so this member would lose them, and would later send snapshots without them.
+/// Rejects a leader's snapshot that has v2 keys. Those keys are not in the accompanying database,
+/// so this member would lose them, and would later send snapshots without them.
 pub fn check_snapshot(snapshot: &Snapshot) -> Result<(), ReceivedError> {
     match v2_store(snapshot).map(|old| old.census()) {
         Some(census) if !census.is_empty() => Err(ReceivedError::V2Keys(census)),

@@ -10,15 +10,15 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. The status is published before anything is sent: a new member that is sent to could answer
-//!    writes, too, and then this one is not alone any more.
-//! 2. It is published before any caller is answered, who may then ask for the index of that very
-//!    write.
-//! 3. Messages leave before the own log has its entries: they travel while it is written.
-//! 4. The worker queues are first in, first out, and have one writer: this.
+//! 1. The status is published before any message is sent. A new member that receives a message
+//!    could answer writes too, so readers must already know that this member is no longer alone.
+//! 2. The status is published before any caller is answered, because the caller may then ask for
+//!    the index of its own write.
+//! 3. Messages are sent before this member's log has their entries, so both proceed in parallel.
+//! 4. The worker queues are first in, first out, and the pump is their only producer.
 //!
-//! *Absent.* Threads, queues, clocks, sockets: a server and a simulator implement [`Outputs`], and
-//! run this very loop. The effects: the node's.
+//! *Absent.* Threads, queues, clocks and sockets: the server and the simulator implement
+//! [`Outputs`], and both run this loop. Deciding on effects, which the node does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,17 +34,17 @@ use store::Operation;
 
 use crate::{Exchange, Fatal};
 
-/// Rounds in which effects may follow from effects; each consumes what it acts on.
+/// The maximum number of rounds in one turn. Taking effects can produce further effects.
 const ROUNDS_MAX: usize = 64;
 
-/// The receivers of what a pump hands out. Must not block.
+/// The destinations of a pump's output. The methods must not block.
 pub trait Outputs {
     /// Publishes the member's status.
     fn publish(&mut self, status: Status);
     /// Sends messages to other members.
     fn send(&mut self, messages: Vec<Message>);
-    /// Sends a `MsgSnap` with the pages of its view; its end is to come back as
-    /// [`Input::SnapshotSent`]. Without a view it cannot be sent.
+    /// Sends a `MsgSnap` with the pages of `view`, and later reports the result as
+    /// [`Input::SnapshotSent`]. Without a view the transfer fails.
     fn send_snapshot(&mut self, message: Message, view: Option<bolt::View>);
     /// Queues effects for the log worker.
     fn log(&mut self, effects: Vec<LogEffect>);
@@ -61,29 +61,29 @@ pub trait Outputs {
 /// An event for the operators of a member.
 #[derive(Debug)]
 pub enum Report {
-    /// Another member leads, or none.
+    /// The leader has changed. [`MemberId::NONE`] means that there is no leader.
     LeaderChanged(MemberId, Term),
-    /// This member led, its disk did not answer, and it asked another member to lead.
+    /// This member began to transfer leadership because its disk stalled.
     DiskStalled,
-    /// This member led, and asked another one to lead that is nearer to a quorum.
+    /// This member began to transfer leadership to a member with a lower latency to a quorum.
     Relocated(Relocation),
-    /// A change of the members that another member asked for was dropped.
+    /// An invalid membership change that another member forwarded was dropped.
     ChangeDropped(DroppedChange),
-    /// A log line of raft.
+    /// A log line from raft.
     Line(raft::LogLine),
-    /// Another member's log lacks what that member has acknowledged.
+    /// Another member's log lacks entries that it has acknowledged.
     LogLost(raft::Lost),
-    /// A request that this member made by itself is applied, after that time.
+    /// One of this member's own proposals was applied, after the given time.
     OwnRequest(Operation, Duration),
     /// This member leads, and has proposed to revoke an expired lease.
     LeaseExpired(LeaseId),
-    /// The database is damaged, and another member is asked for its own.
+    /// The database is damaged, and other members are being asked for a copy.
     Damaged(String),
-    /// Another member's database has replaced it; the last entry that it has.
+    /// Another member's database, complete up to this index, has replaced the damaged database.
     Repaired(LogIndex),
 }
 
-/// A node, and the status published last.
+/// Drives a node: feeds it inputs and distributes its effects.
 pub struct Pump {
     node: Node,
     member: MemberId,
@@ -95,7 +95,7 @@ pub struct Pump {
 }
 
 impl Pump {
-    /// A pump for that member's node, whose workers share the exchange.
+    /// Creates a pump for the node of `member`, whose workers share `exchange`.
     pub fn new(node: Node, member: MemberId, exchange: Arc<Exchange>) -> Self {
         Self {
             node,
@@ -113,18 +113,18 @@ impl Pump {
         &self.node
     }
 
-    /// When the next turn is due at the latest, with or without inputs.
+    /// The latest time for the next turn, even if no input arrives.
     pub fn deadline(&self) -> Moment {
         self.node.deadline()
     }
 
-    /// Whether the node has stopped: then there are no more turns.
+    /// Whether the node has stopped, so that no more turns are needed.
     pub const fn is_stopped(&self) -> bool {
         self.is_stopped
     }
 
-    /// Takes the inputs in, and hands out all effects. The member must end when its own log lacks
-    /// what it has acknowledged.
+    /// Handles the inputs and distributes all effects. Fails if this member's log lacks
+    /// acknowledged entries, or if a repair has failed; the process must then exit.
     pub fn turn(
         &mut self,
         now: Moment,

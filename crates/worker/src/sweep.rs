@@ -1,28 +1,28 @@
-//! The removal of the rows that a compaction leaves: slice after slice, between entries, so that
-//! neither applying nor the log has to wait for them.
+//! Paces the removal of compacted rows. They are removed in small slices between entries, so that
+//! neither applying nor the log has to wait.
 //!
-//! *Invariants.* 1. A slice is due at once when a compaction begins. 2. None is while more changes
-//! wait for a commit than in quiet. 3. The node has a receipt for the last slice, and for others
-//! now and then.
+//! *Invariants.*
+//! 1. The first slice is due as soon as a compaction begins.
+//! 2. No slice runs while more than [`PENDING_MAX`] changes wait for a commit.
+//! 3. The node gets a receipt for the last slice, and periodically for earlier slices.
 //!
-//! *Absent.* Which rows: the store's.
+//! *Absent.* Choosing the rows to remove, which the store does.
 
 use std::time::Duration;
 
 use base::{Moment, Revision};
 
-/// Without a configured pause, the apply worker yields its processor for as many times as long as
-/// the slice took.
+/// Without a configured pause, the pause after a slice is this many times the slice's duration.
 const REST: u32 = 3;
 
-/// Changes that may wait for a commit before a compaction removes more: fewer than bring a commit
-/// forward, so that there are no more of them than in quiet, and the log has the disk as often.
+/// The number of uncommitted changes above which a compaction waits. It is below the number that
+/// triggers an early commit, so a compaction causes no extra commits that compete with the log.
 pub(crate) const PENDING_MAX: usize = 3_300;
 
-/// How long a compaction waits for a commit under way.
+/// How long a compaction waits before it checks again whether the changes are committed.
 const COMMIT_WAIT: Duration = Duration::from_millis(2);
 
-/// How often the node has a receipt for slices.
+/// The minimum time between two receipts for slices.
 const RECEIPT_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A compaction whose rows are being removed.
@@ -32,7 +32,7 @@ pub(crate) struct Sweep {
     pub(crate) begun: Moment,
     /// When the next slice is due.
     pub(crate) next: Moment,
-    /// When the node had a receipt last.
+    /// When the node last got a receipt.
     reported: Moment,
 }
 
@@ -41,12 +41,12 @@ impl Sweep {
         Self { revision, begun: now, next: now, reported: now }
     }
 
-    /// Too much waits for a commit.
+    /// Postpones the next slice, because too many changes wait for a commit.
     pub(crate) fn wait(&mut self, now: Moment) {
         self.next = now + COMMIT_WAIT;
     }
 
-    /// A slice is done; whether the node is to have a receipt for it.
+    /// Schedules the next slice after one has finished. Returns whether the node is due a receipt.
     pub(crate) fn swept(&mut self, now: Moment, took: Duration, pause: Option<Duration>) -> bool {
         self.next = now + pause.unwrap_or(took * REST);
         let is_due = now - self.reported >= RECEIPT_INTERVAL;

@@ -1,4 +1,4 @@
-//! How a member hands over leadership and stops.
+//! Graceful shutdown: the member transfers leadership, drains its work, and stops.
 
 use base::{MemberId, Moment};
 
@@ -8,16 +8,16 @@ use crate::handover::hand_over;
 use crate::input::Ticket;
 use crate::requests::Rejected;
 
-/// The steps of stopping.
+/// The stages of a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ending {
     /// The member is not stopping.
     None,
-    /// It waits for another one to lead, but not longer than this.
+    /// The member waits for a new leader, at most until this time.
     HandingOver(Moment),
-    /// It ignores other members, and brings what is committed into the database.
+    /// The member ignores its peers, applies the committed entries, and commits the database.
     Draining,
-    /// It has stopped.
+    /// The member has stopped.
     Stopped,
 }
 
@@ -26,7 +26,7 @@ impl Node {
         self.ending != Ending::None
     }
 
-    /// Whether messages of other members are ignored.
+    /// Whether messages from other members are ignored.
     pub(super) fn ignores_members(&self) -> bool {
         matches!(self.ending, Ending::Draining | Ending::Stopped)
     }
@@ -60,13 +60,13 @@ impl Node {
         }
     }
 
-    /// When stopping: ends as soon as everything committed is applied and in the database.
+    /// Finishes a shutdown once all committed entries are applied and in the database.
     pub(super) fn finish_stopping(&mut self) {
         if self.ending != Ending::Draining {
             return;
         }
         if self.is_damaged() && self.logging.is_empty() {
-            // The log has everything; the next start goes on with the repair.
+            // All writes to the log are done. The next start resumes the repair.
             self.end();
             return;
         }
@@ -81,7 +81,7 @@ impl Node {
         if !is_quiet {
             return;
         }
-        // Else the last commit is on its way.
+        // If the database is still behind, the final commit is about to run.
         if self.commits.is_drained(status.applied) {
             self.end();
         }

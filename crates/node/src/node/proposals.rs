@@ -1,7 +1,7 @@
-//! Proposals of clients and of the member itself, and how many of them may wait.
+//! Admits proposals from clients and from the member itself, and limits how many may be pending.
 //!
-//! A change of the members that reaches the leader before the one before it is applied waits for
-//! that. In etcd an empty entry replaces it, and its caller waits until the request times out.
+//! A membership change that reaches the leader before the previous change is applied waits its
+//! turn. etcd instead replaces it with an empty entry, so that the request times out.
 
 use base::{LogIndex, MemberId, RequestId, limits};
 use proto::raftpb::{ConfChange, Entry, EntryType, Message, MessageType};
@@ -13,28 +13,27 @@ use crate::held::Proposal;
 use crate::leader::Leadership;
 use crate::requests::{Rejected, membership};
 
-/// Data of entries not applied yet, beyond which proposals are refused.
+/// The size of unapplied entries above which new proposals are rejected.
 const UNAPPLIED_BYTES_MAX: usize = 256 << 20;
 
-/// Changes of the members that may wait for the one before them to be applied; what comes beyond
-/// is treated as etcd treats all of them.
+/// The maximum number of membership changes that wait for the previous change to be applied.
+/// Further changes are replaced with empty entries, as in etcd.
 const CHANGES_MAX: usize = 64;
 
-/// A change of the members that another member asked for and that does not get into the log:
-/// members of etcd would crash on it.
+/// A forwarded membership change that was kept out of the log, because it would crash etcd members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DroppedChange {
-    /// The member that forwarded it.
+    /// The member that forwarded the change.
     pub asked_by: MemberId,
-    /// The reason.
+    /// Why the change is invalid.
     pub reason: String,
 }
 
-/// A change of the members that waits.
+/// A membership change that waits for the previous change to be applied.
 pub(super) enum Postponed {
-    /// From a client of this member.
+    /// A change requested by a client of this member.
     Own(RequestId, Box<ConfChange>),
-    /// Forwarded by another member.
+    /// A change forwarded by another member.
     Forwarded(Box<Message>),
 }
 
@@ -70,7 +69,7 @@ impl Node {
                 self.proposed_bytes += bytes;
                 return;
             }
-            // On its way to the leader, who counts it.
+            // The proposal was forwarded, and counts towards the leader's limit.
             Ok(None) => return,
             Err(ProposeError::NoLeader | ProposeError::Transferring) => {
                 if self.held.push(id, proposal, until) {
@@ -84,11 +83,11 @@ impl Node {
         self.completions.push(Completion::Refused { id, reason });
     }
 
-    /// Whether proposals of this member's clients wait although a leader is known.
+    /// Whether proposals from this member's clients must be held even if a leader is known.
     ///
-    /// After a pause, a leader may have been replaced, and a follower's connections may have been
-    /// closed: proposals would be lost, and their clients would wait for the timeout. A follower
-    /// whose disk is busy could not respond: a lock would be granted, and its client not told.
+    /// After a pause, a leader may have been replaced and a follower's connections may be closed.
+    /// Proposals would be lost, and their clients would wait for the timeout. A follower with a
+    /// stalled disk could not respond: a lock could be granted without its client finding out.
     fn holds_proposals(&self) -> bool {
         self.doubts_leader_until.is_some() || !self.leads() && self.stall.is_waiting(self.logged)
     }
@@ -105,7 +104,8 @@ impl Node {
         if self.is_stopping() {
             Some(Rejected::Stopped)
         } else if self.is_damaged() {
-            // It could not answer. This refusal sends clients to another member.
+            // A damaged member applies nothing, so it cannot respond. This error makes clients
+            // switch to another member.
             Some(Rejected::NotSupportedForLearner)
         } else if backlog > limits::APPLY_BACKLOG_MAX
             || self.unapplied.0 + self.proposed_bytes > UNAPPLIED_BYTES_MAX
@@ -116,24 +116,24 @@ impl Node {
         }
     }
 
-    /// Whether raft drops proposals now.
+    /// Whether raft would drop proposals now: there is no leader, or a transfer is in progress.
     pub(super) fn is_between_leaders(&self) -> bool {
         self.raft.status().leader == MemberId::NONE || self.raft.transferee().is_some()
     }
 
-    /// Keeps another member's proposals for as long as a leadership transfer may take. Their
-    /// clients would otherwise wait for the request timeout, and then fail.
+    /// Holds another member's proposals for as long as a leadership transfer may take. Otherwise
+    /// their clients would wait for the request timeout and then fail.
     pub(super) fn hold_forwarded(&mut self, message: Message) {
         self.forwarded.push(message, self.now + 2 * self.election());
     }
 
-    /// Proposes what waited for a leader.
+    /// Submits the proposals that were waiting for a leader.
     pub(super) fn release_held(&mut self) {
         if self.is_between_leaders() {
             return;
         }
-        // After a transfer that has failed they are dropped, as in etcd: it has taken an election
-        // timeout, and this member cannot know whether their clients still wait.
+        // If this member still leads, the transfer failed. Drop the forwarded proposals, as etcd
+        // does: an election timeout has passed, and their clients may have given up.
         let forwarded = self.forwarded.take(self.now);
         if !self.leads() {
             forwarded.for_each(|message| self.step(message));
@@ -150,7 +150,7 @@ impl Node {
         self.changes.len() < CHANGES_MAX
     }
 
-    /// Whether a message carries a change of the members that has to wait.
+    /// Whether `message` carries a membership change that must wait for the previous change.
     pub(super) fn must_wait(&self, message: &Message) -> bool {
         let is_change = |entry: &Entry| entry.r#type() != EntryType::EntryNormal;
         message.r#type() == MessageType::MsgProp
@@ -159,8 +159,8 @@ impl Node {
             && self.may_postpone()
     }
 
-    /// Whether another member forwards a change that members of etcd would crash on. It is dropped
-    /// and noted: its caller there waits until the request times out.
+    /// Whether `message` forwards a membership change that would crash etcd members. Such a change
+    /// is dropped and recorded for the log, and its request times out.
     pub(super) fn drops_change(&mut self, message: &Message) -> bool {
         if message.r#type() != MessageType::MsgProp {
             return false;
@@ -177,8 +177,8 @@ impl Node {
         self.changes.push_back(change);
     }
 
-    /// Proposes changes of the members that waited, as far as that is possible now: a leader takes
-    /// one, and a former leader forwards all.
+    /// Submits postponed membership changes: a leader proposes one at a time, and a former leader
+    /// forwards all of them.
     pub(super) fn release_changes(&mut self) {
         while self.raft.takes_changes()
             && let Some(next) = self.changes.pop_front()
@@ -186,14 +186,14 @@ impl Node {
             match next {
                 Postponed::Own(id, change) => self.propose(id, Proposal::Change(change)),
                 Postponed::Forwarded(message) => {
-                    // Without a leader to forward it to, it is lost as on the network.
+                    // Without a leader the change is dropped, as if the network had lost it.
                     let _dropped = self.raft.step(*message);
                 }
             }
         }
     }
 
-    /// Refuses the changes that wait: this member stops.
+    /// Rejects the postponed membership changes, because this member is stopping.
     pub(super) fn refuse_changes(&mut self) {
         for change in std::mem::take(&mut self.changes) {
             if let Postponed::Own(id, _) = change {
@@ -217,7 +217,7 @@ impl Node {
         let (own, state) = (&mut self.own_proposals, &*self.state);
         own.due(self.now, leadership, beside_others, &members, state, &mut proposals);
         for (id, data) in proposals {
-            // A dropped proposal is repeated, most of them after their timeout.
+            // A dropped proposal is repeated later, in most cases after its timeout.
             let bytes = data.len();
             match self.raft.propose(data) {
                 Ok(Some(_)) => self.proposed_bytes += bytes,
@@ -226,7 +226,7 @@ impl Node {
         }
     }
 
-    /// Keeps count of the data that the state has not taken in.
+    /// Adds newly appended entries to the size of the unapplied entries.
     pub(super) fn count_appended(&mut self, entries: &[Entry]) {
         self.proposed_bytes = 0;
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
@@ -234,7 +234,7 @@ impl Node {
         if first.index() > upto.0 {
             *bytes += entries.iter().map(|entry| entry.data().len()).sum::<usize>();
         } else {
-            // They replace others.
+            // The new entries replace existing entries, so recount from the log.
             let log = self.raft.log();
             let all = (log.applied().0 + 1..=log.last().index.0).map(LogIndex);
             *bytes = all.filter_map(|at| log.entry(at)).map(|entry| entry.data().len()).sum();
@@ -243,7 +243,7 @@ impl Node {
     }
 }
 
-/// Fails when an entry is a change that members of etcd cannot carry out.
+/// Fails if `entry` is a membership change that etcd members cannot apply.
 fn check_change(entry: &Entry) -> Result<(), String> {
     match EntryType::try_from(entry.r#type.unwrap_or_default()) {
         Ok(EntryType::EntryNormal) => Ok(()),

@@ -1,5 +1,5 @@
-//! Hands out what raft has ready: messages to send, entries for the log, for the state and for the
-//! database, each when the one before it allows that.
+//! Turns raft's output into effects: messages to send, entries to log and to apply, and database
+//! commits. Each effect is produced only when the steps that it depends on are done.
 
 use base::LogIndex;
 use base::mutant::{Mutant, is_on};
@@ -11,7 +11,7 @@ use super::receipts::{Applying, Logging};
 use super::snapshots::Install;
 use crate::effect::{ApplyEffect, LogEffect};
 
-/// Entries handed out to be applied at once, in encoded bytes; etcd's `MaxSizePerMsg`.
+/// The maximum encoded size of one batch of entries to apply; etcd's `MaxSizePerMsg`.
 const APPLY_BYTES_MAX: usize = 1 << 20;
 
 /// Batches of entries that the apply worker's queue may hold: enough to keep it busy, few enough
@@ -42,7 +42,7 @@ impl Node {
         let Some(append) = ready.append else { return };
         let snapshot = append.snapshot.map(Box::new);
         if let (Some(snapshot), Some(index)) = (&snapshot, append.receipt.snapshot) {
-            // One before it that is not being installed yet need not be.
+            // This replaces any earlier snapshot whose installation has not begun.
             let snapshot = snapshot.clone();
             self.install = Some(Install { snapshot, index, is_logged: false });
             self.restored = index;
@@ -63,8 +63,8 @@ impl Node {
         });
     }
 
-    /// Hands out committed entries, as long as the apply worker's queue and the memory for changes
-    /// have room.
+    /// Hands committed entries to the apply worker, while its queue has room and uncommitted
+    /// changes are within their memory limit.
     pub(super) fn hand_out_entries(&mut self) {
         while self.applying.len() < APPLYING_MAX
             && !self.commits.is_full()
@@ -81,7 +81,7 @@ impl Node {
         }
     }
 
-    /// Syncs the log, if that is not under way.
+    /// Requests a sync of the log, unless one is already in progress.
     pub(super) fn sync_log(&mut self) {
         if !self.syncing {
             self.syncing = true;
@@ -97,8 +97,8 @@ impl Node {
 
     pub(super) fn advance_commits(&mut self) {
         let log = self.raft.log();
-        // A member that cannot commit the rest by itself does not wait for it when it stops: it
-        // needs others, or was stopped before it led.
+        // When stopping, only a sole voter that leads waits for its whole log to commit. Any other
+        // member cannot commit more entries by itself.
         let last = if self.commits_alone() { log.last().index } else { log.committed() };
         let reached = (log.applied(), last);
         let (now, synced) = (self.now, self.synced_commit);

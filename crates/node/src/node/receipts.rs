@@ -1,4 +1,4 @@
-//! What the workers report: entries that are in the log, in the state, in the database.
+//! Handles the receipts from the log worker and the apply worker.
 //!
 //! *Invariant.* Receipts come in the order of their effects.
 
@@ -11,7 +11,7 @@ use super::Node;
 use crate::effect::Completion;
 use crate::input::{ApplyReceipt, LogReceipt, Pending};
 
-/// An effect whose receipt the log worker owes.
+/// An effect whose receipt from the log worker is outstanding.
 pub(super) enum Logging {
     Append {
         commit: Option<LogIndex>,
@@ -20,11 +20,12 @@ pub(super) enum Logging {
         done: AppendReceipt,
     },
     Sync,
-    /// Of a lent state, with its index, or of the own database.
+    /// A snapshot write: `Some(index)` for a database received for a repair, `None` for this
+    /// member's own database.
     Snapshot(Option<LogIndex>),
 }
 
-/// What the apply worker owes a receipt for: entries up to an index, with the size of their data.
+/// A batch that the apply worker has not reported yet: its last index, and the size of its data.
 pub(super) struct Applying {
     pub(super) upto: LogIndex,
     pub(super) bytes: usize,
@@ -112,9 +113,9 @@ impl Node {
         }
     }
 
-    /// Whether a snapshot is on its way whose configuration has the changes up to that entry, or
-    /// does not have them any more. It may have arrived in this very turn: the log begins with it
-    /// then.
+    /// Whether a received snapshot covers the entry at `index`, so that the snapshot's
+    /// configuration supersedes the entry's. A snapshot that arrived in this very turn is not in
+    /// `restored` yet, but is already the base of raft's log.
     fn is_before_snapshot(&self, index: LogIndex) -> bool {
         if is_on(Mutant::ChangeAfterSnapshot) {
             return index <= self.restored;
@@ -125,7 +126,7 @@ impl Node {
     pub(super) fn change_configuration(&mut self, changes: &[ConfChange]) {
         for change in changes {
             self.changed_at = self.raft.status().committed;
-            // A change that contradicts the configuration has been refused by the state.
+            // The store has already rejected any invalid change, so an error here is a bug.
             if let Err(error) = self.raft.apply_conf_change(change) {
                 panic!("applied configuration change {change:?}: {error}");
             }

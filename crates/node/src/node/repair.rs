@@ -1,6 +1,7 @@
-//! Repairs a damaged database: another member lends its own. Meanwhile this member votes and takes
-//! entries into its log, which is whole, and applies none. It may be elected, too: a member that is
-//! behind gets the missing entries from it, takes over leadership, and can lend its database then.
+//! Repairs a damaged database with a copy that another member sends ("lends"). Meanwhile this
+//! member still votes and appends to its log, which is intact, but applies nothing. It may even be
+//! elected. A lagging member then gets the missing entries from it, takes over leadership, and can
+//! send its database.
 //!
 //! ```text
 //!  here                                                  another member
@@ -11,15 +12,15 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. The lent state has every entry that was handed out to be applied, so that nothing that a
-//!    reader has seen is taken back.
-//! 2. The log has every entry of the lent state, and a commit index beyond them, before the
-//!    snapshot is recorded; the database is replaced after that.
-//! 3. While the cluster has a leader, it ends: with a database, or [`SEARCH_MAX`] after the last
-//!    sign of one.
+//! 1. The received database includes every entry that was handed out to be applied, so readers
+//!    never see the state go back.
+//! 2. The snapshot is recorded only when the log has all entries of the received database and a
+//!    commit index that covers them. The database is replaced after that.
+//! 3. While the cluster has a leader, a repair always finishes: it succeeds, or it fails
+//!    [`SEARCH_MAX`] after the last sign of an incoming database.
 //!
-//! *Absent.* Damage in the log. Members of etcd as lenders: raft has them ignore this kind of
-//! message when it comes from another member.
+//! *Absent.* Repair of the log. Copies from etcd members, whose raft ignores `MsgSnapStatus` from
+//! the network.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,50 +37,50 @@ use crate::effect::LogEffect;
 use crate::handover::hand_over_to_best;
 use crate::input::Finder;
 
-/// The context of a `MsgSnap` that is not raft's.
+/// The context that marks a `MsgSnap` as part of a repair rather than of raft's replication.
 const LENT: &[u8] = b"lent";
 
-/// The pause between two members that are asked.
+/// The time to wait before asking the next member for its database.
 const ASK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How long a member looks for a database before it ends. Several times the time in which all other
-/// members are asked, or one of them restarts.
+/// How long a damaged member asks for a database before it exits. This is several times longer than
+/// it takes to ask all other members, or for one of them to restart.
 const SEARCH_MAX: Duration = Duration::from_secs(60);
 
-/// For so long after the installation reports of readers are ignored: they may still read what was
-/// replaced.
+/// How long after a repair damage reports from readers are ignored, because readers may still be
+/// using the old database.
 const SETTLE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What a member tells its operator about its repair.
+/// An event of a repair, to be logged for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RepairStep {
-    /// Damage was found.
+    /// Damage was found; the text describes it.
     Found(String),
-    /// The database of a member has replaced the damaged one; the last entry that it has.
+    /// Another member's database, complete up to this index, has replaced the damaged database.
     Done(LogIndex),
-    /// Nobody lends a database: the member must end with this line.
+    /// No member sent a database, so this member must exit with this error.
     Failed(String),
 }
 
-/// A repair under way.
+/// A repair in progress.
 pub(super) struct Repair {
-    /// The line for the operator.
+    /// The description of the damage, for the operator.
     damage: String,
-    /// The commit index then: no entry beyond it was handed out to be applied.
+    /// The commit index when the damage was found. The replacement must reach at least this index.
     least: LogIndex,
-    /// Since when there is a leader, but no sign of a database.
+    /// The start of the current wait for a database, which [`SEARCH_MAX`] limits.
     since: Moment,
     next_ask: Moment,
-    /// When leadership may be handed over next.
+    /// The earliest time for the next attempt to transfer leadership.
     next_handover: Moment,
     /// The member that was asked last.
     asked: MemberId,
-    /// A database is on its way.
+    /// Whether a database is being received.
     is_coming: bool,
     lent: Option<Snapshot>,
 }
 
-/// Whether a `MsgSnap` is not raft's, but brings a state that was asked for.
+/// Whether a `MsgSnap` carries a database for a repair, rather than a raft snapshot.
 pub fn is_lent(message: &Message) -> bool {
     message.context() == LENT
 }
@@ -90,12 +91,12 @@ impl Node {
         self.repair_steps.pop_front()
     }
 
-    /// Whether the database is damaged, and nothing is applied.
+    /// Whether the database is damaged, so that no entries are applied.
     pub(super) fn is_damaged(&self) -> bool {
         self.repair.is_some()
     }
 
-    /// The database is damaged.
+    /// Handles a report of damage, and starts a repair unless one is in progress.
     pub(super) fn damaged(&mut self, by: Finder, what: String) {
         if by == Finder::Commit {
             self.commits.failed();
@@ -119,14 +120,14 @@ impl Node {
         });
     }
 
-    /// A database that may be lent begins to arrive, or has not arrived in the end.
+    /// Records that a database for the repair has begun to arrive, or that its transfer has failed.
     pub(super) fn lent_is_coming(&mut self, is_coming: bool) {
         if let Some(repair) = &mut self.repair {
             (repair.is_coming, repair.since) = (is_coming, self.now);
         }
     }
 
-    /// A lent database is on disk, complete.
+    /// Accepts a completely received database for the repair, or discards it if it is of no use.
     pub(super) fn lent(&mut self, message: Message) {
         let snapshot = message.snapshot.unwrap_or_default();
         let index = index_of(&snapshot);
@@ -148,12 +149,12 @@ impl Node {
         }
     }
 
-    /// Another member's database is damaged: it gets this one's with the next commit.
+    /// Handles a damaged member's request: sends it this member's database after the next commit.
     pub(super) fn lend(&mut self, to: MemberId, least: LogIndex) {
         let is_behind = self.raft.log().applied() < least;
         let is_under_way = self.sending.get(&to).is_some_and(Option::is_none);
         if is_behind || self.is_damaged() || is_under_way {
-            // It asks again, or another member.
+            // Ignore the request. The damaged member will ask again, or ask another member.
             return;
         }
         self.want_snapshot(Message {
@@ -173,8 +174,8 @@ impl Node {
             return;
         }
         let Some(mut repair) = self.repair.take() else { return };
-        // A leader that applies nothing answers nobody. The pause keeps two damaged members from
-        // passing leadership back and forth without end.
+        // A damaged leader applies nothing and so answers no client: transfer leadership. The
+        // interval keeps two damaged members from passing leadership back and forth constantly.
         if self.raft.status().role == Role::Leader
             && self.now >= repair.next_handover
             && hand_over_to_best(&mut self.raft)
@@ -188,8 +189,8 @@ impl Node {
         self.repair = Some(repair);
     }
 
-    /// Records the lent state as a snapshot, to be installed then. Returns it while the log does
-    /// not have all its entries.
+    /// Records the received database as a snapshot in the log, so that it gets installed. Gives the
+    /// snapshot back if the log does not have all of its entries yet.
     fn record_lent(&mut self, snapshot: Snapshot) -> Option<Snapshot> {
         let (log, index) = (self.raft.log(), index_of(&snapshot));
         if index > log.committed() || index > log.stable() {
@@ -207,7 +208,7 @@ impl Node {
         let now = self.raft.tracker().configuration().conf_state();
         let changes = differences(&now, &metadata.conf_state.unwrap_or_default());
         self.change_configuration(&changes);
-        // The changes in entries before it are in force.
+        // The configuration now includes all changes up to the snapshot's index.
         self.restored = index;
         let snapshot = Box::new(snapshot);
         self.effects.log.push(LogEffect::Snapshot(snapshot.clone()));
@@ -229,8 +230,8 @@ impl Node {
         let next = others.iter().find(|id| **id > repair.asked).or(others.first()).copied();
         repair.next_ask = self.now + ASK_INTERVAL;
         if leader == MemberId::NONE && self.raft.can_campaign() {
-            // Without a leader no lender can catch up, and the cluster needs this member's vote or
-            // its log. It waits for a quorum as a healthy member does.
+            // Without a leader no member can catch up and send a database, and the cluster needs
+            // this member's vote or log. So wait for a quorum without a timeout.
             repair.since = self.now;
         }
         if self.is_alone() || self.now >= repair.since + SEARCH_MAX {
@@ -250,7 +251,7 @@ impl Node {
         });
     }
 
-    /// All state was replaced: what was damaged is gone.
+    /// Finishes the repair, if there is one, after a database was installed.
     pub(super) fn repaired(&mut self, index: LogIndex) {
         if self.repair.take().is_some() {
             self.repaired_at = Some(self.now);

@@ -1,5 +1,5 @@
-//! Snapshots to other members and from the leader, and the entries that are retained for lagging
-//! followers.
+//! Sends and receives snapshots, and compacts the in-memory log while keeping the entries that
+//! lagging followers need.
 //!
 //! ```text
 //!   raft: MsgSnap ─► the next commit of the database ─► SendSnapshot ─► SnapshotSent
@@ -18,39 +18,40 @@ use raft::ProgressState;
 use super::{Node, is_lent};
 use crate::effect::{ApplyEffect, LogEffect};
 
-/// Data of applied entries that is retained for lagging followers, whatever the count is.
+/// The size limit of the applied entries kept for lagging followers, regardless of their number.
 const CATCHUP_BYTES_MAX: usize = 64 << 20;
 
 /// Applied entries between two compactions of the log in memory.
 const COMPACT_EVERY: u64 = 100;
 
-/// Data of applied entries at which the log is compacted earlier, unless a follower still needs
-/// them. A hundred entries can be 150 MB.
+/// The size of applied entries that triggers a compaction before [`COMPACT_EVERY`] is reached,
+/// unless a follower still needs them. A hundred entries can take 150 MB.
 const COMPACT_BYTES: usize = CATCHUP_BYTES_MAX + (4 << 20);
 
-/// Data of entries in the log beyond which it is cut although a follower is receiving them, or a
-/// snapshot that they follow. That follower then gets a new snapshot.
+/// The hard limit on the size of applied entries kept in memory for a follower that is streaming
+/// entries or receiving a snapshot. Above it the log is compacted anyway, and that follower needs a
+/// new snapshot.
 const SENDING_BYTES_MAX: usize = 256 << 20;
 
-/// How long the log is retained after a snapshot has arrived, so that its receiver, which has yet
-/// to install it, finds what follows (`releaseDelayAfterSnapshot` of etcd).
+/// How long the log is retained after a snapshot was delivered, so that the receiver can install it
+/// and then fetch the entries after it (`releaseDelayAfterSnapshot` in etcd).
 const SENT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A snapshot from a leader that is to replace all state.
+/// A received snapshot that waits to be installed.
 pub(super) struct Install {
     pub(super) snapshot: Box<Snapshot>,
     pub(super) index: LogIndex,
-    /// The log has it: it will be installed, if not by this process then by the next.
+    /// Whether the log has recorded the snapshot. From then on even a restart installs it.
     pub(super) is_logged: bool,
 }
 
-/// The last entry that a snapshot has; 0 when it does not say.
+/// The index of the last entry that a snapshot covers; 0 if it has no metadata.
 pub(super) fn index_of(snapshot: &Snapshot) -> LogIndex {
     LogIndex(snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index()))
 }
 
 impl Node {
-    /// Gives a snapshot to raft. If raft refuses it, its database is removed.
+    /// Passes a received snapshot to raft. If raft ignores it, its database may be deleted.
     pub(super) fn snapshot_received(&mut self, message: Message) {
         if is_lent(&message) {
             self.lent(message);
@@ -65,8 +66,8 @@ impl Node {
         let is_taken = base == index && base > before;
         let is_in_use = self.installing == Some(index)
             || self.install.as_ref().is_some_and(|install| install.index == index);
-        // The log may have one that is ahead of the database and was never installed: it might
-        // still be needed, and goes with the next snapshot on disk.
+        // Keep a file that is ahead of the database: the log may have recorded its snapshot without
+        // installing it yet. The next snapshot on disk deletes that file.
         if !is_taken && !is_in_use && index <= self.commits.database() {
             self.effects.log.push(LogEffect::Discard(index));
         }
@@ -81,12 +82,14 @@ impl Node {
         }
     }
 
-    /// The log has a snapshot: it will be installed, and what came before it is not needed.
+    /// Handles the receipt for a logged snapshot: it may now be installed, and older files
+    /// released.
     pub(super) fn snapshot_logged(&mut self, at: LogIndex) {
         if let Some(install) = self.install.as_mut().filter(|install| install.index == at) {
             install.is_logged = true;
         }
-        // The database of the one that is being installed is released after that.
+        // Releasing now would delete the database that is being installed, so wait until that is
+        // done.
         if self.installing.is_some() {
             self.release_at = Some(at);
         } else {
@@ -94,12 +97,12 @@ impl Node {
         }
     }
 
-    /// A snapshot is installed: what was needed for it is not any more.
+    /// Performs the release that was deferred while a snapshot was being installed.
     pub(super) fn snapshot_installed(&mut self) {
         self.effects.log.extend(self.release_at.take().map(LogEffect::Release));
     }
 
-    /// A snapshot leaves with the state of the next commit, unless too many are on their way.
+    /// Queues a snapshot to be sent after the next commit, unless too many are being sent already.
     pub(super) fn want_snapshot(&mut self, message: Message) {
         let to = MemberId(message.to());
         let under_way = self.sending.values().filter(|until| until.is_none()).count();
@@ -112,7 +115,7 @@ impl Node {
         self.commits.want_snapshot(message);
     }
 
-    /// Hands out a snapshot to be installed as soon as nothing else is under way.
+    /// Hands a logged snapshot to the apply worker once no commit or other installation is running.
     pub(super) fn advance_install(&mut self) {
         let is_replaced = self.install.is_some() || self.installing.is_some();
         self.commits.hold(is_replaced || self.is_damaged());
@@ -124,7 +127,7 @@ impl Node {
         self.effects.apply.push(ApplyEffect::Install(install.snapshot));
     }
 
-    /// Cuts the log in memory behind the applied index, as far as lagging followers allow.
+    /// Drops applied entries from the in-memory log, but keeps those that lagging followers need.
     pub(super) fn compact_log(&mut self, applied: LogIndex) {
         let held = self.raft.log().bytes().saturating_sub(self.unapplied.0 + self.proposed_bytes);
         let is_early = applied.0.saturating_sub(self.compacted_at.0) <= COMPACT_EVERY;
@@ -132,19 +135,20 @@ impl Node {
             return;
         }
         if !self.sending.is_empty() && held <= SENDING_BYTES_MAX {
-            // The receiver of a snapshot needs what follows it.
+            // The receiver of a snapshot will need the entries after it.
             return;
         }
         let mut keep = self.config.catchup_entries;
         if held > CATCHUP_BYTES_MAX {
-            // Large entries: keep the share of them that fits.
+            // The entries are large, so keep only the fraction that fits the size limit.
             let share = CATCHUP_BYTES_MAX as u64 * 100 / held as u64;
             let count = applied.0.saturating_sub(self.raft.log().base().index.0);
             keep = keep.min(count * share / 100);
         }
         let base = self.raft.log().base().index;
         if self.leads() && held <= SENDING_BYTES_MAX {
-            // A follower that is receiving entries would need the whole database instead.
+            // Keep what streaming followers still lack, up to `catchup_entries`, even above the
+            // size limit. Otherwise they would need a snapshot.
             let followers = self.raft.tracker().members().map(|(_, progress)| progress);
             let receiving = followers.filter(|it| it.state == ProgressState::Replicate);
             let lag = receiving.map(|it| applied.0.saturating_sub(it.matched.0)).max();
@@ -154,7 +158,8 @@ impl Node {
         let needs_them = |matched: LogIndex| (base..until).contains(&matched);
         let is_needed = self.raft.tracker().members().any(|(_, other)| needs_them(other.matched));
         if is_early && self.leads() && is_needed {
-            // That follower would need a snapshot, which costs more than these entries.
+            // Only the size triggered this compaction, so put it off while any follower, streaming
+            // or not, needs the entries. A snapshot would cost more than keeping them.
             return;
         }
         self.compacted_at = applied;

@@ -1,5 +1,5 @@
-//! What others are told of a node: its status, the progress of the members, and what is to be
-//! logged or counted.
+//! What a node reports: its status, the members' replication progress, and events for the log and
+//! the metrics.
 //!
 //! *Absent.* Any decision.
 
@@ -17,51 +17,51 @@ use crate::placement::Relocation;
 pub struct Status {
     /// The leader, or [`MemberId::NONE`].
     pub leader: MemberId,
-    /// The term.
+    /// The current raft term.
     pub term: Term,
-    /// Whom this member voted for in it.
+    /// The member that this member voted for in the current term.
     pub vote: MemberId,
-    /// This member's part.
+    /// The role of this member.
     pub role: Role,
-    /// The transferee, or [`MemberId::NONE`].
+    /// The target of the leadership transfer in progress, or [`MemberId::NONE`].
     pub transferee: MemberId,
-    /// Up to where a quorum agreed.
+    /// The raft commit index.
     pub committed: LogIndex,
-    /// Up to where the state has taken the entries in.
+    /// The index of the last applied entry.
     pub applied: LogIndex,
-    /// Up to where the database has.
+    /// The index of the last entry in the database.
     pub database: LogIndex,
-    /// Whether this member only learns.
+    /// Whether this member is a learner.
     pub is_learner: bool,
-    /// The database is damaged: nothing is applied until another member has lent its own.
+    /// Whether the database is damaged. Nothing is applied until another member has sent a copy.
     pub is_damaged: bool,
-    /// This member leads, has applied an entry of its term, and there is no other: whatever was
-    /// acknowledged to any client is in the view that it publishes, so that a read needs no index.
+    /// Whether this member is the only member, leads, and has applied an entry of its term. Its
+    /// published view then has every acknowledged write, so reads need no read index.
     pub is_alone: bool,
 }
 
 /// The progress of each member's log, as the leader knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
-    /// The leader.
+    /// The ID of the leader.
     pub leader: MemberId,
     /// Every member, the leader included.
     pub members: Vec<(MemberId, Sent)>,
 }
 
-/// What the leader knows of one member.
+/// The leader's replication state for one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sent {
-    /// Up to where its log is known to be the leader's.
+    /// The last index at which the member's log is known to match the leader's.
     pub matched: LogIndex,
     /// The entry that is sent next.
     pub next: LogIndex,
-    /// Its replication state.
+    /// The replication mode: probing, streaming or sending a snapshot.
     pub state: ProgressState,
 }
 
 impl Progress {
-    /// The progress of one member; `None` when it is unknown.
+    /// The matched index of the member `id`; `None` if there is no such member.
     pub fn of(&self, id: MemberId) -> Option<LogIndex> {
         self.members.iter().find(|(member, _)| *member == id).map(|(_, sent)| sent.matched)
     }
@@ -91,7 +91,7 @@ impl Node {
         self.raft.is_sole_voter() && self.raft.tracker().members().count() == 1
     }
 
-    /// Whether everything is applied that removed members could have acknowledged.
+    /// Whether all writes that removed members could have acknowledged are applied here.
     pub(super) fn has_all(&self) -> bool {
         self.raft.log().applied() >= self.changed_at || is_on(Mutant::AloneBeforeApplied)
     }
@@ -117,12 +117,12 @@ impl Node {
         })
     }
 
-    /// When this member became leader last; `None` when it never did.
+    /// When this member last became leader; `None` if it never did.
     pub fn elected(&self) -> Option<Moment> {
         self.elected
     }
 
-    /// Takes the own requests that are done, and how long each took.
+    /// Takes the member's own finished requests, each with its duration.
     pub fn take_own_done(&mut self) -> Vec<(store::Operation, Duration)> {
         self.own_proposals.take_done()
     }
@@ -132,7 +132,7 @@ impl Node {
         self.own_proposals.take_ended_leases()
     }
 
-    /// Takes the change of the members that was dropped last.
+    /// Takes the last forwarded membership change that was dropped as invalid.
     pub fn take_dropped_change(&mut self) -> Option<DroppedChange> {
         self.dropped_change.take()
     }
@@ -142,18 +142,18 @@ impl Node {
         self.raft.take_log_lines()
     }
 
-    /// Takes the member whose log was found to lack acknowledged entries. A member must end when it
-    /// is its own.
+    /// Takes the report about a member whose log lacks acknowledged entries. If the report names
+    /// this member, the process must exit.
     pub fn take_lost(&mut self) -> Option<raft::Lost> {
         self.raft.take_lost()
     }
 
-    /// How often this member handed leadership over because its disk did not answer.
+    /// How often this member transferred leadership because its disk had stalled.
     pub fn disk_stalls(&self) -> u64 {
         self.stall.handed_over
     }
 
-    /// Takes the handover to a better placed member, once it has begun.
+    /// Takes the report about a leadership transfer to a member with lower latency.
     pub fn take_relocation(&mut self) -> Option<Relocation> {
         self.placement.relocated.take()
     }

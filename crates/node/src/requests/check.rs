@@ -1,7 +1,7 @@
-//! Whether a request may be proposed or read at all, before it reaches raft.
+//! Validates key-value requests before they are proposed or read.
 //!
-//! *Invariants.* A check looks at the request alone, never at the state; the order of checks is
-//! etcd's, since a client sees the first error only.
+//! *Invariants.* A check looks only at the request, never at the state. The checks run in etcd's
+//! order, because a client sees only the first error.
 //!
 //! *Contract.* `server/etcdserver/api/v3rpc/key.go` of etcd v3.7.
 
@@ -13,7 +13,7 @@ use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestO
 
 use super::error::Rejected;
 
-/// Checks a range.
+/// Validates a range request.
 pub fn check_range(request: &RangeRequest) -> Result<(), Rejected> {
     if request.key.is_empty() {
         return Err(Rejected::EmptyKey);
@@ -23,7 +23,7 @@ pub fn check_range(request: &RangeRequest) -> Result<(), Rejected> {
     if known { Ok(()) } else { Err(Rejected::InvalidSortOption) }
 }
 
-/// Checks a range whose answer is a stream: only the order of keys, and no revision bounds.
+/// Validates a streamed range request, which supports neither custom sorting nor revision filters.
 pub fn check_range_stream(request: &RangeRequest) -> Result<(), Rejected> {
     check_range(request)?;
     let order = request.sort_order();
@@ -44,7 +44,7 @@ pub fn check_range_stream(request: &RangeRequest) -> Result<(), Rejected> {
     Ok(())
 }
 
-/// Checks a put.
+/// Validates a put request.
 pub fn check_put(request: &PutRequest) -> Result<(), Rejected> {
     if request.key.is_empty() {
         return Err(Rejected::EmptyKey);
@@ -58,16 +58,16 @@ pub fn check_put(request: &PutRequest) -> Result<(), Rejected> {
     Ok(())
 }
 
-/// Checks a delete.
+/// Validates a delete request.
 pub fn check_delete_range(request: &DeleteRangeRequest) -> Result<(), Rejected> {
     if request.key.is_empty() { Err(Rejected::EmptyKey) } else { Ok(()) }
 }
 
-/// Checks a transaction: its size, each operation of both branches, that no key is changed twice
-/// on one path, and that real etcd can live with it. `max_ops` is `--max-txn-ops`.
+/// Validates a transaction: its size, each operation of both branches, that no path changes a key
+/// twice, and that it would not crash an etcd member. `max_ops` is `--max-txn-ops`.
 pub fn check_txn(request: &TxnRequest, max_ops: usize) -> Result<(), Rejected> {
     check_txn_ops(request, max_ops)?;
-    // The second pass looks at changes only, so it comes after every operation is known sound.
+    // As in etcd, look for duplicate keys only after every operation has passed its own checks.
     changes(&request.success)?;
     changes(&request.failure)?;
     if let Outcome::Crashes = run(request, Gone::default()) {
@@ -76,7 +76,7 @@ pub fn check_txn(request: &TxnRequest, max_ops: usize) -> Result<(), Rejected> {
     Ok(())
 }
 
-/// The budget of a nested transaction is what its parent left of its own.
+/// Checks size and operations. A nested transaction may use the budget that its parent left over.
 fn check_txn_ops(request: &TxnRequest, budget: usize) -> Result<(), Rejected> {
     let size = request.compare.len().max(request.success.len()).max(request.failure.len());
     if size > budget {
@@ -97,24 +97,24 @@ fn check_txn_ops(request: &TxnRequest, budget: usize) -> Result<(), Rejected> {
     Ok(())
 }
 
-/// What a list of operations changes, those of nested transactions included.
+/// The keys that a list of operations changes, including its nested transactions.
 #[derive(Default)]
 struct Changes<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Deletes<'a>,
 }
 
-/// The keys that deletes name.
+/// The keys and key ranges that delete operations cover.
 #[derive(Default)]
 struct Deletes<'a> {
     singles: BTreeSet<&'a [u8]>,
-    /// From first key to end; no two touch.
+    /// Maps the first key of each range to its end. Overlapping or adjacent ranges are merged.
     ranges: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
 impl<'a> Deletes<'a> {
-    /// Adds the keys of a delete. etcd reads the end that means "no end" as the key it spells, and
-    /// that lies below every other: such a range, like an inverted one, holds nothing here.
+    /// Adds the keys of a delete. etcd's check treats the open end `"\0"` as a literal key, which
+    /// sorts before all others. So an open-ended range, like an inverted one, covers no key here.
     fn add(&mut self, delete: &'a DeleteRangeRequest) {
         if delete.range_end.is_empty() {
             self.singles.insert(&delete.key);
@@ -151,10 +151,10 @@ impl<'a> Deletes<'a> {
     }
 }
 
-/// The changes of one branch, or the complaint that a key is changed twice in it. Two deletes may
-/// overlap, and the branches of one nested transaction exclude each other, so that they may put
-/// the same key. A nested transaction's deletes are held against everything but the puts of the
-/// nested transactions before it: an accident of etcd's order of looking that clients can see.
+/// Collects the changes of one branch, and fails if a key is changed twice. Deletes may overlap,
+/// and the two branches of a nested transaction may put the same key, since only one runs. A nested
+/// transaction's deletes are not checked against the puts of earlier nested transactions. That is a
+/// quirk of etcd's check, which clients can observe.
 fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, Rejected> {
     let mut all = Changes::default();
     for op in ops {
@@ -182,8 +182,8 @@ fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, Rejected> {
     Ok(all)
 }
 
-/// The keys that a path has deleted so far by intervals without an end: all from the lowest first
-/// key on. Other deletes never cover a put that comes after them (see [`changes`]).
+/// The keys that a path has deleted with open-ended ranges: all keys from the stored key on. Other
+/// deletes cannot cover a later put, because [`changes`] rejects that.
 #[derive(Debug, Clone, Copy, Default)]
 struct Gone<'a>(Option<&'a [u8]>);
 
@@ -196,23 +196,23 @@ impl<'a> Gone<'a> {
         Self(Some(self.0.map_or(first, |other| other.min(first))))
     }
 
-    /// What is gone in both.
+    /// The keys that both paths have deleted.
     fn common(self, other: Self) -> Self {
         Self(self.0.zip(other.0).map(|(one, other)| one.max(other)))
     }
 }
 
-/// The outcome of operations, whatever the results of the compares.
+/// What operations do to an etcd member, whichever way their comparisons turn out.
 enum Outcome<'a> {
-    /// On every path a put builds on a key that the path has deleted. If the key exists, etcd's
-    /// checks pass and every member dies of it, again at each start; if not, the answer is that
-    /// there is no such key.
+    /// On every path, a put with `ignore_value` or `ignore_lease` uses a key that the path has
+    /// deleted. If the key exists, etcd's checks pass and every member crashes, again at each
+    /// restart. If the key does not exist, etcd answers "key not found".
     Crashes,
-    /// Some path comes through, with no more than this gone on the one that deletes least.
+    /// At least one path does not crash. Holds the keys that all such paths have deleted.
     Passes(Gone<'a>),
 }
 
-/// Follows a transaction's branches. Without a compare it always takes the first.
+/// Follows both branches of a transaction, or only the success branch if it has no comparison.
 fn run<'a>(request: &'a TxnRequest, before: Gone<'a>) -> Outcome<'a> {
     let success = run_ops(&request.success, before);
     if request.compare.is_empty() {
@@ -245,8 +245,8 @@ fn run_ops<'a>(ops: &'a [RequestOp], mut gone: Gone<'a>) -> Outcome<'a> {
     Outcome::Passes(gone)
 }
 
-/// Whether a read-only transaction may be answered without asking the leader: all its ranges are
-/// serializable. An empty one is.
+/// Whether a read-only transaction may be answered without asking the leader, because all its
+/// ranges are serializable. This is true for an empty transaction.
 pub fn is_serializable(request: &TxnRequest) -> bool {
     request
         .success
@@ -307,7 +307,7 @@ mod tests {
         let puts = txn(vec![put("b")], vec![]);
         assert_eq!(check(vec![deletes.clone(), puts.clone()]), duplicate);
         assert_eq!(check(vec![puts, deletes]), Ok(()), "etcd accepts this order");
-        // A branch and its sibling are checked separately.
+        // The success and failure branches are checked separately.
         let request = TxnRequest {
             success: vec![put("a")],
             failure: vec![put("a")],
@@ -339,19 +339,20 @@ mod tests {
         let lease = PutRequest { key: "b".into(), ignore_lease: true, ..PutRequest::default() };
         let lease = RequestOp { request: Some(Request::RequestPut(lease)) };
         assert_eq!(check(vec![all(), lease]), refused);
-        // Nested, the delete or the put, and a branch that is never taken.
+        // The delete or the put may be nested. A branch that is never taken does not count.
         assert_eq!(check(vec![txn(vec![all()], vec![]), keep("c")]), refused);
         assert_eq!(check(vec![all(), txn(vec![txn(vec![keep("c")], vec![])], vec![])]), refused);
         assert_eq!(check(vec![all(), txn(vec![], vec![keep("c")])]), Ok(()));
         assert_eq!(check(vec![txn(vec![], vec![all()]), keep("c")]), Ok(()));
-        // Where compares decide, only what every path dies of.
+        // With comparisons, a transaction is rejected only if every path would crash etcd.
         assert_eq!(check(vec![all(), either(vec![keep("c")], vec![])]), Ok(()));
         assert_eq!(check(vec![all(), either(vec![keep("c")], vec![keep("d")])]), refused);
         assert_eq!(check(vec![either(vec![all()], vec![]), keep("c")]), Ok(()));
         let one_of = || either(vec![all()], vec![delete("d", "\0")]);
         assert_eq!(check(vec![one_of(), keep("c")]), Ok(()));
         assert_eq!(check(vec![one_of(), keep("d")]), refused);
-        // A branch that dies is not the one that was taken, if the transaction comes through.
+        // Operations after a nested transaction are checked only against its branches that do not
+        // crash.
         let survivor = || either(vec![all(), keep("c")], vec![]);
         assert_eq!(check(vec![survivor(), keep("d")]), Ok(()));
         let survivor = || either(vec![all(), keep("c")], vec![delete("d", "\0")]);
@@ -366,7 +367,7 @@ mod tests {
 
     #[test]
     fn large_transactions_are_checked_in_time() {
-        // Forty times forty times forty deletes, and as many puts beside them.
+        // 64,000 operations in three levels of forty, alternating between puts and range deletes.
         let key = |number: usize, suffix: &str| Bytes::from(format!("{number:06}{suffix}"));
         let leaf = |number: usize| {
             if number.is_multiple_of(2) {
@@ -411,8 +412,8 @@ mod tests {
         assert_eq!(check_range_stream(&range), Err(Rejected::EmptyKey));
     }
 
-    /// What an operation puts and deletes, as bits for the keys `a` to `f`; `None` when it clashes
-    /// within itself.
+    /// The keys `a` to `f` that an operation puts and deletes, as two bit sets; `None` if the
+    /// operation changes a key twice.
     fn naive_op(op: &RequestOp) -> Option<(u8, u8)> {
         let bit = |key: u8| 1 << (key - b'a');
         match op.request.as_ref()? {
@@ -433,7 +434,7 @@ mod tests {
         }
     }
 
-    /// The same of a list, in which every operation is held against every other one.
+    /// Like `naive_op` for a list of operations, comparing every operation with every other.
     fn naive(ops: &[RequestOp]) -> Option<(u8, u8)> {
         let is_nested = |at: usize| matches!(ops[at].request, Some(Request::RequestTxn(_)));
         let changes: Vec<_> = ops.iter().map(naive_op).collect::<Option<_>>()?;

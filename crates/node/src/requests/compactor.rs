@@ -1,7 +1,7 @@
 //! Automatic compaction: decides when, and at which revision.
 //!
-//! The owner waits for [`Compactor::interval`], calls [`Compactor::tick`], proposes the compaction
-//! it returns, and reports success with [`Compactor::done`]. Only the leader's is used.
+//! The caller invokes [`Compactor::tick`] every [`Compactor::interval`], proposes the compaction
+//! that it returns, and reports success with [`Compactor::done`]. Only the leader does this.
 //!
 //! *Invariants.* A revision is retained for at least the period (periodic), or while it is among
 //! the newest `n` (revision). `samples <= period / interval + 1`.
@@ -18,35 +18,35 @@ use base::{Moment, Revision};
 use thiserror::Error;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Samples of the revision within one compaction interval.
+/// How often the current revision is sampled per compaction interval.
 const SAMPLES_PER_INTERVAL: u32 = 10;
-/// How often a revision compactor checks.
+/// How often compaction is considered in revision mode.
 const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// What is retained.
+/// How much history automatic compaction retains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retention {
-    /// The revisions of this period.
+    /// Retain the revisions written within this period.
     Period(Duration),
-    /// That many revisions.
+    /// Retain this number of revisions.
     Revisions(i64),
 }
 
-/// Why mode or retention are refused.
+/// The reasons why the compaction mode or retention is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RetentionError {
-    /// Neither `periodic` nor `revision`.
+    /// The mode is neither `periodic` nor `revision`.
     #[error("unsupported compaction mode {0}")]
     Mode(String),
-    /// Neither a number nor, in periodic mode, a duration.
+    /// The retention is neither a valid number nor a duration.
     #[error("error parsing CompactionRetention: {0}")]
     Value(String),
 }
 
 impl Retention {
-    /// Reads `--auto-compaction-mode` and `--auto-compaction-retention`. `None` is off. A bare
-    /// number means hours in periodic mode; `parse_duration` reads Go's durations, which etcd takes
-    /// for as many revisions as they have nanoseconds in revision mode.
+    /// Parses `--auto-compaction-mode` and `--auto-compaction-retention`; `None` means off. In
+    /// periodic mode a bare number means hours. `parse_duration` parses Go's duration syntax. As in
+    /// etcd, a duration in revision mode counts as one revision per nanosecond.
     pub fn parse(
         mode: &str,
         value: &str,
@@ -72,11 +72,11 @@ impl Retention {
     }
 }
 
-/// Decides about compactions.
+/// Schedules automatic compactions.
 #[derive(Debug, Clone)]
 pub struct Compactor {
     retention: Retention,
-    /// Revisions at the last ticks, oldest first (periodic).
+    /// In periodic mode, the revisions sampled at recent ticks, oldest first.
     samples: VecDeque<Revision>,
     last: Revision,
     last_success: Moment,
@@ -85,7 +85,7 @@ pub struct Compactor {
 }
 
 impl Compactor {
-    /// A compactor that begins now, at this revision.
+    /// Creates a compactor that starts at time `now` and at `revision`.
     pub fn new(retention: Retention, now: Moment, revision: Revision) -> Self {
         let wait = match retention {
             Retention::Period(period) => period,
@@ -95,7 +95,7 @@ impl Compactor {
         Self { retention, samples, last: Revision(0), last_success: now, wait }
     }
 
-    /// How often to tick.
+    /// How often [`Self::tick`] must be called.
     pub fn interval(&self) -> Duration {
         match self.retention {
             Retention::Period(period) => period.min(HOUR) / SAMPLES_PER_INTERVAL,
@@ -103,7 +103,7 @@ impl Compactor {
         }
     }
 
-    /// Whether to compact now, and at which revision.
+    /// Returns the revision to compact at, if a compaction is due.
     pub fn tick(&mut self, now: Moment, revision: Revision) -> Option<Revision> {
         match self.retention {
             Retention::Revisions(retained) => {
@@ -133,7 +133,7 @@ impl Compactor {
         }
     }
 
-    /// The compaction was done (or others had compacted that far).
+    /// Records that the history is compacted up to `at`, by this compactor or by a client.
     pub fn done(&mut self, at: Revision, now: Moment) {
         self.last = at;
         self.last_success = now;
@@ -162,7 +162,7 @@ mod tests {
         assert!(parse("sometimes", "1").is_err());
     }
 
-    /// Ticks for `ticks` intervals while one revision is written in each; who compacts when.
+    /// Runs `ticks` intervals with one write in each. Returns each compaction's tick and revision.
     fn run(retention: Retention, ticks: u32) -> Vec<(u32, i64)> {
         let start = Moment::default();
         let mut compactor = Compactor::new(retention, start, Revision(1));
@@ -179,10 +179,10 @@ mod tests {
 
     #[test]
     fn periodic_compaction_retains_the_full_period() {
-        // One hour: ten samples; the first compaction after an hour, then one an hour.
+        // With one hour of retention, a compaction runs every ten ticks, which is once an hour.
         let hourly = run(Retention::Period(HOUR), 30);
         assert_eq!(hourly, [(10, 1), (20, 10), (30, 20)]);
-        // A day: still every hour once the first day is over, at least a day back.
+        // With a day of retention, compactions start after a day and then run once an hour.
         let daily = run(Retention::Period(24 * HOUR), 260);
         assert_eq!(daily, [(240, 1), (250, 10), (260, 20)]);
     }

@@ -1,4 +1,4 @@
-//! Whether members hold the same data: compares the hashes of their histories.
+//! The corruption check: compares the hashes of the members' key-value histories.
 //!
 //! ```text
 //!  own hash ──┐
@@ -6,8 +6,8 @@
 //!  peers' ────┘
 //! ```
 //!
-//! *Invariants.* Hashes are compared only when they were taken over the same revisions with the
-//! same compaction behind them: else members that are equal would have different ones.
+//! *Invariants.* Hashes are compared only if they cover the same revisions and follow the same
+//! compaction. Otherwise members with equal data would have different hashes.
 //!
 //! *Absent.* Asking the members, raising alarms.
 //!
@@ -19,27 +19,27 @@ use base::{MemberId, Revision};
 use store::HashKv;
 use thiserror::Error;
 
-/// The hash of another member.
+/// The hash that another member reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerHash {
-    /// The hash.
+    /// The hash of the member's history.
     pub hash: u32,
-    /// The compaction before it.
+    /// The member's compaction revision when it computed the hash.
     pub compact_revision: Revision,
     /// The member's newest revision.
     pub revision: Revision,
 }
 
-/// Why another member has no hash to compare.
+/// The reasons why another member returned no hash.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Silence {
-    /// It is behind.
+    /// The member has not reached the requested revision yet.
     #[error("etcdserver: mvcc: required revision is a future revision")]
     FutureRevision,
-    /// It is ahead.
+    /// The member has already compacted the requested revision.
     #[error("etcdserver: mvcc: required revision has been compacted")]
     Compacted,
-    /// It belongs to another cluster.
+    /// The member belongs to another cluster.
     #[error("etcdserver: cluster ID mismatch")]
     ClusterIdMismatch,
     /// The request failed.
@@ -47,45 +47,45 @@ pub enum Silence {
     Failed(String),
 }
 
-/// The result of asking another member.
+/// The result of asking another member for its hash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// The member.
+    /// The member that was asked.
     pub member: MemberId,
-    /// Its hash.
+    /// The member's hash, or the reason why it returned none.
     pub answer: Result<PeerHash, Silence>,
 }
 
-/// A result for the log.
+/// A result of a corruption check, to be logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
-    /// At the start: the same history, another hash.
+    /// At startup: a member has a different hash for the same revisions.
     Different(MemberId, PeerHash),
-    /// At the start: another hash that means nothing, since the compactions differ.
+    /// At startup: a member has a different hash, but also a different compaction revision.
     DifferentCompaction(MemberId, PeerHash),
-    /// At the start: a member has no hash to compare.
+    /// At startup: a member returned no hash.
     Silent(MemberId, Silence),
     /// This member's own hash of unchanged data has changed.
     OwnChanged(HashKv),
-    /// A follower has a revision that the leader has not.
+    /// A follower has a higher revision than the leader.
     RevisionAhead(MemberId, PeerHash),
-    /// A follower has a compaction that the leader has not.
+    /// A follower has a higher compaction revision than the leader.
     CompactionAhead(MemberId, PeerHash),
-    /// A follower has the leader's history, and another hash.
+    /// A follower has a different hash than the leader for the same revisions.
     Mismatch(MemberId, PeerHash),
-    /// A member could not be compared, for this reason.
+    /// A member could not be compared, for the given reason.
     Skipped(MemberId, String),
-    /// These members have the hash; whether most members have another one.
+    /// A hash, the members that reported it, and whether a majority reported another hash.
     Minority(u32, Vec<MemberId>, bool),
-    /// There is no hash that most members have.
+    /// No hash was reported by a majority of the members.
     NoMajority,
-    /// Some members could not be compared: so many of so many could.
+    /// Only some peers could be compared: their number, and the number of all peers.
     Incomplete(usize, usize),
-    /// All of so many members agree.
+    /// All peers agree with the leader; holds the number of peers.
     Agreed(usize),
 }
 
-/// Before a member serves clients: whether its data contradicts another member's.
+/// The check at startup. Returns whether this member's data differs from another member's.
 pub fn initial(own: HashKv, peers: &[Peer]) -> (bool, Vec<Finding>) {
     let mut is_corrupt = false;
     let mut findings = Vec::new();
@@ -104,9 +104,9 @@ pub fn initial(own: HashKv, peers: &[Peer]) -> (bool, Vec<Finding>) {
     (is_corrupt, findings)
 }
 
-/// What the leader finds from time to time. `before` is its hash when the members were asked;
-/// `after` and `revision` are from after a read that every acknowledged write precedes. The first
-/// member that is wrong gets the alarm.
+/// The leader's periodic check. `before` is the leader's hash when it asked the members. `after`
+/// and `revision` were taken after a later linearizable read. Returns the first inconsistent
+/// member, which gets the alarm.
 pub fn periodic(
     own: MemberId,
     before: HashKv,
@@ -140,27 +140,26 @@ pub fn periodic(
     (alarm, findings)
 }
 
-/// The leader's comparison of hashes that each member took by itself at the same compactions.
+/// The leader's comparison of the hashes that each member computes at every compaction.
 #[derive(Debug, Default)]
 pub struct CompactionCheck {
-    /// Up to here all members agreed.
+    /// The newest compaction revision at which all members agreed.
     agreed: Revision,
 }
 
 /// The result of comparing one compaction's hashes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// The member that gets the alarm; [`MemberId::NONE`] where no majority shows which one is
-    /// wrong.
+    /// The members that get an alarm; [`MemberId::NONE`] if no majority shows which are wrong.
     pub alarms: Vec<MemberId>,
-    /// For the log.
+    /// The findings to log.
     pub findings: Vec<Finding>,
     /// Whether older compactions need not be compared.
     pub is_final: bool,
 }
 
 impl CompactionCheck {
-    /// The compactions to compare, the newest first, of all that are remembered.
+    /// Selects from the stored `hashes` those that still need comparing, newest first.
     pub fn due(&self, mut hashes: Vec<HashKv>) -> Vec<HashKv> {
         hashes.retain(|hash| hash.hash_revision > self.agreed);
         hashes.sort_by_key(|hash| std::cmp::Reverse(hash.hash_revision));
@@ -302,13 +301,13 @@ mod tests {
             hashes.iter().map(|hash| hash.hash_revision.0).collect()
         };
         assert_eq!(at(check.due(hashes.clone())), [12, 9, 5]);
-        // The newest compaction has not come everywhere: the one before decides.
+        // A member has not reached the newest compaction yet, so the previous one is compared.
         let verdict = check.compare(OWN, hashes[2], &[silent(2, Silence::FutureRevision)]);
         assert!(!verdict.is_final && verdict.alarms.is_empty());
         let verdict = check.compare(OWN, hashes[1], &[hashed(2, 2, 5, 12)]);
         assert!(verdict.is_final && verdict.alarms.is_empty());
         assert_eq!(at(check.due(hashes.clone())), [12]);
-        // Hashes with different compactions behind them cannot be compared.
+        // Hashes that follow different compactions cannot be compared.
         let verdict = check.compare(OWN, hashes[2], &[hashed(2, 8, 5, 12)]);
         assert!(!verdict.is_final && verdict.alarms.is_empty());
     }

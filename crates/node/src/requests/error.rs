@@ -1,10 +1,10 @@
-//! Why a request is refused: the one table that gives each reason etcd's exact code and text.
+//! The reasons for rejecting a request, in one table with etcd's exact gRPC code and text for each.
 //!
-//! Clients match on the text, so a letter matters. The golden test at the end prints the table.
+//! Clients match on the text, so it must be exact. The golden test below prints the table.
 //!
 //! *Contract.* `api/v3rpc/rpctypes/error.go` and `server/etcdserver/api/v3rpc/util.go` of etcd
-//! v3.7. Two reasons go out as `Unknown` although etcd defines another code for them, because
-//! its server maps the client's form of the error: so do ours.
+//! v3.7. etcd sends two errors as `Unknown` although it defines other codes for them, because its
+//! server maps the client-side form of the error. This table does the same.
 
 use std::borrow::Cow;
 
@@ -13,11 +13,11 @@ use store::{ApplyError, ConfChangeError, ReadError};
 
 macro_rules! reasons {
     ($($(#[$doc:meta])+ $name:ident => $code:ident, $text:literal;)+) => {
-        /// Why a request is refused.
+        /// The reasons why a request is rejected.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub enum Rejected {
             $($(#[$doc])+ $name,)+
-            /// A reason from below that etcd passes on verbatim.
+            /// An error from a lower layer, whose text is passed on unchanged as in etcd.
             Other(Code, String),
         }
 
@@ -30,7 +30,7 @@ macro_rules! reasons {
                 }
             }
 
-            /// Every reason with a text of its own, in the order of the table.
+            /// Every reason with a fixed text, in the order of the table.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
         }
     };
@@ -39,110 +39,110 @@ macro_rules! reasons {
 reasons! {
     /// A key is empty.
     EmptyKey => InvalidArgument, "etcdserver: key is not provided";
-    /// A put that keeps value or lease of a missing key; an operation that is none.
+    /// A put keeps the value or lease of a missing key, or a transaction has an empty operation.
     KeyNotFound => InvalidArgument, "etcdserver: key not found";
-    /// `ignore_value` together with a value.
+    /// A put has both `ignore_value` and a value.
     ValueProvided => InvalidArgument, "etcdserver: value is provided";
-    /// `ignore_lease` together with a lease.
+    /// A put has both `ignore_lease` and a lease.
     LeaseProvided => InvalidArgument, "etcdserver: lease is provided";
-    /// A transaction over the operation budget.
+    /// A transaction has more operations than `--max-txn-ops` allows.
     TooManyOps => InvalidArgument, "etcdserver: too many operations in txn request";
     /// A transaction that changes a key twice.
     DuplicateKey => InvalidArgument, "etcdserver: duplicate key given in txn request";
-    /// The client's version is not text.
+    /// The client's API version is not valid UTF-8.
     InvalidClientApiVersion => InvalidArgument, "etcdserver: invalid client api version";
-    /// A sort order or target that does not exist.
+    /// The sort order or sort target is unknown.
     InvalidSortOption => InvalidArgument, "etcdserver: invalid sort option";
-    /// A revision below the newest compaction.
+    /// The requested revision has been compacted.
     Compacted => OutOfRange, "etcdserver: mvcc: required revision has been compacted";
-    /// A revision that is not written yet.
+    /// The requested revision does not exist yet.
     FutureRevision => OutOfRange, "etcdserver: mvcc: required revision is a future revision";
-    /// The quota is reached, or an alarm of that is active.
+    /// The space quota is reached, or a `NOSPACE` alarm is active.
     NoSpace => ResourceExhausted, "etcdserver: mvcc: database space exceeded";
-    /// A lease that does not exist.
+    /// The lease does not exist.
     LeaseNotFound => NotFound, "etcdserver: requested lease not found";
-    /// A grant of a lease that exists.
+    /// A lease with the requested ID already exists.
     LeaseExists => FailedPrecondition, "etcdserver: lease already exists";
-    /// A grant of a lease that would live too long.
+    /// The requested TTL is above the maximum.
     LeaseTtlTooLarge => OutOfRange, "etcdserver: too large lease TTL";
-    /// A watch stream that its client ended.
+    /// The client closed its watch stream.
     WatchCanceled => Canceled, "etcdserver: watch canceled";
-    /// A member with this id is there.
+    /// A member with this ID already exists.
     MemberExists => FailedPrecondition, "etcdserver: member ID already exist";
     /// Another member has one of the peer URLs.
     PeerUrlExists => FailedPrecondition, "etcdserver: Peer URLs already exists";
     /// Too few members have started for the change (etcd sends `Unknown`).
     MemberNotEnoughStarted => Unknown,
         "etcdserver: re-configuration failed due to not enough started members";
-    /// Peer URLs that cannot be used.
+    /// The peer URLs are invalid.
     MemberBadUrls => InvalidArgument, "etcdserver: given member URLs are invalid";
-    /// A member that does not exist.
+    /// The member does not exist.
     MemberNotFound => NotFound, "etcdserver: member not found";
-    /// Promotion of a member that has a vote.
+    /// The member to promote is already a voter.
     MemberNotLearner => FailedPrecondition, "etcdserver: can only promote a learner member";
-    /// Promotion of a learner that lags.
+    /// The learner to promote has not caught up with the leader.
     LearnerNotReady => FailedPrecondition,
         "etcdserver: can only promote a learner member which is in sync with leader";
-    /// More learners than are allowed.
+    /// The cluster already has the maximum number of learners.
     TooManyLearners => FailedPrecondition, "etcdserver: too many learner members in cluster";
-    /// A request of another cluster.
+    /// The request comes from another cluster.
     ClusterIdMismatch => FailedPrecondition, "etcdserver: cluster ID mismatch";
-    /// A request above `--max-request-bytes`.
+    /// The request is larger than `--max-request-bytes`.
     RequestTooLarge => InvalidArgument, "etcdserver: request is too large";
-    /// Too much is committed and not applied (etcd sends `Unknown`).
+    /// Too many requests are waiting to be applied (etcd sends `Unknown`).
     TooManyRequests => Unknown, "etcdserver: too many requests";
-    /// Authentication is to be enabled without a user root.
+    /// Authentication cannot be enabled without the user `root`.
     RootUserNotExist => FailedPrecondition, "etcdserver: root user does not exist";
-    /// Authentication is to be enabled while root has not its role.
+    /// Authentication cannot be enabled while the user `root` lacks the role `root`.
     RootRoleNotExist => FailedPrecondition, "etcdserver: root user does not have root role";
-    /// A user with this name is there.
+    /// A user with this name already exists.
     UserAlreadyExist => FailedPrecondition, "etcdserver: user name already exists";
-    /// A request without a user, or a user without a name to be added.
+    /// The request has no user, or the user to add has an empty name.
     UserEmpty => InvalidArgument, "etcdserver: user name is empty";
-    /// A user that does not exist.
+    /// The user does not exist.
     UserNotFound => FailedPrecondition, "etcdserver: user name not found";
-    /// A role with this name is there.
+    /// A role with this name already exists.
     RoleAlreadyExist => FailedPrecondition, "etcdserver: role name already exists";
-    /// A role that does not exist.
+    /// The role does not exist.
     RoleNotFound => FailedPrecondition, "etcdserver: role name not found";
-    /// A role without a name is to be added.
+    /// The role to add has an empty name.
     RoleEmpty => InvalidArgument, "etcdserver: role name is empty";
-    /// A wrong name or password.
+    /// The user name or the password is wrong.
     AuthFailed => InvalidArgument,
         "etcdserver: authentication failed, invalid user ID or password";
-    /// A permission is to be granted, and none is given.
+    /// A request to grant a permission contains no permission.
     PermissionNotGiven => InvalidArgument, "etcdserver: permission not given";
-    /// The user does not have the role that is to be taken away.
+    /// The user does not have the role to revoke.
     RoleNotGranted => FailedPrecondition, "etcdserver: role is not granted to the user";
-    /// The role does not have the permission that is to be taken away.
+    /// The role does not have the permission to revoke.
     PermissionNotGranted => FailedPrecondition,
         "etcdserver: permission is not granted to the role";
-    /// What would lock all users out, or an interval that is none.
+    /// The change would lock out all users, or a permission has an invalid key range.
     InvalidAuthManagement => InvalidArgument, "etcdserver: invalid auth management";
-    /// Users and roles have changed since the token was made.
+    /// Users or roles have changed since the token was issued.
     AuthOldRevision => InvalidArgument, "etcdserver: revision of auth store is old";
-    /// A password of a user who has none (etcd passes the text on without a code).
+    /// A password was given for a user who has none (etcd sends no specific code).
     NoPasswordUser => Unknown,
         "auth: authentication failed, password was given for no password user";
-    /// Authentication while it is off.
+    /// A client tried to log in while authentication is disabled.
     AuthNotEnabled => FailedPrecondition, "etcdserver: authentication is not enabled";
-    /// No permission.
+    /// The user lacks a required permission.
     PermissionDenied => PermissionDenied, "etcdserver: permission denied";
-    /// A bad or expired token.
+    /// The token is invalid or has expired.
     InvalidAuthToken => Unauthenticated, "etcdserver: invalid auth token";
     /// No leader is known.
     NoLeader => Unavailable, "etcdserver: no leader";
-    /// Only the leader can do this.
+    /// Only the leader can serve the request.
     NotLeader => FailedPrecondition, "etcdserver: not leader";
     /// The leader changed while a read waited.
     LeaderChanged => Unavailable, "etcdserver: leader changed";
-    /// The cluster's version does not offer this.
+    /// The cluster version does not support the request.
     NotCapable => FailedPrecondition, "etcdserver: not capable";
-    /// The member stops.
+    /// The member is stopping.
     Stopped => Unavailable, "etcdserver: server stopped";
     /// The request took too long.
     Timeout => Unavailable, "etcdserver: request timed out";
-    /// The request took too long, in the time in which a leader was lost.
+    /// The request timed out around the time when the leader was lost.
     TimeoutLeaderFail => Unavailable,
         "etcdserver: request timed out, possibly due to previous leader failure";
     /// The request took too long while too few members were connected.
@@ -153,40 +153,40 @@ reasons! {
         "etcdserver: request timed out, waiting for the applied index took too long";
     /// Too few members are connected for the change.
     Unhealthy => Unavailable, "etcdserver: unhealthy cluster";
-    /// Members disagree about the data.
+    /// The members have inconsistent data.
     Corrupt => DataLoss, "etcdserver: corrupt cluster";
-    /// A learner does not serve this.
+    /// A learner does not serve this kind of request.
     NotSupportedForLearner => FailedPrecondition, "etcdserver: rpc not supported for learner";
-    /// Leadership cannot go to that member.
+    /// The target of the leadership transfer is not a voter.
     BadLeaderTransferee => FailedPrecondition, "etcdserver: bad leader transferee";
-    /// A version that cannot be read.
+    /// The downgrade target cannot be parsed.
     WrongDowngradeVersionFormat => InvalidArgument,
         "etcdserver: wrong downgrade target version format";
-    /// A version that is not one minor below.
+    /// The downgrade target is not one minor version below the cluster version.
     InvalidDowngradeTargetVersion => InvalidArgument,
         "etcdserver: invalid downgrade target version";
     /// The cluster has no version yet.
     ClusterVersionUnavailable => FailedPrecondition,
         "etcdserver: cluster version not found during downgrade";
-    /// A downgrade is under way.
+    /// A downgrade is already in progress.
     DowngradeInProcess => FailedPrecondition,
         "etcdserver: cluster has a downgrade job in progress";
-    /// No downgrade is under way.
+    /// No downgrade is in progress.
     NoInflightDowngrade => FailedPrecondition, "etcdserver: no inflight downgrade job";
-    /// A write found no leader before its time was over (etcd passes the bare context error on).
+    /// A write timed out while it waited for a leader (etcd passes on Go's context error).
     DeadlineExceeded => DeadlineExceeded, "context deadline exceeded";
-    /// The caller gave up.
+    /// The caller canceled the request.
     Canceled => Canceled, "context canceled";
-    /// An action number that does not exist.
+    /// The request has an unknown action number.
     UnknownMethod => Unknown, "etcdserver: unknown method";
     /// A transfer of leadership took too long.
     LeaderTransferTimeout => Unknown,
         "etcdserver: request timed out, leader transfer took too long";
     /// Leadership could not be confirmed for a keepalive.
     NotPrimaryLessor => Unknown, "not a primary lessor";
-    /// `RangeStream` with an order of its own.
+    /// A `RangeStream` request asks for a custom sort order.
     StreamSortUnsupported => Unimplemented, "RangeStream does not support custom sort orders";
-    /// `RangeStream` with bounds on revisions.
+    /// A `RangeStream` request has revision filters.
     StreamFilterUnsupported => Unimplemented, "RangeStream does not support revision filters";
 }
 
@@ -241,7 +241,7 @@ impl From<ReadError> for Rejected {
         match error {
             ReadError::Compacted => Self::Compacted,
             ReadError::FutureRevision => Self::FutureRevision,
-            // Another member has it.
+            // `Unavailable` makes the client retry on another member, which has intact data.
             ReadError::Damaged(damage) => Self::Other(Code::Unavailable, damage.to_string()),
         }
     }

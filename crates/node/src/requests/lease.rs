@@ -1,9 +1,8 @@
-//! What lease requests mean on the member that can answer them: the leader. Others ask it.
+//! Answers lease keepalives and TTL queries on the leader. Other members forward these requests.
 //!
-//! *Invariants.* A lease that does not exist is no error: a keepalive is answered with TTL 0, a
-//! question with TTL -1.
+//! *Invariants.* A missing lease is not an error: a keepalive gets TTL 0, and a TTL query gets -1.
 //!
-//! *Absent.* Asking the leader (the server's part), granting and revoking (the log's).
+//! *Absent.* Forwarding, which the server does. Granting and revoking, which go through the log.
 //!
 //! *Contract.* `server/etcdserver/v3_server.go` of etcd v3.7, `LeaseRenew` and
 //! `LeaseTimeToLive`.
@@ -20,28 +19,29 @@ use super::error::Rejected;
 /// The outcome of a keepalive.
 #[derive(Debug, Clone, PartialEq)]
 pub enum KeepAlive {
-    /// The answer; its header is the server's to fill.
+    /// The response. The server fills in its header.
     Response(LeaseKeepAliveResponse),
-    /// The lease has expired and is being revoked: ask again once [`Lessor::when_removed`] calls
-    /// (it is gone, or another member leads).
+    /// The lease has expired and is being revoked. Retry when [`Lessor::when_removed`] signals that
+    /// the lease is gone or that another member leads.
     Expiring,
-    /// The log must clear a checkpoint first: ask again once [`Lessor::when_cleared`] calls.
+    /// The lease's checkpoint must first be cleared through the log. Retry when
+    /// [`Lessor::when_cleared`] signals that.
     Checkpointed {
-        /// The node is to be told by [`crate::Input::LeasesRenewed`].
+        /// Whether the caller must wake the node with [`crate::Input::LeasesRenewed`].
         is_first: bool,
     },
-    /// This member does not lead: the leader is to be asked.
+    /// This member is not the leader, so the request must be forwarded.
     NotPrimary,
 }
 
-/// Gives a grant that names no lease a fresh one.
+/// Assigns a new lease ID to a grant request that specifies none.
 pub fn choose_id(request: &mut LeaseGrantRequest, ids: &RequestIds) {
     if request.id == 0 {
         request.id = ids.next_lease().get();
     }
 }
 
-/// The request with checkpoints of leases (see [`store::lease`]).
+/// Builds a request that checkpoints the remaining TTLs of leases (see [`store::lease`]).
 pub fn checkpoints(leases: impl IntoIterator<Item = (LeaseId, i64)>) -> LeaseCheckpointRequest {
     let one = |(id, remaining_ttl): (LeaseId, i64)| LeaseCheckpoint { id: id.get(), remaining_ttl };
     LeaseCheckpointRequest { checkpoints: leases.into_iter().map(one).collect() }
@@ -72,7 +72,7 @@ pub fn no_lease(id: LeaseId) -> LeaseTimeToLiveResponse {
     LeaseTimeToLiveResponse { id, ttl, ..LeaseTimeToLiveResponse::default() }
 }
 
-/// Returns the remaining TTL of a lease. Only a leader knows it.
+/// Returns the remaining TTL of a lease, which only the leader knows.
 pub fn time_to_live(
     lessor: &Lessor,
     request: &LeaseTimeToLiveRequest,
@@ -94,7 +94,7 @@ pub fn time_to_live(
     })
 }
 
-/// All leases.
+/// Lists all leases.
 pub fn leases(lessor: &Lessor) -> LeaseLeasesResponse {
     let status = |id: LeaseId| LeaseStatus { id: id.get() };
     let leases = lessor.leases().into_iter().map(status).collect();

@@ -1,16 +1,17 @@
-//! Whether the members may change now, and the entries by which they do.
+//! Checks whether a membership change is safe now, and builds its configuration change.
 //!
 //! ```text
 //!  request ─► strict checks (here, on the member that was asked) ─► conf change in the log
 //!                                                    ─► validation when it is applied (`store`)
 //! ```
 //!
-//! *Invariants.* 1. What the strict checks refuse could still be applied safely: they keep an
-//! operator from losing the quorum, the validation in `store` keeps members equal. 2. A change that
-//! real members cannot carry out never gets into the log ([`check`]): each of them would end there,
-//! and again at every start.
+//! *Invariants.*
+//! 1. The strict checks only keep an operator from losing the quorum; a change that they reject
+//!    could still be applied consistently. The validation in `store` keeps the members consistent.
+//! 2. A change that etcd members cannot apply never enters the log ([`check`]), because they would
+//!    crash on it, and again at every restart.
 //!
-//! *Absent.* Hashing a new member's id, which needs the time of day: the caller does.
+//! *Absent.* Computing a new member's ID, which needs the wall clock. The caller does that.
 //!
 //! *Contract.* `mayAddMember`, `mayRemoveMember`, `mayPromoteMember`, `isLearnerReady` of
 //! `server/etcdserver/server.go`, `server/etcdserver/util.go` and `IsReadyTo*` of
@@ -29,16 +30,16 @@ use super::error::Rejected;
 /// How long a member must have been connected without a break to count as connected.
 pub const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A learner has caught up when it has this many tenths of what the leader has.
+/// A learner has caught up when its log has this many tenths of the leader's log.
 const READY_TENTHS: u128 = 9;
 
 /// The cluster as one member sees it.
 pub struct Sight<'a> {
-    /// All members.
+    /// All members of the cluster.
     pub members: &'a [Member],
-    /// The member whose view it is.
+    /// The ID of this member.
     pub own: MemberId,
-    /// For how long another member has been connected; `None` when it is not.
+    /// Returns how long a member has been connected, or `None` if it is disconnected.
     pub connected: &'a dyn Fn(MemberId) -> Option<Duration>,
 }
 
@@ -47,7 +48,7 @@ impl Sight<'_> {
         self.members.iter().filter(|member| !member.is_learner)
     }
 
-    /// Voters that have been connected for long enough; this member is always.
+    /// The number of voters that have been connected for long enough. This member always counts.
     fn connected_voters(&self) -> usize {
         let is_connected = |member: &&Member| {
             member.id == self.own
@@ -67,23 +68,23 @@ fn started<'a>(members: impl Iterator<Item = &'a Member>) -> (usize, usize) {
     })
 }
 
-/// Whether a member may be added, with the strict check on.
+/// The strict check for adding a member.
 pub fn may_add(sight: &Sight<'_>, is_learner: bool) -> Result<(), Rejected> {
     let (voters, started) = started(sight.voters());
-    // The second member of a cluster may be added although it would then need both.
+    // A single member may add a second voter, although the quorum then needs both.
     let is_restoring = voters == 1 && started == 1;
     if !is_learner && !is_restoring && started < quorum(voters + 1) {
         return Err(Rejected::MemberNotEnoughStarted);
     }
-    // The newcomer counts as not connected.
+    // The new member counts as disconnected.
     if voters != 1 && sight.connected_voters() < quorum(voters + 1) {
         return Err(Rejected::Unhealthy);
     }
     Ok(())
 }
 
-/// Whether a member may be removed, with the strict check on. Whether it exists is found out when
-/// the change is applied.
+/// The strict check for removing a member. Whether the member exists is checked when the change is
+/// applied.
 pub fn may_remove(sight: &Sight<'_>, id: MemberId) -> Result<(), Rejected> {
     if sight.members.iter().any(|member| member.id == id && member.is_learner) {
         return Ok(());
@@ -92,7 +93,7 @@ pub fn may_remove(sight: &Sight<'_>, id: MemberId) -> Result<(), Rejected> {
     if started < quorum(left) {
         return Err(Rejected::MemberNotEnoughStarted);
     }
-    // One that is down is not missed.
+    // Removing a member that is down cannot cost the quorum.
     if id != sight.own && (sight.connected)(id).is_none() {
         return Ok(());
     }
@@ -104,18 +105,18 @@ pub fn may_remove(sight: &Sight<'_>, id: MemberId) -> Result<(), Rejected> {
     Ok(())
 }
 
-/// Whether a learner may be given a vote, with the strict check on.
+/// The strict check for promoting a learner.
 pub fn may_promote(sight: &Sight<'_>) -> Result<(), Rejected> {
     let (voters, started) = started(sight.voters());
-    // The learner counts, and counts as started.
+    // The learner counts as a voter that has started.
     if started + 1 < quorum(voters + 1) {
         return Err(Rejected::MemberNotEnoughStarted);
     }
     Ok(())
 }
 
-/// Whether a learner has caught up: `leader` and `learner` are the last entries that each is
-/// known to have; `None` for one that the leader does not know.
+/// Checks that a learner has caught up. `leader` and `learner` are their matched log indexes;
+/// `learner` is `None` if the leader does not know that member.
 pub fn is_learner_ready(leader: LogIndex, learner: Option<LogIndex>) -> Result<(), Rejected> {
     let learner = learner.ok_or(Rejected::MemberNotFound)?;
     if u128::from(learner.0) * 10 < u128::from(leader.0) * READY_TENTHS {
@@ -124,14 +125,14 @@ pub fn is_learner_ready(leader: LogIndex, learner: Option<LogIndex>) -> Result<(
     Ok(())
 }
 
-/// The addresses of a member in their usual form, sorted.
+/// Validates, normalizes and sorts the peer URLs of a member.
 pub fn addresses(given: &[String]) -> Result<Vec<String>, Rejected> {
     let mut urls = read(given).map_err(|_| Rejected::MemberBadUrls)?;
     urls.sort();
     Ok(urls.iter().map(Url::to_string).collect())
 }
 
-/// There must be one, and each must be one.
+/// Parses URLs. Fails if the list is empty or any URL is invalid.
 fn read(urls: &[String]) -> Result<Vec<Url>, UrlError> {
     if urls.is_empty() {
         return Err(UrlError::Empty);
@@ -139,7 +140,7 @@ fn read(urls: &[String]) -> Result<Vec<Url>, UrlError> {
     urls.iter().map(|url| Url::parse(url)).collect()
 }
 
-/// Reads the context of a change.
+/// The JSON context of a configuration change.
 #[derive(Deserialize)]
 struct Context {
     #[serde(flatten)]
@@ -148,8 +149,9 @@ struct Context {
     is_promote: Option<bool>,
 }
 
-/// Fails when members of etcd cannot apply a change, and returns why. The strict checks may be off,
-/// and the change may come from another member: etcd proposes new addresses for a member unseen.
+/// Fails with the reason if etcd members could not apply `change`. This check is needed even with
+/// the strict checks off, and for forwarded changes: etcd proposes updated peer URLs without
+/// validating them.
 pub fn check(change: &ConfChange) -> Result<(), String> {
     match ConfChangeType::try_from(change.r#type.unwrap_or_default()) {
         Ok(ConfChangeType::ConfChangeRemoveNode) => return Ok(()),
@@ -169,7 +171,7 @@ pub fn check(change: &ConfChange) -> Result<(), String> {
 
 fn change(kind: ConfChangeType, id: MemberId, context: Option<String>) -> ConfChange {
     ConfChange {
-        // Its proposer gives it an id.
+        // The proposer assigns the request ID later.
         id: None,
         r#type: Some(kind.into()),
         node_id: Some(id.get()),
@@ -191,13 +193,13 @@ pub fn remove(id: MemberId) -> ConfChange {
     change(ConfChangeType::ConfChangeRemoveNode, id, None)
 }
 
-/// The change that gives a member other addresses.
+/// The change that replaces a member's peer URLs.
 pub fn update(id: MemberId, peer_urls: Vec<String>) -> ConfChange {
     let member = Member { id, peer_urls, ..Member::default() };
     change(ConfChangeType::ConfChangeUpdateNode, id, Some(member.to_json()))
 }
 
-/// The change that gives a learner a vote.
+/// The change that promotes a learner to a voter.
 pub fn promote(id: MemberId) -> ConfChange {
     let context = format!(r#"{{"id":{},"peerURLs":null,"isPromote":true}}"#, id.get());
     change(ConfChangeType::ConfChangeAddNode, id, Some(context))
@@ -209,8 +211,8 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(6);
 
-    /// A member for each letter: `s`tarted, `u`nstarted, `l`earner; ids from 1, the first is the
-    /// own one. Those named in `connected` have been for long.
+    /// Runs `ask` on a cluster with one member per letter: `s`tarted, `u`nstarted or `l`earner. IDs
+    /// start at 1, which is this member. The members in `connected` have long been connected.
     fn check(
         members: &str,
         connected: &[u64],
@@ -273,7 +275,7 @@ mod tests {
         use Rejected::{MemberNotEnoughStarted, Unhealthy};
         for (members, connected, id, expected) in [
             ("s", &[][..], 1, Err(MemberNotEnoughStarted)),
-            // One that does not exist is refused later.
+            // An unknown member is rejected later, when the change is applied.
             ("s", &[], 9, Ok(())),
             ("ss", &[2], 2, Ok(())),
             ("ss", &[], 2, Ok(())),
@@ -281,7 +283,7 @@ mod tests {
             ("su", &[], 2, Ok(())),
             ("sss", &[2, 3], 3, Ok(())),
             ("sss", &[2, 3], 1, Ok(())),
-            // Two of three are up; the one that is down may go, no other.
+            // With two of three members up, only the member that is down may be removed.
             ("sss", &[2], 3, Ok(())),
             ("sss", &[2], 2, Err(Unhealthy)),
             ("sss", &[2], 1, Err(Unhealthy)),

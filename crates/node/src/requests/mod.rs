@@ -1,8 +1,8 @@
-//! The semantics of requests before and after consensus: their checks and errors, and the streams
-//! of watchers and keepalives.
+//! The semantics of requests before and after consensus: validation, errors, watch streams and
+//! keepalives.
 //!
-//! Servers of clients (gRPC, gateway, simulator) decode, call these, and encode; they add no
-//! semantics.
+//! The front ends (gRPC, gateway, simulator) only decode requests, call these modules, and encode
+//! the responses.
 //!
 //! *Absent.* Sockets, threads, clocks, and the order of effects (`crate::node`).
 

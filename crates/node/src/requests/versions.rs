@@ -1,10 +1,10 @@
-//! The version of the cluster: how the leader raises it, and how it is lowered on request.
+//! The cluster version: how the leader raises it, and how a downgrade lowers it.
 //!
-//! *Invariants.* Only major and minor count. A cluster's version is never above that of a member
-//! that has joined.
+//! *Invariants.* Only the major and minor version count. The cluster version is never above the
+//! version of a member that has joined.
 //!
-//! *Absent.* Asking the members, and the storage version, which follows when the cluster's is
-//! applied (`store`).
+//! *Absent.* Fetching the members' versions. The storage version, which `store` updates when it
+//! applies a new cluster version.
 //!
 //! *Contract.* `server/etcdserver/version` and `convertToClusterVersion` of
 //! `server/etcdserver/cluster_util.go` of etcd v3.7.
@@ -15,15 +15,15 @@ use thiserror::Error;
 
 use super::error::Rejected;
 
-/// The version of a cluster until those of all members are known.
+/// The cluster version until the versions of all members are known.
 const LOWEST: (u64, u64) = (3, 0);
 
-/// The operator wants a version that the members cannot go to.
+/// The members cannot be downgraded to the requested version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("invalid downgrade target")]
 pub struct BadTarget;
 
-/// Reads the version in a client's request: `major.minor`, or with a patch, which does not count.
+/// Parses a downgrade target: `major.minor`, or `major.minor.patch` with the patch ignored.
 pub fn parse_target(text: &str) -> Result<Version, Rejected> {
     Version::parse(text)
         .or_else(|| Version::parse(&format!("{text}.0")))
@@ -31,13 +31,13 @@ pub fn parse_target(text: &str) -> Result<Version, Rejected> {
         .ok_or(Rejected::WrongDowngradeVersionFormat)
 }
 
-/// Whether a cluster may go from one version to the other: one minor down.
+/// Whether `to` is exactly one minor version below `from`.
 fn is_one_below(from: (u64, u64), to: (u64, u64)) -> bool {
     from.0 == to.0 && to.1.checked_add(1) == Some(from.1)
 }
 
-/// Whether a cluster of this version may be taken down to `target` now. The caller's view is as
-/// new as the cluster.
+/// Checks that the cluster may be downgraded to `target` now. The caller must pass state from a
+/// linearizable read.
 pub fn check_downgrade(
     cluster: Option<&Version>,
     under_way: &Downgrade,
@@ -53,8 +53,8 @@ pub fn check_downgrade(
     Ok(())
 }
 
-/// The version to set, if the leader is to set one. `lowest` is the lowest version of all members;
-/// `None` while one of them is unknown.
+/// Returns the cluster version that the leader should set, if any. `lowest` is the lowest version
+/// of all members, or `None` while any of them is unknown.
 pub fn decide(
     cluster: Option<&Version>,
     lowest: Option<&Version>,
@@ -77,7 +77,7 @@ pub fn decide(
     Ok(is_raise.then(|| of(lowest)))
 }
 
-/// Whether a downgrade is complete: the versions of all members are known, and are the target.
+/// Whether a downgrade is complete: every member is known to run the target version.
 pub fn is_downgraded<'a>(
     target: &Version,
     members: impl IntoIterator<Item = Option<&'a Version>>,

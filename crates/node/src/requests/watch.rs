@@ -1,4 +1,4 @@
-//! One watch stream: requests in, responses out, without a socket or a task.
+//! The state machine of one watch stream: turns requests and events into responses, without I/O.
 //!
 //! ```text
 //!  requests ──► handle ──► responses
@@ -6,20 +6,20 @@
 //!  clock ──► tick ──► progress
 //! ```
 //!
-//! The stream's task calls [`WatchStream::handle`] for each request, [`WatchStream::tick`] in the
-//! interval of [`WatchStream::progress_interval`], and [`WatchStream::poll`] after either of them,
-//! whenever its waker is called, and as long as the last poll returned that there is more.
+//! The stream's task calls [`WatchStream::handle`] for each request, and [`WatchStream::tick`]
+//! every [`WatchStream::progress_interval`]. It calls [`WatchStream::poll`] after either of those,
+//! whenever its waker fires, and for as long as the last poll reported more to read.
 //!
 //! *Invariants.*
 //! 1. A watcher's `created` comes before its events; nothing comes after its `canceled`.
-//! 2. Between two polls, every watcher is subscribed or has a revision from which it reads on.
+//! 2. Between two polls, every watcher is either subscribed or has a revision to resume from.
 //! 3. A poll reads one bounded slice of history at most.
-//! 4. Events of history that wait to be sent take a bounded part of the memory, of one stream and
-//!    of all together: what comes beyond is read again when it leaves (`Counted::hold`).
-//! 5. After an answer about progress at revision `r`, every event is newer than `r`.
+//! 4. The memory for unsent history events is bounded, per stream and across all streams. Events
+//!    over the limit are read again when they are sent (`Counted::hold`).
+//! 5. After a progress notification for revision `r`, every event is newer than `r`.
 //!
-//! *Absent.* The rights of the caller (checked by the owner of the stream, which refuses or
-//! expels), the encoding of events (`store::watch`).
+//! *Absent.* Permission checks: the owner of the stream makes them, and calls `refuse` or `expel`.
+//! The encoding of events, which is in `store::watch`.
 //!
 //! *Contract.* `server/etcdserver/api/v3rpc/watch.go` and `server/storage/mvcc/watcher.go` of etcd
 //! v3.7.
@@ -51,7 +51,7 @@ pub use response::{Event, Part, Response};
 /// The id in responses that concern no watcher.
 const NO_WATCH: WatchId = WatchId(-1);
 
-/// A watcher that lags by no more revisions than this catches up with little work.
+/// A watcher that lags by at most this many revisions is cheap to catch up.
 const NEAR_REVISIONS_MAX: i64 = 64;
 
 const RANGE_EMPTY: &str = "mvcc: watcher range is empty";
@@ -61,37 +61,38 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 /// How a watcher gets its events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// The hub queues them.
+    /// The hub pushes new events into the stream's queue.
     Subscribed(SubscriptionId),
-    /// It reads history from this revision on.
+    /// The watcher reads the history, starting at this revision.
     CatchingUp(Revision),
 }
 
 struct Watcher {
     watched: Watched,
     state: State,
-    /// What it reads of history and is not sent yet.
+    /// The history events that were read for this watcher and not sent yet.
     held: Held,
-    /// It started at the present or has been subscribed, so its client expects small responses.
+    /// Whether the watcher started at the current revision or was ever subscribed. Its client then
+    /// expects small responses.
     was_live: bool,
     /// The stream's count of slices when this watcher last began to read history.
     behind_since: u64,
-    /// The first revision it asked for, 0 for whatever comes.
+    /// The requested start revision; 0 means from now on.
     start: Revision,
     progress_notify: bool,
     fragment: bool,
-    /// It was sent an event since the last tick.
+    /// Whether the watcher was sent an event since the last tick.
     was_busy: bool,
 }
 
 /// The parameters of a stream.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// `--watch-progress-notify-interval`.
+    /// The value of `--watch-progress-notify-interval`.
     pub progress_interval: Duration,
     /// The encoded size from which a response is split, for watchers that allow it.
     pub fragment_bytes: usize,
-    /// Who answers: the header counts to the size of a response.
+    /// The fields of the response header, which counts towards the size of a response.
     pub header: (ClusterId, MemberId, Term),
 }
 
@@ -100,14 +101,14 @@ pub struct WatchStream {
     shared: Arc<Shared>,
     queue: Arc<Queue>,
     watchers: BTreeMap<WatchId, Watcher>,
-    /// Those that read history.
+    /// The watchers that are reading the history.
     catching_up: BTreeSet<WatchId>,
-    /// The last slice was not enough for them.
+    /// Whether some watchers were still behind after the last slice of history.
     needs_more_slices: bool,
     /// How many slices of history the stream has read.
     slices: u64,
     reader: Reader,
-    /// What events of history take that wait to be sent; those that watchers share count once.
+    /// The size of the unsent history events. An event shared by several watchers counts once.
     held_bytes: Arc<AtomicUsize>,
     next_id: i64,
     limits: Limits,
@@ -119,7 +120,7 @@ impl WatchStream {
     /// A stream without watchers.
     pub fn new(shared: Arc<Shared>, limits: Limits, rng: &mut Rng) -> Self {
         let millis = u64::try_from(limits.progress_interval.as_millis()).unwrap_or(u64::MAX);
-        // Streams that begin together must not all send progress at once.
+        // Add jitter, so that streams created together do not all send progress at once.
         let jitter = Duration::from_millis(rng.below(millis / 10 + 1));
         let queue = shared.hub().queue();
         Self {
@@ -138,7 +139,7 @@ impl WatchStream {
         }
     }
 
-    /// How often [`WatchStream::tick`] is to be called.
+    /// How often [`WatchStream::tick`] must be called.
     pub const fn progress_interval(&self) -> Duration {
         self.progress_interval
     }
@@ -148,17 +149,17 @@ impl WatchStream {
         self.watchers.len()
     }
 
-    /// How many responses are due.
+    /// The number of responses that are ready to send.
     pub fn waiting_responses(&self) -> usize {
         self.out.len()
     }
 
-    /// Takes the responses that are due, in order.
+    /// Takes the responses that are ready to send, in order.
     pub fn take_responses(&mut self) -> Vec<Response> {
         std::mem::take(&mut self.out)
     }
 
-    /// Refuses a watcher that its caller may not create.
+    /// Rejects a create request, for example because the caller lacks permission.
     pub fn refuse(&mut self, reason: &str) {
         let revision = self.shared.revision();
         self.out.push(Response {
@@ -169,12 +170,12 @@ impl WatchStream {
         });
     }
 
-    /// The keys of every watcher.
+    /// Every watcher's ID and watched key range.
     pub fn watched(&self) -> impl Iterator<Item = (WatchId, &Watched)> {
         self.watchers.iter().map(|(id, watcher)| (*id, &watcher.watched))
     }
 
-    /// Ends a watcher whose client may not see its keys any more.
+    /// Cancels a watcher whose client has lost the permission to read its keys.
     pub fn expel(&mut self, id: WatchId, reason: &str) {
         if self.remove(id) {
             let revision = self.shared.revision();
@@ -199,7 +200,7 @@ impl WatchStream {
 
     fn create(&mut self, request: WatchCreateRequest) {
         let current = self.shared.view().revision();
-        // Copied: a watcher lives long, and its key may be a slice of a large buffer.
+        // Copy the key: a watcher is long-lived, and a slice would keep the request buffer alive.
         let key = if request.key.is_empty() { &[0] } else { &request.key[..] };
         let key = Bytes::copy_from_slice(key);
         let is_empty = !request.range_end.is_empty()
@@ -263,8 +264,7 @@ impl WatchStream {
         id
     }
 
-    /// Subscribes a watcher that has seen everything below `from` to the hub, if that is all there
-    /// is.
+    /// Subscribes a watcher to the hub if it has caught up. `from` is the next revision it needs.
     fn try_subscribe(&mut self, id: WatchId, from: Revision, current: Revision) {
         let skips = is_on(Mutant::WatchSubscribesLate) && from > current;
         let from = if skips { from.next() } else { from };
@@ -298,7 +298,7 @@ impl WatchStream {
         }
     }
 
-    /// Takes the events in the queue, and returns the revision up to which there are no others.
+    /// Delivers the queued events, and returns the revision up to which no event is outstanding.
     fn settle(&mut self) -> Revision {
         let shared = Arc::clone(&self.shared);
         let (settled, drained) = shared.hub().settle(&self.queue);
@@ -326,8 +326,9 @@ impl WatchStream {
         }
     }
 
-    /// Takes what the hub has queued, and reads one slice of history for the watchers that lagged
-    /// before. True when there is more to read at once; otherwise `waker` is called when there is.
+    /// Delivers the events that the hub has queued, and reads one slice of history for watchers
+    /// that were already lagging. Returns true if there is more to read at once. Otherwise `waker`
+    /// is woken when new events arrive.
     pub fn poll(&mut self, waker: &Waker) -> Result<bool, ReadError> {
         let was_behind = self.is_behind();
         let drained = self.queue.drain(waker);
@@ -339,20 +340,21 @@ impl WatchStream {
         Ok(self.is_behind())
     }
 
-    /// Whether the next poll reads history. Whoever sends the responses does not ask for it before
-    /// the client has taken what there was: it would be held in memory for all that do not read.
+    /// Whether the next poll reads history. The caller should delay that poll until the client has
+    /// consumed the earlier responses, or history would pile up in memory for slow clients.
     pub fn is_behind(&self) -> bool {
         !self.catching_up.is_empty()
     }
 
-    /// Whether the next poll may be long work, which must not run on a thread that serves others.
+    /// Whether the next poll may take long, and so must not run on a thread that serves other
+    /// clients.
     pub fn is_far_behind(&self) -> bool {
         let near = self.shared.revision().0 - NEAR_REVISIONS_MAX;
         self.needs_more_slices || self.lagging().any(|lagging| lagging.from.0 < near)
     }
 
-    /// Reads slices of history until there are responses, but no more than `slices_max`, and takes
-    /// the responses. No waker is left: the next poll takes what has come meanwhile.
+    /// Reads up to `slices_max` slices of history until there are responses, and takes them. It
+    /// registers no waker, so the caller must poll again for events that arrived meanwhile.
     pub fn read_history(&mut self, slices_max: usize) -> Result<Vec<Response>, ReadError> {
         for _ in 0..slices_max {
             if !self.poll(Waker::noop())? || !self.out.is_empty() {
@@ -362,8 +364,8 @@ impl WatchStream {
         Ok(self.take_responses())
     }
 
-    /// Polls as [`WatchStream::poll`] does until there are responses, or more to read at once, and
-    /// takes them.
+    /// Calls [`WatchStream::poll`] and takes the responses. Returns `Pending` if there are no
+    /// responses and nothing more to read.
     pub fn poll_responses(&mut self, waker: &Waker) -> Poll<Result<Vec<Response>, ReadError>> {
         let polled = self.poll(waker);
         let responses = self.take_responses();
@@ -410,7 +412,7 @@ impl WatchStream {
 }
 
 impl Watcher {
-    /// Whether it was sent everything up to `settled`, and may be notified of that.
+    /// Whether the watcher was sent all events up to `settled`, so that progress may be reported.
     fn is_settled(&self, settled: Revision) -> bool {
         let is_fed = matches!(self.state, State::Subscribed(_));
         (is_fed || is_on(Mutant::WatchProgressEarly)) && self.start <= settled
@@ -426,8 +428,8 @@ impl Drop for WatchStream {
     }
 }
 
-/// Adds a response, in parts when it is large and its watcher allows that: as many events as stay
-/// below the limit together with everything else in the response, but one at least.
+/// Queues a response, split into fragments if it is large and the watcher allows that. Each
+/// fragment has as many events as keep its encoded size below the limit, but at least one.
 fn push(out: &mut Vec<Response>, mut response: Response, fragment: bool, limits: &Limits) {
     let is_small = |response: &Response| {
         response.events.len() < 2 || response.encoded_len(limits.header) < limits.fragment_bytes

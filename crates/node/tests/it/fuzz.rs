@@ -1,5 +1,5 @@
-//! Requests of clients, almost right: what can be decoded is checked, and refused or sound. How to
-//! run these for longer, and a failure again: see the crate `fuzz`.
+//! Fuzzes request validation with almost valid requests: each must be rejected or be well-formed.
+//! The crate `fuzz` explains how to run longer and how to reproduce a failure.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -23,7 +23,7 @@ use proto::etcdserverpb::{
 
 use crate::store::{Member, put};
 
-/// `--max-txn-ops`.
+/// The default of `--max-txn-ops`.
 const OPS_MAX: usize = 128;
 
 fn key(u: &mut Unstructured<'_>) -> Result<Bytes> {
@@ -69,7 +69,7 @@ fn txn(u: &mut Unstructured<'_>, depth: u32) -> Result<TxnRequest> {
     Ok(TxnRequest { compare, success: ops(u)?, failure: ops(u)? })
 }
 
-/// Transactions inside each other, as the decoded message has them.
+/// The nesting depth of a decoded transaction.
 fn depth(txn: &TxnRequest) -> usize {
     let inside = txn.success.iter().chain(&txn.failure).filter_map(|op| match &op.request {
         Some(Request::RequestTxn(txn)) => Some(depth(txn)),
@@ -78,7 +78,7 @@ fn depth(txn: &TxnRequest) -> usize {
     1 + inside.max().unwrap_or(0)
 }
 
-/// What holds of a transaction that was let pass.
+/// Asserts the properties that every accepted transaction must have.
 fn check_passed(txn: &TxnRequest, budget: usize) {
     let size = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     assert!(size <= budget);
@@ -96,7 +96,7 @@ fn check_passed(txn: &TxnRequest, budget: usize) {
 fn check_txn_bytes(u: &mut Unstructured<'_>) -> Result<Verdict> {
     let mut bytes = txn(u, 3)?.encode_to_vec();
     if !u.ratio(31, 32)? {
-        // Deeper and deeper, some of it with groups.
+        // Wrap the transaction in many more levels of nesting.
         for _ in 0..u.int_in_range(0..=560)? {
             let body = TxnRequest { success: vec![RequestOp::default()], ..TxnRequest::default() };
             let mut outer = vec![0x22];
@@ -114,7 +114,8 @@ fn check_txn_bytes(u: &mut Unstructured<'_>) -> Result<Verdict> {
     let max = u.int_in_range(1..=600)?;
     let shallow = proto::check_nesting(&bytes, max);
     let Ok(request) = proto::decode::<TxnRequest>(&bytes[..]) else { return Ok(Verdict::Refused) };
-    // Fields of a oneof that come twice are seen by the scan, and the decoder keeps the last one.
+    // The scan sees a repeated oneof field twice but the decoder keeps only the last, so the scan
+    // may be stricter.
     if depth(&request) > max {
         assert!(shallow.is_err(), "{} levels of {max}", depth(&request));
     }
@@ -148,7 +149,7 @@ fn check_other_bytes(u: &mut Unstructured<'_>) -> Result<Verdict> {
         drop(check_range_stream(range));
         check_range(range).is_ok()
     });
-    // The same bytes as other requests.
+    // Also decode the same bytes as other request types.
     if let Ok(put) = proto::decode::<PutRequest>(&bytes[..]) {
         assert!(check_put(&put).is_err() || !put.key.is_empty());
     }
@@ -190,8 +191,7 @@ fn watch_request(u: &mut Unstructured<'_>) -> Result<WatchRequest> {
     Ok(WatchRequest { request_union: Some(union) })
 }
 
-/// A stream of strange watch requests on a store that changes: every request has its answers, and
-/// what is answered is a message.
+/// A watch stream must survive arbitrary requests without panicking or looping forever.
 #[test]
 fn watch_streams_live_with_any_request() {
     let mut member = Member::new();
@@ -217,7 +217,7 @@ fn watch_streams_live_with_any_request() {
                 Err(_) => refused = true,
             }
             session.tick();
-            // Bounded: nothing is written meanwhile.
+            // Polling must finish, because nothing is written to the store meanwhile.
             let mut rounds = 0;
             while session.poll(Waker::noop()).unwrap() {
                 rounds += 1;

@@ -1,4 +1,4 @@
-//! A store in memory, whose log the test makes.
+//! An in-memory store to which tests apply requests directly, without raft.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 
@@ -19,12 +19,12 @@ use store::{Shared, Store, StoreOptions};
 
 pub(crate) struct Member {
     own: State,
-    /// What the other members have while this one is cut off.
+    /// The state of the other members while this member is cut off.
     others: Option<State>,
     log: Vec<Entry>,
 }
 
-/// The state, and the database below it.
+/// A store and its database.
 struct State {
     database: Database,
     store: Store,
@@ -69,7 +69,7 @@ impl Member {
         self.others.as_mut().unwrap_or(&mut self.own)
     }
 
-    /// From now on only others apply entries.
+    /// Cuts this member off: from now on only the other members apply entries.
     pub(crate) fn cut_off(&mut self) {
         let mut others = State::new();
         for entry in &self.log {
@@ -79,7 +79,7 @@ impl Member {
         self.others = Some(others);
     }
 
-    /// Gets a snapshot from the others.
+    /// Ends the partition by installing a snapshot of the other members' state.
     pub(crate) fn install(&mut self) {
         let Some(mut others) = self.others.take() else { return };
         others.commit();

@@ -78,11 +78,11 @@ impl Watcher {
         covers && revision(event) >= self.from && !self.request.filters.contains(&event.r#type)
     }
 
-    /// The events that it should receive of a history, which carry their previous rows.
+    /// The events of `history` that this watcher should receive.
     fn expects(&self, history: &[Event], compacted: i64) -> Vec<Event> {
         let strip = |event: &Event| {
             let mut event = event.clone();
-            // A row below the compaction may be gone: it is compared where it must be there.
+            // A previous value may have been compacted, so compare it only where it must exist.
             if !self.request.prev_kv || revision(&event) - 1 < compacted {
                 event.prev_kv = None;
             }
@@ -92,7 +92,7 @@ impl Watcher {
     }
 }
 
-/// Builds the events that a transaction of these operations causes.
+/// Applies a random transaction, and records the expected events in `history`.
 fn apply(
     member: &mut Member,
     state: &mut BTreeMap<String, KeyValue>,
@@ -214,7 +214,8 @@ fn every_watcher_receives_exactly_what_it_watches() {
                 1 => member.commit(),
                 2 if rng.one_in(6) && member.revision().0 > compacted + 1 => {
                     let current = member.revision().0;
-                    // Half the time the member is up to date, and only starts in the past are hurt.
+                    // Half the time, drain the streams first, so that only new watchers hit the
+                    // compaction.
                     if rng.one_in(2) {
                         for (session, watchers) in &mut sessions {
                             note(watchers, drain(session), compacted);
@@ -224,13 +225,13 @@ fn every_watcher_receives_exactly_what_it_watches() {
                     compacted = compacted.min(current);
                     member.compact(compacted);
                 }
-                // Slow streams are not polled for long, and then one slice at a time.
+                // Simulate a slow stream, which is polled rarely and for one slice at a time.
                 3 => {
                     let (session, watchers) = &mut sessions[at];
                     session.poll(Waker::noop()).unwrap();
                     note(watchers, session.take_responses(), compacted);
                 }
-                // For a while this member applies nothing; then it gets the complete state at once.
+                // This member applies nothing for a while, and then installs a snapshot.
                 4 if rng.one_in(3) => {
                     installs += 1;
                     member.install();
@@ -323,7 +324,7 @@ fn each_of_many_watchers_receives_only_its_events() {
     let mut sessions: Vec<_> = (0..100).map(|_| session(&shared)).collect();
     for number in 0..WATCHERS {
         exact.handle(create(WatchCreateRequest { key: key(number).into(), ..<_>::default() }));
-        // The hundred keys that begin like this one, for a hundredth of them.
+        // Every tenth iteration also watches the block of 100 keys that contains this key.
         let (start, end) = (key(number / 100 * 100), key(number / 100 * 100 + 100));
         let range =
             WatchCreateRequest { key: start.into(), range_end: end.into(), ..<_>::default() };
@@ -534,7 +535,7 @@ fn new_watchers_do_not_starve_one_that_catches_up() {
     }
     let mut session = session(&member.shared());
     let mut received = 0;
-    // Five slices are its own, and it gets at least every other one.
+    // The first watcher needs five slices, and must get at least every other slice.
     for _ in 0..10 {
         session.handle(watch_prefix("all", 1));
         let responses = session.read_history(1).unwrap();

@@ -1,13 +1,15 @@
 //! Scripts that change a store and print the responses of streams that watch it.
 //!
-//! - `put KEY=VALUE...`, `del KEY [END]`: one transaction each; `revision` prints the newest one.
-//! - `put_del KEY=VALUE`: both in one transaction.
-//! - `history COUNT KEY`: so many puts of one key. `compact REVISION`.
+//! - `put KEY=VALUE...`, `del KEY [END]`: one transaction each.
+//! - `revision`: prints the newest revision.
+//! - `put_del KEY=VALUE`: puts and deletes the key in one transaction.
+//! - `history COUNT KEY`: puts the key COUNT times.
+//! - `compact REVISION`: compacts the history.
 //! - `create [id=] [key=] [end=] [rev=] [prev_kv] [progress] [fragment] [no_put] [no_delete]`,
-//!   `cancel ID`, `progress`, `tick`: a stream's requests, and its clock. The stream is the
-//!   command's prefix, if it has one.
-//! - `slice`: polls once; `drain`: polls until there is nothing left, as a stream's task does.
-//!   Both print the responses. `woken` prints whether the stream was woken since.
+//!   `cancel ID`, `progress`: the client's requests. `tick`: the stream's progress timer. A
+//!   command's prefix, if any, selects the stream.
+//! - `slice`: polls once. `drain`: polls until nothing is left. Both print the responses.
+//! - `woken`: prints whether the stream was woken since the last `woken`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 
@@ -127,7 +129,7 @@ fn create(command: &goldenscript::Command) -> Result<RequestUnion, Failure> {
     Ok(RequestUnion::CreateRequest(request))
 }
 
-/// `key=value`, with the revisions that a client sees.
+/// Formats a key-value pair with its revisions and version.
 fn show_kv(kv: &KeyValue) -> String {
     let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
     let mut out = format!("{}={}@{}", text(&kv.key), text(&kv.value), kv.mod_revision);
@@ -143,7 +145,7 @@ fn show_event(event: &Event) -> String {
     format!("{kind} {}{}", show_kv(event.kv.as_ref().unwrap()), before.unwrap_or_default())
 }
 
-/// The message as a client decodes it.
+/// Encodes the response, decodes it as a client would, and prints it.
 fn show(response: &Response, out: &mut String) {
     let mut bytes = Vec::new();
     response.encode((ClusterId(1), MemberId(2), Term(3)), &mut bytes).unwrap();
@@ -179,7 +181,7 @@ fn show(response: &Response, out: &mut String) {
     }
 }
 
-/// Long answers by their ends.
+/// Prints responses, abbreviating a long list to its first and last few.
 fn show_all(responses: &[Response], out: &mut String) {
     const SHOWN: usize = 20;
     const ENDS: usize = 4;

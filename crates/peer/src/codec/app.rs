@@ -1,5 +1,5 @@
-//! The stream that carries appends: in a steady log both ends know term and index, so only the
-//! entries go.
+//! The codec of the append stream (etcd's msgappv2). While appends follow each other, both ends
+//! know the term and index, so only the entries are sent.
 //!
 //! ```text
 //!  0                                                        a sign of life
@@ -7,7 +7,7 @@
 //!  2 | length u64 | Message                                 anywhere; sets the position
 //! ```
 //!
-//! *Invariants.* Both ends start at position (0, 0) with each connection and move it alike.
+//! *Invariants.* On each connection both ends start at position (0, 0) and advance it identically.
 
 use base::MemberId;
 use base::mutant::{Mutant, is_on};
@@ -31,13 +31,13 @@ struct Position {
 }
 
 impl Position {
-    /// After a complete message.
+    /// The position after `message` was sent in full.
     fn behind(message: &Message) -> Self {
         let index = message.entries.last().map_or(message.index(), Entry::index);
         Self { term: message.term(), index }
     }
 
-    /// Whether a message continues from here.
+    /// Whether `message` continues at this position, so that its term and index can be omitted.
     fn continues_with(self, message: &Message) -> bool {
         message.index() == self.index
             && message.log_term() == self.term
@@ -50,17 +50,17 @@ impl Position {
     }
 }
 
-/// Writes appends.
+/// The encoder for the append stream.
 #[derive(Debug, Default)]
 pub struct AppEncoder(Position);
 
 impl AppEncoder {
-    /// For a new connection.
+    /// Creates an encoder for a new connection.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Appends one message, a `MsgApp` or a heartbeat of the stream.
+    /// Encodes one message, which must be a `MsgApp` or a link heartbeat.
     pub fn encode(&mut self, message: &Message, to: &mut BytesMut) {
         if is_link_heartbeat(message) {
             to.put_u8(LINK_HEARTBEAT);
@@ -90,7 +90,7 @@ impl AppEncoder {
     }
 }
 
-/// Reads appends.
+/// The decoder for the append stream.
 #[derive(Debug)]
 pub struct AppDecoder {
     local: MemberId,
@@ -110,7 +110,7 @@ enum State {
     Message(Piece),
 }
 
-/// Entries that have come, and how many and how much may still come.
+/// The entries decoded so far, and the number and the byte budget of the remaining entries.
 #[derive(Debug, Default)]
 struct Entries {
     missing: u64,
@@ -118,22 +118,22 @@ struct Entries {
     entries: Vec<Entry>,
 }
 
-/// One step of the decoder.
+/// The result of one step of the decoder.
 #[expect(clippy::large_enum_variant, reason = "it lives for a moment, on the stack")]
 enum Step {
-    /// The input is used up in this state.
+    /// The input is exhausted; decoding resumes in this state.
     Wait(State),
     Go(State),
     Done(Message),
 }
 
 impl AppDecoder {
-    /// For a new connection, on which `remote` sends to `local`.
+    /// Creates a decoder for a new connection on which `remote` sends to `local`.
     pub fn new(local: MemberId, remote: MemberId) -> Self {
         Self { local, remote, position: Position::default(), state: State::Kind }
     }
 
-    /// Takes from `input` up to the end of the next message; `None` when it has not all come.
+    /// Consumes `input` up to the end of the next message. Returns `None` if more input is needed.
     pub fn decode(&mut self, input: &mut &[u8]) -> Result<Option<Message>, DecodeError> {
         loop {
             let state = std::mem::replace(&mut self.state, State::Kind);
@@ -210,7 +210,7 @@ impl AppDecoder {
         })
     }
 
-    /// The message that goes on from the known position.
+    /// Builds the `MsgApp` for entries that continue at the current position.
     fn append(&mut self, entries: Vec<Entry>, commit: u64) -> Result<Message, DecodeError> {
         let Position { term, index } = self.position;
         self.position.advance(entries.len() as u64).ok_or(DecodeError::Index)?;

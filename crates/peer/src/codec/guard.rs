@@ -1,21 +1,21 @@
-//! Looks at encoded bytes before the recursive decoder does.
+//! Validates the structure of protobuf messages before prost's recursive decoder sees them.
 //!
 //! prost's recursion limit is off in this workspace (see `proto::check_nesting`), and a repeated
-//! field takes more memory than wire. So bytes of other members are scanned first: no groups, no
-//! nesting but that of the shape, and no more parts than an honest message has.
+//! field takes more space in memory than on the wire. So input from other members is scanned first.
+//! It may have no groups, only the expected nesting, and a bounded number of repeated elements.
 
 use proto::next_field;
 
 use super::DecodeError;
 use crate::limits;
 
-/// What the scan must know of a message.
+/// The parts of a message's schema that the scan needs.
 struct Shape {
     /// Fields that are messages themselves.
     nested: &'static [(u64, &'static Shape)],
-    /// Fields that are repeated.
+    /// Repeated fields, whose elements count towards the limit.
     counted: &'static [u64],
-    /// Fields that no member sends.
+    /// Fields that no member sends, and that make a message invalid.
     refused: &'static [u64],
 }
 
@@ -27,17 +27,17 @@ const METADATA: Shape = Shape { nested: &[(1, &CONF_STATE)], counted: &[], refus
 
 const SNAPSHOT: Shape = Shape { nested: &[(2, &METADATA)], counted: &[], refused: &[] };
 
-/// Responses (field 14) are messages in a message, for one's own disk and never for others.
+/// The shape of `raftpb.Message`. Field 14 nests messages; it is only for local storage writes.
 const MESSAGE: Shape =
     Shape { nested: &[(7, &PLAIN), (9, &SNAPSHOT)], counted: &[7], refused: &[14] };
 
-/// `LeaseKeepAliveResponse`: a header.
+/// The shape of `LeaseKeepAliveResponse`, which nests only a header.
 const RENEWAL: Shape = Shape { nested: &[(1, &PLAIN)], counted: &[], refused: &[] };
 
-/// `LeaseTimeToLiveResponse`: a header, and keys without number.
+/// The shape of `LeaseTimeToLiveResponse`, which nests a header and has any number of keys.
 const TIME_TO_LIVE: Shape = Shape { nested: &[(1, &PLAIN)], counted: &[], refused: &[] };
 
-/// `LeaseInternalResponse`.
+/// The shape of `LeaseInternalResponse`.
 const LEASE: Shape = Shape { nested: &[(1, &TIME_TO_LIVE)], counted: &[], refused: &[] };
 
 /// Fails unless `encoded` can be decoded as a `raftpb.Message` in bounded space.
@@ -74,7 +74,7 @@ fn scan(encoded: &[u8], shape: &'static Shape) -> Result<(), DecodeError> {
             return Err(DecodeError::Malformed);
         }
         if shape.counted.contains(&field) {
-            // A packed list has as many parts as bytes at most.
+            // A packed list has at most one element per byte.
             let is_message = shape.nested.iter().any(|(number, _)| *number == field);
             parts += if is_message { 1 } else { body.map_or(1, <[u8]>::len) as u64 };
             if parts > limits::MESSAGE_PARTS_MAX {
@@ -116,21 +116,21 @@ mod tests {
 
     #[test]
     fn what_would_take_stack_or_memory_is_refused() {
-        // Groups in groups, at every level that is decoded.
+        // Nested groups are rejected at every level that is decoded.
         assert_eq!(check_message(&[0x7b; 1_000]), Err(DecodeError::Malformed));
         assert_eq!(check_entry(&[0x7b; 1_000]), Err(DecodeError::Malformed));
         assert_eq!(check_message(&[0x3a, 2, 0x7b, 0x7b]), Err(DecodeError::Malformed));
         assert_eq!(check_message(&[0x4a, 4, 0x12, 2, 0x7b, 0x7b]), Err(DecodeError::Malformed));
-        // A message in a message.
+        // A message nested in the `responses` field is rejected.
         let inner = Message { responses: vec![Message::default()], ..Message::default() };
         assert_eq!(check_message(&inner.encode_to_vec()), Err(DecodeError::Malformed));
-        // Entries of nothing.
+        // Empty entries count towards the limit on repeated elements.
         let parts = usize::try_from(limits::MESSAGE_PARTS_MAX).expect("small");
         let mut many = [0x3a, 0].repeat(parts);
         assert_eq!(check_message(&many), Ok(()));
         many.extend([0x3a, 0]);
         assert_eq!(check_message(&many), Err(DecodeError::TooManyParts));
-        // A false length.
+        // A length that exceeds the input is rejected, and so is an overlong varint.
         assert_eq!(check_message(&[0x3a, 0xff, 0xff, 0xff, 0x7f]), Err(DecodeError::Malformed));
         assert_eq!(check_message(&[0xff; 11]), Err(DecodeError::Malformed));
     }

@@ -1,4 +1,4 @@
-//! The stream that carries every kind of message: a length, then the message.
+//! The codec of the general message stream: each message is prefixed with its length.
 
 use bytes::{BufMut, BytesMut};
 use prost::Message as _;
@@ -8,12 +8,12 @@ use super::piece::{Number, Piece};
 use super::{DecodeError, decode};
 use crate::limits;
 
-/// Writes messages with their length.
+/// The encoder for length-prefixed messages.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MessageEncoder;
 
 impl MessageEncoder {
-    /// Appends one message.
+    /// Encodes one message at the end of `to`.
     pub fn encode(self, message: &Message, to: &mut BytesMut) {
         let length = message.encoded_len();
         to.reserve(8 + length);
@@ -22,7 +22,7 @@ impl MessageEncoder {
     }
 }
 
-/// Reads messages with their length.
+/// The decoder for length-prefixed messages.
 #[derive(Debug)]
 pub struct MessageDecoder {
     max: u64,
@@ -36,12 +36,12 @@ enum State {
 }
 
 impl MessageDecoder {
-    /// For the body of a stream.
+    /// Creates a decoder for the body of a stream.
     pub fn new() -> Self {
         Self::with_max(limits::MESSAGE_BYTES_MAX)
     }
 
-    /// For the message in front of a database.
+    /// Creates a decoder for the message that precedes the database in a snapshot request.
     pub fn of_snapshot() -> Self {
         Self::with_max(limits::SNAPSHOT_MESSAGE_BYTES_MAX)
     }
@@ -50,7 +50,7 @@ impl MessageDecoder {
         Self { max, state: State::Length(Number::default()) }
     }
 
-    /// Takes from `input` up to the end of the next message; `None` when it has not all come.
+    /// Consumes `input` up to the end of the next message. Returns `None` if more input is needed.
     pub fn decode(&mut self, input: &mut &[u8]) -> Result<Option<Message>, DecodeError> {
         loop {
             match &mut self.state {

@@ -1,4 +1,4 @@
-//! Messages as bytes: no sockets, no clock, no tasks.
+//! The wire formats of raft messages, without sockets, clocks or tasks.
 //!
 //! ```text
 //!  message stream:  | length u64 | Message | ...           MessageEncoder, MessageDecoder
@@ -7,11 +7,13 @@
 //!  post:            Message                                 decode
 //! ```
 //!
-//! A decoder is fed whatever has come and takes of it what the next message needs. All numbers
-//! are big endian.
+//! A decoder accepts input in chunks of any size, and consumes only what the next message needs.
+//! All numbers are big-endian.
 //!
-//! *Invariants.* 1. A decoder holds the bytes that came, and reserves no more than twice of it: a
-//! false length allocates no memory. 2. After an error a decoder must not be used.
+//! *Invariants.*
+//! 1. A decoder's buffer grows with the bytes received, to at most twice their size, so a false
+//!    length cannot exhaust memory.
+//! 2. A decoder must not be used after an error.
 //!
 //! *Contract.* `msg_codec.go` and `msgappv2_codec.go` in `server/etcdserver/api/rafthttp` of etcd
 //! v3.7.
@@ -31,38 +33,38 @@ pub use message::{MessageDecoder, MessageEncoder};
 
 use crate::limits;
 
-/// Bytes are no message.
+/// The reasons why bytes cannot be decoded as a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// A length is beyond its bound.
+    /// A length prefix exceeds the size limit.
     #[error("rafthttp: error limit exceeded ({length} bytes, at most {max})")]
     TooLong {
-        /// What was claimed.
+        /// The length that the sender announced.
         length: u64,
-        /// The bound.
+        /// The size limit.
         max: u64,
     },
-    /// There are more entries, or members, than a message may have.
+    /// The message has too many entries, or its snapshot has too many members.
     #[error("message has more than {} parts", limits::MESSAGE_PARTS_MAX)]
     TooManyParts,
-    /// The bytes are no valid message.
+    /// The bytes are not a valid protobuf message.
     #[error("malformed raft message")]
     Malformed,
     /// An append stream has a frame of an unknown kind.
     #[error("failed to parse type {0} in msgappv2 stream")]
     Kind(u8),
-    /// Positions in the log beyond what can be counted.
+    /// The index of an entry overflows `u64`.
     #[error("index of an entry is too large")]
     Index,
 }
 
-/// The heartbeat of a stream itself. Heartbeats of raft always have a sender and a receiver.
+/// The heartbeat that keeps a stream alive. Unlike raft's heartbeats it has no sender or receiver.
 pub fn link_heartbeat() -> Message {
     Message { r#type: Some(MessageType::MsgHeartbeat.into()), ..Message::default() }
 }
 
-/// Whether a message is a stream's own heartbeat. Its content decides: etcd 3.6 writes fields that
-/// are zero, 3.7 does not.
+/// Whether `message` is a link heartbeat. Fields are compared by value, because etcd 3.6 encodes
+/// zero fields and 3.7 omits them.
 pub fn is_link_heartbeat(message: &Message) -> bool {
     message.r#type == Some(MessageType::MsgHeartbeat.into())
         && message.from() == 0
@@ -75,12 +77,10 @@ pub fn decode(bytes: Bytes) -> Result<Message, DecodeError> {
     Message::decode(bytes).map_err(|_| DecodeError::Malformed)
 }
 
-/// Fails unless `encoded` is the response to a renewal, with a header in it at most.
 pub(crate) fn check_renewal(encoded: &[u8]) -> Result<(), DecodeError> {
     guard::check_renewal(encoded)
 }
 
-/// Fails unless `encoded` is a response about a lease that can be decoded in bounded space.
 pub(crate) fn check_lease(encoded: &[u8]) -> Result<(), DecodeError> {
     guard::check_lease(encoded)
 }

@@ -1,24 +1,24 @@
-//! Bytes that are waited for.
+//! Buffers that collect a fixed number of bytes from input that arrives in chunks.
 
 use bytes::Bytes;
 
 use crate::limits;
 
-/// Collects a known number of bytes from input that comes as it likes.
+/// Collects a known number of bytes from chunks of any size.
 #[derive(Debug, Default)]
 pub(super) struct Piece {
-    /// `bytes.len() <= length`.
+    /// The number of bytes to collect. `bytes.len() <= length`.
     length: usize,
     bytes: Vec<u8>,
 }
 
 impl Piece {
-    /// Waits for `length` bytes.
+    /// Creates a buffer that collects `length` bytes.
     pub(super) fn of(length: usize) -> Self {
         Self { length, bytes: Vec::new() }
     }
 
-    /// Takes from `input` what is missing, and returns all bytes when nothing is missing any more.
+    /// Consumes the missing bytes from `input`, and returns all bytes once they are complete.
     pub(super) fn fill(&mut self, input: &mut &[u8]) -> Option<Bytes> {
         let missing = self.length - self.bytes.len();
         let (taken, rest) = input.split_at(missing.min(input.len()));
@@ -28,8 +28,8 @@ impl Piece {
         (self.bytes.len() == self.length).then(|| Bytes::from(std::mem::take(&mut self.bytes)))
     }
 
-    /// Doubles the room, from the first piece to the length and never beyond it, so that an
-    /// honest message ends in memory of its own size.
+    /// Doubles the capacity as needed, but never beyond `length`, so that a complete message has no
+    /// spare capacity.
     fn reserve(&mut self, more: usize) {
         let needed = self.bytes.len() + more;
         if needed > self.bytes.capacity() {
@@ -47,7 +47,7 @@ pub(super) struct Number {
 }
 
 impl Number {
-    /// Takes from `input` what is missing, and returns the number when nothing is missing any more.
+    /// Consumes the missing bytes from `input`, and returns the number once it is complete.
     pub(super) fn fill(&mut self, input: &mut &[u8]) -> Option<u64> {
         let (taken, rest) = input.split_at((8 - self.filled).min(input.len()));
         self.bytes[self.filled..self.filled + taken.len()].copy_from_slice(taken);

@@ -1,4 +1,4 @@
-//! The client of other members, against responses as etcd sends them.
+//! Tests the peer API client against responses in etcd's format.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::raw::{Canned, response};
 
 const WITHIN: Duration = Duration::from_secs(5);
 
-/// A client, and a server with this response.
+/// Starts a server that always sends `text`, and creates a client for it.
 async fn client_of(text: impl Into<Vec<u8>>) -> (Client, Url, Canned) {
     let canned = Canned::start(text).await;
     let client = Client::new(Arc::new(PlainDial), Duration::from_secs(1));
@@ -63,13 +63,13 @@ async fn versions() {
         (&*versions.server, &*versions.cluster, &*versions.storage, versions.quorate),
         ("3.7.1", "not_decided", "unknown", 0)
     );
-    // An older member has no storage, and ours have a number more.
+    // An older member reports no storage version, and a Quorate member adds the field `quorate`.
     let body = "{\"etcdserver\":\"3.5.9\",\"etcdcluster\":\"3.5.0\",\"quorate\":1}";
     let (client, url, _canned) = client_of(response("200 OK", "", body)).await;
     let versions = client.version(&url, WITHIN).await.expect("an answer");
     assert_eq!((&*versions.storage, versions.quorate), ("", 1));
     assert_eq!(versions.round_trips(), BTreeMap::new());
-    // What members of ours have measured comes as it was sent.
+    // The round-trip times that a Quorate member reports are parsed unchanged.
     let measured = [(0xfe, 1_500), (2, u64::MAX)];
     let measured = measured.map(|(id, took)| (MemberId(id), Duration::from_micros(took))).into();
     let body = format!("{{\"quorate\":2,\"roundTrips\":{}}}", show_round_trips(&measured));
@@ -172,7 +172,7 @@ async fn leases() {
         let error = client.lease_ttl(&url, LeaseId(7), false, WITHIN).await.expect_err(status);
         assert_eq!(error.to_string(), expected);
     }
-    // Groups in groups, which would take the decoder's stack.
+    // Deeply nested groups would overflow the decoder's stack, so they must be rejected.
     let (client, url, _canned) = client_of(response("200 OK", "", &"\x0b".repeat(100_000))).await;
     assert!(client.lease_renew(&url, LeaseId(7), WITHIN).await.is_err());
     assert!(client.lease_ttl(&url, LeaseId(7), false, WITHIN).await.is_err());
@@ -192,22 +192,22 @@ async fn downgrades() {
 
 #[tokio::test]
 async fn every_request_ends() {
-    // No listener.
+    // Nothing listens on the port.
     let client = Client::new(Arc::new(PlainDial), Duration::from_secs(1));
     let url = Url::parse("http://127.0.0.1:1").expect("valid");
     let error = client.version(&url, WITHIN).await.expect_err("no listener");
     assert!(error.to_string().starts_with("dial http://127.0.0.1:1: "), "{error}");
-    // No response.
+    // The server never responds.
     let (client, url, _canned) = client_of("").await;
     let within = Duration::from_millis(50);
     let error = client.version(&url, within).await.expect_err("silence");
     assert!(matches!(error, ClientError::Call(CallError::Timeout(_))), "{error}");
-    // A response that is too long.
+    // The response exceeds the size limit.
     let long = limits::RESPONSE_BYTES_MAX as usize + 1;
     let (client, url, _canned) = client_of(response("200 OK", "", &"x".repeat(long))).await;
     let error = client.version(&url, WITHIN).await.expect_err("too much");
     assert!(matches!(error, ClientError::Call(CallError::TooLong(_))), "{error}");
-    // The dialler has no TLS.
+    // The URL needs TLS, which this dialer does not support.
     let url = Url::parse("https://127.0.0.1:1").expect("valid");
     let error = client.version(&url, WITHIN).await.expect_err("no TLS");
     assert!(error.to_string().contains("not configured"), "{error}");

@@ -1,4 +1,4 @@
-//! The codec against bytes of etcd, against itself, and against random bytes.
+//! Tests the codecs against etcd's output, in round trips, and with random bytes.
 //!
 //! The expected bytes were written by `msgAppV2Encoder` and `messageEncoder` of etcd v3.7.1
 //! (`server/etcdserver/api/rafthttp`).
@@ -146,7 +146,7 @@ fn messages_are_etcds_bytes() {
 
 #[test]
 fn stream_heartbeats_are_recognised_by_content() {
-    // As raft v3.6.0 writes it: with every number, though it is zero.
+    // raft v3.6.0 encodes every numeric field, even if it is zero.
     let old = decode(bytes_of("0808100018002000280030004000500058006800")).expect("a message");
     assert!(is_link_heartbeat(&old));
     assert!(!is_link_heartbeat(&message(MessageType::MsgHeartbeat, 0)));
@@ -172,11 +172,11 @@ fn what_cannot_be_is_refused() {
         MessageDecoder::of_snapshot().decode(&mut &length.to_be_bytes()[..]),
         Err(DecodeError::TooLong { length, max })
     );
-    // All entries of a message share its bound.
+    // The size limit applies to all entries of a message together.
     let mut many = vec![1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 2, 8, 0];
     many.extend((limits::MESSAGE_BYTES_MAX - 1).to_be_bytes());
     assert!(matches!(app(&many), Err(DecodeError::TooLong { .. })));
-    // The position after a message at the end of the numbers.
+    // The decoder's position must not overflow after a message at index `u64::MAX`.
     let mut encoder = AppEncoder::new();
     let mut bytes = BytesMut::new();
     encoder.encode(&append(0, 0, u64::MAX, 0, vec![]), &mut bytes);
@@ -186,13 +186,13 @@ fn what_cannot_be_is_refused() {
     let mut input = &bytes[..];
     assert!(matches!(decoder.decode(&mut input), Ok(Some(_))));
     assert_eq!(decoder.decode(&mut input), Err(DecodeError::Index));
-    // And an encoder at that position does not count beyond it either.
+    // The encoder's position must not overflow either: it sends the full message instead.
     let mut bytes = BytesMut::new();
     encoder.encode(&append(0, 0, u64::MAX, 0, vec![entry(0, 0, "")]), &mut bytes);
     assert_eq!(bytes[0], 2);
 }
 
-/// Messages as a leader sends them: some go on from the one before, some do not.
+/// Random appends as a leader sends them: some continue the previous append, and some do not.
 fn any_appends(u: &mut Unstructured<'_>) -> arbitrary::Result<Vec<Message>> {
     let (mut term, mut index) = (0, 0);
     let mut messages = Vec::new();
@@ -269,8 +269,8 @@ fn messages_survive_any_cut() {
     .budget_ms(500);
 }
 
-/// Decoders take any bytes, in any pieces, and either go on or fail; they never panic. Garbled
-/// streams of our own get deeper than noise does.
+/// Decoders never panic, whatever the input. Corrupted valid streams are included, because they
+/// reach deeper into a decoder than random bytes do.
 #[test]
 fn noise_is_survived() {
     arbtest(|u| {

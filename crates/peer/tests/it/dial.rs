@@ -1,4 +1,4 @@
-//! Reaches other members without TLS.
+//! A dialer without TLS, for the tests.
 
 use std::io;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use net::{Dialled, Stream, Url};
 use peer::{BoxFuture, Dial};
 use tokio::net::TcpStream;
 
-/// Connections by bare TCP.
+/// Opens plain TCP connections.
 #[derive(Debug)]
 pub(crate) struct PlainDial;
 

@@ -1,5 +1,5 @@
-//! Streams and messages of other members, almost right, in pieces as a connection delivers them.
-//! How to run these for longer, and a failure again: see the crate `fuzz`.
+//! Fuzzes the stream decoders with almost valid input, split into random chunks. The crate `fuzz`
+//! explains how to run longer and how to reproduce a failure.
 
 use base::MemberId;
 use bytes::{Bytes, BytesMut};
@@ -33,7 +33,7 @@ fn entry(u: &mut Unstructured<'_>) -> Result<Entry> {
     Ok(Entry { r#type: Some(kind), term: small(u)?, index: small(u)?, data: bytes(u)? })
 }
 
-/// Any message that can be sent, whether it makes sense or not.
+/// A random message, which need not make sense to raft.
 fn message(u: &mut Unstructured<'_>) -> Result<Message> {
     let entries = (0..u.int_in_range(0..=3)?).map(|_| entry(u)).collect::<Result<_>>()?;
     let mut message = Message {
@@ -58,7 +58,7 @@ fn message(u: &mut Unstructured<'_>) -> Result<Message> {
     Ok(message)
 }
 
-/// Appends as a leader sends them: most go on from the one before.
+/// Random appends as a leader sends them: most continue the previous append.
 fn appends(u: &mut Unstructured<'_>) -> Result<Vec<Message>> {
     let (mut term, mut index) = (u.int_in_range(0..=3)?, small(u)?.unwrap_or(0));
     let mut messages = Vec::new();
@@ -90,7 +90,7 @@ fn appends(u: &mut Unstructured<'_>) -> Result<Vec<Message>> {
     Ok(messages)
 }
 
-/// What a stream decodes to: its messages, and its error if it failed.
+/// The messages decoded from a stream, and the error if decoding failed.
 type Decoded = (Vec<Message>, Option<DecodeError>);
 
 fn feed(
@@ -121,7 +121,7 @@ fn stream(parts: &[&[u8]], mut decoder: MessageDecoder) -> Decoded {
     feed(parts, |input| decoder.decode(input))
 }
 
-/// What was decoded is a message that can be sent on: its bytes mean the same.
+/// Asserts that every decoded message survives being encoded and decoded again.
 fn check_decoded(decoded: &Decoded) -> Verdict {
     for message in &decoded.0 {
         assert_eq!(decode(message.encode_to_vec().into()).as_ref(), Ok(message));
@@ -142,7 +142,7 @@ fn append_streams_mean_the_same_in_any_pieces() {
         }
         let mut bytes = bytes.to_vec();
         let intact = app(&[&bytes]);
-        // The receiver fills in sender and receiver from its connection.
+        // The decoder fills in the sender and the recipient from its connection.
         assert_eq!((intact.0.len(), &intact.1), (messages.len(), &None));
         assert_eq!(intact.0, messages);
         if u.ratio(7, 8)? {
@@ -179,7 +179,7 @@ fn message_streams_mean_the_same_in_any_pieces() {
     });
 }
 
-/// One message alone: refused, or the same when it is encoded and decoded again.
+/// Checks that a mutated message is either rejected or survives a round trip.
 fn one_message(u: &mut Unstructured<'_>) -> Result<Verdict> {
     let sent = message(u)?;
     let mut bytes = sent.encode_to_vec();
@@ -193,8 +193,8 @@ fn one_message(u: &mut Unstructured<'_>) -> Result<Verdict> {
     Ok(Verdict::of(&decoded))
 }
 
-/// A length claims the most that is allowed, or more, and little comes. What is reserved for it
-/// shows in the memory of the process.
+/// Announces the maximum length, or one byte more, but sends only a few bytes. A decoder that
+/// reserved the announced length would show up in the memory use of the process.
 fn lie(u: &mut Unstructured<'_>) -> Result<Verdict> {
     let max = limits::MESSAGE_BYTES_MAX;
     let length = if u.arbitrary()? { max } else { max + 1 };

@@ -1,4 +1,4 @@
-//! Invalid requests to a member, and invalid responses to its own.
+//! Tests how a transport handles invalid requests from other members, and invalid responses.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ fn head(response: &str, name: &str) -> Option<String> {
     value.map(str::to_owned)
 }
 
-/// The status and the body.
+/// The status code and the body of an HTTP response.
 fn brief(response: &str) -> String {
     let (head, body) = response.split_once("\r\n\r\n").unwrap_or((response, ""));
     let status = head.split(' ').nth(1).unwrap_or_default();
@@ -184,7 +184,7 @@ async fn a_cut_upload_is_no_snapshot() {
     });
 }
 
-/// A member that dials a stream and then reads nothing.
+/// The other member dials both streams and then reads nothing.
 #[tokio::test]
 async fn a_member_that_does_not_read_is_disconnected() {
     let one = Member::start(1).await;
@@ -218,14 +218,14 @@ async fn a_member_that_does_not_read_is_disconnected() {
         let line = seen.event("dropped internal Raft message since sending buffer is full");
         assert!(line.contains("remote-peer-name=\"streamMsgAppV2\""), "{line}");
     });
-    // The socket takes nothing more, so its deadline passes.
+    // The socket buffer is full, so the write times out.
     one.recorder
         .until("the cut", |seen| {
             let line = seen.event("lost TCP streaming connection with remote peer");
             line.contains("stream MsgApp v2")
         })
         .await;
-    // The other stream carries only heartbeats, and stays.
+    // The message stream carries only heartbeats, so it stays open.
     let mut head = [0; 15];
     streams[1].read_exact(&mut head).await.expect("an answer");
     assert_eq!(&head, b"HTTP/1.1 200 OK");
@@ -246,7 +246,7 @@ async fn a_newer_stream_replaces_the_older() {
     one.recorder.until("the end of the old", |seen| seen.has_event(closed)).await;
     let mut text = Vec::new();
     let until_end = async {
-        // The response ends properly; the connection would go on.
+        // The old response ends with a final chunk, although its connection stays open.
         while !text.ends_with(b"\r\n0\r\n\r\n") {
             assert!(old.read_buf(&mut text).await.expect("readable") > 0);
         }
@@ -264,7 +264,7 @@ async fn a_newer_stream_replaces_the_older() {
     timeout(Duration::from_secs(10), until_come).await.expect("the message on the new stream");
 }
 
-/// The network has lost the connections of both directions, and the other member goes on reading.
+/// When the stream from a member times out, the stream to that member is closed too.
 #[tokio::test]
 async fn a_stream_to_a_silent_member_is_closed() {
     let one = Member::start(1).await;
@@ -281,7 +281,7 @@ async fn a_stream_to_a_silent_member_is_closed() {
     one.recorder.until("the end of the other", |seen| seen.has_event(closed)).await;
 }
 
-/// A member that dials a server with this response as its only peer.
+/// Starts a member whose only peer is a server that always sends `response`.
 async fn dialing(response: impl Into<Vec<u8>>) -> (Member, Canned) {
     let one = Member::start(1).await;
     let canned = Canned::start(response).await;
@@ -305,7 +305,7 @@ async fn bad_frames_end_a_stream() {
     let (one, canned) = dialing(raw::stream("3.7.1", &[9, 9, 9, 9, 9, 9, 9, 9, 9])).await;
     lost(&one, "error=\"failed to parse type 9 in msgappv2 stream\"").await;
     lost(&one, "error=\"rafthttp: error limit exceeded").await;
-    // It is dialed again, though not without pause.
+    // The stream is dialed again after each failure.
     let before = canned.connections();
     poll("more dials", || canned.connections() > before + 2).await;
     one.recorder.look(|seen| assert!(seen.messages.is_empty() && seen.removed == 0));
@@ -325,13 +325,13 @@ async fn good_frames_before_a_bad_one_count() {
 
 #[tokio::test]
 async fn invalid_responses_are_survived() {
-    // No version, one that is none, and one that is too old: no streams with these.
+    // No stream is opened to a member whose version is missing, malformed or too old.
     for version in ["", "X-Server-Version: quorate-0.1\r\n", "X-Server-Version: 0.1.0\r\n"] {
         let (one, canned) = dialing(raw::response("200 OK", version, "")).await;
         poll("dials", || canned.connections() > 3).await;
         one.recorder.look(|seen| assert!(!seen.has_event("peer became active"), "{version:?}"));
     }
-    // A post that fails is reported, and only one response means a removal.
+    // Every failed post is reported, but only one kind of response means a removal.
     for (response, is_removal) in [
         (raw::response("200 OK", "", ""), false),
         (raw::response("500 Internal Server Error", "", "x"), false),
@@ -363,7 +363,7 @@ async fn invalid_responses_are_survived() {
         let vote = Message { from: Some(1), to: Some(2), ..message(MessageType::MsgVote) };
         one.transport.send(vec![vote]);
         if response.is_empty() {
-            // It never responds; the end of the transport does not wait for it.
+            // The server never responds, and stopping the transport does not wait for it.
             one.transport.stop();
             continue;
         }
@@ -385,15 +385,15 @@ async fn a_snapshot_to_a_member_that_goes_ends() {
     };
     let database = || Database { bytes: vec![0; 1 << 26].into(), broken_at: u64::MAX };
     one.transport.send_snapshot(snapshot.clone(), Box::new(database()));
-    // Two streams and the upload.
+    // Expect three connections: two streams and the snapshot upload.
     poll("the upload", || canned.connections() >= 3).await;
     one.recorder.look(|seen| assert!(seen.snapshots_sent.is_empty()));
-    // One at a time.
+    // A second snapshot to the same member fails while the first is being sent.
     one.transport.send_snapshot(snapshot.clone(), Box::new(database()));
     one.recorder.look(|seen| assert_eq!(seen.snapshots_sent, [(TWO, false)]));
     one.transport.set_members(&[]);
     one.recorder.until("the end", |seen| seen.snapshots_sent.len() == 2).await;
-    // An unknown member.
+    // A snapshot to an unknown member fails at once.
     one.transport.send_snapshot(snapshot, Box::new(database()));
     one.recorder.look(|seen| assert_eq!(seen.snapshots_sent, [(TWO, false); 3]));
 }

@@ -1,4 +1,4 @@
-//! The transport as its users see it: two of them over loopback, and what others send to one.
+//! Tests the transport through its public API, over loopback connections.
 
 mod client;
 mod codec;

@@ -1,4 +1,4 @@
-//! A member without raft: a transport that is served, and a handler that records its calls.
+//! A test member without raft: a transport on a real port, and a handler that records its calls.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use crate::dial::PlainDial;
 /// The cluster of all members, unless a test names another.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 
-/// Beyond what anything here may take.
+/// The timeout for every wait in these tests; far longer than any of them should need.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// The calls of a handler.
+/// The calls that a handler has received.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) messages: Vec<Message>,
@@ -65,12 +65,12 @@ impl Recorder {
         self.changed.notify_waiters();
     }
 
-    /// Looks at what was recorded so far.
+    /// Calls `at` with everything recorded so far.
     pub(crate) fn look<T>(&self, at: impl FnOnce(&Seen) -> T) -> T {
         at(&self.seen.lock())
     }
 
-    /// Waits until what was recorded fulfils a condition.
+    /// Waits until the recorded calls satisfy `is_enough`, and panics on a timeout.
     pub(crate) async fn until(&self, what: &str, is_enough: impl Fn(&Seen) -> bool) {
         let waited = timeout(PATIENCE, async {
             loop {
@@ -93,12 +93,12 @@ impl Recorder {
         }
     }
 
-    /// Forgets everything.
+    /// Discards everything recorded so far.
     pub(crate) fn clear(&self) {
         *self.seen.lock() = Seen::default();
     }
 
-    /// Takes a member for removed.
+    /// Makes the handler report `member` as removed from the cluster.
     pub(crate) fn remove(&self, member: MemberId) {
         self.removed.lock().push(member);
     }
@@ -166,12 +166,12 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Starts one on a free port.
+    /// Starts a member of the default cluster on a free port.
     pub(crate) async fn start(id: u64) -> Self {
         Self::start_in(CLUSTER, id).await
     }
 
-    /// Starts one of some cluster.
+    /// Starts a member of `cluster` on a free port.
     pub(crate) async fn start_in(cluster: ClusterId, id: u64) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound");
@@ -211,14 +211,14 @@ impl Member {
         self.serve(listener);
     }
 
-    /// How others name it.
+    /// The member's ID and URLs, in the form that `set_members` takes.
     pub(crate) fn entry(&self) -> (MemberId, Vec<String>) {
         (self.id, vec![format!("http://{}", self.address)])
     }
 }
 
 async fn accept(listener: TcpListener, transport: Transport) {
-    // Ends with this task.
+    // The connection tasks are aborted when this task is.
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         connections.spawn(serve(stream, transport.clone()));
@@ -232,11 +232,11 @@ async fn serve(stream: TcpStream, transport: Transport) {
         let transport = transport.clone();
         async move { Ok::<_, std::convert::Infallible>(transport.serve(request).await) }
     });
-    // How a connection ends is its client's affair.
+    // Connection errors are left for the client side of the test to check.
     drop(http1::Builder::new().serve_connection(io, service).await);
 }
 
-/// Members that know each other, with their streams up.
+/// Starts two members that know each other, and waits until their streams are connected.
 pub(crate) async fn pair() -> (Member, Member) {
     let (one, two) = (Member::start(1).await, Member::start(2).await);
     let members = [one.entry(), two.entry()];
@@ -262,11 +262,11 @@ pub(crate) async fn connected(one: &Member, two: &Member) {
     poll("streams", are_up).await;
 }
 
-/// A database in memory, which may fail.
+/// An in-memory database whose reads can be made to fail.
 #[derive(Debug)]
 pub(crate) struct Database {
     pub(crate) bytes: Bytes,
-    /// From where on it cannot be read.
+    /// The offset from which reads fail.
     pub(crate) broken_at: u64,
 }
 

@@ -1,4 +1,4 @@
-//! HTTP as bytes on a socket: any request, and any response.
+//! Raw HTTP over sockets, so that tests can send arbitrary requests and responses.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,18 +8,18 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// The headers of member 2 of the usual cluster.
+/// The identity headers of member 2 of the default test cluster.
 pub(crate) const SIGNED: &str = "X-Server-From: 2\r\nX-Server-Version: 3.7.1\r\n\
      X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\n";
 
-/// A request with its length.
+/// Builds an HTTP request with a `Content-Length` header.
 pub(crate) fn request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let length = body.len();
     let head = format!("{line} HTTP/1.1\r\nHost: x\r\n{headers}Content-Length: {length}\r\n\r\n");
     [head.as_bytes(), body].concat()
 }
 
-/// Sends a request, and returns everything that comes until the connection is closed.
+/// Sends a request, and returns everything received until the connection closes.
 pub(crate) async fn send(address: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.expect("a listener");
     stream.write_all(request).await.expect("written");
@@ -30,8 +30,7 @@ pub(crate) async fn send(address: SocketAddr, request: &[u8]) -> String {
     String::from_utf8_lossy(&response).into_owned()
 }
 
-/// A server that sends the same bytes over every connection, whatever is requested, and then waits
-/// for its end.
+/// A server that answers any request with the same bytes, and then waits for the client to close.
 pub(crate) struct Canned {
     pub(crate) address: SocketAddr,
     count: Arc<AtomicUsize>,
@@ -61,7 +60,7 @@ impl Canned {
         Self { address, count, _task: task }
     }
 
-    /// How many connections there were.
+    /// The number of connections accepted so far.
     pub(crate) fn connections(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
@@ -71,7 +70,7 @@ impl Canned {
     }
 }
 
-/// A response with its length.
+/// Builds an HTTP response with a `Content-Length` header.
 pub(crate) fn response(status: &str, headers: &str, body: &str) -> String {
     let length = body.len();
     format!(
@@ -79,7 +78,7 @@ pub(crate) fn response(status: &str, headers: &str, body: &str) -> String {
     )
 }
 
-/// The beginning of an endless response, with one piece of it.
+/// Builds the headers and the first chunk of a stream's response.
 pub(crate) fn stream(version: &str, piece: &[u8]) -> Vec<u8> {
     let head = format!(
         "HTTP/1.1 200 OK\r\nX-Server-Version: {version}\r\nX-Etcd-Cluster-Id: c1\r\n\

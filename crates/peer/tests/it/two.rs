@@ -1,4 +1,4 @@
-//! Two members over loopback.
+//! Tests two members that talk to each other over loopback.
 
 use base::{ClusterId, MemberId};
 use bytes::Bytes;
@@ -78,7 +78,7 @@ async fn messages_go_both_ways_in_order() {
 async fn streams_come_back_after_a_loss() {
     let (one, mut two) = pair().await;
     two.close_port();
-    // What two read from one is not over its own port, so only half of the streams is gone.
+    // Member 2 dialed the streams that it reads, so closing its port breaks only the other two.
     two.recorder.until("the loss", |seen| seen.unreachable == [MemberId(1), MemberId(1)]).await;
     one.recorder
         .until("the loss", |seen| {
@@ -97,7 +97,7 @@ async fn streams_come_back_after_a_loss() {
 async fn without_streams_messages_are_posted_and_their_sender_is_learned() {
     let (one, two) = (Member::start(1).await, Member::start(2).await);
     one.transport.set_members(&[one.entry(), two.entry()]);
-    // Two knows no other member yet, like one that has just joined and has nothing applied.
+    // Member 2 knows no other member yet, as if it had just joined and applied nothing.
     for index in 0..10 {
         one.transport.send(vec![message(&one, &two, MessageType::MsgHeartbeat, index)]);
     }
@@ -111,7 +111,7 @@ async fn without_streams_messages_are_posted_and_their_sender_is_learned() {
     });
     two.transport.send(vec![message(&two, &one, MessageType::MsgHeartbeatResp, 3)]);
     one.recorder.until("the answer", |seen| seen.messages.len() == 1).await;
-    // Now it learns of the member, and the streams come up.
+    // Once member 2 knows member 1, the streams connect.
     two.transport.set_members(&[one.entry(), two.entry()]);
     connected(&one, &two).await;
     one.transport.send(vec![append(&one, &two, 1, 10)]);
@@ -120,7 +120,7 @@ async fn without_streams_messages_are_posted_and_their_sender_is_learned() {
 
 #[tokio::test]
 async fn no_post_is_forgotten() {
-    // One at a time, so that each comes when the workers before it are about to end.
+    // Send one message at a time, so that each arrives just as the previous worker exits.
     let (one, two) = (Member::start(1).await, Member::start(2).await);
     one.transport.add_remote(two.id, &two.entry().1);
     for index in 0..300 {
@@ -139,7 +139,7 @@ async fn a_member_that_is_gone_is_reported() {
     one.transport.send(vec![message(&one, &two, MessageType::MsgVote, 1)]);
     one.recorder.until("a report", |seen| seen.unreachable == [two.id]).await;
     assert_eq!(one.transport.active_since(two.id), None);
-    // No caller waits for it: messages that do not fit are dropped.
+    // Sending does not wait for the member: messages that do not fit the queue are dropped.
     let many = (0..1_000).map(|index| message(&one, &two, MessageType::MsgVote, index)).collect();
     one.transport.send(many);
     one.recorder.look(|seen| {
@@ -185,7 +185,7 @@ async fn a_removed_member_is_notified() {
         .recorder
         .look(|seen| seen.event("rejected stream from remote peer because it was removed"));
     assert!(line.contains("remote-peer-id-from=\"2\""), "{line}");
-    // The same by a post: here no stream is dialed.
+    // A member that dials no stream learns of its removal from the response to a post.
     let three = Member::start(3).await;
     one.recorder.remove(three.id);
     three.transport.add_remote(one.id, &one.entry().1);
@@ -197,7 +197,7 @@ async fn a_removed_member_is_notified() {
 #[tokio::test]
 async fn a_message_for_someone_else_does_not_look_like_a_removal() {
     let (one, two) = (Member::start(1).await, Member::start(2).await);
-    // One believes that member 9 is where member 2 is.
+    // Member 1 has member 2's address under the wrong ID, 9.
     one.transport.add_remote(MemberId(9), &two.entry().1);
     let mut lost = message(&one, &two, MessageType::MsgVote, 1);
     lost.to = Some(9);
@@ -211,7 +211,7 @@ async fn a_message_for_someone_else_does_not_look_like_a_removal() {
 async fn members_move_come_and_go() {
     let (one, mut two) = pair().await;
     let moved = Member::start(2).await;
-    // Two goes away, and another process of the same id lives elsewhere.
+    // Member 2 stops, and a process with the same ID starts at another address.
     two.transport.stop();
     two.close_port();
     moved.transport.set_members(&[one.entry(), moved.entry()]);
@@ -222,14 +222,14 @@ async fn members_move_come_and_go() {
     moved.recorder.until("a message", |seen| seen.messages.len() == 1).await;
     one.transport.set_members(&[one.entry()]);
     assert!(one.recorder.look(|seen| seen.has_event("removed remote peer")));
-    // The streams to it are closed, and it is not dialed any more.
+    // The streams to the removed peer are closed, and it is no longer dialed.
     moved
         .recorder
         .until("the end", |seen| seen.has_event("lost TCP streaming connection with remote peer"))
         .await;
     one.transport.send(vec![append(&one, &moved, 4, 10)]);
     assert_eq!(one.transport.active_since(moved.id), None);
-    // Not a member to one, and messages to it are still posted.
+    // Member 1 rejects streams from the former peer, but can still post messages to it.
     moved
         .recorder
         .until("a refusal", |seen| {
@@ -255,7 +255,7 @@ async fn a_paused_transport_neither_receives_nor_sends() {
     two.recorder.look(|seen| assert_eq!(kinds(&seen.messages, MessageType::MsgHeartbeat), [2]));
     two.transport.pause();
     one.transport.send(vec![message(&one, &two, MessageType::MsgHeartbeat, 3)]);
-    // Heartbeats of both streams are eleven bytes.
+    // Wait for more than the 11 bytes that the link heartbeats of both streams take.
     let bytes = two.transport.figures()[0].received_bytes;
     poll("bytes", || two.transport.figures()[0].received_bytes > bytes + 11).await;
     two.transport.resume();
@@ -285,10 +285,10 @@ async fn a_snapshot_goes_with_its_database() {
         assert!(received.as_deref() == Ok(&bytes[..]));
         let line = seen.event("received and saved database snapshot");
         assert!(line.contains("incoming-snapshot-size-bytes=5000000"), "{line}");
-        // It is the handler that hands the message on.
+        // The transport leaves it to the snapshot handler to pass the message to raft.
         assert!(seen.messages.is_empty());
     });
-    // A message without its database goes nowhere.
+    // A `MsgSnap` without its database is not sent, and is reported as failed.
     one.transport.send(vec![snapshot(&one, &two)]);
     one.recorder.look(|seen| assert_eq!(seen.snapshots_sent, [(two.id, true), (two.id, false)]));
 }
@@ -310,7 +310,7 @@ async fn a_truncated_snapshot_fails_on_both_sides() {
         .until("a line", |seen| seen.has_event("failed to save incoming database snapshot"))
         .await;
     two.recorder.look(|seen| assert_eq!(seen.snapshots[0].1, Err("unexpected EOF".to_owned())));
-    // One that shrinks while it is read fails too.
+    // A database that is shorter than its announced size fails too.
     one.recorder.clear();
     let database = Database { bytes: Bytes::new(), broken_at: 0 };
     one.transport.send_snapshot(snapshot(&one, &two), Box::new(Longer(database)));
@@ -337,7 +337,7 @@ async fn stopping_ends_all_streams() {
     two.recorder
         .until("the end", |seen| {
             let lost = "lost TCP streaming connection with remote peer";
-            // Both of its readers and both of its writers.
+            // Member 2 loses both of its readers and both of its writers.
             seen.events.iter().filter(|event| event.message == lost).count() == 4
         })
         .await;

@@ -1,4 +1,4 @@
-//! Members that start at the same moment.
+//! Tests that members which start at the same moment get different election timeouts.
 
 use base::{LogIndex, MemberId, Rng, Term};
 use proto::raftpb::{ConfState, HardState};
@@ -7,7 +7,7 @@ use raft::{Config, Position, Raft, ReadMode, Restored, Role};
 const ELECTION_TICKS: u32 = 10;
 const PAIRS: u32 = 2_000;
 
-/// After how many ticks that member first campaigns.
+/// The number of ticks after which the member first campaigns.
 fn first_election(id: u64, seed: u64) -> u32 {
     let config = Config {
         id: MemberId(id),
@@ -41,8 +41,8 @@ fn first_election(id: u64, seed: u64) -> u32 {
         .unwrap()
 }
 
-/// The first members of a cluster are often started in the same millisecond, which is their seed.
-/// They must not campaign at the same tick more often than by chance: none of them would win.
+/// The initial members of a cluster often start in the same millisecond, and so get the same seed.
+/// They must not campaign at the same tick more often than by chance, or they would split the vote.
 #[test]
 fn founders_of_the_same_millisecond_stand_at_different_times() {
     let mut rng = Rng::new(7);

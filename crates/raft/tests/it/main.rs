@@ -1,5 +1,5 @@
-//! Scripts that drive one core and a disk that writes on command, those of go.etcd.io/raft itself,
-//! entire groups by seed, and noise.
+//! Tests of the raft core: scripts for a single member, the scripts of go.etcd.io/raft, seeded
+//! simulations of whole groups, and random messages.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test fails by it, and says more")]
 

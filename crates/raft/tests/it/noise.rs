@@ -1,5 +1,5 @@
-//! Messages of any content, as a broken or hostile member may send them: each is taken, ignored or
-//! refused, and none brings the member down.
+//! Feeds a member random messages, as a broken or hostile peer might send them. Each message must
+//! be accepted, ignored or rejected without a panic.
 
 use base::{LogIndex, MemberId, Rng, Term};
 use proto::raftpb::{
@@ -7,7 +7,7 @@ use proto::raftpb::{
 };
 use raft::{Config, Position, Raft, ReadMode, Restored, Role};
 
-/// Few values that often meet, and some at the edges.
+/// A random number: usually small, so that values often match, and sometimes an extreme value.
 fn number(rng: &mut Rng) -> Option<u64> {
     let edges = [u64::MAX, u64::MAX - 1, u64::MAX / 2, u64::MAX / 2 + 1];
     match rng.below(40) {
@@ -17,7 +17,7 @@ fn number(rng: &mut Rng) -> Option<u64> {
     }
 }
 
-/// Terms near the member's own, or anything.
+/// A random term, usually within one of the member's own term.
 fn term(rng: &mut Rng, own: u64) -> Option<u64> {
     match rng.below(12) {
         0 => number(rng),
@@ -109,8 +109,8 @@ fn member(rng: &mut Rng) -> Raft {
     Raft::new(config, restored).unwrap()
 }
 
-/// Writes and applies what there is, and answers for the other voters now and then, so that the
-/// member comes to lead.
+/// Writes and applies all pending work, and grants most vote requests, so that the member sometimes
+/// becomes leader.
 fn work(rng: &mut Rng, raft: &mut Raft) {
     let ready = raft.ready();
     if let Some(append) = ready.append {
@@ -173,6 +173,6 @@ fn no_message_brings_a_member_down() {
             led += u64::from(raft.status().role == Role::Leader);
         }
     }
-    // Not all noise is refused as malformed.
+    // Check that the messages exercise acceptance and leadership, not only rejection.
     assert!(led > 3_000 && taken > 8_000 && refused > 3_000, "{led} {taken} {refused}");
 }

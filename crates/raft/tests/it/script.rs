@@ -1,4 +1,4 @@
-//! The commands of the scripts: each prints what happened.
+//! The commands of the raft scripts. Each command prints its result.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -20,9 +20,9 @@ type Out = Result<String, Box<dyn Error>>;
 #[derive(Default)]
 pub(crate) struct Runner {
     raft: Option<Raft>,
-    /// What is durable.
+    /// The state on the simulated disk.
     disk: Restored,
-    /// Handed out, not written yet.
+    /// Writes that the core has handed out and the disk has not done yet.
     pending: VecDeque<Append>,
     config: Option<Config>,
 }
@@ -67,7 +67,7 @@ impl Args {
     }
 }
 
-/// `term/index`, `term/index:data`, `:data`, or `change:data` for what claims to be a change.
+/// Parses `term/index`, `term/index:data`, `:data`, or `change:data` for a configuration change.
 fn entry(text: &str) -> Result<Entry, Box<dyn Error>> {
     let (at, data) = text.split_once(':').unwrap_or((text, ""));
     let data = Some(Bytes::from(data.to_owned())).filter(|data| !data.is_empty());
@@ -144,9 +144,9 @@ impl Runner {
         Ok(self.raft.as_mut().ok_or("no member: use `new` first")?)
     }
 
-    /// `new voters=1,2 [learners=3] [base=term/index] [term=] [vote=] [commit=] [entry...]`: a
-    /// member with the id 1 and that disk. `prevote=true`, `gather=false`, `inflight=`,
-    /// `message_bytes=`, `uncommitted=`, `reads=lease` and `forward=false` configure it.
+    /// `new voters=1,2 [learners=3] [base=term/index] [term=] [vote=] [commit=] [entry...]`:
+    /// creates member 1 with this state on disk. `prevote=true`, `gather=false`, `inflight=`,
+    /// `message_bytes=` and `reads=lease` configure it.
     fn create(&mut self, args: &Args) -> Out {
         let id = MemberId(args.number("id")?.unwrap_or(1));
         let base = args.text("base").map(entry).transpose()?.unwrap_or_default();
@@ -196,7 +196,7 @@ impl Runner {
         self.status()
     }
 
-    /// `ready`: takes the ready. Writes wait for `written`.
+    /// `ready`: takes and prints the `Ready`. Its write stays pending until `written`.
     fn ready(&mut self) -> Out {
         let raft = self.raft()?;
         if !raft.has_ready() {
@@ -235,7 +235,7 @@ impl Runner {
         Ok(out)
     }
 
-    /// `written [n]`: the disk has done the first n writes, and their receipts come.
+    /// `written [n]`: completes the oldest n pending writes, and delivers their receipts.
     fn written(&mut self, count: u64) -> Out {
         let mut out = String::new();
         for _ in 0..count {
@@ -283,7 +283,7 @@ impl Runner {
         Ok(entries.iter().fold(String::new(), |out, entry| out + &show_entry(entry) + "\n"))
     }
 
-    /// `deliver Kind from=2 term= ..`: a message of another member.
+    /// `deliver Kind from=2 term= ..`: delivers a message from another member.
     fn deliver(&mut self, args: &Args) -> Out {
         let kind = MessageType::from_str_name(args.first()?).ok_or("no such message type")?;
         let entries: Result<Vec<Entry>, _> =
@@ -342,7 +342,7 @@ impl Runner {
         ))
     }
 
-    /// `progress`: what a leader knows about the members.
+    /// `progress`: prints the leader's replication state for each member.
     fn progress(&mut self) -> Out {
         let raft = self.raft()?;
         let mut out = String::new();

@@ -1,4 +1,4 @@
-//! How members are created, and how one leaves its cluster.
+//! Tests creating a member's data directory, and leaving a cluster with `--force-new-cluster`.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ fn found() -> Arc<dyn Disk> {
     disk
 }
 
-/// The conf changes among entries: index, kind, member.
+/// The index, type and member ID of each configuration change in `entries`.
 fn changes(entries: &[Entry]) -> Vec<(u64, ConfChangeType, u64)> {
     let changes = entries.iter().filter(|entry| entry.r#type() == EntryType::EntryConfChange);
     let read = |entry: &Entry| {
@@ -137,7 +137,7 @@ fn a_member_that_is_alone_already_has_nothing_to_leave() {
     assert_eq!(opened.restored.entries.len(), 1);
 }
 
-/// The second founder.
+/// The identity of "b", the second initial member.
 fn identity_of_b() -> Identity {
     let mut ids: Vec<MemberId> =
         founders().iter().map(|member| bootstrap::member_id(&member.peer_urls, "t")).collect();
@@ -150,13 +150,13 @@ fn identity_of_b() -> Identity {
 fn a_log_without_entries_is_completed_by_those_who_know_the_members_alone() {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
     let identity = identity_of_b();
-    // The state of a founder that is killed at once.
+    // `join` leaves the same state as an initial member that was killed before its first entries.
     bootstrap::join(&disk, &directory(), identity, &files()).unwrap();
     let create =
         |members: &[_]| bootstrap::create(&disk, &directory(), "b", members, "t", &files());
     assert!(matches!(create(&[]), Err(StartError::Interrupted)));
     create(&founders()).unwrap();
-    // Now the log has it.
+    // The log now lists the members, so they need not be given again.
     create(&[]).unwrap();
     assert_eq!(changes(&open(&disk).unwrap().restored.entries).len(), 3);
 }
@@ -185,7 +185,7 @@ fn who_waits_for_a_leader_is_not_taken_for_a_founder() {
     let opened = open(&disk).unwrap();
     opened.wal.close().unwrap();
     drop((opened.database, opened.store));
-    // Flags that are the same as at the first start, or none.
+    // Restart with the flags of the first start, and without any.
     for members in [&founders()[..], &[]] {
         bootstrap::create(&disk, &directory(), "b", members, "t", &files()).unwrap();
     }

@@ -1,8 +1,8 @@
-//! Power losses and kills between any two operations of the disk.
+//! Simulates power losses and kills between any two disk operations.
 //!
-//! `CRASH_SEEDS` is the number of histories, `CRASH_SEED` the first of them; `CRASH_EVERY=1` tries
-//! every operation of one history; with `CRASH_SYNC=off` the first test must fail. `cargo xtask
-//! prove power-loss` collects the lines with `evidence: `.
+//! `CRASH_SEEDS` is the number of seeds to run, and `CRASH_SEED` the first seed. `CRASH_EVERY=1`
+//! crashes at every operation of one run. With `CRASH_SYNC=off` the first test must fail. `cargo
+//! xtask prove power-loss` collects the output lines with `evidence: `.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,13 +15,13 @@ const SEEDS: u64 = fuzz::quick_or(10, 16);
 const LIVES: u64 = 5;
 const IMAGES: u64 = 3;
 
-/// What the crashes have covered.
+/// Statistics on the situations that the crashes have covered.
 #[derive(Debug, Default)]
 struct Seen {
     crashes: BTreeMap<Doing, usize>,
     images: usize,
     entries: usize,
-    /// Entries that were in the log without a visible effect.
+    /// The number of entries that were in the log but not applied yet.
     unseen: usize,
     compacted: usize,
 }
@@ -38,7 +38,7 @@ impl Seen {
     }
 }
 
-/// One life, its end, and every image of it.
+/// Runs the member until it crashes, checks several possible disk images, and resumes from one.
 fn crash(run: &mut Run, seen: &mut Seen) -> Result<(), String> {
     let doing = run.live()?;
     *seen.crashes.entry(doing).or_default() += 1;
@@ -118,7 +118,7 @@ fn nothing_acknowledged_is_lost_whatever_the_power_interrupts() {
     }
 }
 
-/// One history, cut off between every two of its operations (or, in a short run, some of them).
+/// Crashes the same run at each of its disk operations, or by default at a sample of them.
 #[test]
 fn every_operation_may_be_the_last() {
     const OPERATIONS: u64 = 700;
@@ -139,7 +139,7 @@ fn every_operation_may_be_the_last() {
     );
 }
 
-/// Histories tried on a disk that lies, and how many of them must come out wrong.
+/// The number of runs on a disk that ignores syncs, and how many of them must show data loss.
 const LIES: u64 = 20;
 const LIES_FOUND_MIN: usize = 15;
 

@@ -1,5 +1,5 @@
-//! One member in one thread: the same pump and workers as in a server, with plain queues between
-//! them, and a seed that decides who runs next.
+//! Runs one member in a single thread, with the server's pump and workers and plain queues between
+//! them. A seed decides which of them runs next.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -32,16 +32,16 @@ use crate::workload::{Proposal, Workload};
 /// The member's directory on its disk.
 pub(crate) const ROOT: &str = "/default.etcd";
 
-/// The longest time that passes between two steps of a member at work.
+/// The usual upper bound on the simulated time between two steps.
 const PAUSE: Duration = Duration::from_millis(60);
 
-/// Proposals that may wait to be applied.
+/// The number of unapplied entries above which the driver stops proposing.
 const OUTSTANDING_MAX: usize = 120;
 
-/// After how many steps a member that has nothing to do but to start must have done it.
+/// The number of steps within which an idle member must finish starting or stopping.
 const SETTLE_STEPS_MAX: usize = 60_000;
 
-/// How a member runs: small, so that everything happens often.
+/// The member's limits. They are small, so that snapshots and segment cuts happen often.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) segment_bytes: u64,
@@ -49,7 +49,7 @@ pub(crate) struct Settings {
     pub(crate) catchup_entries: u64,
     pub(crate) retained: (usize, usize),
     pub(crate) compaction_batch: usize,
-    /// `CRASH_SYNC=off` turns syncs off, as `--unsafe-no-fsync` does: to see the tests fail.
+    /// Whether to sync. `CRASH_SYNC=off` disables syncs, to show that the tests then fail.
     pub(crate) sync: bool,
 }
 
@@ -87,7 +87,7 @@ impl Settings {
     }
 }
 
-/// The members that a cluster begins with, as etcd's own defaults name them.
+/// The only initial member, with etcd's default name and peer URL.
 pub(crate) fn initial() -> InitialMember {
     InitialMember { name: "default".into(), peer_urls: vec!["http://localhost:2380".into()] }
 }
@@ -118,16 +118,16 @@ impl Clock for Time {
     }
 }
 
-/// What clients have seen of a member, through all its lives.
+/// Everything that clients have observed of a member, across all its restarts.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct History {
-    /// Everything that went to the log, from the entry with index 1 on.
+    /// All entries given to the log, starting at index 1.
     pub(crate) entries: Vec<Entry>,
-    /// Everything that was acknowledged, and how.
+    /// The response to each acknowledged request.
     pub(crate) answers: Answers,
     /// The last entry that a reader may have seen.
     pub(crate) applied: u64,
-    /// The last entry that the database was reported to have.
+    /// The last index that was reported as committed to the database.
     pub(crate) database: u64,
     /// The newest revision in an acknowledgement.
     pub(crate) acknowledged: Revision,
@@ -151,11 +151,11 @@ impl History {
         assert!(before.is_none_or(|before| before == *again), "{id} was answered differently");
     }
 
-    /// Takes what a disk still has of the log.
+    /// Checks the log found after a crash against this history, and drops the lost entries.
     fn recover(&mut self, base: u64, found: &[Entry]) -> Result<(), String> {
         let (base, last) = (base as usize, base as usize + found.len());
         if self.entries.is_empty() && base == 0 {
-            // Those that the cluster begins with.
+            // On the first start, adopt the entries that bootstrap the cluster.
             self.entries = found.to_vec();
         }
         if last > self.entries.len() || self.entries[base..last] != *found {
@@ -198,7 +198,7 @@ impl Listener for Applier<'_> {
     }
 }
 
-/// The operation under way.
+/// The kind of operation that a crash interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Doing {
     Create,
@@ -216,11 +216,11 @@ pub(crate) enum Doing {
 #[derive(Debug)]
 pub(crate) enum NoStart {
     Refused(StartError),
-    /// It would start, and something is missing.
+    /// The member would start, but it has lost data.
     Wrong(String),
 }
 
-/// A member between two of its operations.
+/// A running member, which the test advances one step at a time.
 pub(crate) struct Member {
     disk: SimDisk,
     time: Arc<Time>,
@@ -238,7 +238,7 @@ pub(crate) struct Member {
     pub(crate) doing: Doing,
 }
 
-/// What the workers have to do.
+/// The queued effects of each worker.
 #[derive(Default)]
 struct Queues {
     log: VecDeque<LogEffect>,
@@ -246,7 +246,7 @@ struct Queues {
     commit: VecDeque<CommitEffect>,
 }
 
-/// The receivers of what the pump hands out; all of it is checked against earlier promises.
+/// Receives the pump's output, and checks it against what was acknowledged earlier.
 struct Outside<'a> {
     queues: &'a mut Queues,
     tickets: &'a BTreeMap<Ticket, (u64, Revision)>,
@@ -257,7 +257,7 @@ struct Outside<'a> {
 impl Outputs for Outside<'_> {
     fn publish(&mut self, _status: Status) {}
 
-    /// The learners that it is given never start.
+    /// Drops all messages, because the learners that the workload adds never start.
     fn send(&mut self, _messages: Vec<raftpb::Message>) {}
 
     fn send_snapshot(&mut self, _message: raftpb::Message, _view: Option<bolt::View>) {}
@@ -308,7 +308,7 @@ pub(crate) fn create(disk: &SimDisk, settings: &Settings) -> Result<(), StartErr
 }
 
 impl Member {
-    /// Starts from the disk, and compares that with what it must hold.
+    /// Starts a member from the disk, and checks the recovered data against `history`.
     pub(crate) fn open(
         sim_disk: &SimDisk,
         settings: &Settings,
@@ -390,7 +390,7 @@ impl Member {
         self.apply.shared()
     }
 
-    /// One step of a worker that the seed selects.
+    /// Runs one step of a randomly chosen worker.
     pub(crate) fn step(
         &mut self,
         rng: &mut Rng,
@@ -418,7 +418,7 @@ impl Member {
     }
 
     fn pass_time(&self, rng: &mut Rng) {
-        // Now and then so long that files are purged and leases end.
+        // Occasionally skip enough time for files to be purged and leases to expire.
         let pause = match rng.below(100) {
             0 => Duration::from_secs(31),
             1..4 => Duration::from_secs(2),
@@ -438,7 +438,7 @@ impl Member {
             let applied = self.pump.node().status().applied.get();
             self.tickets.insert(ticket, (applied, history.acknowledged));
             self.inbox.push_back(if rng.one_in(2) {
-                // As a defragmentation does.
+                // Ask for shrinking and a commit, as a defragmentation does.
                 self.shared().view().database().ask_to_shrink();
                 Input::CommitDatabase { ticket }
             } else {
@@ -486,7 +486,7 @@ impl Member {
         self.doing = match self.disk.operations() - before {
             _ if snapshot => Doing::Snapshot,
             _ if purge => Doing::Purge,
-            // A write and a sync, otherwise.
+            // A plain append takes two operations, a write and a sync. More means a segment cut.
             3.. => Doing::Cut,
             _ => Doing::Append,
         };
@@ -513,13 +513,13 @@ impl Member {
         Ok(())
     }
 
-    /// Leads, and has applied everything that was found at the start.
+    /// Whether the member leads and has applied all entries that it found at startup.
     fn has_replayed(&self) -> bool {
         let status = self.pump.node().status();
         status.leader == own_id() && status.applied >= LogIndex(self.recovered)
     }
 
-    /// Stops as on a signal: everything is in the database.
+    /// Stops the member gracefully, as on a signal, so that the database has all entries.
     pub(crate) fn stop(mut self, rng: &mut Rng, history: &mut History) -> Result<(), String> {
         self.inbox.push_back(Input::Stop { connected: Vec::new() });
         for _ in 0..SETTLE_STEPS_MAX {
@@ -531,8 +531,8 @@ impl Member {
         Err(format!("it never stopped: {:?}", self.pump.node().status()))
     }
 
-    /// Runs, without new requests, until it leads and has replayed its log, then until compactions
-    /// have removed their rows. All hashes on the way must be the same: they are returned.
+    /// Runs without new requests until the member has replayed its log and finished its
+    /// compactions. Returns the hashes taken during the compactions, which must all be equal.
     pub(crate) fn settle(
         &mut self,
         rng: &mut Rng,
@@ -553,13 +553,13 @@ impl Member {
     }
 }
 
-/// Whether the directory of a member is there.
+/// Whether the disk has an initialized data directory.
 pub(crate) fn is_made(disk: &SimDisk) -> bool {
     DataDir::new(ROOT).is_initialized(disk).unwrap_or(false)
 }
 
-/// What etcd verifies when it starts: snapshot <= database <= commit. And that the snapshot has its
-/// file.
+/// Checks the invariant that etcd verifies at startup, snapshot <= database <= commit, and that the
+/// snapshot's file exists.
 pub(crate) fn verify_order(disk: &SimDisk) -> Result<(), String> {
     let dir = DataDir::new(ROOT);
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());

@@ -1,5 +1,5 @@
-//! A member that is killed with a log that is only in the page cache, is started again, and loses
-//! its power then.
+//! Tests a member that is killed while its log is only in the page cache, restarts, and then loses
+//! power.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use worker::bootstrap::{self, Opened, StartError};
 use crate::begin::{directory, files, founders, open};
 use crate::untouched::member;
 
-/// Power losses tried at each operation.
+/// The number of random disk images checked for a power loss at each operation.
 const DRAWS: u64 = 2;
-/// The entry of the received snapshot.
+/// The index of the received snapshot.
 const RECEIVED: LogIndex = LogIndex(9);
 
 fn start(disk: &SimDisk) -> Result<Opened, StartError> {
@@ -27,7 +27,7 @@ fn start(disk: &SimDisk) -> Result<Opened, StartError> {
     open(&shared)
 }
 
-/// What power losses leave of a start, at each of its operations on a disk that `make` gives.
+/// Cuts the power at each operation of a start on a disk from `make`, and checks the images.
 fn after_power_losses(make: impl Fn() -> SimDisk, mut check: impl FnMut(&SimDisk, String)) {
     for operation in 0.. {
         let disk = make();
@@ -66,8 +66,8 @@ fn a_founder_knows_its_members() {
     }
 }
 
-/// A member with three entries that has received a database, and was killed before the record of
-/// that was synced.
+/// A member with three entries that has received a database, and was killed before the snapshot's
+/// log record was synced.
 fn killed_before_the_record_is_synced() -> SimDisk {
     let disk = member();
     let received = directory().received(RECEIVED);
@@ -91,7 +91,7 @@ fn killed_before_the_record_is_synced() -> SimDisk {
     wal.save_snapshot(&record).unwrap();
     let state = HardState { term: Some(1), vote: Some(0), commit: Some(RECEIVED.0) };
     wal.append(&[], Some(&state)).unwrap();
-    // The write succeeds, the sync does not come to be.
+    // Let the write succeed, and crash before the sync.
     disk.crash_at(disk.operations() + 1);
     wal.sync().unwrap_err();
     drop(wal);

@@ -1,4 +1,4 @@
-//! Checks what a power loss leaves.
+//! Checks that the disk image after a crash has all acknowledged data.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use storage::disk::{Image, SimDisk};
 use crate::driver::{self, History, Member, NoStart, Settings, Time, own_id};
 use crate::oracle::{Oracle, Summary, summary};
 
-/// Everything that an image is compared with.
+/// Compares disk images with the state that a replay of the log produces.
 pub(crate) struct Judge {
     settings: Settings,
     time: Arc<Time>,
-    /// The log's replay as of the image that was checked last.
+    /// The replay of the log of the image that was checked last.
     pub(crate) oracle: Oracle,
 }
 
@@ -22,8 +22,8 @@ impl Judge {
         Self { settings, time, oracle }
     }
 
-    /// Starts a member on an image and returns what is wrong with it. `None` when the image is from
-    /// before the member was created.
+    /// Starts a member on `image`, and fails if its state is wrong. Returns `None` if the image
+    /// predates the creation of the member.
     pub(crate) fn check(
         &mut self,
         image: &Image,

@@ -1,4 +1,4 @@
-//! The lives of one member, each ended by its disk.
+//! Runs one member through several lives, each from a start to a simulated crash.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::driver::{self, Doing, History, Member, NoStart, Settings, Time};
 use crate::judge::Judge;
 use crate::workload::{Kinds, Workload};
 
-/// Steps after which a life ends although its disk has not stopped.
+/// The number of steps after which a life ends even without a crash.
 const STEPS_MAX: usize = 20_000;
 
 /// A member with its disk, its clock and its history.
@@ -34,8 +34,8 @@ impl Run {
         Self { rng, disk, settings, time, history: History::default(), workload, judge }
     }
 
-    /// Starts and works until the disk stops, at one of its next operations. Returns the operation
-    /// under way then.
+    /// Starts the member and runs it until the disk crashes after a random number of operations.
+    /// Returns the kind of operation that was interrupted.
     pub(crate) fn live(&mut self) -> Result<Doing, String> {
         let operations = match self.rng.below(6) {
             0 => self.rng.below(40),
@@ -45,7 +45,7 @@ impl Run {
         self.live_for(operations)
     }
 
-    /// The same, after so many operations.
+    /// Like `live`, but the disk crashes after exactly `operations` operations.
     pub(crate) fn live_for(&mut self, operations: u64) -> Result<Doing, String> {
         self.disk.crash_at(self.disk.operations() + operations);
         self.workload.begin();
@@ -79,8 +79,8 @@ impl Run {
         Ok(Doing::Other)
     }
 
-    /// Continues on the disk after a crash: in one of three cases the process was killed and what
-    /// is not synced is still at risk, otherwise it is `image`.
+    /// Prepares the disk for the next life. One time in three only the process was killed, so
+    /// unsynced data is still there and still at risk. Otherwise the disk is `image`.
     pub(crate) fn resume(&mut self, image: &Image) -> Result<(), String> {
         if self.rng.one_in(3) {
             self.disk.restart();

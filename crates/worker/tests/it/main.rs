@@ -1,4 +1,4 @@
-//! A complete member on a disk that loses its power, its space and its syncs.
+//! Tests a complete member on a simulated disk with power losses, full space and failing syncs.
 
 #![allow(
     clippy::unwrap_used,

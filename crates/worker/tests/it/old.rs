@@ -1,5 +1,5 @@
-//! The migration of the keys of an etcd before 3.6, by a member that loses its power meanwhile, and
-//! the way back to etcd.
+//! Tests migrating the v2 keys of an etcd before 3.6, and returning to etcd, with power losses at
+//! every step.
 
 use std::sync::Arc;
 
@@ -16,9 +16,9 @@ use worker::bootstrap::{self, Identity, InitialMember, Opened, Role, StartError}
 
 use crate::begin::{directory, files, founders};
 
-/// Power losses tried at each operation.
+/// The number of random disk images checked for a power loss at each operation.
 const DRAWS: u64 = 2;
-/// Keys that the log has.
+/// The number of v2 keys in the old log.
 const KEYS: u64 = 40;
 
 fn put(path: String, value: &str) -> Request {
@@ -31,7 +31,7 @@ fn put(path: String, value: &str) -> Request {
     }
 }
 
-/// The directory of an etcd that has never made a snapshot, with a log of requests.
+/// Builds the directory of an etcd that has v2 requests in its log and has never made a snapshot.
 fn left(members: &[InitialMember], commit: u64, requests: &[Request]) -> SimDisk {
     let disk = SimDisk::new(1);
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -72,18 +72,18 @@ fn open(disk: &SimDisk, role: Role, serves_v2: bool) -> Result<Opened, StartErro
     bootstrap::open(&shared, &directory(), &files(), store, Moment::default(), role)
 }
 
-/// One start.
+/// Opens the directory and migrates the v2 keys, as a start with `--enable-v2` does.
 fn start(disk: &SimDisk) -> Result<Opened, StartError> {
     let mut opened = open(disk, Role::Member, true)?;
     opened.migrate_v2(Moment::default())?;
     Ok(opened)
 }
 
-/// All keys are there, with the indexes that etcd has given them, and the log is behind them.
+/// Asserts that all keys exist with etcd's indexes, and that the log begins after their requests.
 fn check(opened: &Opened, when: &str) {
     let shared = opened.store.handle();
     let v2 = shared.v2();
-    // One for the member, one for the version.
+    // The first two v2 indexes are used by the member and by the cluster version.
     assert_eq!(v2.index(), 2 + KEYS, "{when}");
     for at in 0..KEYS {
         let found = v2.get(format!("/1/d{}/k{at}", at % 3).as_bytes()).unwrap();
@@ -94,7 +94,7 @@ fn check(opened: &Opened, when: &str) {
     assert_eq!(opened.restored.entries, [], "{when}");
 }
 
-/// Loses the power at each operation of `run`, until it ends.
+/// Cuts the power at each disk operation of `run` in turn, and checks the resulting images.
 fn after_power_losses<T>(
     make: impl Fn() -> SimDisk,
     run: impl Fn(&SimDisk) -> Result<T, StartError>,
@@ -120,7 +120,7 @@ fn after_power_losses<T>(
 fn keys_are_taken_up_whenever_the_power_goes() {
     after_power_losses(used, start, |disk, when| {
         check(&start(disk).unwrap_or_else(|error| panic!("{when}: {error}")), when);
-        // A further start finds them in the database.
+        // A second start finds the keys in the database.
         check(&start(disk).unwrap_or_else(|error| panic!("{when}: {error}")), when);
     });
 }
@@ -153,7 +153,7 @@ fn a_directory_is_native_or_has_nothing_that_etcd_does_not_know() {
         }
         assert!(shared.v2().census().is_empty());
         assert!(opened.restored.entries.iter().all(|entry| entry.data().is_empty()), "{when}");
-        // A later start has nothing to take up, also if it would.
+        // A later start imports no keys, even with the v2 API enabled.
         drop((opened, shared));
         assert!(start(disk).unwrap().store.handle().v2().census().is_empty(), "{when}");
     });
@@ -174,7 +174,7 @@ fn members_that_would_lose_keys_or_differ_are_refused_unchanged() {
     let line = refused(&several(), true);
     assert!(line.contains("(1 key)") && line.contains("--force-new-cluster"), "{line}");
 
-    // A member that leaves the others has what the cluster had committed.
+    // A member that leaves its cluster imports only the keys that were committed.
     let disk = several();
     let mut opened = open(&disk, Role::Leaver, true).unwrap();
     opened.leave_others().unwrap();
@@ -203,7 +203,7 @@ fn keys_are_dropped_on_request_whenever_the_power_goes() {
     assert_eq!(dropped.to_string(), "40 keys, 3 directories");
     after_power_losses(used, start_dropping, |disk, when| {
         start_dropping(disk).unwrap_or_else(|error| panic!("{when}: {error}"));
-        // The flag is not needed again, and the directory remains one for etcd.
+        // The next start needs no flag, and etcd can still open the directory.
         let opened = open(disk, Role::Member, false);
         let shared = opened.unwrap_or_else(|error| panic!("{when}: {error}")).store.handle();
         assert!(shared.v2().census().is_empty() && !shared.is_native(), "{when}");

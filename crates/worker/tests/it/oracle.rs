@@ -1,4 +1,4 @@
-//! What the state must be: the log replayed from its first entry into an empty store.
+//! Computes the expected state by replaying the whole log into an empty store.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use store::{ApplyError, HashKv, Response, Shared, Store, StoreOptions};
 
 pub(crate) type Answers = BTreeMap<RequestId, Result<Response, ApplyError>>;
 
-/// What of a state can be compared, however far its compactions have come.
+/// The parts of a state that can be compared, regardless of the progress of compactions.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Summary {
     pub(crate) hash: HashKv,
@@ -25,7 +25,7 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// What is not the same in `other`, in short.
+    /// Briefly describes this state, with the parts in which it differs from `other`.
     pub(crate) fn difference(&self, other: &Self) -> String {
         let mut text = format!("{:?}, {} keys", self.hash, self.rows.len());
         if self.rows != other.rows {
@@ -43,10 +43,10 @@ impl Summary {
     }
 }
 
-/// The state as it is. Compactions must have removed their rows.
+/// Summarizes the current state. Compactions must have finished removing their rows.
 pub(crate) fn summary(shared: &Shared) -> Result<Summary, String> {
     let view = shared.view();
-    // A hash that is asked for by its revision may be one that a compaction remembered.
+    // Hash at revision 0: an explicit revision could return a hash cached by a compaction.
     let hash = view.hash_kv(Revision(0)).map_err(|error| format!("hash: {error}"))?;
     let everything = RangeRequest {
         key: bytes::Bytes::from_static(b"\0"),
@@ -74,7 +74,7 @@ pub(crate) struct Oracle {
     options: StoreOptions,
     store: Store,
     replayed: Vec<Entry>,
-    /// What the replay answered.
+    /// The response that the replay produced for each request.
     answers: Answers,
 }
 
@@ -84,13 +84,13 @@ impl Oracle {
         Self { options, store, replayed: Vec::new(), answers: Answers::new() }
     }
 
-    /// The state after `entries`; all `answers` must be among those that the replay gives.
+    /// Replays `entries`, and fails unless the replay gives the same responses as `answers`.
     pub(crate) fn replay(
         &mut self,
         entries: &[Entry],
         answers: &Answers,
     ) -> Result<Arc<Shared>, String> {
-        // What was replayed last may have been lost since.
+        // Start over if a crash has lost entries that were replayed earlier.
         if !entries.starts_with(&self.replayed) {
             *self = Self::new(self.options.clone());
         }

@@ -1,4 +1,4 @@
-//! Received databases that are refused.
+//! Tests that invalid databases received from a leader are rejected.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ fn files() -> (SimDisk, DataFiles) {
     (disk, files)
 }
 
-/// The database of a member that has come to entry 42, with these rows more.
+/// The bytes of a database at index 42, with `rows` added.
 fn received(files: &DataFiles, rows: &[(&'static str, &'static str, &'static [u8])]) -> Vec<u8> {
     let path = Path::new("/d/member/snap/other");
     let mut database = Database::open(&*files.disk, path, files.database).unwrap();
@@ -38,7 +38,7 @@ fn received(files: &DataFiles, rows: &[(&'static str, &'static str, &'static [u8
     image.read_at(0, usize::MAX).unwrap().to_vec()
 }
 
-/// The reason why a file is refused.
+/// The error with which `file` is rejected; empty if it is accepted.
 fn refused(files: &DataFiles, file: &[u8], at: LogIndex) -> String {
     let path = files.dir.snap().join("tmp1");
     let open = files.disk.open(&path, Open::Truncate).unwrap();
@@ -57,12 +57,12 @@ fn only_a_complete_database_of_that_entry_is_accepted() {
     assert_eq!(refused(&files, &complete, AT), "");
     let other = refused(&files, &complete, LogIndex(41));
     assert_eq!(other, "received database: it has entry 42, the snapshot is at 41");
-    // The upload broke off, anywhere.
+    // A truncated upload is rejected, wherever it was cut.
     for len in [0, 1, 4095, 4096, complete.len() / 2, complete.len() - 1] {
         let text = refused(&files, &complete[..len], AT);
         assert!(text.starts_with("received database: "), "{len}: {text}");
     }
-    // The file differs from what was sent.
+    // A file with damaged content is rejected.
     let mut damaged = complete.clone();
     let last = complete.len() - 4096;
     damaged[last..last + 16].fill(0xff);

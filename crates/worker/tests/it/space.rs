@@ -1,5 +1,6 @@
-//! Disks that are full, syncs that fail, and stops: a member ends with one line that names the
-//! file, or with everything in the database, and nothing acknowledged is missing afterwards.
+//! Tests full disks, failing syncs and graceful stops. A member must exit either with a one-line
+//! error that names the file, or with all entries in the database. No acknowledged write may be
+//! lost.
 
 use std::path::PathBuf;
 
@@ -26,7 +27,7 @@ impl Run {
         })
     }
 
-    /// Works until something fails, and returns the line.
+    /// Runs the member for up to `steps` steps, and returns the error message if it fails.
     fn work(&mut self, member: &mut Member, steps: usize) -> Option<String> {
         for _ in 0..steps {
             let work = Some(&mut self.workload);
@@ -37,7 +38,7 @@ impl Run {
         None
     }
 
-    /// The disk is consistent, after a kill and after a power loss.
+    /// Asserts that the disk would be consistent after a kill, and after a power loss.
     fn judge_all(&mut self) {
         for image in [self.disk.live_image(), self.disk.image(&mut self.rng)] {
             self.judge.check(&image, &self.history, &mut self.rng).unwrap();
@@ -49,7 +50,7 @@ impl Run {
     }
 }
 
-/// One line, with the path.
+/// Asserts that an error is a single line that names a file in the data directory.
 fn check_line(line: &str) {
     assert!(line.contains(&format!("{ROOT}/member/")) && !line.contains('\n'), "{line}");
 }
@@ -69,7 +70,7 @@ fn a_full_disk_ends_the_member_and_space_brings_it_back() {
         databases += u32::from(line.starts_with("database: "));
         drop(member);
         run.judge_all();
-        // Still full: it may start and fail, or not start, with the same line.
+        // While the disk is still full, any failure during or after a start must name the file too.
         let started = run.open().map(|mut member| run.work(&mut member, STEPS_MAX));
         if let Ok(Some(line)) | Err(line) = started {
             check_line(&line);
@@ -106,7 +107,7 @@ fn a_stop_leaves_everything_in_the_database() {
         let mut member = run.open().unwrap();
         assert_eq!(run.work(&mut member, 700), None);
         member.stop(&mut run.rng, &mut run.history).unwrap();
-        // So that the next start finds it there.
+        // Require the next start to find every entry in the database.
         run.history.database = run.history.entries.len() as u64;
         run.judge_all();
     }
@@ -131,7 +132,7 @@ fn a_disk_that_is_full_from_the_start_is_named_and_left_usable() {
     assert!(refused > 5, "{refused}");
 }
 
-/// Sectors that were synced and are gone: what the database has of them does not make up for it.
+/// A log that lost synced sectors is rejected, even though the database has their entries.
 #[test]
 fn a_log_that_lost_what_the_database_has_is_refused() {
     let mut refused = 0;
@@ -148,7 +149,7 @@ fn a_log_that_lost_what_the_database_has_is_refused() {
         let lost = (end / 512).saturating_sub(2).max(1) * 512;
         blob.write(&vec![0; end + 1 - lost.min(end)], lost as u64);
         run.disk = SimDisk::from_image(&image, seed).unwrap();
-        // A segment that has just begun may have lost nothing but a commit index.
+        // The start succeeds if a new segment has lost nothing but a commit index.
         let Err(line) = run.open() else { continue };
         refused += 1;
         check_line(&line);

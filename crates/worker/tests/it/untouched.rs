@@ -1,5 +1,5 @@
-//! What is refused is left as it was: newer rows, a log without its database or the other way
-//! round, entries that only etcd can apply, a member that was removed.
+//! Tests that a rejected data directory is left unchanged: with rows of a newer version, a missing
+//! log or database, entries that only etcd can apply, or a removed member.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ fn append(disk: &SimDisk, requests: &[InternalRaftRequest]) {
     wal.close().unwrap();
 }
 
-/// Ends the log in a write that came to the disk in part, and leaves what a defragmentation leaves.
+/// Ends the log with a partial write, and adds the temporary file of an aborted defragmentation.
 fn tear(disk: &SimDisk) {
     let dir = directory();
     let path = dir.wal().join("0000000000000000-0000000000000000.wal");
@@ -73,7 +73,7 @@ fn tear(disk: &SimDisk) {
     disk.open(&dir.snap().join("db.tmp1"), Open::Create).unwrap();
 }
 
-/// Fails to open, and compares the disk with what it was.
+/// Expects opening to fail without changing the disk, and returns the error message.
 fn refused(disk: &SimDisk) -> String {
     let before: Image = disk.live_image();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -90,7 +90,7 @@ fn rows_of_a_newer_version_keep_a_torn_log_and_leftovers_as_they_are() {
     database(&disk, &version("3.8.0"), schema::META);
     let line = refused(&disk);
     assert_eq!(line, "storage version 3.8.0 in the database is higher than this server's 3.7");
-    // What would have been repaired is.
+    // With a supported version, the torn log is repaired.
     database(&disk, &version("3.7.0"), schema::META);
     let shared: Arc<dyn Disk> = Arc::new(disk);
     assert!(open(&shared).unwrap().repaired.is_some());
@@ -144,7 +144,7 @@ fn no_member_is_made_beside_the_data_of_another() {
     let disk = member();
     disk.remove_dir_all(directory().wal()).unwrap();
     assert!(matches!(make(&disk), StartError::LogMissing { .. }));
-    // Without an entry it is what etcd makes first.
+    // A database without entries is allowed, because etcd creates it before the log.
     database(&disk, &schema::applied(LogIndex(0), Term(0)), schema::META);
     let precious = directory().wal().join("precious");
     disk.create_dir_all(directory().wal()).unwrap();
@@ -169,7 +169,7 @@ fn no_member_is_made_beside_the_data_of_another() {
     open(&shared).unwrap();
 }
 
-/// Fails to open as a member that leaves the others, and compares the disk with what it was.
+/// Expects opening for `--force-new-cluster` to fail without changing the disk.
 fn refused_to_leave(disk: &SimDisk) -> StartError {
     let before = disk.live_image();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());

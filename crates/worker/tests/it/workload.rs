@@ -1,4 +1,4 @@
-//! Random requests of every kind that changes the state, decided by a seed.
+//! Generates random requests of every kind that changes the state, from a seed.
 
 use base::{MemberId, Rng};
 use bytes::Bytes;
@@ -12,25 +12,25 @@ use proto::etcdserverpb::{
 };
 use proto::raftpb::{ConfChange, ConfChangeType};
 
-/// Written first in each life and never deleted, so that no compaction leaves nothing: then the
-/// hash would depend on how far the removal is, in etcd too.
+/// A key that is written after each start and never deleted. If a compaction left no keys at all,
+/// the hash would depend on the progress of the row removal, in etcd too.
 pub(crate) const ANCHOR: &[u8] = b"anchor";
 
 const KEYS: u64 = 48;
 const TXN_OPS_MAX: usize = 128;
-/// Longer than any run: such a lease ends by revocation only.
+/// A TTL longer than any run, so that the lease ends only by revocation.
 const LONG_TTL_SECONDS: i64 = 1 << 24;
 
-/// What the log has beside the keys.
+/// The optional kinds of requests in a workload.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Kinds {
-    /// Leases that end within the run.
+    /// Whether to grant leases that expire during the run.
     pub(crate) short_leases: bool,
-    /// Members that come and go.
+    /// Whether to add and remove learners.
     pub(crate) members: bool,
-    /// Requests that crash real etcd: transactions that delete without an end and put.
+    /// Whether to include transactions that crash etcd: an open-ended delete followed by a put.
     pub(crate) deadly: bool,
-    /// Compactions of the newest revision, whose hash depends on when it is computed.
+    /// Whether to compact at the newest revision, whose hash depends on when it is computed.
     pub(crate) newest: bool,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Workload {
     learner: Option<MemberId>,
 }
 
-/// What to propose.
+/// A request or a membership change to propose.
 pub(crate) enum Proposal {
     Request(Box<InternalRaftRequest>),
     Members(ConfChange),
@@ -70,12 +70,12 @@ impl Workload {
         }
     }
 
-    /// The member starts; what was proposed last may be lost.
+    /// Called when the member starts: the anchor is written again, because it may have been lost.
     pub(crate) fn begin(&mut self) {
         self.anchored = false;
     }
 
-    /// The next proposal, where the state is at `revision`.
+    /// The next proposal, for a store at `revision`.
     pub(crate) fn next(&mut self, revision: i64) -> Proposal {
         let mut request = InternalRaftRequest::default();
         if !self.anchored {
@@ -143,12 +143,12 @@ impl Workload {
         }
     }
 
-    /// `end` stands behind all keys.
+    /// A random delete request. `end` is a range end that sorts after all keys.
     fn delete(&mut self, end: &'static [u8]) -> DeleteRangeRequest {
         let (one, two) = (self.key(), self.key());
         let prev_kv = self.rng.one_in(3);
         match self.rng.below(8) {
-            // Everything but the anchor.
+            // Delete all keys except the anchor.
             0 => DeleteRangeRequest {
                 key: Bytes::from_static(b"key/"),
                 range_end: Bytes::from_static(end),
@@ -211,7 +211,7 @@ impl Workload {
         RequestOp { request: Some(request) }
     }
 
-    /// Most leases are asked for while they live, some never were.
+    /// A lease ID: usually of a recent grant, but the lease may not exist.
     fn lease(&mut self) -> i64 {
         if self.leases.is_empty() { 7 } else { *self.rng.pick(&self.leases) }
     }
@@ -238,7 +238,7 @@ impl Workload {
         CompactionRequest { revision: revision.max(1), physical: self.rng.one_in(3) }
     }
 
-    /// A learner is added, or the one that is there is removed. It never starts.
+    /// Adds a learner, or removes the learner that was added before. The learner never starts.
     fn conf_change(&mut self) -> ConfChange {
         if let Some(learner) = self.learner.take() {
             return ConfChange {

@@ -1,4 +1,4 @@
-//! Requests about members, and the maintenance of one.
+//! Plans for membership, maintenance and health requests.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{

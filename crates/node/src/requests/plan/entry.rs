@@ -19,13 +19,13 @@ use super::Request;
 
 /// A request that goes into the log.
 pub trait Entry: Request + Clone + Send + 'static {
-    /// Its response.
+    /// The response type of the request.
     type Response;
 
-    /// The request as it is encoded there.
+    /// Wraps the request in the message that is stored in the log.
     fn into_entry(self) -> InternalRaftRequest;
 
-    /// Takes the response out of the result of applying it; `None` for one of another kind.
+    /// Extracts the response from the result of applying the entry; `None` if its type differs.
     fn answer(response: Response) -> Option<Self::Response>;
 
     /// The header of the response.

@@ -1,4 +1,4 @@
-//! Requests about keys, leases and watches.
+//! Plans for key-value, lease and watch requests.
 
 use base::LeaseId;
 use proto::etcdserverpb::compare::CompareTarget;
@@ -20,22 +20,22 @@ use crate::requests::check::{
 };
 use crate::requests::error::Rejected;
 
-/// A gRPC proxy watches this key to learn of a lost leader, and leaves a member that is slow to
-/// create the watcher.
+/// The key that a gRPC proxy watches to detect a lost leader. The proxy abandons a member that is
+/// slow to create this watcher.
 const PROXY_PROBE_KEY: &[u8] = b"__lostleader";
 
-/// Reads that need not be newer than this member is take what it has.
+/// A serializable read uses the current view; a linearizable read first waits for a read index.
 fn read_way(is_serializable: bool) -> Way {
     if is_serializable { Way::View } else { Way::ConfirmedView }
 }
 
-/// Whether it reads the first key in the line of a lock or election, or the one before its own.
+/// Whether the range looks up the holder of a lock or election, or a waiter's predecessor.
 fn is_first_of(request: &RangeRequest) -> bool {
     request.limit == 1 && request.sort_target == SortTarget::Create as i32
 }
 
-/// Whether it names one key that ends with the id of a live lease, as keys of locks and elections
-/// do.
+/// Whether the request names a single key that ends with the ID of an existing lease, as the keys
+/// of locks and elections do.
 fn is_lock_key(key: &[u8], range_end: &[u8], store: &Shared) -> bool {
     let name = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     let name = str::from_utf8(name).ok().filter(|_| name.len() < key.len() && range_end.is_empty());
@@ -43,7 +43,7 @@ fn is_lock_key(key: &[u8], range_end: &[u8], store: &Shared) -> bool {
     lease.is_some_and(|lease| store.lessor().exists(LeaseId(lease)))
 }
 
-/// The operations of the longer branch, or the comparisons if they are more.
+/// The number of operations in the longer branch, or the number of comparisons if that is larger.
 fn operations(txn: &TxnRequest) -> usize {
     let count = |op: &RequestOp| match &op.request {
         Some(Op::RequestTxn(nested)) => operations(nested),
@@ -165,7 +165,7 @@ impl Request for TxnRequest {
     }
 
     fn rate_class(&self, store: &Shared) -> RateClass {
-        // A position in a line is taken, read and left by comparing its creation revision.
+        // Lock recipes create, read and delete their key under a comparison of its create revision.
         match &self.compare[..] {
             [only] if only.target == CompareTarget::Create as i32 && only.range_end.is_empty() => {
                 let key = &only.key;
@@ -196,17 +196,17 @@ impl Request for TxnRequest {
     }
 }
 
-/// The keys of a watcher.
+/// The key range of a watcher.
 #[derive(Debug, Clone, Copy)]
 pub struct WatchedKeys<'a> {
-    /// The first one.
+    /// The first key of the range.
     pub key: &'a [u8],
-    /// As in a range.
+    /// The end of the range, with the same meaning as in a range request.
     pub range_end: &'a [u8],
 }
 
 impl<'a> WatchedKeys<'a> {
-    /// Those of a request; without a key, it begins with the first there is.
+    /// The key range of a create request. An empty key stands for the smallest possible key.
     pub fn of(request: &'a WatchCreateRequest) -> Self {
         let key = if request.key.is_empty() { &[0] } else { &request.key[..] };
         Self { key, range_end: &request.range_end }
@@ -269,7 +269,8 @@ impl Request for LeaseRevokeRequest {
         Subject::lease(self.id)
     }
 
-    /// Closing a session releases its locks.
+    /// Revoking an existing lease counts as a lock request, because closing a session releases its
+    /// locks.
     fn rate_class(&self, store: &Shared) -> RateClass {
         if store.lessor().exists(LeaseId(self.id)) { RateClass::Lock } else { RateClass::Ordinary }
     }

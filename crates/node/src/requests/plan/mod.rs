@@ -1,5 +1,5 @@
-//! One plan for every request: its checks, how it is answered, and the rights of its caller.
-//! Servers carry plans out and compose nothing.
+//! The plan for each request type: its checks, how it is answered, and the permissions that its
+//! caller needs. Servers only execute these plans.
 //!
 //! ```text
 //!  call ─► admit (learners, metadata, a leader) ─► plan (space, form) ─► Way
@@ -8,15 +8,15 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A request without an implementation of [`Request`] cannot be served; one that lists no need
-//!    still needs a known user.
-//! 2. A plan follows from the request and the member's state: the same in a server, in the
-//!    simulator, in a test.
+//! 1. A request that does not implement [`Request`] cannot be served. A request that lists no
+//!    permission still needs an authenticated user.
+//! 2. A plan depends only on the request and the member's state, so it is the same in a server, in
+//!    the simulator and in a test.
 //!
-//! *Absent.* Carrying it out: waiting, proposing, reading. Who the caller is.
+//! *Absent.* Executing the plan (waiting, proposing, reading), and authenticating the caller.
 //!
-//! *Contract.* `server/etcdserver/api/v3rpc` of etcd v3.7: interceptors, quota and checks, in that
-//! order, since a client sees the first complaint only.
+//! *Contract.* `server/etcdserver/api/v3rpc` of etcd v3.7: interceptors, quota and validation run
+//! in that order, because a client sees only the first error.
 
 mod cluster;
 mod entry;
@@ -39,24 +39,24 @@ pub use recipes::line_of;
 /// How a request is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
-    /// From the newest view.
+    /// The request is answered from this member's newest view.
     View,
-    /// From a view that is at least as new as the cluster is now.
+    /// The request is answered from a view after a read index, so the read is linearizable.
     ConfirmedView,
-    /// By the apply worker, once it is in the log.
+    /// The request goes through the log, and the apply worker answers it.
     Propose,
-    /// By the leader, whichever member that is.
+    /// The request is forwarded to the leader.
     AskLeader,
-    /// By this member, from its own state or as a stream.
+    /// This member answers the request itself, from its local state or as a stream.
     Here,
 }
 
-/// Why a request is refused before it is answered in any way.
+/// The reasons why planning rejects a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
-    /// For this reason.
+    /// The request is rejected with this error.
     Because(Rejected),
-    /// It does not fit the space quota: the alarm is to be raised.
+    /// The request would exceed the space quota, so the caller must raise the `NOSPACE` alarm.
     NoSpace,
 }
 
@@ -66,68 +66,68 @@ impl From<Rejected> for Refusal {
     }
 }
 
-/// What a request is checked against.
+/// The state and the limits that a request is checked against.
 #[derive(Clone, Copy)]
 pub struct Standing<'a> {
     /// The replicated state.
     pub store: &'a Shared,
-    /// `--max-txn-ops`.
+    /// The value of `--max-txn-ops`.
     pub txn_ops_max: usize,
 }
 
 /// A request of the API, as it was received.
 pub trait Request: Sync {
-    /// Whether a member without a vote answers it.
+    /// Whether a learner may serve the request.
     fn is_for_learners(&self) -> bool {
         false
     }
 
-    /// What it may add to the database (see [`store::quota`]).
+    /// An estimate of the bytes that the request adds to the database (see [`store::quota`]).
     fn cost(&self) -> u64 {
         0
     }
 
-    /// Checks that do not depend on the state.
+    /// Runs the checks that do not depend on the replicated state.
     fn check(&self, _: &Standing<'_>) -> Result<(), Rejected> {
         Ok(())
     }
 
-    /// How it is answered.
+    /// How the request is answered.
     fn way(&self) -> Way;
 
-    /// Calls `judge` with each right that its caller needs.
+    /// Calls `judge` with each permission that the caller needs.
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError>;
 
-    /// Whether it is served even if the caller's token is invalid.
+    /// Whether the request is served even if the caller's token is invalid.
     fn ignores_credentials(&self) -> bool {
         false
     }
 
-    /// Calls `visit` with the keys and leases that it may read or change, for the audit log.
+    /// Calls `visit` with the keys and leases that the request may access, for the audit log.
     fn accesses(&self, visit: &mut Judge<'_>) -> Result<(), ApplyError> {
         self.needs(visit)
     }
 
-    /// What it is about, apart from keys.
+    /// The user, role, member or lease that the request refers to.
     fn subject(&self) -> Subject<'_> {
         Subject::default()
     }
 
-    /// How the rate limit of its caller applies to it.
+    /// The rate limit class that the request counts against.
     fn rate_class(&self, _: &Shared) -> RateClass {
         RateClass::Ordinary
     }
 
-    /// How many requests it counts as for the rate limit.
+    /// The number of requests that this request counts as for the rate limit.
     fn weight(&self) -> usize {
         1
     }
 
-    /// Calls the function with each key that it may write and the new value.
+    /// Calls the function with each key and value that the request may write.
     fn stores(&self, _: &mut dyn FnMut(&[u8], &[u8])) {}
 }
 
-/// What a request is about, apart from keys. Names are empty and ids are 0 where it has none.
+/// The user, role, member or lease that a request refers to. Unused fields are empty or 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Subject<'a> {
     /// A user's name.
@@ -141,22 +141,22 @@ pub struct Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    /// Only this user.
+    /// A subject that names only a user.
     pub fn user(user: &'a str) -> Self {
         Self { user, ..Self::default() }
     }
 
-    /// Only this role.
+    /// A subject that names only a role.
     pub fn role(role: &'a str) -> Self {
         Self { role, ..Self::default() }
     }
 
-    /// Only this member.
+    /// A subject that names only a member.
     pub fn member(member: u64) -> Self {
         Self { member, ..Self::default() }
     }
 
-    /// Only this lease.
+    /// A subject that names only a lease.
     pub fn lease(lease: i64) -> Self {
         Self { lease, ..Self::default() }
     }
@@ -178,7 +178,7 @@ pub enum RateClass {
     Election,
     /// Logging in.
     Login,
-    /// The list of members, and their status.
+    /// Listing the members and querying their status.
     Status,
     /// Never limited: renewals of leases, health checks, and requests of other members.
     Exempt,
@@ -189,12 +189,12 @@ pub enum RateClass {
 pub struct Metadata<'a> {
     /// The version of the client's library.
     pub client_version: Option<&'a [u8]>,
-    /// The client wants an error instead of silence when there is no leader.
+    /// Whether the client wants an error instead of waiting when there is no leader.
     pub wants_leader: bool,
 }
 
 impl<'a> Metadata<'a> {
-    /// The version, for the metrics.
+    /// The client's version as text, for the metrics.
     pub fn version(&self) -> Result<&'a str, Rejected> {
         match self.client_version {
             Some(version) => str::from_utf8(version).map_err(|_| Rejected::InvalidClientApiVersion),
@@ -203,7 +203,7 @@ impl<'a> Metadata<'a> {
     }
 }
 
-/// The checks of every call from outside.
+/// Runs the checks common to all client calls: learner support, metadata, and a required leader.
 pub fn admit(
     is_for_learners: bool,
     metadata: &Metadata<'_>,
@@ -220,7 +220,7 @@ pub fn admit(
     Ok(())
 }
 
-/// Decides how a request is answered, or refuses it.
+/// Checks the quota, validates the request, and returns how it is answered.
 pub fn plan(request: &dyn Request, standing: &Standing<'_>) -> Result<Way, Refusal> {
     let cost = request.cost();
     if cost > 0 && !standing.store.fits_quota(cost) {
@@ -230,8 +230,8 @@ pub fn plan(request: &dyn Request, standing: &Standing<'_>) -> Result<Way, Refus
     Ok(request.way())
 }
 
-/// Judges all rights that a request needs. One that needs nothing in particular still needs a known
-/// user.
+/// Checks all permissions that a request needs. A request that lists none still needs an
+/// authenticated user.
 pub fn rights(request: &dyn Request, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
     let mut is_named = false;
     request.needs(&mut |need| {
@@ -241,17 +241,17 @@ pub fn rights(request: &dyn Request, judge: &mut Judge<'_>) -> Result<(), ApplyE
     if is_named { Ok(()) } else { judge(Need::User) }
 }
 
-/// To see these keys.
+/// The permission to read a key range.
 fn read<'a>(key: &'a [u8], range_end: &'a [u8]) -> Need<'a> {
     Need::Keys(Right::Read, key, range_end)
 }
 
-/// To change these keys.
+/// The permission to write a key range.
 fn write<'a>(key: &'a [u8], range_end: &'a [u8]) -> Need<'a> {
     Need::Keys(Right::Write, key, range_end)
 }
 
-/// Implements [`Request`] for requests without checks.
+/// Implements [`Request`] for request types that need no validation.
 macro_rules! plain {
     ($($request:ident: $way:ident, $need:expr $(, $about:expr)?;)*) => {
         $(impl super::Request for $request {

@@ -1,7 +1,7 @@
-//! Locks and elections: recipes on keys, which need what the keys need.
+//! Plans for lock and election requests, which need the permissions for their underlying keys.
 //!
-//! *Invariants.* The requests that a recipe makes are planned again, one by one, for the same
-//! caller. Here are only the rights of what it reads outside of them.
+//! *Invariants.* Each key-value request that a recipe makes is planned separately for the same
+//! caller. This module covers only the permissions for what a recipe reads outside those requests.
 
 use bytes::Bytes;
 use proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
@@ -12,13 +12,13 @@ use store::{ApplyError, Shared};
 
 use super::{RateClass, Request, Subject, Way, read, write};
 
-/// The keys of all waiters in the line with this name: the first one, and the one after the last.
+/// The key range (first key and exclusive end) of all waiters for the lock or election `name`.
 pub fn line_of(name: &[u8]) -> (Bytes, Bytes) {
     let with = |last: u8| Bytes::from([name, &[last]].concat());
     (with(b'/'), with(b'/' + 1))
 }
 
-/// The right to read the line.
+/// Checks the permission to read the keys of all waiters for `name`.
 fn read_line(name: &[u8], judge: &mut Judge<'_>) -> Result<(), ApplyError> {
     let (first, end) = line_of(name);
     judge(read(&first, &end))
@@ -76,7 +76,8 @@ macro_rules! led {
             }
 
             fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
-                // Without a leader it is refused for that.
+                // A request without a leader key needs no permission here: it is rejected as
+                // invalid later.
                 judge(self.leader.as_ref().map_or(Need::Nothing, |leader| write(&leader.key, &[])))
             }
 

@@ -1,6 +1,6 @@
-//! Requests about users, roles, and whether authentication is on.
+//! Plans for requests about users, roles, and enabling authentication.
 //!
-//! Reads are answered from a confirmed view, where etcd puts them into its log.
+//! Reads are answered from a view after a read index, whereas etcd sends them through its log.
 
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest,

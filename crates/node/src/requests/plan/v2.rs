@@ -1,5 +1,5 @@
-//! Changes of the tree of the v2 API. Its users are not those of v3: rights are checked by keys of
-//! the tree itself, before a request gets here.
+//! The plan for writes of the v2 API. v2 has its own users, stored in the v2 key tree, and their
+//! permissions are checked before a request gets here.
 
 use proto::etcdserverpb::Request as Change;
 use store::auth::Need;

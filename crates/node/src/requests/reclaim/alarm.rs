@@ -1,43 +1,44 @@
 //! Tracks the alarm that this member's quota has raised, and what clients have deleted since.
 //!
-//! The database has etcd's format, which records neither who raised an alarm nor when. The owner
-//! saves [`QuotaAlarm::raised_at`] in a file, which keeps the revision across restarts.
+//! etcd's database format records neither who raised an alarm nor when. So the caller saves
+//! [`QuotaAlarm::raised_at`] in a file, to keep that revision across restarts.
 //!
-//! *Invariants.* Losing that file never removes more history: deletions then count from the start
-//! of the process. A file that is left from an earlier alarm does no harm either: an alarm admits
-//! no put, so deletions before the last put never count.
+//! *Invariants.* Losing that file never causes more history to be removed: deletions then count
+//! from the start of the process. A stale file from an earlier alarm is harmless too, because an
+//! alarm blocks puts and deletions before the last put never count.
 
 use base::{MemberId, Revision};
 use store::{ReadError, Shared, View};
 
 use super::Space;
 
-/// Without the file, an alarm from before the start is taken for the quota's if the database file
-/// has this share of the quota. A directory of etcd never has the file.
+/// Without a saved revision, an alarm found at startup is attributed to the quota if the database
+/// file has reached this percentage of the quota. etcd's data directories never have a saved
+/// revision.
 const FULL_PERCENT: u64 = 90;
 
 /// The deletions that have been measured.
 #[derive(Debug, Default)]
 struct Deleted {
-    /// The revision after which they count: that of the alarm or of a later compaction.
+    /// Deletions count after this revision: that of the alarm, or of a later compaction.
     after: Revision,
     /// The last revision that was measured.
     until: Revision,
     bytes: u64,
 }
 
-/// This member's `NOSPACE` alarm, unless a client has raised it.
+/// Tracks this member's `NOSPACE` alarm if the quota raised it, not if a client did.
 #[derive(Debug)]
 pub struct QuotaAlarm {
     member: MemberId,
-    /// The revision of an alarm from before this process, while that alarm is active.
+    /// The revision of an alarm that was raised before this process started and is still active.
     inherited: Option<Revision>,
     raised_at: Option<Revision>,
     deleted: Deleted,
 }
 
 impl QuotaAlarm {
-    /// `saved` is the last [`Self::raised_at`] of the previous process.
+    /// Creates the tracker. `saved` is the last [`Self::raised_at`] of the previous process.
     pub fn new(store: &Shared, member: MemberId, saved: Option<Revision>) -> Self {
         let is_full =
             store.quota().is_some_and(|quota| store.db_size() >= quota / 100 * FULL_PERCENT);
@@ -50,13 +51,14 @@ impl QuotaAlarm {
         self.raised_at
     }
 
-    /// Whether there is an alarm, or something is left of one.
+    /// Whether an alarm is active, or the state of a past alarm has yet to be cleared.
     pub fn needs_update(&self, store: &Shared) -> bool {
         self.inherited.or(self.raised_at).or(store.quota_alarm()).is_some()
     }
 
-    /// Follows the alarm, and returns the member's space while it is active. This reads history.
-    /// If that fails, `report` gets the error, and no deletions count until the next update.
+    /// Refreshes the alarm state, and returns the member's space usage while the alarm is active.
+    /// If reading the history fails, `report` gets the error and no deletions count until the next
+    /// update.
     pub fn update(
         &mut self,
         store: &Shared,
@@ -75,7 +77,7 @@ impl QuotaAlarm {
         Some(Space { used_bytes, quota_bytes, revision: view.revision(), deleted_bytes })
     }
 
-    /// The bytes that a compaction would free of the keys that were deleted since the alarm.
+    /// The bytes that a compaction would free by removing the keys deleted since the alarm.
     fn measure(
         &mut self,
         store: &Shared,

@@ -1,12 +1,12 @@
-//! Recovery from a reached space quota: decides when a member's `NOSPACE` alarm is disarmed without
-//! an operator, and when history is compacted for that.
+//! Automatic recovery from a full space quota: decides when to disarm a member's `NOSPACE` alarm,
+//! and when to compact the history to make room.
 //!
-//! The owner calls [`Reclaimer::tick`] every [`INTERVAL`], and proposes the step that it returns.
+//! The caller invokes [`Reclaimer::tick`] every [`INTERVAL`], and proposes the returned step.
 //!
 //! *Invariants.*
-//! 1. An alarm is disarmed at most once in `DISARM_INTERVAL`, and only below
-//!    `ROOM_PERCENT` of the quota: members of etcd, which count the file's length, raise theirs
-//!    at other times, and must not be fought.
+//! 1. An alarm is disarmed at most once per `DISARM_INTERVAL`, and only below `ROOM_PERCENT` of the
+//!    quota. etcd members measure the file size and so raise alarms at other times; this limit
+//!    avoids fighting them.
 //! 2. History is compacted only if no retention is configured, and only if the keys that clients
 //!    have deleted since the alarm are enough to make room.
 //!
@@ -22,28 +22,28 @@ use proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, InternalRa
 
 pub use alarm::QuotaAlarm;
 
-/// How often to tick.
+/// How often [`Reclaimer::tick`] must be called.
 pub const INTERVAL: Duration = Duration::from_millis(500);
-/// The shortest time between two disarmings.
+/// The minimum time between disarming one alarm and the next.
 const DISARM_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a step may stay without effect before its proposal is taken for lost.
+/// The time after which a step that had no effect is proposed again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The shortest time between two compactions, each of which walks all keys.
+/// The minimum time between two compactions, each of which scans all keys.
 const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
-/// The part of the quota below which there is room again.
+/// The percentage of the quota below which the alarm may be disarmed.
 const ROOM_PERCENT: u64 = 90;
 
-/// The space of a member whose alarm is active.
+/// The space usage of a member whose alarm is active.
 #[derive(Debug, Clone, Copy)]
 pub struct Space {
-    /// What counts against the quota.
+    /// The bytes that count against the quota.
     pub used_bytes: u64,
-    /// `None` when it is off.
+    /// The quota; `None` if it is disabled.
     pub quota_bytes: Option<u64>,
     /// The newest revision.
     pub revision: Revision,
-    /// The history of keys that clients have deleted since the alarm and the last compaction; 0 if
-    /// a retention is configured.
+    /// The size of the history of the keys deleted since the alarm and the last compaction; 0 if a
+    /// retention is configured.
     pub deleted_bytes: u64,
 }
 
@@ -54,17 +54,17 @@ impl Space {
     }
 }
 
-/// What to propose.
+/// A recovery step to propose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The compaction of history up to this revision.
+    /// Compact the history up to this revision.
     Compact(Revision),
-    /// The end of the alarm.
+    /// Disarm the alarm.
     Disarm,
 }
 
 impl Step {
-    /// The entry that `member` proposes for it.
+    /// The request that `member` proposes for this step.
     pub fn request(self, member: MemberId) -> InternalRaftRequest {
         match self {
             Self::Compact(at) => InternalRaftRequest {
@@ -83,20 +83,21 @@ pub fn alarm_request(action: AlarmAction, member: MemberId) -> InternalRaftReque
     InternalRaftRequest { alarm, ..InternalRaftRequest::default() }
 }
 
-/// Decides about one member's alarm.
+/// Decides the recovery steps for one member's alarm.
 #[derive(Debug, Clone, Default)]
 pub struct Reclaimer {
-    /// Whether there was room at the last tick. A request for the alarm may still be under way when
-    /// there is room for the first time.
+    /// Whether there was room at the last tick. Disarming waits for a second tick with room,
+    /// because a request to raise the alarm may still be in flight at the first.
     had_room: bool,
-    /// When the alarm that is still active was last asked to end.
+    /// When disarming the active alarm was last proposed.
     requested: Option<Moment>,
     disarmed: Option<Moment>,
     compacted: Option<(Moment, Revision)>,
 }
 
 impl Reclaimer {
-    /// The next step; `space` is `None` without an alarm of this member's quota.
+    /// Returns the next step, if one is due. `space` is `None` unless this member's quota alarm is
+    /// active.
     pub fn tick(&mut self, now: Moment, space: Option<Space>) -> Option<Step> {
         let had_room = std::mem::take(&mut self.had_room);
         let Some(space) = space else {
@@ -135,7 +136,7 @@ mod tests {
     };
     const ROOMY: Space = Space { used_bytes: 899, ..FULL };
 
-    /// The steps while `spaces` are seen one a tick, with the number of the tick.
+    /// Feeds one element of `spaces` per tick, and returns each step with its tick number.
     fn steps(spaces: impl IntoIterator<Item = Option<Space>>) -> Vec<(u32, Step)> {
         let mut reclaimer = Reclaimer::default();
         let ticks = (0..).zip(spaces);

@@ -1,12 +1,12 @@
-//! Watchers that are behind read the history, in slices that all of a stream share.
+//! Catches up lagging watchers from the history, in slices that all watchers of a stream share.
 //!
 //! ```text
 //!  few keys:   their changes, by the index ─┐
 //!  otherwise:  a scan of all revisions ─────┴─► events, held ─► a response, when it is full
 //! ```
 //!
-//! *Invariants.* Responses are cut as etcd cuts them, however the slices were read. Only a watcher
-//! that was live gets smaller ones.
+//! *Invariants.* Events are grouped into responses as in etcd, however the slices were read. Only a
+//! watcher that was once up to date gets smaller responses.
 
 use std::sync::Arc;
 
@@ -22,15 +22,17 @@ use super::{State, WatchStream, Watcher, push};
 /// Revisions in one response of a watcher that catches up (`watchBatchMaxRevs` of etcd).
 const CATCH_UP_REVISIONS_MAX: usize = 1000;
 
-/// A watcher that was live gets several revisions in one response only up to this size. etcd might
-/// have sent them one by one, and clients refuse messages of more than 4 MiB by default.
+/// The size limit for a response with several revisions, for a watcher that was once up to date.
+/// etcd might have sent those revisions one by one, and by default clients reject messages over 4
+/// MiB.
 const WAS_LIVE_BYTES_MAX: usize = 1 << 20;
 
-/// The response that a watcher's slices of history fill.
+/// The history events collected for a watcher's next response.
 #[derive(Default)]
 pub(super) struct Held {
     events: Vec<Event>,
-    /// Revisions that concern its keys, filtered out or not; the last of them.
+    /// The number of revisions that changed watched keys, even if filtered out, and the last of
+    /// them.
     revisions: usize,
     last: Revision,
     /// The bytes of the events, and the position of the first event of the last revision.
@@ -41,17 +43,18 @@ pub(super) struct Held {
 /// How far a watcher has read the history.
 pub(super) struct Position {
     id: WatchId,
-    /// The next revision that it needs.
+    /// The next revision that the watcher needs.
     pub(super) from: Revision,
     /// Orders the watchers by when they began to lag.
     since: u64,
 }
 
-/// A change that concerns the keys of a watcher; `None` when its filter leaves it out.
+/// A change to a watcher's keys. The event is `None` if the watcher's filter excludes it.
 type Found = (WatchId, Revision, Option<Event>);
 
 impl WatchStream {
-    /// The behaviour of a mutant towards watchers that want what was compacted.
+    /// A deliberate bug for mutation tests: skips compacted revisions instead of canceling
+    /// watchers.
     fn skip_to(&mut self, compacted: Revision) {
         for watcher in self.watchers.values_mut() {
             if let State::CatchingUp(from) = &mut watcher.state {
@@ -60,7 +63,7 @@ impl WatchStream {
         }
     }
 
-    /// The watchers that read history.
+    /// The positions of the watchers that are reading the history.
     pub(super) fn lagging(&self) -> impl Iterator<Item = Position> {
         self.catching_up.iter().filter_map(|id| {
             let watcher = self.watchers.get(id)?;
@@ -107,9 +110,9 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Where the next slice begins. Every other slice is for the watcher that is furthest behind,
-    /// which joins the others as it reaches them. The rest are for the watcher that has lagged for
-    /// the longest time, so that a steady flow of new watchers cannot starve it.
+    /// Chooses the revision at which the next slice begins. Slices alternate between two watchers:
+    /// the one furthest behind, which joins the others as it reaches them, and the one that has
+    /// lagged longest, so that a steady flow of new watchers cannot starve it.
     fn choose_slice(&mut self, lagging: &[Position]) -> Option<Revision> {
         self.slices += 1;
         let chosen = if self.slices % 2 == 1 {
@@ -120,8 +123,8 @@ impl WatchStream {
         chosen.map(|lagging| lagging.from)
     }
 
-    /// What these watchers want of the slice that begins at `first`, in order, and where the next
-    /// slice begins.
+    /// Reads the slice that begins at `first`. Returns the changes that match the watchers, in
+    /// order, and the first revision of the next slice.
     fn read_slice(
         &mut self,
         view: &Arc<View>,
@@ -152,7 +155,7 @@ impl WatchStream {
         };
         let intervals = watchers.map(|(_, watched)| (&watched.key[..], &watched.range_end[..]));
         let end = match self.reader.read(view, intervals, first, show) {
-            // A compaction began while we read: the next slice finds out whom it concerns.
+            // A compaction began during the read. The next slice cancels the affected watchers.
             Err(ReadError::Compacted) => return Ok((Vec::new(), first)),
             end => end?,
         };
@@ -162,7 +165,7 @@ impl WatchStream {
         Ok((found, end))
     }
 
-    /// Keeps a change for the watcher's next response, which goes out when it is full.
+    /// Adds a change to the watcher's next response, and sends that response when it is full.
     fn hold(&mut self, (id, revision, event): Found, current: Revision) {
         let Some(Watcher { held, .. }) = self.watchers.get(&id) else { return };
         if revision > held.last && held.revisions >= CATCH_UP_REVISIONS_MAX {
@@ -176,7 +179,7 @@ impl WatchStream {
         held.bytes += event.as_ref().map_or(0, Event::len);
         held.events.extend(event);
         if *was_live && held.bytes > WAS_LIVE_BYTES_MAX && held.last_start > 0 {
-            // The revisions before this one go out without it.
+            // Send the earlier revisions now, and keep the current revision for the next response.
             let events = held.events.split_off(held.last_start);
             self.send_held(id, current);
             let Some(Watcher { held, .. }) = self.watchers.get_mut(&id) else { return };
@@ -205,8 +208,8 @@ impl WatchStream {
     }
 }
 
-/// The event of a change, with the row before it when that is wanted and not compacted; to be read
-/// again when too much is held already.
+/// Builds the event for a change, with the previous value if that is requested and not compacted.
+/// If the memory limit is reached, returns a reference from which the event is read again later.
 fn event(
     view: &Arc<View>,
     change: &Change,

@@ -1,28 +1,28 @@
 //! Chooses how a slice of history is read: by a search in the index, or by a scan of all rows.
 //!
-//! A search is tried first, and gives up when a scan would be cheaper. After each failure in a row,
-//! twice as many slices are scanned before the next attempt. The sizes of the rows that were read
-//! adjust the estimates of both costs.
+//! A search is tried first, and gives up when a scan would be cheaper. Each consecutive failure
+//! doubles the number of slices that are scanned before the next search. The sizes of the rows read
+//! so far refine the cost estimates of both methods.
 
 use std::collections::BTreeSet;
 
 use base::Revision;
 use store::{Change, ReadError, View};
 
-/// Revisions that a scanned slice may hold, and changes that a searched one may hold.
+/// The maximum number of revisions in a scanned slice, and of changes in a searched slice.
 const SLICE_REVISIONS_MAX: usize = 1000;
-/// Bytes of rows after which a slice takes no further revision.
+/// The total row size after which a slice takes no further revision.
 const SLICE_BYTES_MAX: usize = 1 << 20;
 /// The most slices that are scanned between two searches.
 const SCANS_BETWEEN_SEARCHES_MAX: u32 = 256;
 
-/// What one stream has learned about the history that it is reading.
+/// One stream's cost estimates for reading the history.
 pub(super) struct Reader {
     /// Slices to scan before the next search.
     scans_left: u32,
     /// Slices to scan if the next search fails.
     backoff: u32,
-    /// What the scan of one revision costs, in small rows.
+    /// The cost of scanning one revision, measured in small rows.
     rows_per_revision: usize,
     /// How many changes of the watched keys fit into a slice. A search for more would be wasted.
     changes_per_slice: usize,
@@ -36,9 +36,9 @@ impl Default for Reader {
 }
 
 impl Reader {
-    /// Shows at least the changes of the watched intervals (key and `range_end`) in the slice that
-    /// begins at `first`. `show` returns whether a change is watched. Returns the first revision of
-    /// the next slice.
+    /// Reads the slice that begins at `first`, and calls `show` with at least every change in the
+    /// watched `intervals` (key and `range_end`). `show` returns whether a change is watched.
+    /// Returns the first revision of the next slice.
     pub(super) fn read<'a>(
         &mut self,
         view: &View,

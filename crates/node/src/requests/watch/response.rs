@@ -1,4 +1,4 @@
-//! A response of a watch stream, its events encoded already, or to be read when it is sent.
+//! Watch responses. Their events are either already encoded, or read from a view when sent.
 
 use std::iter;
 use std::sync::Arc;
@@ -15,46 +15,46 @@ use store::{Change, ReadError, RevKey, View};
 /// Field number of `WatchResponse.events`.
 const EVENTS: u32 = 11;
 
-/// Bytes of encoded events that wait for a response of one stream to be full, or to be sent.
+/// The maximum size of the encoded history events that one stream keeps in memory.
 const HELD_BYTES_MAX: usize = 8 << 20;
 
-/// An event of fewer bytes is always held: the position to read it again takes as many.
+/// An event up to this size is always kept in memory, since a reference to it would be as large.
 const SMALL_EVENT_BYTES: usize = 256;
 
-/// What the field number and the length of an event take at most.
+/// The maximum encoded size of an event's field number and length.
 const FRAME_BYTES: usize = 12;
 
-/// What goes to the client; the sender adds cluster, member and term.
+/// A watch response. The sender adds the cluster ID, member ID and term to its header.
 #[derive(Debug, Clone, Default)]
 pub struct Response {
-    /// The watcher; -1 for none.
+    /// The ID of the watcher; -1 if the response concerns no single watcher.
     pub watch: WatchId,
     /// The header's revision.
     pub revision: Revision,
-    /// It answers a create request.
+    /// Whether this is the response to a create request.
     pub created: bool,
-    /// The watcher is no more.
+    /// Whether the watcher was canceled.
     pub canceled: bool,
-    /// Why it was canceled: everything below this is gone.
+    /// The compaction revision, if the watcher was canceled because its revisions are compacted.
     pub compact_revision: Revision,
-    /// Why it was refused.
+    /// The reason why the watcher was rejected or canceled.
     pub cancel_reason: String,
-    /// More of the same revision follows.
+    /// Whether this is a fragment that the next response continues.
     pub fragment: bool,
-    /// What happened.
+    /// The events, in revision order.
     pub events: Vec<Event>,
 }
 
 /// An event of a response.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// An encoded `mvccpb.Event`, and the count in which its bytes are.
+    /// An encoded `mvccpb.Event`, with the guard that counts it against the memory limit.
     Here(Bytes, Option<Arc<Counted>>),
-    /// One that is read and encoded when it leaves.
+    /// An event that is read and encoded only when it is sent.
     Stored(Arc<Stored>),
 }
 
-/// Where a change is read again.
+/// A reference to a change, from which its event can be read again.
 #[derive(Debug)]
 pub struct Stored {
     view: Arc<View>,
@@ -66,7 +66,8 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// A change of this view, its event with the row `before` it taking `len` bytes.
+    /// Refers to `change` in `view`. `before` locates the previous value, and `len` is the size of
+    /// the encoded event.
     pub(super) fn new(
         view: &Arc<View>,
         change: &Change,
@@ -89,7 +90,7 @@ impl Stored {
     }
 }
 
-/// Bytes of events that were read together, counted as long as one of these is held.
+/// Counts a group of events against the stream's memory limit, until the last of them is dropped.
 #[derive(Debug)]
 pub struct Counted {
     own: AtomicUsize,
@@ -101,8 +102,8 @@ impl Counted {
         Self { own: AtomicUsize::new(0), all: Arc::clone(all) }
     }
 
-    /// An event that may be held until it is sent; `None` when there is no room for it, in this
-    /// stream or in all together.
+    /// Accounts for an event that stays in memory until it is sent. Returns `None` if the limit of
+    /// this stream or the limit of all streams is reached.
     pub(super) fn hold(&self, event: Bytes, hub: &Hub) -> Option<Bytes> {
         let len = event.len();
         if len <= SMALL_EVENT_BYTES {
@@ -124,19 +125,19 @@ impl Drop for Counted {
     }
 }
 
-/// A part of an encoded response, which is made when it is loaded.
+/// A part of an encoded response. Its bytes are produced by [`Part::load`].
 #[derive(Debug)]
 pub enum Part<'a> {
-    /// The response's own fields, or what precedes a long event.
+    /// The fields of the response other than its events, or the prefix of a long event.
     Encoded(Bytes),
-    /// Short events, with what precedes each.
+    /// Several short events, each encoded with its field number and length.
     Short(&'a [Event]),
     /// One long event.
     Long(&'a Event),
 }
 
 impl Part<'_> {
-    /// Its bytes. A long event is not copied.
+    /// Produces the bytes of the part. A long event is not copied.
     pub fn load(self) -> Result<Bytes, ReadError> {
         match self {
             Self::Encoded(bytes) => Ok(bytes),
@@ -167,13 +168,13 @@ impl Event {
         }
     }
 
-    /// Writes what stands in front of it in the encoded response.
+    /// Writes the field number and length that precede the event in the encoded response.
     fn put_frame(&self, buffer: &mut impl BufMut) {
         encode_key(EVENTS, WireType::LengthDelimited, buffer);
         encode_varint(self.len() as u64, buffer);
     }
 
-    /// The bytes that it takes in the encoded response.
+    /// The size of the event in the encoded response, including its field number and length.
     pub(super) fn encoded_len(&self) -> usize {
         key_len(EVENTS) + encoded_len_varint(self.len() as u64) + self.len()
     }
@@ -219,8 +220,8 @@ impl Response {
         self.events.iter().map(Event::encoded_len).sum()
     }
 
-    /// The encoded `WatchResponse` in parts. Short events are put together up to `part_bytes`; a
-    /// long one is a part of its own.
+    /// Splits the encoded `WatchResponse` into parts. Short events are grouped up to `part_bytes`,
+    /// and each long event is a separate part.
     pub fn parts(
         &self,
         header: (ClusterId, MemberId, Term),

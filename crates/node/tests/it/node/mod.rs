@@ -1,4 +1,4 @@
-//! Scripts that drive a node and report for its workers.
+//! Runs the scripts that drive a node and play the part of its workers.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 

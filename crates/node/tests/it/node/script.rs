@@ -1,4 +1,4 @@
-//! The commands of the scripts. Each gives an input to the node, then prints the effects taken.
+//! The commands of the node scripts. Each gives the node an input and prints the resulting effects.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -37,12 +37,12 @@ fn removal(id: u64) -> ConfChange {
     }
 }
 
-/// The address that a change of the members brings.
+/// The peer URLs for a membership change, from the argument `url`.
 fn address(args: &Args) -> Vec<String> {
     vec![args.text("url").unwrap_or("http://m:1").to_owned()]
 }
 
-/// A state that the script sets.
+/// A fake store whose answers the script controls.
 #[derive(Clone, Default)]
 struct ScriptedState(Arc<Mutex<Facts>>);
 
@@ -50,7 +50,7 @@ struct ScriptedState(Arc<Mutex<Facts>>);
 struct Facts {
     version: Option<String>,
     expired: Vec<LeaseId>,
-    /// Leases with their times, which the log is to tell.
+    /// The lease checkpoints that are due, as lease IDs with their remaining seconds.
     records: Vec<(LeaseId, i64)>,
     events: Vec<String>,
 }
@@ -105,7 +105,7 @@ pub(crate) struct Runner {
     applied: LogIndex,
     /// The context of the last read index request.
     asked: Option<u64>,
-    /// What the last heartbeat carried.
+    /// The context of the last heartbeat that the node sent.
     heartbeat: Option<Bytes>,
 }
 
@@ -135,13 +135,13 @@ impl Args {
     }
 }
 
-/// The requests that the node proposed itself: they carry an id, others here are plain text.
+/// The ID of a request that the node proposed itself. The script's own proposals are plain text.
 fn own_request(entry: &Entry) -> Option<RequestId> {
     let request = InternalRaftRequest::decode(entry.data().to_vec().as_slice()).ok()?;
     request.header.map(|header| RequestId(header.id))
 }
 
-/// Many entries in few words.
+/// Formats entries, abbreviating a long list to its first and last entry.
 fn show_entries(entries: &[Entry]) -> String {
     let all: Vec<String> = entries.iter().map(|entry| format!("[{}]", show_entry(entry))).collect();
     match all.as_slice() {
@@ -150,7 +150,7 @@ fn show_entries(entries: &[Entry]) -> String {
     }
 }
 
-/// What an entry holds, in words.
+/// Formats the position and the content of an entry.
 fn show_entry(entry: &Entry) -> String {
     let at = format!("{}/{}", entry.term(), entry.index());
     if entry.data().is_empty() {
@@ -217,8 +217,8 @@ fn at(snapshot: &Snapshot) -> String {
 
 impl Runner {
     /// `new [database=n] [snapshot=n] [snapshot-count=n] [term=n] [commit=n] [entries=n]
-    /// [bootstrap=true] [voters=n]`: a sole voter named 1, or one of several named from 1 on; at
-    /// bootstrap its first entry adds it.
+    /// [bootstrap=true] [voters=n]`: creates member 1 of a cluster whose voters are numbered from
+    /// 1. With `bootstrap`, the first entry adds member 1.
     fn create(&mut self, args: &Args) -> Out {
         *self = Self { now: self.now, ..Self::default() };
         self.state.0.lock().version = args.text("version").map(str::to_owned);
@@ -354,7 +354,7 @@ impl Runner {
         }
     }
 
-    /// `logged [n] [synced=false]`: the log worker has done the next n effects, together.
+    /// `logged [n] [synced=false]`: the log worker reports its next n effects as one batch.
     fn logged(&mut self, args: &Args) -> Result<(), Box<dyn Error>> {
         let synced = args.text("synced") != Some("false");
         for _ in 0..args.first(1)? {
@@ -411,7 +411,7 @@ impl Runner {
         Ok(self.pending)
     }
 
-    /// `committed`: the commit worker is done.
+    /// `committed`: the commit worker reports its next effect.
     fn committed(&mut self) -> Result<(), Box<dyn Error>> {
         let CommitEffect { upto, snapshot, .. } =
             self.commit.pop_front().ok_or("the commit lane is empty")?;
@@ -420,7 +420,7 @@ impl Runner {
         Ok(())
     }
 
-    /// `settle`: the workers do everything there is, silently but for answers.
+    /// `settle`: the workers execute all queued effects. Only the answers to callers are printed.
     fn settle(&mut self) -> Out {
         let mut out = String::new();
         let none = Args(Vec::new());
@@ -442,8 +442,8 @@ impl Runner {
     }
 
     /// `recv KIND from=n [term=n] [index=n] [log-term=n] [commit=n] [entries=n] [reject=true]
-    /// [snapshot=n] [lent=true] [id=n]`: a message from another member; of the present term by
-    /// default.
+    /// [snapshot=n] [lent=true] [id=n]`: delivers a message from another member, by default in the
+    /// current term.
     fn recv(&mut self, args: &Args) -> Result<(), Box<dyn Error>> {
         let present = self.node()?.status().term.0;
         let (term, index) = (args.number("term", present)?, args.number("index", 0)?);
@@ -520,7 +520,7 @@ impl Runner {
         Ok(())
     }
 
-    /// `lead`: becomes the leader by the vote of 2, which also acknowledges everything; silently.
+    /// `lead`: makes the node leader, without output. Member 2 votes and acknowledges all entries.
     fn lead(&mut self) -> Out {
         for _ in 0..200 {
             self.settle()?;
@@ -548,7 +548,7 @@ impl Runner {
         Err("it does not come to lead".into())
     }
 
-    /// What comes from others, or is about them.
+    /// Executes the commands that involve other members. Returns false for an unknown command.
     fn execute_cluster(&mut self, command: &str, args: &Args) -> Result<bool, Box<dyn Error>> {
         let member = MemberId(args.number("to", 0)?);
         match command {
@@ -599,7 +599,7 @@ impl Runner {
         Ok(true)
     }
 
-    /// `1-2=30`: member 1 needs 30 ms to member 2 and back.
+    /// `round-trips 1-2=30`: reports a round-trip time of 30 ms from member 1 to member 2.
     fn round_trips(&mut self, args: &Args) -> Result<(), Box<dyn Error>> {
         let mut reports: BTreeMap<MemberId, BTreeMap<MemberId, Duration>> = BTreeMap::new();
         for argument in &args.0 {
@@ -699,7 +699,7 @@ impl Runner {
                 self.state.0.lock().expired.extend(leases.map(LeaseId));
                 return Ok(String::new());
             }
-            // Leases with their times, instead of those before.
+            // Replaces the due lease checkpoints with the given `id=seconds` pairs.
             "records" => {
                 let record = |argument: &Argument| match argument {
                     Argument::KeyValue(id, time) => {
@@ -716,7 +716,7 @@ impl Runner {
             }
         }
         if args.text("more") == Some("true") {
-            // The next command is of the same turn.
+            // Take no effects yet, so that the next command is part of the same turn.
             return Ok(String::new());
         }
         self.take(String::new())

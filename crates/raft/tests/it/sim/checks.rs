@@ -1,4 +1,4 @@
-//! What must be true of a group at any time.
+//! The safety properties that a raft group must satisfy at all times.
 
 use std::collections::BTreeMap;
 
@@ -6,26 +6,26 @@ use base::LogIndex;
 use proto::raftpb::Entry;
 use raft::{Raft, Role};
 
-/// What has happened in the group, as far as promises follow from it.
+/// The facts about a group's past that the safety checks need.
 #[derive(Default)]
 pub(crate) struct History {
-    /// Who led in each term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
-    /// What was committed at each index.
+    /// The entry that was committed at each index.
     committed: BTreeMap<u64, Entry>,
-    /// What the state was after each index.
+    /// The digest of the state after each index.
     states: BTreeMap<u64, u64>,
-    /// Up to where each member was seen to know the commit index, since its last start.
+    /// The highest commit index already checked for each member since its last start.
     known: BTreeMap<u64, u64>,
 }
 
 impl History {
-    /// The largest index that anyone knows to be committed.
+    /// The largest index that any member knows to be committed.
     pub(crate) fn newest(&self) -> LogIndex {
         LogIndex(self.committed.keys().next_back().copied().unwrap_or(0))
     }
 
-    /// Whether an entry with that data is among the last ones committed.
+    /// Whether an entry with `data` is among the last 50 committed entries.
     pub(crate) fn has_committed(&self, data: &str) -> bool {
         self.committed.values().rev().take(50).any(|entry| entry.data() == data.as_bytes())
     }
@@ -38,14 +38,14 @@ impl History {
         self.known.remove(&id);
     }
 
-    /// To be called after everything that happens to a member.
+    /// Checks a member's invariants. Call this after every event on that member.
     pub(crate) fn check(&mut self, raft: &Raft) {
         check_order(raft);
         self.check_committed(raft);
         self.check_leader(raft);
     }
 
-    /// State machine safety: no member ever has another entry committed at an index.
+    /// State machine safety: no two members commit different entries at the same index.
     fn check_committed(&mut self, raft: &Raft) {
         let (id, log) = (raft.id().0, raft.log());
         let known = self.known.entry(id).or_insert(0);
@@ -58,7 +58,7 @@ impl History {
         *known = (*known).max(log.committed().0);
     }
 
-    /// Election safety: one leader a term. Leader completeness: it has all that was committed.
+    /// Election safety: one leader per term. Leader completeness: it has every committed entry.
     fn check_leader(&mut self, raft: &Raft) {
         let (id, status) = (raft.id().0, raft.status());
         if status.role != Role::Leader {
@@ -82,7 +82,7 @@ impl History {
     }
 }
 
-/// How far each stage of the log may be.
+/// Checks the ordering of the log's indexes, and of each member's progress.
 fn check_order(raft: &Raft) {
     let log = raft.log();
     let last = log.last().index;

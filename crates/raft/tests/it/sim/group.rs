@@ -12,17 +12,17 @@ use raft::{Config, Position, Raft, ReadMode, Role, StepError};
 use super::checks::{self, History};
 use super::machine::{self, Machine, Outcome};
 
-/// Ids in use: some are voters from the start, others may be added.
+/// The number of member IDs. Some are voters from the start, and the others may be added.
 const IDS: u64 = 6;
-/// Rounds with faults. In each one every member ticks about once.
+/// The number of rounds with faults. Every member ticks about once per round.
 const FAULTY_ROUNDS: u64 = 200;
-/// Rounds after which a healed group must have got on.
+/// The number of rounds within which a healed group must make progress.
 const HEALED_ROUNDS: u64 = 1_000;
 
-/// What is proposed after healing.
+/// The data that is proposed after healing, to prove progress.
 const MARKER: &str = "marker";
 
-/// What took place.
+/// Counts of the events in a run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) elections: u64,
@@ -54,14 +54,14 @@ impl Counts {
     }
 }
 
-/// How bad the network is: one message in so many.
+/// The simulated network. It loses one message in `lost`, and duplicates one in `doubled`.
 struct Network {
     lost: u64,
     doubled: u64,
     delay_max: u64,
-    /// Pairs without a connection, in that direction.
+    /// The `(from, to)` pairs that are partitioned.
     cut: BTreeSet<(u64, u64)>,
-    /// With the round in which each arrives.
+    /// The messages in flight, each with the round in which it arrives.
     messages: Vec<(u64, Message)>,
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct Group {
     history: History,
     counts: Counts,
     proposed: u64,
-    /// The commit index that anyone knew when each read was asked for.
+    /// For each pending read, the highest commit index known to any member when it was requested.
     reads: BTreeMap<u64, LogIndex>,
     apply_bytes_max: usize,
     healed: bool,
@@ -109,7 +109,7 @@ fn config(rng: &mut Rng, id: u64) -> Config {
 }
 
 impl Group {
-    /// All is drawn from the seed.
+    /// Creates a group whose size, configuration and faults all derive from `seed`.
     pub(crate) fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let voters = 3 + rng.below(3);
@@ -118,7 +118,7 @@ impl Group {
         let base = Position { index: LogIndex(5), term: Term(1) };
         let machines = (1..=IDS).map(|id| {
             let config = Config { pre_vote, check_quorum, ..config(&mut rng, id) };
-            // Who is added later starts with nothing.
+            // A member that is added later starts with an empty configuration.
             let known = if id <= voters { conf_state.clone() } else { ConfState::default() };
             (id, Machine::new(config, known, base))
         });
@@ -143,7 +143,7 @@ impl Group {
         }
     }
 
-    /// Lets everything happen, and then everything heal.
+    /// Runs the rounds with faults, then heals the group and waits for it to make progress.
     pub(crate) fn run(mut self) -> Counts {
         for _ in 0..FAULTY_ROUNDS {
             self.play_round();
@@ -202,7 +202,7 @@ impl Group {
                 self.deliver(message);
             }
         }
-        // What is still ready.
+        // Process any `Ready` that is still pending at the end of the round.
         let ids: Vec<u64> = self.machines.keys().copied().collect();
         ids.into_iter().for_each(|id| self.take_ready(id));
         if self.round.is_multiple_of(16) {
@@ -238,7 +238,7 @@ impl Group {
         self.machines.get_mut(&id).unwrap()
     }
 
-    /// Does something to a member that is up; sometimes its ready is taken at once.
+    /// Calls `act` on a member if it is running, and sometimes takes its `Ready` at once.
     fn with(&mut self, id: u64, act: impl FnOnce(&mut Raft)) {
         if let Some(raft) = &mut self.machine(id).raft {
             act(raft);
@@ -262,7 +262,7 @@ impl Group {
         }
     }
 
-    /// Checks and counts what a step brought up, and sends what it sends.
+    /// Checks and counts the outcome of a step, and sends its messages.
     fn absorb(&mut self, id: u64, outcome: Outcome) {
         for (number, index) in outcome.reads {
             let asked = self.reads.remove(&number).unwrap_or_default();
@@ -304,7 +304,8 @@ impl Group {
         }
     }
 
-    /// The transport always reports the end of a snapshot, and only some of the other failures.
+    /// Reports a delivery result as the transport does: always for a snapshot, and only sometimes
+    /// for other failures.
     fn report(&mut self, message: &Message, ok: bool) {
         let to = MemberId(message.to());
         let reports = self.rng.one_in(2);
@@ -326,7 +327,7 @@ impl Group {
             self.report(&message, false);
             return;
         }
-        // Members that know of a removal do not listen any more, and report that.
+        // A member that knows of the sender's removal rejects the message and tells the sender.
         if receiver.state.removed.contains(&from) {
             let sender = self.machine(from);
             sender.state.removed.insert(from);
@@ -348,7 +349,7 @@ impl Group {
         }
     }
 
-    // ---- what clients and operators want ----
+    // ---- requests of clients and operators ----
 
     fn ask(&mut self, id: u64) {
         let Some(status) = self.machines[&id].raft.as_ref().map(Raft::status) else { return };
@@ -383,7 +384,7 @@ impl Group {
             ".".repeat(usize::try_from(self.rng.below(40)).unwrap())
         );
         self.with(id, |raft| {
-            // Refused without a leader, during a transfer, with too much on its way.
+            // Proposals are rejected without a leader and during a transfer.
             let _refused = raft.propose(data.into());
         });
     }
@@ -408,7 +409,7 @@ impl Group {
         }
     }
 
-    /// Several at once; or the end of a joint change, if one is under way.
+    /// Proposes a change of several members, or leaves the joint configuration if there is one.
     fn change_many(&mut self, id: u64) {
         let raft = self.machines[&id].raft.as_ref().unwrap();
         let is_joint = raft.tracker().configuration().is_joint();
@@ -429,10 +430,10 @@ impl Group {
         }
     }
 
-    /// Whether the remaining members can elect a leader also while they do not know yet that the
-    /// change was committed: a majority of the old voters stays, and none of them becomes a learner
-    /// (with a longer log it could neither lead nor vote for another). The library has the same
-    /// limits, and etcd makes no such change.
+    /// Whether the remaining members could elect a leader even before they know that the change is
+    /// committed. A majority of the old voters must stay, and no voter may become a learner, since
+    /// with a longer log it could neither lead nor vote. go.etcd.io/raft has the same limits, and
+    /// etcd never makes such a change.
     fn stays_able(&self, id: u64, changes: &[ConfChangeSingle]) -> bool {
         let raft = self.machines[&id].raft.as_ref().unwrap();
         let before = &raft.tracker().configuration().voters.incoming.0;
@@ -453,7 +454,7 @@ impl Group {
     fn disturb(&mut self) {
         let mut id = 1 + self.rng.below(IDS);
         if self.rng.one_in(3) {
-            // Faults of a leader find more.
+            // Prefer the leader, because its faults reveal more bugs.
             id = self.leader().map_or(id, |leader| leader.id().0);
         }
         match self.rng.below(24) {
@@ -486,7 +487,7 @@ impl Group {
         }
     }
 
-    /// Cuts off one member or two, in one direction or both.
+    /// Partitions one or two members from the others, in one direction or both.
     fn cut_off(&mut self, id: u64) {
         let (with, one_way) = (1 + self.rng.below(IDS), self.rng.one_in(3));
         let is_in = |it: u64| it == id || it == with;
@@ -518,7 +519,7 @@ impl Group {
         leaders.max_by_key(|it| it.raft.as_ref().map(|raft| raft.status().term))
     }
 
-    /// Something new, which must get through.
+    /// Proposes a new entry, which the healed group must commit.
     fn propose_marker(&mut self) {
         if let Some(id) = self.leader().map(|leader| leader.id().0) {
             self.with(id, |raft| {
@@ -527,8 +528,7 @@ impl Group {
         }
     }
 
-    /// Whether something new was committed since the group was healed, and everyone who takes
-    /// part has it.
+    /// Whether the marker was committed after healing, and every member has applied the whole log.
     fn has_got_on(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let Some(raft) = &leader.raft else { return false };

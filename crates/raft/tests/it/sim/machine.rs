@@ -17,7 +17,7 @@ pub(crate) struct State {
     pub(crate) at: Position,
     pub(crate) digest: u64,
     pub(crate) conf_state: ConfState,
-    /// Ids that are never used again.
+    /// The IDs of removed members, which are never used again.
     pub(crate) removed: BTreeSet<u64>,
 }
 
@@ -55,16 +55,16 @@ impl State {
         }
     }
 
-    /// Whether a change brings back an id that was removed: all members refuse it.
+    /// Whether `change` names a removed member. All members reject such a change.
     fn refuses(&self, change: &ConfChangeV2) -> bool {
         change.changes.iter().any(|it| self.removed.contains(&it.node_id()))
     }
 }
 
-/// What survives a crash.
+/// The data that survives a crash.
 #[derive(Debug, Clone)]
 struct Disk {
-    /// The state as of the last snapshot; the log continues behind it.
+    /// The state as of the last snapshot; `entries` continue after it.
     snapshot: Snapshot,
     entries: Vec<Entry>,
     hard: HardState,
@@ -101,17 +101,17 @@ impl Disk {
     }
 }
 
-/// What waits to be applied.
+/// A unit of work in the apply queue.
 enum Apply {
     Entries(Vec<Entry>),
     Install(Snapshot),
 }
 
-/// What a step of a machine brought up.
+/// The outputs of one step of a member.
 #[derive(Default)]
 pub(crate) struct Outcome {
     pub(crate) messages: Vec<Message>,
-    /// The indexes of finished reads by their number.
+    /// The finished reads, each with its number and its read index.
     pub(crate) reads: Vec<(u64, LogIndex)>,
     /// Index and digest after each applied entry.
     pub(crate) states: Vec<(u64, u64)>,
@@ -122,7 +122,7 @@ pub(crate) struct Outcome {
 
 pub(crate) struct Machine {
     config: Config,
-    /// `None` while it is down.
+    /// The raft core; `None` while the member is down.
     pub(crate) raft: Option<Raft>,
     disk: Disk,
     writing: VecDeque<Append>,
@@ -171,8 +171,8 @@ impl Machine {
         raft.create_snapshot(self.state.at.index, self.state.conf_state.clone(), data);
     }
 
-    /// Stops at once. Of the writes under way only some are done, and a commit index alone may be
-    /// lost even when it was written. Returns how many writes were lost.
+    /// Crashes the member. Only some pending writes complete, and an unsynced commit index may be
+    /// lost even if it was written. Returns the number of lost writes.
     pub(crate) fn crash(&mut self, rng: &mut Rng) -> usize {
         self.raft = None;
         let done = rng.below(self.writing.len() as u64 + 1);
@@ -189,7 +189,7 @@ impl Machine {
         lost
     }
 
-    /// Takes everything that is ready.
+    /// Takes the `Ready` and the committed entries, and queues their work.
     pub(crate) fn take_ready(&mut self, apply_bytes_max: usize) -> Outcome {
         let mut outcome = Outcome::default();
         let Some(raft) = &mut self.raft else { return outcome };
@@ -207,7 +207,7 @@ impl Machine {
         outcome
     }
 
-    /// The disk does the next write.
+    /// Completes the oldest pending write.
     pub(crate) fn write(&mut self) -> Outcome {
         let mut outcome = Outcome::default();
         let Some(raft) = &mut self.raft else { return outcome };
@@ -215,7 +215,7 @@ impl Machine {
         self.disk.write(&append);
         for message in append.after {
             if message.to() == raft.id().0 {
-                // May be refused when the member was removed meanwhile.
+                // The message may be rejected if this member was removed meanwhile.
                 let _refused = raft.step(message);
             } else {
                 outcome.messages.push(message);
@@ -226,7 +226,7 @@ impl Machine {
         outcome
     }
 
-    /// The state takes the next entries in.
+    /// Applies the next batch of entries, or installs the next snapshot.
     pub(crate) fn apply(&mut self) -> Outcome {
         let mut outcome = Outcome::default();
         let Some(raft) = &mut self.raft else { return outcome };
@@ -250,10 +250,10 @@ impl Machine {
         outcome
     }
 
-    /// Snapshots the state, and drops what it stands for from the log.
+    /// Snapshots the state, and compacts the log to the last `keep` applied entries.
     pub(crate) fn compact(&mut self, keep: u64) {
         let Some(mut raft) = self.raft.take() else { return };
-        // Not while an older snapshot is on its way into the state.
+        // Skip the compaction while writes are pending or a received snapshot is not installed.
         let at = self.state.at.index;
         if at > LogIndex(self.disk.base()) && raft.log().stable() >= at && self.writing.is_empty() {
             let count = usize::try_from(at.0 - self.disk.base()).unwrap();
@@ -268,7 +268,7 @@ impl Machine {
         self.raft = Some(raft);
     }
 
-    /// As the server does: a snapshot for another member is replaced by the newest state.
+    /// Replaces the snapshot in a `MsgSnap` with the newest state, as the server does.
     pub(crate) fn refresh(&self, message: &mut Message) {
         if message.snapshot.is_some() {
             message.snapshot = Some(self.state.snapshot());
@@ -302,7 +302,7 @@ fn change(raft: &mut Raft, state: &mut State, entry: &Entry, outcome: &mut Outco
     if state.refuses(&change) {
         return;
     }
-    // What the configuration refuses is refused by all members.
+    // An invalid change fails on every member alike, so it can be skipped.
     let Ok(conf_state) = raft.apply_conf_change_v2(&change) else { return };
     outcome.changes += 1;
     outcome.joints += u64::from(!conf_state.voters_outgoing.is_empty());
@@ -311,7 +311,7 @@ fn change(raft: &mut Raft, state: &mut State, entry: &Entry, outcome: &mut Outco
     state.conf_state = conf_state;
 }
 
-/// Voters and learners.
+/// The IDs of all voters and learners.
 pub(crate) fn members(state: &ConfState) -> BTreeSet<u64> {
     let parts = [&state.voters, &state.voters_outgoing, &state.learners, &state.learners_next];
     parts.into_iter().flatten().copied().collect()

@@ -1,7 +1,7 @@
-//! Entire groups by seed: a network that loses, doubles, delays and reorders, members that crash
-//! and lose what was not written, changes of the configuration, transfers, compaction and
-//! snapshots. The safety properties of the paper are checked after every event; at the end
-//! everything is healed, and the group must make progress.
+//! Seeded simulations of whole raft groups. The network loses, duplicates, delays and reorders
+//! messages; members crash and lose unwritten data; and there are configuration changes, transfers,
+//! compactions and snapshots. The safety properties from the Raft paper are checked after every
+//! event. At the end all faults are healed, and the group must make progress.
 
 mod checks;
 mod group;
@@ -9,7 +9,7 @@ mod machine;
 
 use group::Group;
 
-/// How many groups are tried. Each one is repeated by its number alone.
+/// The number of simulated groups. The seed alone reproduces a run.
 const SEEDS: u64 = fuzz::quick_or(100, 250);
 
 #[test]
@@ -19,7 +19,7 @@ fn groups_agree_and_recover() {
         sums.add(&counts);
     }
     println!("{SEEDS} groups: {sums:?}");
-    // The faults and changes do take place.
+    // Check that each kind of fault and change occurred often enough.
     for (what, count, at_least) in [
         ("elections", sums.elections, 3 * SEEDS),
         ("committed entries", sums.committed, 40 * SEEDS),
@@ -43,7 +43,7 @@ fn a_seed_reproduces_the_run() {
     }
 }
 
-/// For one seed of a failure: `RAFT_SEED=n cargo test -p raft one_group`.
+/// Reruns a single failing seed: `RAFT_SEED=n cargo test -p raft one_group`.
 #[test]
 fn one_group() {
     let seed = std::env::var("RAFT_SEED").map_or(0, |seed| seed.parse().unwrap());

@@ -1,4 +1,4 @@
-//! Messages, entries and states in the form that the scripts expect them in.
+//! Formats messages, entries and states in the way that the upstream scripts expect.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use proto::raftpb::{
 };
 use raft::{Progress, ProgressState, Role};
 
-/// The names under which a member's own disk and state take part in the exchange of messages.
+/// The pseudo member IDs that stand for a member's own append thread and apply thread.
 pub(crate) const APPEND_THREAD: u64 = u64::MAX;
 pub(crate) const APPLY_THREAD: u64 = u64::MAX - 1;
 
@@ -174,7 +174,7 @@ pub(crate) fn progress(progress: &Progress) -> String {
     out
 }
 
-/// Whether the message is from or to a member's own disk or state.
+/// Whether the message stays within one member, including its append and apply threads.
 pub(crate) fn is_local(message: &Message) -> bool {
     let threads = [APPEND_THREAD, APPLY_THREAD];
     message.from() == message.to()

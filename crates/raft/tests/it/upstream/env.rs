@@ -1,5 +1,5 @@
-//! What the interaction scripts act on: members with their disks and states, and the messages
-//! between them. Every command prints what happened.
+//! The environment of the upstream interaction scripts: members with their disks and states, and
+//! the messages between them. Every command prints its result.
 
 use std::fmt::Write as _;
 
@@ -20,13 +20,13 @@ use super::ready::{Disk, Member};
 /// The error of a dropped proposal, whatever the reason.
 const DROPPED: &str = "raft proposal dropped";
 
-/// All members, and the messages on their way.
+/// All members, and the messages in flight.
 #[derive(Default)]
 pub(crate) struct Env {
     pub(crate) members: Vec<Member>,
     pub(crate) messages: Vec<Message>,
     out: String,
-    /// `log-level none`: commands print nothing but why they failed.
+    /// Set by `log-level none`: commands print only their errors.
     is_quiet: bool,
 }
 
@@ -245,8 +245,8 @@ impl Env {
         }
     }
 
-    /// Delivers, or drops, the messages on their way to a member. A member's messages to itself are
-    /// never lost.
+    /// Delivers or drops the messages in flight to a member. A member's messages to itself are
+    /// never dropped.
     fn deliver(&mut self, to: u64, kind: Option<MessageType>, drops: bool) -> usize {
         let is_meant = |message: &Message| {
             message.to() == to
@@ -269,7 +269,7 @@ impl Env {
 
     // ---- work ----
 
-    /// Does something with each member: with headings when there are several.
+    /// Calls `act` for each member, with a heading for each if there are several.
     fn each(&mut self, members: &[usize], what: &str, act: impl Fn(&mut Self, usize)) {
         for &at in members {
             if let [_] = members {
@@ -327,7 +327,7 @@ impl Env {
         self.is_quiet = was_quiet;
     }
 
-    /// Lets every member process what is ready. False when there was nothing.
+    /// Lets each member process its pending work. Returns false if there was none.
     fn stabilize_once(&mut self, members: &[usize]) -> bool {
         let mut did = false;
         for &at in members {
@@ -369,7 +369,7 @@ impl Env {
     }
 }
 
-/// What the scripts' own environment sets, and what the command overrides.
+/// The defaults of the upstream test environment, with the command's overrides.
 fn config_of(directive: &Directive, id: MemberId) -> Config {
     let read_mode = match directive.value("read-only").unwrap_or("safe") {
         "safe" => ReadMode::Safe,
@@ -396,7 +396,7 @@ fn config_of(directive: &Directive, id: MemberId) -> Config {
     }
 }
 
-/// Hands a message to a member: the reports of its own disk and state, too.
+/// Delivers a message to a member. Responses from its append and apply threads become receipts.
 fn step(raft: &mut Raft, message: Message) -> Result<(), String> {
     match message.r#type() {
         MessageType::MsgStorageAppendResp => {
@@ -405,7 +405,7 @@ fn step(raft: &mut Raft, message: Message) -> Result<(), String> {
             let snapshot = snapshot.map(|metadata| LogIndex(metadata.index()));
             let last = (index.0 > 0).then_some(Position { index, term });
             raft.appended(&AppendReceipt { term: Term(message.term()), last, snapshot });
-            // Here, writing a snapshot is installing it.
+            // In these scripts a snapshot counts as installed as soon as it is written.
             if let Some(at) = snapshot {
                 raft.applied(at);
             }

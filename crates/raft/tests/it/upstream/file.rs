@@ -1,14 +1,14 @@
-//! The form of the scripts: a command line, its input, a line of dashes, the expected output up to
-//! a blank line (or between doubled dashes, if it has blank lines itself).
+//! Parses the upstream scripts. Each directive has a command line, its input, a line of dashes, and
+//! the expected output. That ends at a blank line, or at doubled dashes if it has blank lines.
 
 use std::path::Path;
 
-/// A command with what follows it.
+/// One command of a script, with its input and expected output.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Directive {
-    /// File and line.
+    /// The file name and line number.
     pub(crate) position: String,
-    /// As it is written.
+    /// The command line as it appears in the script.
     pub(crate) line: String,
     pub(crate) command: String,
     pub(crate) arguments: Vec<Argument>,
@@ -16,7 +16,7 @@ pub(crate) struct Directive {
     pub(crate) expected: String,
 }
 
-/// `key`, `key=value` or `key=(value,value)`.
+/// An argument of a command: `key`, `key=value` or `key=(value,value)`.
 #[derive(Debug, Clone)]
 pub(crate) struct Argument {
     pub(crate) key: String,

@@ -1,4 +1,4 @@
-//! The tables of the quorum and of the configuration changes.
+//! Runs the upstream table tests for quorums and configuration changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -23,7 +23,7 @@ fn set(ids: &BTreeSet<MemberId>) -> String {
     format!("({})", ids.join(" "))
 }
 
-/// Each voter's index as a bar as long as there are smaller ones.
+/// Draws a bar for each voter, whose length is the number of voters with a lower index.
 fn bars(voters: &BTreeSet<MemberId>, acknowledged: &Acknowledged) -> String {
     if voters.is_empty() {
         return "<empty majority quorum>".to_owned();
@@ -50,7 +50,7 @@ fn committed(joint: &Joint, acknowledged: &Acknowledged) -> LogIndex {
     joint.committed(|id| acknowledged.get(&id).copied().map(LogIndex))
 }
 
-/// The definition: the largest index that more than half have reached.
+/// Computes the commit index by its definition: the largest index that a majority has reached.
 fn committed_by_counting(voters: &Majority, acknowledged: &Acknowledged) -> LogIndex {
     if voters.0.is_empty() {
         return LogIndex(u64::MAX);
@@ -61,12 +61,12 @@ fn committed_by_counting(voters: &Majority, acknowledged: &Acknowledged) -> LogI
     LogIndex(enough.max().unwrap_or(0))
 }
 
-/// `committed` and `vote`.
+/// Executes the commands `committed` and `vote`.
 pub(crate) fn handle(directive: &Directive) -> String {
     let (incoming, outgoing) =
         (majority(directive.values("cfg")), majority(directive.values("cfgj")));
     let is_joint = !directive.values("cfgj").is_empty();
-    // In the order in which the voters are named, each once.
+    // The values belong to the voters in order of their first mention.
     let mut order: Vec<MemberId> = Vec::new();
     for name in [directive.values("cfg"), directive.values("cfgj")].concat() {
         if let Ok(id) = name.parse().map(MemberId)
@@ -115,7 +115,7 @@ pub(crate) fn handle(directive: &Directive) -> String {
     }
 }
 
-/// Changes in the short form of the scripts: `v1 l2 r3 u4`.
+/// Parses changes in the scripts' short form, such as `v1 l2 r3 u4`.
 pub(crate) fn changes(input: &str) -> Vec<ConfChangeSingle> {
     let change = |text: &str| {
         let (kind, id) = text.split_at(1);

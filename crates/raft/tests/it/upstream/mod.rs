@@ -1,5 +1,5 @@
-//! The scripts of go.etcd.io/raft itself, read from its Go module, run against our core. Every line
-//! that they expect must be what we do, but for the text of that library's logger.
+//! Runs the test scripts of go.etcd.io/raft, read from its Go module, against this crate. The
+//! output must match every expected line, except for that library's log messages.
 //!
 //! There is no exception list: every command of every script applies.
 
@@ -15,8 +15,8 @@ use std::process::Command;
 
 use file::Directive;
 
-/// The folder of the module: `RAFT_SCRIPTS`, or where the Go tool has downloaded it. `None` without
-/// the Go tool.
+/// The directory of the Go module: `RAFT_SCRIPTS`, or where the Go tool has downloaded it. `None`
+/// if Go is not installed.
 fn module() -> Option<PathBuf> {
     if let Some(dir) = std::env::var_os("RAFT_SCRIPTS") {
         return Some(dir.into());
@@ -37,7 +37,7 @@ fn module() -> Option<PathBuf> {
     Some(dir.trim_end_matches([',', '"']).into())
 }
 
-/// The scripts below `folder` of the module: at least `count`. `None` without the Go tool.
+/// The scripts in `folder` of the module, which must be at least `count`. `None` without Go.
 fn scripts(folder: &str, count: usize) -> Option<Vec<PathBuf>> {
     let Some(module) = module() else {
         println!("skipped: the scripts of go.etcd.io/raft/v3 need the Go tool or RAFT_SCRIPTS");
@@ -52,13 +52,13 @@ fn scripts(folder: &str, count: usize) -> Option<Vec<PathBuf>> {
     Some(paths)
 }
 
-/// Whether the line is text of the library's logger.
+/// Whether the line is a log message of go.etcd.io/raft.
 fn is_log(line: &str) -> bool {
     let levels = ["DEBUG ", "INFO ", "WARN ", "ERROR ", "FATAL "];
     levels.iter().any(|level| line.trim_start().starts_with(level))
 }
 
-/// What is compared: the lines without log text. A command without output prints `ok`.
+/// The lines to compare, which excludes log messages. A command without output prints `ok`.
 fn significant(text: &str) -> Vec<&str> {
     let mut lines: Vec<&str> =
         text.lines().map(str::trim_end).filter(|line| !line.is_empty() && !is_log(line)).collect();
@@ -68,12 +68,12 @@ fn significant(text: &str) -> Vec<&str> {
     lines
 }
 
-/// What a run of a script showed.
+/// The results of running one script.
 #[derive(Default)]
 struct Seen {
     /// Each command's expected and actual output.
     outputs: Vec<(String, String)>,
-    /// The first lines of the commands whose output was not the expected one, with both.
+    /// A report of every command whose output differs from the expected output.
     differences: String,
 }
 
@@ -126,8 +126,7 @@ fn interactions() {
         move |directive: &Directive| env.handle(directive)
     });
     let Some(runs) = runs else { return };
-    // The comparison is not so loose that it could not fail: each line counts, and so does its
-    // absence.
+    // Check that the comparison can fail: changing or removing any line must be noticed.
     let mut lines = 0;
     for (expected, actual) in runs.iter().flat_map(|seen| &seen.outputs) {
         let expected: Vec<&str> = expected.lines().collect();
@@ -148,7 +147,7 @@ fn interactions() {
     assert!(lines > 1_500, "only {lines} lines were compared");
 }
 
-/// Runs one script with something changed in each command; it must not pass.
+/// Runs one script with `change` applied to each command, and expects the given difference.
 fn check_fails(name: &str, change: impl Fn(&mut Directive), difference: &str) {
     let Some(paths) = scripts("testdata", 28) else { return };
     let path = paths.iter().find(|path| path.ends_with(name)).unwrap();

@@ -1,6 +1,6 @@
-//! One member of the scripts: the core with its disk and its state, and the two ways to work off
-//! its ready. Either all at once, and the next ones afterwards; or as messages to the threads of
-//! the disk and of the state, which answer some time later.
+//! One member in the upstream scripts: the core with its disk and its state. In synchronous mode a
+//! `Ready` is processed all at once. In asynchronous mode it becomes messages to the append and
+//! apply threads, which respond later.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -15,10 +15,10 @@ use raft::{Append, AppendReceipt, Position, Raft};
 
 use super::describe::{self, APPEND_THREAD, APPLY_THREAD};
 
-/// What is durable.
+/// The log on the simulated disk.
 #[derive(Default)]
 pub(crate) struct Disk {
-    /// Of the entry before the first one.
+    /// The position just before the first entry.
     pub(crate) base: Position,
     pub(crate) entries: Vec<Entry>,
 }
@@ -52,15 +52,15 @@ impl Disk {
 pub(crate) struct Member {
     pub(crate) raft: Raft,
     pub(crate) disk: Disk,
-    /// The state after each applied entry, as snapshots: the data of all entries in a row.
+    /// A snapshot after each applied entry. Its data is the data of all entries, concatenated.
     pub(crate) history: Vec<Snapshot>,
     is_async: bool,
     committed_bytes_max: usize,
-    /// To detect changes of vote or term, which alone need a sync.
+    /// The last written hard state, to detect a new term or vote, which needs a sync.
     written: HardState,
-    /// All at once: up to where entries were shown to be applied.
+    /// In synchronous mode: the last index that was printed as committed.
     shown: LogIndex,
-    /// All at once: what the core handed out, and was not shown yet.
+    /// In synchronous mode: entries that the core has handed out and that were not printed yet.
     handed: VecDeque<Entry>,
     append_work: VecDeque<Message>,
     apply_work: VecDeque<Message>,
@@ -90,7 +90,7 @@ impl Member {
         member
     }
 
-    /// The newest state is what a follower gets that needs a snapshot.
+    /// Records the newest state, as the snapshot that a lagging follower would get.
     fn remember(&mut self, snapshot: Snapshot) {
         let metadata = snapshot.metadata.clone().unwrap_or_default();
         let (state, data) = (metadata.conf_state.clone(), snapshot.data.clone());
@@ -118,7 +118,7 @@ impl Member {
         !self.apply_work.is_empty()
     }
 
-    /// Takes what is ready. Returns its description, and the messages to send.
+    /// Processes the `Ready`. Returns its description and the messages to send.
     pub(crate) fn process_ready(&mut self) -> (String, Vec<Message>) {
         let ready = self.raft.ready();
         let mut append = ready.append.unwrap_or_default();
@@ -186,7 +186,8 @@ impl Member {
         (out, messages)
     }
 
-    /// A snapshot alone needs no sync there, as it does here.
+    /// Whether go.etcd.io/raft would sync this write. Unlike this crate, it does not sync for a
+    /// snapshot alone.
     fn must_sync(&mut self, append: &Append) -> bool {
         let before = std::mem::replace(&mut self.written, self.raft.hard_state());
         let is_new = before.term != self.written.term || before.vote != self.written.vote;
@@ -195,7 +196,7 @@ impl Member {
         must
     }
 
-    /// All at once: what is committed is applied although it is only now being written.
+    /// In synchronous mode, upstream applies committed entries in the `Ready` that writes them.
     fn show_committed(&mut self) -> Vec<Entry> {
         let log = self.raft.log();
         let indexes = (self.shown.0 + 1..=log.committed().0).map(LogIndex);
@@ -213,7 +214,7 @@ impl Member {
         shown
     }
 
-    /// Writes, applies, and reports both. What is sent may leave only after that.
+    /// Writes and applies synchronously, and reports both to the core.
     fn work_off(&mut self, append: Append, committed: &[Entry]) {
         self.disk.write(append.snapshot.as_ref(), &append.entries);
         self.apply(committed);
@@ -264,7 +265,7 @@ impl Member {
         }
     }
 
-    // ---- as messages ----
+    // ---- asynchronous mode ----
 
     fn append_message(&self, append: &Append) -> Option<Message> {
         if *append == Append::default() {
@@ -318,7 +319,7 @@ impl Member {
         })
     }
 
-    /// The disk does the next write. Returns the order and what is to be answered.
+    /// Executes the next write. Returns its request message and the responses to send.
     pub(crate) fn process_append(&mut self) -> Option<(Message, Vec<Message>)> {
         let mut order = self.append_work.pop_front()?;
         let responses = std::mem::take(&mut order.responses);
@@ -326,7 +327,7 @@ impl Member {
         Some((order, responses))
     }
 
-    /// The state takes the next entries in.
+    /// Applies the next batch of entries. Returns its request message and the responses to send.
     pub(crate) fn process_apply(&mut self) -> Option<(Message, Vec<Message>)> {
         let mut order = self.apply_work.pop_front()?;
         let responses = std::mem::take(&mut order.responses);
