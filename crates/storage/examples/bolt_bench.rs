@@ -1,8 +1,8 @@
-//! The database on etcd's load: rows appended by revision in batches of a thousand, random gets,
-//! scans of 10,000 rows, the deletion of 90 %. Prints CPU and wall time an operation.
+//! Benchmarks the database with etcd's workload: rows appended by revision in batches of 1,000,
+//! random gets, scans of 10,000 rows, and deleting 90 %. Prints CPU and wall time per operation.
 //!
-//! `bolt_bench PATH [ROWS [CACHE_MIB]]`; PATH must not exist. `bench/engines` sets it beside
-//! other engines.
+//! Usage: `bolt_bench PATH [ROWS [CACHE_MIB]]`. PATH must not exist. `bench/engines` compares the
+//! results with other storage engines.
 
 use std::error::Error;
 use std::io::Write;

@@ -54,7 +54,7 @@ fn value(rng: &mut Rng) -> Bytes {
     vec![(rng.next_u64() & 0xff) as u8; len as usize].into()
 }
 
-/// A random change of the state that a view shows.
+/// Builds a random batch of changes to the state in `view`.
 fn batch(rng: &mut Rng, view: &View, rows: u64) -> Result<Batch, Box<dyn Error>> {
     let mut batch = Batch::default();
     for _ in 0..1 + rng.below(3) {

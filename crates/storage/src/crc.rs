@@ -1,12 +1,12 @@
-//! Explains a CRC-32C mismatch by one flipped bit.
+//! Locates a single flipped bit from a CRC-32C mismatch.
 
 /// The CRC-32C polynomial, reflected.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// The byte of `len` bytes of data in which one flipped bit changes the checksum by `difference`.
+/// Finds the byte, in data of `len` bytes, where one flipped bit changes the CRC by `difference`.
 ///
-/// A checksum is linear: a bit contributes the same difference whatever the other bits are, and
-/// the contribution of the bit before is one step of the shift register further.
+/// A CRC is linear: each bit contributes a fixed difference regardless of the other bits, and the
+/// preceding bit's contribution is one more step of the shift register.
 pub(crate) fn wrong_byte(len: usize, difference: u32) -> Option<usize> {
     let mut contribution = POLYNOMIAL;
     for byte in (0..len).rev() {

@@ -23,19 +23,19 @@ use base::LogIndex;
 use crate::disk::Disk;
 use crate::wal;
 
-/// The name in place of `member` while a snapshot is restored: etcd has no such name.
+/// The name of the `member` directory while a snapshot is being restored. etcd does not use it.
 pub const UNFINISHED: &str = "member.tmp";
 
 /// The name of the file with the checksums of the database's pages.
 const SUMS: &str = "db.sums";
 
-/// Where the checksums of the database at `path` are, if that is the database of a member.
+/// The path of the checksum file for the database at `path`, if `path` is in a data directory.
 pub fn sums_of(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok().filter(|path| path.ends_with("snap/db"))?;
     Some(path.parent()?.with_file_name(SUMS))
 }
 
-/// The paths of one member.
+/// The paths in a member's data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataDir {
     root: PathBuf,
@@ -43,72 +43,71 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// The layout below `root`.
+    /// Uses the default layout under `root`.
     pub fn new(root: impl Into<PathBuf>) -> Self {
         let root = root.into();
         let wal = root.join("member").join("wal");
         Self { root, wal }
     }
 
-    /// The same, with the log elsewhere (`--wal-dir`).
+    /// Overrides the WAL directory (`--wal-dir`).
     pub fn with_wal(self, wal: impl Into<PathBuf>) -> Self {
         Self { wal: wal.into(), ..self }
     }
 
-    /// The directory that was configured.
+    /// The configured data directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Everything of a member but a log elsewhere.
+    /// The directory with all of the member's files, except a WAL placed elsewhere.
     pub fn member(&self) -> PathBuf {
         self.root.join("member")
     }
 
-    /// The segments of the log.
+    /// The directory with the WAL segments.
     pub fn wal(&self) -> &Path {
         &self.wal
     }
 
-    /// The revision at which the member's quota raised its `NOSPACE` alarm, while that is active.
+    /// The file that records the revision at which the quota raised an active `NOSPACE` alarm.
     pub fn quota_alarm(&self) -> PathBuf {
         self.member().join("quota-alarm")
     }
 
-    /// The database and the snapshots.
+    /// The directory with the database and the snapshot files.
     pub fn snap(&self) -> PathBuf {
         self.member().join("snap")
     }
 
-    /// The database.
+    /// The database file.
     pub fn database(&self) -> PathBuf {
         self.snap().join("db")
     }
 
-    /// The checksums of the database's pages. Not beside it: there, etcd warns of a file that it
-    /// does not know.
+    /// The page checksum file. It is outside `snap/`, because etcd warns about unknown files there.
     pub fn sums(&self) -> PathBuf {
         self.member().join(SUMS)
     }
 
-    /// Removes them, when another database has durably taken the name of the one that they are of.
-    /// Removed earlier, a crash could leave a damaged database without the evidence of its damage.
+    /// Removes the checksum file. Call this only after the database has been durably replaced;
+    /// otherwise a crash could leave a damaged database whose damage can no longer be detected.
     pub fn forget_sums(&self, disk: &dyn Disk) -> io::Result<()> {
         let sums = self.sums();
         if disk.exists(&sums)? { disk.remove(&sums) } else { Ok(()) }
     }
 
-    /// A database received with the snapshot at `index`, to become the database.
+    /// The path of a database that was received with the snapshot at `index` and awaits install.
     pub fn received(&self, index: LogIndex) -> PathBuf {
         self.snap().join(format!("{:016x}.snap.db", index.0))
     }
 
-    /// Whether there is a log, and so a member.
+    /// Whether a WAL exists, which means that the member has been initialized.
     pub fn is_initialized(&self, disk: &dyn Disk) -> io::Result<bool> {
         wal::exists(disk, &self.wal)
     }
 
-    /// A snapshot, or a database received with one: only a member with a log has them.
+    /// Finds any snapshot file or received database. Such files imply that the member had a WAL.
     pub fn some_snapshot(&self, disk: &dyn Disk) -> io::Result<Option<PathBuf>> {
         let snap = self.snap();
         if !disk.exists(&snap)? {
@@ -121,9 +120,9 @@ impl DataDir {
         Ok(disk.list(&snap)?.into_iter().find(is_one).map(|name| snap.join(name)))
     }
 
-    /// Creates what is missing of the directories, but not that of the log, and makes their names
-    /// durable: before there is a log also those that were there, since a process that was killed
-    /// may have made them just before.
+    /// Creates the missing directories, except the WAL directory, and syncs their parents. If no
+    /// WAL exists yet, also syncs the parents of existing directories, because a killed process may
+    /// have created them without syncing.
     pub fn create(&self, disk: &dyn Disk) -> io::Result<()> {
         let is_new = !self.is_initialized(disk)?;
         create_durably(disk, &self.snap(), is_new)?;
@@ -133,12 +132,12 @@ impl DataDir {
         }
     }
 
-    /// Removes what an interrupted creation, defragmentation or transfer left, and returns it. A
-    /// directory that has the name of an unfinished log and other content stays.
+    /// Removes the leftovers of an interrupted WAL creation, defragmentation or snapshot transfer,
+    /// and returns their paths. Keeps a temporary WAL directory that contains unrelated files.
     pub fn remove_leftovers(&self, disk: &dyn Disk) -> io::Result<Vec<PathBuf>> {
         let mut removed = Vec::new();
         let unfinished = wal::temporary_dir(&self.wal);
-        // Beside a log elsewhere the name may belong to another program.
+        // With `--wal-dir`, a directory of this name may belong to another program.
         if disk.exists(&unfinished)? && wal::foreign_file(disk, &unfinished)?.is_none() {
             disk.remove_dir_all(&unfinished)?;
             removed.push(unfinished);
@@ -158,8 +157,8 @@ impl DataDir {
     }
 }
 
-/// Creates a directory with its parents; the name of each new one is durable on return, and with
-/// `all` that of each that was there, as far as this process has the permission.
+/// Creates a directory and its parents, and makes each new directory entry durable. With `all`,
+/// also syncs the entries that already existed, where this process is allowed to.
 fn create_durably(disk: &dyn Disk, path: &Path, all: bool) -> io::Result<()> {
     let mut names = Vec::new();
     for ancestor in path.ancestors().filter(|ancestor| !ancestor.as_os_str().is_empty()) {
@@ -177,7 +176,7 @@ fn create_durably(disk: &dyn Disk, path: &Path, all: bool) -> io::Result<()> {
             None => Ok(()),
         };
         match synced {
-            // The name was there before, so whoever created it had to sync it.
+            // The directory already existed, so its creator was responsible for syncing it.
             Err(error) if was_there && crate::disk::cannot_sync(&error) => {}
             synced => synced?,
         }
@@ -235,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn leftovers_go_and_the_rest_stays() {
+    fn only_leftovers_are_removed() {
         let disk = SimDisk::new(0);
         let dir = DataDir::new("/a");
         dir.create(&disk).unwrap();
@@ -250,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_like_an_unfinished_log_and_is_none_stays() {
+    fn an_unrelated_directory_named_like_a_temporary_wal_is_not_removed() {
         let disk = SimDisk::new(0);
         let dir = DataDir::new("/a").with_wal("/x/log");
         dir.create(&disk).unwrap();

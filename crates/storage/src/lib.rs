@@ -1,10 +1,11 @@
-//! Turns files into typed durable structures: the write-ahead log, the database, snapshot files.
+//! Durable storage: the write-ahead log, the database and snapshot files.
 //!
-//! Everything uses one interface to the file system, [`disk`]; above it there is no parent
-//! directory, file descriptor or `std::fs`.
+//! All file access goes through [`disk`]. The other modules never use file descriptors or `std::fs`
+//! directly.
 
-/// The advice at the end of every line about damage. A damaged directory may have the only copy of
-/// acknowledged writes. Members that accept writes without it are a quorum, which has them all.
+/// The advice appended to every damage error. A damaged directory may hold the only copy of
+/// acknowledged writes, unless the other members accept writes: then they are a quorum with all
+/// data.
 pub const REMEDY: &str = "keep the directory: replace the member only if the others accept writes \
                           without it, otherwise run `quorate utl rescue` on the directories of all \
                           members";

@@ -1,15 +1,15 @@
-//! Snapshots of raft: small files with the term and index that a database had reached, and the
-//! members, in the document that etcd 3.6 starts from.
+//! Raft snapshot files. Each holds the term and index that the database had reached, and the
+//! cluster membership in the JSON document that etcd 3.6 starts from.
 //!
-//! A file is `snappb.Snapshot { crc, data }`; the data is `raftpb.Snapshot`, whose own data is the
-//! membership [`document`]; the keys and values are in the database.
+//! A file is a `snappb.Snapshot { crc, data }` that wraps a `raftpb.Snapshot`, whose data is the
+//! membership [`document`]. Keys and values are in the database, not in these files.
 //!
-//! *Invariants.* A file that [`Snapshots::save`] has returned for is durable, name included. It is
-//! written in place: a torn one fails its checksum, is renamed `*.broken`, and an older one is
-//! used.
+//! *Invariants.* When [`Snapshots::save`] returns, the file and its directory entry are durable.
+//! Files are written in place: a torn file fails its checksum and is renamed to `*.broken`, and an
+//! older snapshot is used instead.
 //!
-//! *Absent.* Reading the document: etcd 3.7 and we take the members from the database. `store::v2`
-//! reads what one of an etcd before 3.6 has for the v2 API.
+//! *Absent.* Parsing the document. Like etcd 3.7, Quorate reads the members from the database.
+//! `store::v2` parses the v2 keys in documents written by etcd before 3.6.
 //!
 //! *Contract.* `server/etcdserver/api/snap/snapshotter.go`, `server/etcdserver/api/v2store` and
 //! `server/etcdserver/api/membership` of etcd v3.7.
@@ -24,35 +24,31 @@ use prost::Message;
 use proto::{raftpb, snappb, walpb};
 use serde_json::{Map, Value, json};
 
-use crate::disk::{Disk, Open};
+use crate::disk::{Disk, Open, with_suffix};
 use crate::wal::hex;
 
-/// Snapshots and received databases that [`Snapshots::purge`] retains, as `--max-snapshots` by
-/// default.
-pub const SNAPSHOTS_RETAINED: usize = 5;
-
-/// The largest file that is read. A document of a few thousand members is far smaller; those of an
-/// etcd before 3.6 have all keys of the v2 API, too.
+/// The size limit for reading a snapshot file. The membership is far smaller, but files written by
+/// etcd before 3.6 also contain all keys of the v2 API.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
-/// Why snapshots cannot be read or written.
+/// An I/O error on a snapshot file or the snapshot directory.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: cannot {action}: {source}", path.display())]
 pub struct Error {
-    /// The file or directory.
+    /// The file or directory on which the operation failed.
     pub path: PathBuf,
-    /// The operation, as an infinitive.
+    /// The operation that failed, as a verb that can follow "cannot".
     pub action: &'static str,
-    /// The error of the system.
+    /// The operating system's error.
     pub source: io::Error,
 }
 
-/// A file that is no snapshot, renamed.
+/// An invalid snapshot file that has been renamed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broken {
-    /// Its name now, ending in `.broken`.
+    /// The new path of the file, which ends in `.broken`.
     pub path: PathBuf,
-    /// What is wrong with it.
+    /// Why the file is invalid.
     pub reason: String,
 }
 
@@ -72,7 +68,7 @@ pub struct Snapshots {
     dir: PathBuf,
 }
 
-/// The bytes of a snapshot file, and the term and index of its name.
+/// An encoded snapshot file, with the term and index that form its name.
 #[derive(Debug)]
 pub struct Marshalled {
     term: Term,
@@ -80,10 +76,10 @@ pub struct Marshalled {
     file: Vec<u8>,
 }
 
-/// Makes the bytes of the file of a snapshot, which must have an index.
+/// Encodes a snapshot file. Panics if the snapshot's index is 0.
 pub fn marshal(snapshot: &raftpb::Snapshot) -> Marshalled {
     let metadata = snapshot.metadata.clone().unwrap_or_default();
-    assert!(metadata.index() > 0, "a snapshot of nothing");
+    assert!(metadata.index() > 0, "a snapshot must have a log index");
     let data = Bytes::from(snapshot.encode_to_vec());
     let crc = Some(crc32c::crc32c(&data));
     let file = snappb::Snapshot { crc, data: Some(data) }.encode_to_vec();
@@ -92,27 +88,28 @@ pub fn marshal(snapshot: &raftpb::Snapshot) -> Marshalled {
 }
 
 impl Snapshots {
-    /// The files in `dir`, which exists.
+    /// Manages the snapshot files in `dir`, which must exist.
     pub fn new(disk: Arc<dyn Disk>, dir: impl Into<PathBuf>) -> Self {
         Self { disk, dir: dir.into() }
     }
 
-    /// The name of the snapshot of that term and index.
+    /// The path of the snapshot file for a term and index.
     pub fn path(&self, term: Term, index: LogIndex) -> PathBuf {
         self.dir.join(format!("{:016x}-{:016x}.snap", term.0, index.0))
     }
 
-    /// Writes a snapshot, which must have an index, and makes it durable.
+    /// Writes a snapshot file and makes it durable. Panics if the snapshot's index is 0.
     pub fn save(&self, snapshot: &raftpb::Snapshot) -> Result<PathBuf, Error> {
         self.save_marshalled(&marshal(snapshot))
     }
 
-    /// The same for an encoded snapshot.
+    /// Like [`Self::save`], for a snapshot that is already encoded.
     pub fn save_marshalled(&self, marshalled: &Marshalled) -> Result<PathBuf, Error> {
         let Marshalled { term, index, file } = marshalled;
         let path = self.path(*term, *index);
         if let Err(source) = self.write(&path, file) {
-            // A broken file would only be renamed later. The first error is the one to return.
+            // Remove the partial file, which is useless. Report the write error, not a removal
+            // error.
             self.disk.remove(&path).unwrap_or_default();
             return Err(Error { path, action: "write", source });
         }
@@ -144,9 +141,7 @@ impl Snapshots {
                     }
                 }
                 Err(reason) => {
-                    let mut aside = path.clone().into_os_string();
-                    aside.push(".broken");
-                    let aside = PathBuf::from(aside);
+                    let aside = with_suffix(&path, ".broken");
                     self.disk.rename(&path, &aside).map_err(|source| Error {
                         path,
                         action: "rename",
@@ -159,7 +154,7 @@ impl Snapshots {
         Ok(loaded)
     }
 
-    /// The snapshot of a record in the log, or what is wrong with its file.
+    /// Reads the snapshot that a WAL record refers to. The inner error says why it is invalid.
     pub fn read_recorded(
         &self,
         record: &walpb::Snapshot,
@@ -167,15 +162,15 @@ impl Snapshots {
         self.read(&self.path(Term(record.term()), LogIndex(record.index())))
     }
 
-    /// Every file that is named as a snapshot, oldest first, and the snapshot in it or what is
-    /// wrong with it. Changes nothing.
+    /// Reads every snapshot file, oldest first, without changing anything. Returns each path with
+    /// its snapshot or the reason why the file is invalid.
     #[expect(clippy::type_complexity, reason = "a list of names with what they lead to")]
     pub fn read_all(&self) -> Result<Vec<(PathBuf, Result<raftpb::Snapshot, String>)>, Error> {
         let names = self.names(".snap", 2)?.into_iter().map(|name| self.dir.join(name));
         names.map(|path| self.read(&path).map(|read| (path, read))).collect()
     }
 
-    /// Reads one file: the outer error is the disk's, the inner one the file's.
+    /// Reads one file. The outer error is an I/O error; the inner error reports invalid content.
     fn read(&self, path: &Path) -> Result<Result<raftpb::Snapshot, String>, Error> {
         let read = || -> io::Result<Option<Vec<u8>>> {
             let file = self.disk.open(path, Open::Read)?;
@@ -189,13 +184,13 @@ impl Snapshots {
         };
         match read() {
             Ok(Some(bytes)) => Ok(parse(bytes.into())),
-            Ok(None) => Ok(Err(format!("longer than {FILE_BYTES_MAX} bytes"))),
+            Ok(None) => Ok(Err(format!("the file exceeds {FILE_BYTES_MAX} bytes"))),
             Err(source) => Err(Error { path: path.to_owned(), action: "read", source }),
         }
     }
 
-    /// Removes all but the newest `keep` snapshots and received databases, each kind for itself,
-    /// and returns their paths.
+    /// Removes all but the newest `keep` snapshots and the newest `keep` received databases, and
+    /// returns the removed paths.
     pub fn purge(&self, keep: usize) -> Result<Vec<PathBuf>, Error> {
         let mut removed = Vec::new();
         for (suffix, numbers) in [(".snap", 2), (".snap.db", 1)] {
@@ -208,40 +203,35 @@ impl Snapshots {
         Ok(removed)
     }
 
-    /// Removes snapshots newer than the newest in the log: the power went before their record was
-    /// durable. They are never read, and must not cause one that is needed to be purged.
+    /// Removes snapshots beyond `newest`, whose WAL records were lost in a crash. They are never
+    /// read, and they would make `purge` remove a snapshot that is still needed.
     pub fn remove_unrecorded(&self, newest: LogIndex) -> Result<Vec<PathBuf>, Error> {
-        let mut removed = Vec::new();
-        for name in self.names(".snap", 2)? {
-            let index = name.to_str().and_then(|name| name.strip_suffix(".snap")?.split_once('-'));
-            if index.and_then(|(_, index)| hex(index)).is_some_and(|index| index > newest.0) {
-                removed.push(self.remove(&name)?);
-            }
-        }
-        self.sync_names(&removed)?;
-        Ok(removed)
+        self.remove_by_index(".snap", 2, |index| index > newest)
     }
 
     /// Removes received databases that are older than the snapshot at `index`: they will not be
     /// installed.
     pub fn release_received(&self, index: LogIndex) -> Result<Vec<PathBuf>, Error> {
-        let mut removed = Vec::new();
-        for name in self.names(".snap.db", 1)? {
-            let number = name.to_str().and_then(|name| hex(name.strip_suffix(".snap.db")?));
-            if number.is_some_and(|number| number < index.0) {
-                removed.push(self.remove(&name)?);
-            }
-        }
-        self.sync_names(&removed)?;
-        Ok(removed)
+        self.remove_by_index(".snap.db", 1, |received| received < index)
     }
 
     /// Removes the database received with the snapshot at `index`, which is not to be installed.
     pub fn discard_received(&self, index: LogIndex) -> Result<Vec<PathBuf>, Error> {
+        self.remove_by_index(".snap.db", 1, |received| received == index)
+    }
+
+    /// Removes the files of one kind whose log index, the last number in their name, matches.
+    fn remove_by_index(
+        &self,
+        suffix: &str,
+        numbers: usize,
+        matches: impl Fn(LogIndex) -> bool,
+    ) -> Result<Vec<PathBuf>, Error> {
         let mut removed = Vec::new();
-        for name in self.names(".snap.db", 1)? {
-            let number = name.to_str().and_then(|name| hex(name.strip_suffix(".snap.db")?));
-            if number == Some(index.0) {
+        for name in self.names(suffix, numbers)? {
+            let stem = name.to_str().and_then(|name| name.strip_suffix(suffix));
+            let index = stem.and_then(|stem| hex(stem.rsplit('-').next()?));
+            if index.map(LogIndex).is_some_and(&matches) {
                 removed.push(self.remove(&name)?);
             }
         }
@@ -249,7 +239,7 @@ impl Snapshots {
         Ok(removed)
     }
 
-    /// File names of `numbers` hexadecimal numbers and a suffix, ascending.
+    /// Lists, in sorted order, the files named with `numbers` hexadecimal numbers and `suffix`.
     fn names(&self, suffix: &str, numbers: usize) -> Result<Vec<PathBuf>, Error> {
         let listed = self.disk.list(&self.dir).map_err(|source| Error {
             path: self.dir.clone(),
@@ -286,13 +276,13 @@ impl Snapshots {
     }
 }
 
-/// The snapshot in a complete file.
+/// Decodes a snapshot file and verifies its checksum.
 fn parse(bytes: Bytes) -> Result<raftpb::Snapshot, String> {
     let file: snappb::Snapshot =
         proto::decode(bytes).map_err(|error| format!("not a snapshot: {error}"))?;
     let (crc, data) = (file.crc(), file.data.unwrap_or_default());
     if crc == 0 || data.is_empty() {
-        return Err("empty".into());
+        return Err("the snapshot has no data or no checksum".into());
     }
     let found = crc32c::crc32c(&data);
     if found != crc {
@@ -301,41 +291,41 @@ fn parse(bytes: Bytes) -> Result<raftpb::Snapshot, String> {
     let snapshot: raftpb::Snapshot =
         proto::decode(data).map_err(|error| format!("not a snapshot: {error}"))?;
     if snapshot.metadata.as_ref().is_none_or(|metadata| metadata.index() == 0) {
-        return Err("a snapshot of nothing".into());
+        return Err("the snapshot has no log index".into());
     }
     Ok(snapshot)
 }
 
-/// A member in the document.
+/// A member in the membership document.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DocumentMember {
-    /// Its id.
+    /// The member's ID.
     pub id: MemberId,
-    /// Its name; empty until it has published itself.
+    /// The member's name. Empty until the member has published its attributes.
     pub name: String,
-    /// Its peer URLs.
+    /// The member's peer URLs.
     pub peer_urls: Vec<String>,
-    /// Its client URLs; empty until it has published itself.
+    /// The member's client URLs. Empty until the member has published its attributes.
     pub client_urls: Vec<String>,
-    /// Whether it does not vote yet.
+    /// Whether the member is a non-voting learner.
     pub is_learner: bool,
 }
 
-/// The membership of a state machine at an index.
+/// The cluster membership as of one log index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Document {
     /// The applied index.
     pub index: LogIndex,
-    /// The members.
+    /// The current members of the cluster.
     pub members: Vec<DocumentMember>,
-    /// Ids that are never used again.
+    /// The IDs of removed members, which must never be reused.
     pub removed: Vec<MemberId>,
-    /// The version of the cluster, when it is decided.
+    /// The cluster version, once it has been decided.
     pub cluster_version: Option<String>,
 }
 
-/// The document in the form of etcd's v2 store: the data of `.snap` files and of snapshots sent to
-/// other members, so that a member of version 3.6 can start from it.
+/// Encodes the membership in the JSON format of etcd's v2 store, so that etcd 3.6 can start from
+/// it. This is the data of `.snap` files and of snapshots sent to other members.
 pub fn document(content: &Document) -> Bytes {
     let index = content.index.0;
     let leaf = |path: &str, value: &str| {
@@ -383,7 +373,7 @@ pub fn document(content: &Document) -> Bytes {
     Bytes::from(document.to_string())
 }
 
-/// Go's zero time: no expiry.
+/// Go's zero time, which means that a key never expires.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 fn raft_attributes(member: &DocumentMember) -> Value {

@@ -1,13 +1,12 @@
-//! Changes that become durable together.
+//! A batch of changes that are committed atomically.
 
 use std::collections::BTreeMap;
-use std::iter::Peekable;
 
 use bytes::Bytes;
 
-/// Rows to write and to delete, by bucket, sorted; of two changes to a key the last counts.
+/// Rows to write and delete, grouped by bucket and sorted by key. The last change to a key wins.
 ///
-/// Keys that arrive in ascending order, as revisions do, cost no search.
+/// Keys added in ascending order, such as revisions, are appended without a search.
 #[derive(Debug, Default, Clone)]
 pub struct Batch {
     buckets: BTreeMap<Bytes, Rows>,
@@ -15,20 +14,20 @@ pub struct Batch {
     bytes: usize,
 }
 
-/// A key and its new value; without one it is deleted.
+/// A key and its new value. `None` deletes the key.
 type Row = (Bytes, Option<Bytes>);
 
-/// The changes to one bucket. A key is in `run` or in `odd`, never in both.
+/// The changes to one bucket. A key is in `ascending` or in `unordered`, never in both.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Rows {
     /// Whether the bucket is created when missing.
     pub(super) create: bool,
-    /// Whether the bucket goes, with all that it has. Other changes of it have no effect.
+    /// Whether to remove the bucket with all its rows. If set, its other changes are ignored.
     pub(super) remove: bool,
-    /// Ascending: every key that was greater than all before it.
-    run: Vec<Row>,
-    /// The others. Each is smaller than the last key of `run`.
-    odd: BTreeMap<Bytes, Option<Bytes>>,
+    /// The changes whose key was greater than every key added earlier.
+    ascending: Vec<Row>,
+    /// The changes that arrived out of order. Each key is below the last key of `ascending`.
+    unordered: BTreeMap<Bytes, Option<Bytes>>,
 }
 
 fn bytes_of(value: Option<&Bytes>) -> usize {
@@ -60,10 +59,7 @@ impl Batch {
         if !self.buckets.contains_key(bucket) {
             self.buckets.insert(Bytes::copy_from_slice(bucket), Rows::default());
         }
-        match self.buckets.get_mut(bucket) {
-            Some(rows) => rows,
-            None => unreachable!("inserted above"),
-        }
+        self.buckets.get_mut(bucket).expect("the bucket was inserted above")
     }
 
     fn set(&mut self, bucket: &[u8], key: Bytes, value: Option<Bytes>) {
@@ -78,22 +74,22 @@ impl Batch {
         }
     }
 
-    /// Rows changed.
+    /// The number of changed rows.
     pub const fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether no row is changed. (Buckets may still be created.)
+    /// Whether no row is changed. An empty batch may still create buckets.
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Bytes of all keys and values.
+    /// The total size of all keys and values.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// What the batch does to a key: nothing, deletes it (`Some(None)`), or writes it.
+    /// The change to a key: `None` if untouched, `Some(None)` if deleted, else the new value.
     pub fn get(&self, bucket: &[u8], key: &[u8]) -> Option<Option<&Bytes>> {
         self.buckets.get(bucket)?.get(key)
     }
@@ -103,73 +99,47 @@ impl Batch {
         self.buckets.get(bucket).into_iter().flat_map(Rows::iter)
     }
 
-    /// Buckets in the order of their names.
+    /// The changes grouped by bucket, ordered by bucket name.
     pub(super) fn buckets(&self) -> impl Iterator<Item = (&Bytes, &Rows)> {
         self.buckets.iter()
     }
 }
 
 impl Rows {
-    /// The value that was there before, in this batch.
+    /// Records a change and returns this batch's previous change to the same key, if any.
     fn set(&mut self, key: Bytes, value: Option<Bytes>) -> Option<Option<Bytes>> {
-        if self.run.last().is_none_or(|(last, _)| *last < key) {
-            self.run.push((key, value));
+        if self.ascending.last().is_none_or(|(last, _)| *last < key) {
+            self.ascending.push((key, value));
             return None;
         }
-        match self.run.binary_search_by(|(there, _)| there.cmp(&key)) {
-            Ok(at) => Some(std::mem::replace(&mut self.run[at].1, value)),
-            Err(_) => self.odd.insert(key, value),
+        match self.ascending.binary_search_by(|(there, _)| there.cmp(&key)) {
+            Ok(at) => Some(std::mem::replace(&mut self.ascending[at].1, value)),
+            Err(_) => self.unordered.insert(key, value),
         }
     }
 
     fn get(&self, key: &[u8]) -> Option<Option<&Bytes>> {
-        match self.run.binary_search_by(|(there, _)| there[..].cmp(key)) {
-            Ok(at) => Some(self.run[at].1.as_ref()),
-            Err(_) => self.odd.get(key).map(Option::as_ref),
+        match self.ascending.binary_search_by(|(there, _)| there[..].cmp(key)) {
+            Ok(at) => Some(self.ascending[at].1.as_ref()),
+            Err(_) => self.unordered.get(key).map(Option::as_ref),
         }
     }
 
-    /// Changes.
     pub(super) fn len(&self) -> usize {
-        self.run.len() + self.odd.len()
+        self.ascending.len() + self.unordered.len()
     }
 
-    /// All changes, ascending.
+    /// All changes in key order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, Option<&Bytes>)> {
-        Merge {
-            run: self.run.iter().map(split).peekable(),
-            odd: self.odd.iter().map(as_ref).peekable(),
-        }
-    }
-}
-
-fn split(row: &Row) -> (&Bytes, Option<&Bytes>) {
-    (&row.0, row.1.as_ref())
-}
-
-fn as_ref<'a>(row: (&'a Bytes, &'a Option<Bytes>)) -> (&'a Bytes, Option<&'a Bytes>) {
-    (row.0, row.1.as_ref())
-}
-
-/// Two ascending sequences without a key in common, as one.
-struct Merge<R: Iterator, O: Iterator> {
-    run: Peekable<R>,
-    odd: Peekable<O>,
-}
-
-impl<'a, R, O> Iterator for Merge<R, O>
-where
-    R: Iterator<Item = (&'a Bytes, Option<&'a Bytes>)>,
-    O: Iterator<Item = (&'a Bytes, Option<&'a Bytes>)>,
-{
-    type Item = (&'a Bytes, Option<&'a Bytes>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        match (self.run.peek(), self.odd.peek()) {
-            (Some(run), Some(odd)) if odd.0 < run.0 => self.odd.next(),
-            (Some(_), _) => self.run.next(),
-            (None, _) => self.odd.next(),
-        }
+        let mut ascending =
+            self.ascending.iter().map(|(key, value)| (key, value.as_ref())).peekable();
+        let mut unordered =
+            self.unordered.iter().map(|(key, value)| (key, value.as_ref())).peekable();
+        std::iter::from_fn(move || match (ascending.peek(), unordered.peek()) {
+            (Some(one), Some(other)) if other.0 < one.0 => unordered.next(),
+            (Some(_), _) => ascending.next(),
+            (None, _) => unordered.next(),
+        })
     }
 }
 

@@ -1,13 +1,13 @@
-//! Pages cached in memory, bounded by bytes.
+//! An in-memory page cache with a size limit in bytes.
 //!
-//! Sharded by page number; each shard evicts by second chance. Only complete, checked pages that
-//! some view can reach are held. A leaf that was read evicts another page only when it is read a
-//! second time soon: one long list does not empty the cache, and an eviction costs as much as the
-//! read of a page that the kernel has.
+//! The cache is sharded by page number, and each shard evicts with the second-chance (clock)
+//! algorithm. It holds only complete, validated pages that some view can reach. When a shard is
+//! full, a leaf is admitted only on its second recent read. This keeps one long scan from flushing
+//! the cache, and an eviction costs as much as reading a page from the kernel's cache.
 //!
-//! *Invariant.* A page is dropped from the cache when its number becomes free for reuse
-//! (`freelist::Reclaim`), so a number never returns an earlier page. Readers insert a page while
-//! they hold a view that pins it, which comes before that moment.
+//! *Invariant.* A page is removed from the cache when its number becomes free for reuse
+//! (`freelist::Reclaim`), so a lookup never returns a stale page. A reader inserts a page only
+//! while its view pins the page, so the insert always comes before the removal.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -17,15 +17,15 @@ use parking_lot::Mutex;
 use super::page::{Page, PageId};
 
 const SHARDS: usize = 16;
-/// The memory of an entry beside its page: map, ring and the allocator.
+/// The memory that a cache entry needs besides its page: map slot, ring slot and allocator header.
 const OVERHEAD_BYTES: usize = 160;
 
-/// The usual size of a page, by which a doorkeeper notes as many as its shard has room for.
+/// The usual page size. Used to size the doorkeeper to as many pages as its shard can hold.
 const PAGE_BYTES: usize = 4096;
-/// Bits of a doorkeeper for each page that it notes: one leaf in 32 passes at its first read.
+/// Doorkeeper bits per tracked page. About one leaf in 32 is wrongly admitted on its first read.
 const DOORKEEPER_BITS: usize = 16;
 
-/// Spreads page numbers; the same in every process.
+/// A deterministic hasher for page numbers.
 #[derive(Default)]
 pub(super) struct IdHasher(u64);
 
@@ -46,15 +46,15 @@ impl Hasher for IdHasher {
     }
 }
 
-/// A map by page number.
+/// A hash map keyed by page number.
 // order: pages are looked up, inserted and removed by number; nothing iterates over all of them.
 pub(super) type IdMap<V> = HashMap<u64, V, BuildHasherDefault<IdHasher>>;
 
 struct Entry {
     page: Page,
-    /// Its index in the ring.
+    /// The entry's index in the shard's ring.
     position: usize,
-    /// Asked for since the hand passed.
+    /// Whether the page was accessed since the clock hand last passed it.
     used: bool,
 }
 
@@ -64,16 +64,16 @@ fn hash(id: PageId) -> u64 {
     hasher.finish()
 }
 
-/// The pages that were turned away lately, a bit for each hash.
+/// The admission filter: a bitmap of the hashes of pages that were recently not admitted.
 #[derive(Default)]
 struct Doorkeeper {
     bits: Vec<u64>,
-    /// How many more it notes before it forgets all.
+    /// How many more pages can be recorded before the bitmap is cleared.
     room: usize,
 }
 
 impl Doorkeeper {
-    /// Whether a page was here before, among the last `window` at most. Notes it if not.
+    /// Records a page and returns whether it was already seen among at most the last `window`.
     fn admits(&mut self, id: PageId, window: usize) -> bool {
         if self.room == 0 {
             self.room = window + 1;
@@ -92,7 +92,7 @@ impl Doorkeeper {
 struct Shard {
     doorkeeper: Doorkeeper,
     entries: IdMap<Entry>,
-    /// The pages of `entries` in the order in which the hand meets them.
+    /// The pages of `entries` in the order in which the clock hand visits them.
     ring: Vec<PageId>,
     hand: usize,
     bytes: usize,
@@ -127,13 +127,14 @@ impl Shard {
     }
 
     fn evict(&mut self) {
-        // Ends: a full turn of the hand clears every `used`.
+        // The loop terminates because a full turn of the hand clears every `used` flag.
         loop {
             if self.hand >= self.ring.len() {
                 self.hand = 0;
             }
             let id = self.ring[self.hand];
-            // Also past an evicted one: the newest page takes its place, and gets a full turn.
+            // Advance even when evicting: the newest page moves into this slot and gets a full
+            // turn.
             self.hand += 1;
             match self.entries.get_mut(&id.0) {
                 Some(entry) if entry.used => entry.used = false,
@@ -147,25 +148,25 @@ fn cost(page: &Page) -> usize {
     page.bytes().len() + OVERHEAD_BYTES
 }
 
-/// The cache of one database.
+/// The page cache of one database.
 pub(super) struct Cache {
     shards: Vec<Mutex<Shard>>,
     shard_bytes_max: usize,
 }
 
 impl Cache {
-    /// A cache of at most `bytes_max`.
+    /// Creates a cache that holds at most `bytes_max` bytes.
     pub(super) fn new(bytes_max: usize) -> Self {
         let shards = (0..SHARDS).map(|_| Mutex::default()).collect();
         Self { shards, shard_bytes_max: bytes_max / SHARDS }
     }
 
     fn shard(&self, id: PageId) -> &Mutex<Shard> {
-        // The low bits choose the bucket inside the shard's map.
+        // Use the high bits, because the shard's map picks its bucket by the low bits.
         &self.shards[(hash(id) >> 56) as usize % SHARDS]
     }
 
-    /// The page, if it is here.
+    /// Returns the cached page and marks it as recently used.
     pub(super) fn get(&self, id: PageId) -> Option<Page> {
         let mut shard = self.shard(id).lock();
         let entry = shard.entries.get_mut(&id.0)?;
@@ -173,7 +174,7 @@ impl Cache {
         Some(entry.page.clone())
     }
 
-    /// Adds a page that was read, if there is room or it is likely to be read again.
+    /// Caches a page that was just read, if there is room or it is likely to be read again.
     pub(super) fn offer(&self, id: PageId, page: &Page) {
         let mut shard = self.shard(id).lock();
         let has_room = shard.bytes + cost(page) <= self.shard_bytes_max;
@@ -183,17 +184,16 @@ impl Cache {
         }
     }
 
-    /// Adds a page.
+    /// Caches a page, bypassing the admission filter.
     pub(super) fn insert(&self, id: PageId, page: Page) {
         self.shard(id).lock().insert(id, page, self.shard_bytes_max);
     }
 
-    /// Removes a page.
     pub(super) fn remove(&self, id: PageId) {
         self.shard(id).lock().remove(id);
     }
 
-    /// Bytes held.
+    /// The memory used by all cached pages.
     pub(super) fn bytes(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().bytes).sum()
     }
@@ -221,7 +221,7 @@ mod tests {
         assert!(cache.get(PageId(9)).is_none(), "too large to keep");
     }
 
-    /// Reads leaves through the cache; returns how many it did not have.
+    /// Reads leaves through the cache and returns the number of cache misses.
     fn misses(cache: &Cache, ids: std::ops::Range<u64>) -> usize {
         let page = |id| Builder::new(id, Kind::Leaf, 0, 1, 4096).finish();
         let missing = ids.map(PageId).filter(|id| cache.get(*id).is_none());
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn one_long_read_leaves_the_cache_and_what_is_read_again_gets_in() {
+    fn a_scan_does_not_flush_the_cache_and_repeated_reads_are_admitted() {
         let cache = Cache::new(1600 * (4096 + OVERHEAD_BYTES));
         assert_eq!(misses(&cache, 0..1400), 1400);
         assert_eq!(misses(&cache, 0..1400), 0, "there was room");

@@ -1,9 +1,9 @@
-//! The open database, and how a commit becomes durable.
+//! The open database and its commit protocol.
 //!
-//! A commit costs two syncs. The first makes the new pages durable, the second the meta page that
-//! names them. One sync would not do: the disk may reorder what lies between two syncs, so the
-//! meta page could become durable before a page it names. A large commit syncs between its pages,
-//! too, for the sake of the log.
+//! A commit takes two syncs: the first for the new pages, the second for the meta page that points
+//! to them. One sync is not enough, because the disk may reorder writes between syncs and persist
+//! the meta page before a page it points to. A large commit also syncs while writing its pages, so
+//! that it does not delay syncs of the WAL.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -28,38 +28,38 @@ use super::view::View;
 use super::write::{Built, Writer};
 use crate::disk::{Disk, Open, is_full};
 
-/// The format's bound on keys.
+/// The longest key that the bbolt format allows.
 const KEY_BYTES_MAX: usize = 32768;
-/// The format's bound on values.
+/// The longest value that the bbolt format allows.
 const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
-/// A bucket that takes no more than this part of a page is stored inline in its value.
+/// A bucket of at most `page_size / INLINE_PART` bytes is stored inline in its parent's leaf.
 const INLINE_PART: usize = 4;
-/// Neighbouring pages are written by one call up to this size.
+/// Adjacent pages are combined into one write of up to this size.
 const WRITE_BYTES_MAX: usize = 128 << 10;
-/// A commit syncs each time it has written this much: a sync of the log on the same disk waits for
-/// all that the disk was given before it.
+/// A commit syncs each time it has written this many bytes, because a WAL sync on the same disk has
+/// to wait for all earlier writes.
 const SYNC_BYTES: usize = 512 << 10;
-/// But no more often than this, so that a disk whose syncs are slow keeps up.
+/// The limit on intermediate syncs per commit, so that a disk with slow syncs can keep up.
 const SYNCS_MAX: usize = 16;
-/// The file grows by an eighth, but by no less and no more than this at a time.
+/// The file grows by an eighth of its size, clamped to this range.
 const GROW_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=16 << 20;
-/// It is shrunk by itself when so much more of it is free at the end.
+/// A commit truncates the file when more than this many extra bytes are free at its end.
 const SPARE_BYTES_MAX: u64 = 32 << 20;
 
-/// Changes that are handled between two calls of [`Options::pause`]: some ten microseconds.
+/// The number of changes applied between two calls of [`Options::pause`] (tens of microseconds).
 pub const STEP: usize = 128;
 
-/// How a database is opened.
+/// Options for opening a database.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// The page size of a file that is created: a power of two from 4096 to 65536. An existing
-    /// file has its own.
+    /// The page size for a new file: a power of two from 4096 to 65536. An existing file keeps its
+    /// own page size.
     pub page_size: u32,
-    /// Bytes of pages cached in memory.
+    /// The size of the page cache.
     pub cache_bytes: usize,
-    /// Whether commits are synced. Without it a power loss destroys the database.
+    /// Whether commits are synced. Without syncs, a power loss can destroy the database.
     pub sync: bool,
-    /// Called between any two pages of a commit, and between some of its changes: a server yields
+    /// Called between the pages of a commit and after every few changes, so that a server can yield
     /// to other threads.
     pub pause: fn(),
 }
@@ -70,36 +70,36 @@ impl Default for Options {
     }
 }
 
-/// The database's one writer. Holds the lock of the file.
+/// The single writer of a database. Holds the file lock.
 pub struct Database {
     pub(super) pager: Arc<Pager>,
     /// The newest durable state.
     pub(super) view: View,
-    /// The meta page that has it.
+    /// The meta page (0 or 1) that holds the newest durable state.
     pub(super) slot: u64,
-    /// The high-water mark on the other one; 0 when that is damaged.
+    /// The high-water mark in the other meta page, or 0 if that page is damaged.
     pub(super) other_end: u64,
-    /// Bytes of the file: at least what both meta pages and all views cover.
+    /// The file length in bytes. Covers the states of both meta pages and of all views.
     pub(super) len: u64,
     pub(super) free: Free,
     pub(super) reclaim: Reclaim,
-    /// The file with the checksums of the pages, if they are kept.
+    /// The page checksum file, if checksums are enabled.
     pub(super) journal: Option<Journal>,
-    /// The stamp under which that file has the sums of the newest state, if it has them.
+    /// The stamp of the newest state, if the checksum file has the checksums of that state.
     pub(super) stamp: Option<Stamp>,
-    /// The pages of a freelist that bbolt left: not needed after the first commit.
+    /// The first page and length of a freelist written by bbolt. The first commit frees it.
     freelist: Option<(PageId, u64)>,
     sync: bool,
-    /// The meta page was written by this process, or written again.
-    is_settled: bool,
+    /// Whether this process has written or rewritten the newest meta page.
+    is_meta_rewritten: bool,
     damaged: Option<Error>,
-    /// The failure after which nothing is committed any more.
+    /// The first write or sync error. Once it is set, every commit fails.
     poisoned: Option<String>,
-    /// The shrinking under way.
+    /// The shrink in progress.
     pub(super) shrink: Option<Shrink>,
-    /// Free pages after the last one.
+    /// The number of free pages that the last shrink could not release.
     pub(super) unmovable: u64,
-    /// Where the next slice of [`Self::scrub`] begins.
+    /// The page at which the next call of [`Self::scrub`] starts.
     pub(super) scrubbed: u64,
 }
 
@@ -110,15 +110,15 @@ impl std::fmt::Debug for Database {
 }
 
 impl Database {
-    /// Opens the database, and creates it when missing. Walks all of it, so that damage to its
-    /// structure is found now, and to find the free pages.
+    /// Opens the database, creating it if missing. Walks every tree to detect structural damage
+    /// early and to find the free pages.
     pub fn open(disk: &dyn Disk, path: &Path, options: Options) -> Result<Self, Error> {
         Self::open_with(disk, path, options, None)
     }
 
-    /// The same for a database that is written to for long: its pages have checksums, and the next
-    /// process finds them in the file at `sums`. That is written by [`Self::write_again`] and by
-    /// commits; whatever is there that does not belong to this state is not used.
+    /// Opens a long-lived database with page checksums, which are stored in the file at `sums` by
+    /// [`Self::write_again`] and by commits. Stored checksums that do not belong to the opened
+    /// state are ignored.
     pub fn open_with_sums(
         disk: &Arc<dyn Disk>,
         path: &Path,
@@ -136,12 +136,12 @@ impl Database {
         journal: Option<Journal>,
     ) -> Result<Self, Error> {
         let io = |action, source| Error::Io { file: path.into(), action, offset: 0, source };
-        let there = disk.exists(path).map_err(|source| io("look for", source))?;
+        let existing = disk.exists(path).map_err(|source| io("check for the file", source))?;
         let mut opened = None;
-        if there {
+        if existing {
             let file = disk.open(path, Open::Write).map_err(|source| io("open", source))?;
             lock(&*file, path)?;
-            let len = file.len().map_err(|source| io("measure", source))?;
+            let len = file.len().map_err(|source| io("get the file size", source))?;
             opened = (len > 0).then_some((file, len));
         }
         let (file, len) = match opened {
@@ -152,9 +152,9 @@ impl Database {
         let meta = chosen.meta;
         let page_size = meta.page_size as usize;
         if options.sync {
-            // What is read may not be durable: a process that was killed between the write and the
-            // sync of a meta page leaves it in the system's cache. Until it is, the next commit
-            // must not overwrite pages of the state before it.
+            // The state just read may not be durable: a process killed between writing and syncing
+            // a meta page leaves that page in the kernel's cache. Sync it before the next commit
+            // can overwrite pages of the previous state.
             file.sync_data().map_err(|source| io("sync", source))?;
         }
         let mut pager = Pager::new(file, path.into(), page_size, options.cache_bytes);
@@ -182,7 +182,7 @@ impl Database {
             stamp,
             freelist: reached.freelist,
             sync: options.sync,
-            is_settled: !options.sync,
+            is_meta_rewritten: !options.sync,
             damaged: chosen.other.err(),
             poisoned: None,
             shrink: None,
@@ -191,17 +191,17 @@ impl Database {
         })
     }
 
-    /// Makes the state that was opened durable, whatever happened before: when a sync fails, the
-    /// system may count the meta page as written that it could not write, and still shows it. For
-    /// callers that rely on that state before the first commit, which does the same. Saves the
-    /// checksums, too, if they are kept and the file does not have them.
+    /// Rewrites and syncs the meta page so that the opened state is certainly durable. After a
+    /// failed sync, the kernel may mark a page as clean and keep serving it from its cache. The
+    /// first commit does this too; call it to rely on the state before then. Also saves the page
+    /// checksums if they are enabled and not yet stored.
     pub fn write_again(&mut self) -> Result<(), Error> {
-        if self.is_settled {
+        if self.is_meta_rewritten {
             return Ok(());
         }
         let root_sum = self.root_sum();
         self.rewrite_meta(root_sum)?;
-        self.is_settled = true;
+        self.is_meta_rewritten = true;
         let stamp = Stamp::new(self.view.meta(), root_sum);
         if let (Some(journal), Some(sums)) = (&mut self.journal, &self.pager.sums)
             && self.stamp != Some(stamp)
@@ -212,13 +212,13 @@ impl Database {
         Ok(())
     }
 
-    /// Like [`Self::write_again`], but changes no byte: checksums are saved by the first commit.
-    /// For a tool that may still refuse the directory.
+    /// Like [`Self::write_again`], but changes no byte and leaves saving checksums to the first
+    /// commit. Meant for a tool that may still reject the data directory.
     pub fn write_again_unchanged(&mut self) -> Result<(), Error> {
-        if self.is_settled { Ok(()) } else { self.rewrite_meta(0) }
+        if self.is_meta_rewritten { Ok(()) } else { self.rewrite_meta(0) }
     }
 
-    /// Writes and syncs the newest meta page, marked with `root_sum` unless that is 0.
+    /// Rewrites and syncs the newest meta page, storing `root_sum` in it unless that is 0.
     fn rewrite_meta(&mut self, root_sum: u32) -> Result<(), Error> {
         let slot = PageId(self.slot);
         self.poison_on_error(|Self { pager, .. }| {
@@ -228,7 +228,7 @@ impl Database {
                 meta::set_root_sum(&mut page, root_sum);
             }
             match pager.file.write_all_at(&page, offset) {
-                // Only where nothing is written in place: there the disk itself is shown.
+                // Only a copy-on-write file system is full here, and its reads reflect the disk.
                 Err(error) if is_full(&error) => Ok(()),
                 other => other.map_err(|source| pager.io("write", offset, source)),
             }
@@ -236,46 +236,46 @@ impl Database {
         self.poison_on_error(|database| database.sync(slot))
     }
 
-    /// The checksum of the first page of the newest state's root; 0 when checksums are not kept.
+    /// The checksum of the newest root's first page, or 0 if checksums are disabled.
     fn root_sum(&self) -> u32 {
         self.pager.sums.as_ref().map_or(0, |sums| sums.get(self.view.meta().root, 1)[0])
     }
 
-    /// The damage to one of the two meta pages when the database was opened. The other one was
-    /// used; after a power loss during a commit that is expected.
+    /// The damage found in one of the two meta pages at open, in which case the other page was
+    /// used. This is expected after a power loss during a commit.
     pub const fn damaged_meta(&self) -> Option<&Error> {
         self.damaged.as_ref()
     }
 
-    /// The same, for a caller that cannot use the older state and closes the database.
+    /// Closes the database and returns [`Self::damaged_meta`], if the older state is of no use.
     pub fn into_damaged_meta(self) -> Option<Error> {
         self.damaged
     }
 
-    /// The newest state.
+    /// Returns a view of the newest state.
     pub fn view(&self) -> View {
         self.view.clone()
     }
 
-    /// Makes a batch durable and returns the state after it. A batch that changes nothing writes
+    /// Makes a batch durable and returns the resulting state. A batch that changes nothing writes
     /// nothing.
     ///
-    /// When the disk fails while pages are written, every later commit fails too; restarting
-    /// finds the state before or after this one. Any other error leaves all as it was.
+    /// If a write or sync fails, every later commit fails too, and a restart finds the state either
+    /// before or after this commit. Any other error leaves the database unchanged.
     pub fn commit(&mut self, batch: Batch) -> Result<View, Error> {
         check(&batch)?;
         self.change(|writer, view| merge(writer, view, &batch))?;
-        self.cut(SPARE_BYTES_MAX)?;
+        self.truncate(SPARE_BYTES_MAX)?;
         Ok(self.view.clone())
     }
 
-    /// [`Options::pause`].
+    /// The callback that was passed as [`Options::pause`].
     pub fn pause(&self) -> fn() {
         self.pager.pause
     }
 
-    /// Makes durable what `make` writes, which returns the new root of the top tree, or nothing
-    /// when nothing changes; whether there is a new state.
+    /// Commits the pages that `make` writes, and returns whether there is a new state. `make`
+    /// returns the new root of the top tree, or `None` if nothing changes.
     pub(super) fn change(
         &mut self,
         make: impl FnOnce(&mut Writer<'_>, &View) -> Result<Option<PageId>, Error>,
@@ -283,7 +283,7 @@ impl Database {
         if let Some(first) = &self.poisoned {
             return Err(Error::Poisoned { file: self.pager.path.clone(), first: first.clone() });
         }
-        self.release_unseen();
+        self.release_unreachable();
         let old = *self.view.meta();
         let mut writer = Writer::new(&self.pager, &mut self.free, old.high_water);
         let root = match make(&mut writer, &self.view) {
@@ -314,7 +314,7 @@ impl Database {
         let built = writer.finish();
         let mut txid = Txid(old.txid.0 + 1);
         if txid.0 % 2 == self.slot {
-            // In an image the newest state may be on either page: never overwrite it.
+            // In a snapshot image, either meta page may be the newest. Never overwrite that page.
             txid.0 += 1;
         }
         let meta = Meta { root, freelist: None, high_water: built.high_water, txid, ..old };
@@ -322,7 +322,7 @@ impl Database {
         self.poison_on_error(|database| database.write_pages(&built.pages))?;
         let first_page = &root_page.bytes()[..self.pager.page_size];
         let root_sum = if self.journal.is_some() { sum(first_page) } else { 0 };
-        let sums = self.note_sums(&built, Stamp::new(&meta, root_sum));
+        let sums = self.record_sums(&built, Stamp::new(&meta, root_sum));
         self.poison_on_error(|database| database.write_meta(&meta, root_sum))?;
         self.slot = txid.0 % 2;
         self.other_end = old.high_water;
@@ -336,17 +336,17 @@ impl Database {
     }
 
     /// Frees the pages that no view can reach any more.
-    pub(super) fn release_unseen(&mut self) {
+    pub(super) fn release_unreachable(&mut self) {
         let live = self.pager.live();
         self.reclaim.settle(&live, |page| {
             self.pager.cache.remove(page.id);
             self.pager.forget_sums(page.id, page.pages);
             self.free.release(page.id, page.pages);
         });
-        self.pager.note_retained(&self.reclaim.retained());
+        self.pager.record_retained(&self.reclaim.retained());
     }
 
-    /// After a failure nothing is committed any more.
+    /// Runs `write` and, if it fails, makes all later commits fail.
     fn poison_on_error(
         &mut self,
         write: impl FnOnce(&Self) -> Result<(), Error>,
@@ -354,31 +354,31 @@ impl Database {
         write(self).inspect_err(|error| self.poisoned = Some(error.to_string()))
     }
 
-    /// The lowest possible end of the file: neither meta page has a state that goes further,
-    /// whichever of them survives a damage, and no view reads beyond.
+    /// The shortest safe file length. It covers every live view and the states of both meta pages,
+    /// because either page may be the one that survives damage.
     pub(super) fn end_bytes(&self) -> u64 {
         let pages = self.view.meta().high_water.max(self.other_end).max(self.pager.views_end());
         pages * self.pager.page_size as u64
     }
 
-    /// Truncates the file when more than `spare` bytes, and more than the next commits need, are
-    /// free at its end.
-    pub(super) fn cut(&mut self, spare: u64) -> Result<(), Error> {
+    /// Truncates the file if its free tail exceeds the room for the next commits by more than
+    /// `spare` bytes.
+    pub(super) fn truncate(&mut self, spare: u64) -> Result<(), Error> {
         let end = self.end_bytes();
-        let end = if spare == 0 { end } else { with_room(end) };
+        let end = if spare == 0 { end } else { with_headroom(end) };
         if self.len <= end + spare {
             return Ok(());
         }
         self.poison_on_error(|database| {
             let pager = &database.pager;
-            pager.file.set_len(end).map_err(|source| pager.io("cut", end, source))
+            pager.file.set_len(end).map_err(|source| pager.io("truncate", end, source))
         })?;
         self.len = end;
         Ok(())
     }
 
-    /// The checksums of new pages, which the next process is to know when it finds that stamp.
-    fn note_sums(&mut self, built: &Built, after: Stamp) -> PageSums {
+    /// Computes the checksums of a commit's new pages and appends them to the checksum file.
+    fn record_sums(&mut self, built: &Built, after: Stamp) -> PageSums {
         let root_sum = self.root_sum();
         let (Some(journal), Some(known)) = (&mut self.journal, &self.pager.sums) else {
             return PageSums::new();
@@ -394,7 +394,7 @@ impl Database {
         sums
     }
 
-    /// Writes the meta page that names what was written before.
+    /// Writes and syncs the meta page, which makes the previously written pages the newest state.
     fn write_meta(&self, meta: &Meta, root_sum: u32) -> Result<(), Error> {
         let slot = meta.txid.0 % 2;
         let offset = PageId(slot).offset(self.pager.page_size);
@@ -406,7 +406,7 @@ impl Database {
         self.sync(PageId(slot))
     }
 
-    /// Writes pages in the order of the file, neighbours together, and makes them durable.
+    /// Writes pages in file order, combining adjacent ones, and syncs them.
     fn write_pages(&self, pages: &BTreeMap<u64, Page>) -> Result<(), Error> {
         let mut buffer: Vec<u8> = Vec::new();
         let all: usize = pages.values().map(|page| page.bytes().len()).sum();
@@ -456,13 +456,13 @@ impl Database {
         synced.map_err(|source| self.pager.io("sync", page.offset(self.pager.page_size), source))
     }
 
-    /// Syncs the complete file, whatever the options are.
+    /// Syncs the file even if [`Options::sync`] is off.
     pub(super) fn sync_all(&self) -> Result<(), Error> {
         let synced = self.pager.file.sync_data();
         synced.map_err(|source| self.pager.io("sync", 0, source))
     }
 
-    /// Takes over the new durable state; so nothing here may fail.
+    /// Switches to the new state. The state is already durable, so this must not fail.
     fn publish(&mut self, built: Built, meta: Meta, root: Page) {
         let page_size = self.pager.page_size;
         let dropped: u64 = built.dropped.iter().map(|(_, pages)| pages).sum();
@@ -479,7 +479,7 @@ impl Database {
     }
 }
 
-/// Refuses rows that the format cannot hold.
+/// Rejects keys and values whose length the bbolt format does not allow.
 fn check(batch: &Batch) -> Result<(), Error> {
     for (name, rows) in batch.buckets() {
         let names = rows.iter().map(|(key, _)| key.len());
@@ -495,25 +495,26 @@ fn check(batch: &Batch) -> Result<(), Error> {
     Ok(())
 }
 
-/// Merges a batch into the buckets, and their new roots into the top tree. The new root of that,
-/// or nothing when nothing changes.
+/// Merges a batch into its buckets, and the buckets' new roots into the top tree. Returns the new
+/// root of the top tree, or `None` if nothing changes.
 fn merge(writer: &mut Writer<'_>, view: &View, batch: &Batch) -> Result<Option<PageId>, Error> {
     let inline_max = view.pager().page_size / INLINE_PART;
     let mut buckets: Vec<(&Bytes, Option<Vec<u8>>)> = Vec::new();
     for (name, rows) in batch.buckets() {
-        let there = view.bucket(name)?;
+        let existing = view.bucket(name)?;
         if rows.remove {
-            if let Some((root, _)) = there {
+            if let Some((root, _)) = existing {
                 drop_bucket(writer, view, name, root)?;
                 buckets.push((name, None));
             }
             continue;
         }
-        if there.is_none() && !rows.create {
+        if existing.is_none() && !rows.create {
             let bucket = String::from_utf8_lossy(name).into_owned();
             return Err(Error::NoBucket { bucket });
         }
-        let (root, sequence) = there.map_or((None, 0), |(root, sequence)| (Some(root), sequence));
+        let (root, sequence) =
+            existing.map_or((None, 0), |(root, sequence)| (Some(root), sequence));
         let mut ops = Vec::with_capacity(rows.len());
         ops.extend(rows.iter().map(|(key, value)| Op {
             key,
@@ -527,7 +528,7 @@ fn merge(writer: &mut Writer<'_>, view: &View, batch: &Batch) -> Result<Option<P
     merge_buckets(writer, view.meta().root, changed)
 }
 
-/// Gives back the pages of a bucket.
+/// Frees the pages of a bucket.
 fn drop_bucket(writer: &mut Writer<'_>, view: &View, name: &[u8], root: Root) -> Result<(), Error> {
     let keys = view.scan(name, &[]).map(|row| row.map(|(key, _)| key));
     let keys = keys.collect::<Result<Vec<Bytes>, _>>()?;
@@ -535,8 +536,8 @@ fn drop_bucket(writer: &mut Writer<'_>, view: &View, name: &[u8], root: Root) ->
     writer.drop_tree(root, &rows, view.pager().page_size / INLINE_PART)
 }
 
-/// Writes buckets into the top tree, and takes out those without a value. Its new root, or nothing
-/// when there are none.
+/// Writes bucket values into the top tree; a value of `None` removes the bucket. Returns the new
+/// root of the top tree, or `None` if nothing changes.
 pub(super) fn merge_buckets<'a>(
     writer: &mut Writer<'_>,
     top: PageId,
@@ -549,26 +550,26 @@ pub(super) fn merge_buckets<'a>(
     }
     match writer.merge_tree(Some(Root::Page(top)), &ops, 0)? {
         Some(Root::Page(root)) => Ok(Some(root)),
-        Some(Root::Inline(_)) => unreachable!("the top tree stands in no bucket"),
+        Some(Root::Inline(_)) => unreachable!("the top tree is never inline"),
         None => Ok(None),
     }
 }
 
-/// Makes room for all pages below the high-water mark; the new length. Space that the system
-/// reserves now cannot be missing when pages are written. On a disk that is nearly full it is no
-/// more than is needed.
+/// Extends the file to hold all pages below `high_water` and returns its new length. Reserving the
+/// space first keeps the page writes from failing on a full disk. If the disk is nearly full,
+/// reserves less headroom, down to none.
 fn grow(pager: &Pager, len: u64, high_water: u64) -> Result<u64, Error> {
     let needed = high_water * pager.page_size as u64;
     if needed <= len {
         return Ok(len);
     }
-    let mut new = with_room(needed);
+    let mut new = with_headroom(needed);
     loop {
         match pager.file.allocate(new) {
             Ok(()) => return Ok(new),
             Err(error) if is_full(&error) => {
-                // Others may need the space that was reserved.
-                pager.file.set_len(len).map_err(|source| pager.io("cut", len, source))?;
+                // Release the partial reservation, because other files may need the space.
+                pager.file.set_len(len).map_err(|source| pager.io("truncate", len, source))?;
                 if new == needed {
                     return Err(pager.io("grow", len, error));
                 }
@@ -579,8 +580,8 @@ fn grow(pager: &Pager, len: u64, high_water: u64) -> Result<u64, Error> {
     }
 }
 
-/// The length of a file that must hold `needed` bytes, and is to grow rarely.
-fn with_room(needed: u64) -> u64 {
+/// Rounds a file length up so that the file rarely has to grow.
+fn with_headroom(needed: u64) -> u64 {
     let step = (needed / 8).clamp(*GROW_BYTES.start(), *GROW_BYTES.end()).next_power_of_two();
     needed.next_multiple_of(step)
 }

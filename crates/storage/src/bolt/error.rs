@@ -1,73 +1,73 @@
-//! Errors of the database file, in one line each with path and offset.
+//! Database errors. Each is one line that includes the path and the offset.
 
 use std::io;
 use std::path::PathBuf;
 
-/// A failure of the database.
+/// An error from opening, reading or writing the database.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operating system refused.
+    /// A file operation failed.
     #[error("{}: cannot {action} at byte {offset}: {source}", file.display())]
     Io {
         /// The database file.
         file: PathBuf,
-        /// The operation.
+        /// The operation that failed.
         action: &'static str,
-        /// Where in the file.
+        /// The byte offset in the file.
         offset: u64,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The bytes of the file are not a database, or not any more.
+    /// The file is damaged or is not a database.
     #[error("{}: damaged at byte {offset}: {what}; {}", file.display(), crate::REMEDY)]
     Corrupt {
         /// The database file.
         file: PathBuf,
-        /// Where in the file.
+        /// The byte offset of the damage.
         offset: u64,
-        /// What is wrong, and what was expected.
+        /// A description of the damage.
         what: String,
     },
-    /// Another process holds the file.
+    /// Another process holds the file lock.
     #[error("{}: the database is in use by another process", file.display())]
     Locked {
         /// The database file.
         file: PathBuf,
     },
-    /// An earlier write or sync failed; what the file holds beyond the last commit is unknown.
+    /// An earlier write or sync failed, so the file's content beyond the last commit is unknown.
     #[error(
-        "{}: closed since a commit failed ({first}); restart to go on from the last durable one",
+        "{}: an earlier commit failed ({first}); restart to recover the last durable commit",
         file.display()
     )]
     Poisoned {
         /// The database file.
         file: PathBuf,
-        /// The first failure.
+        /// The text of the first error.
         first: String,
     },
-    /// A batch writes to a bucket that neither exists nor is created by it.
+    /// A batch writes to a bucket that does not exist and that the batch does not create.
     #[error("bucket {bucket:?} does not exist")]
     NoBucket {
         /// The bucket's name.
         bucket: String,
     },
-    /// A batch writes a row where a nested bucket is, or the other way round.
-    #[error("key {key:?} is a nested bucket, not a row")]
+    /// A batch treats a nested bucket as a row, or a row as a bucket.
+    #[error("key {key:?} is a nested bucket and cannot be used as a row")]
     Incompatible {
-        /// The key.
+        /// The conflicting key.
         key: String,
     },
     /// A key is empty or longer than the format allows.
-    #[error("a key of {0} bytes is not between 1 and 32768")]
+    #[error("key length {0} is invalid; it must be between 1 and 32768 bytes")]
     KeyLength(usize),
     /// A value is longer than the format allows.
-    #[error("a value of {0} bytes is longer than 2147483646")]
+    #[error("value length {0} exceeds the limit of 2147483646 bytes")]
     ValueLength(usize),
 }
 
 impl Error {
-    /// The damage and its offset, without advice: a damaged meta page needs no action when the
-    /// other one is valid.
+    /// Formats the error without the recovery advice. A damaged meta page, for example, needs no
+    /// action if the other meta page is valid.
     pub fn finding(&self) -> String {
         match self {
             Self::Corrupt { file, offset, what } => {
@@ -77,13 +77,13 @@ impl Error {
         }
     }
 
-    /// Whether the file does not hold what was written to it.
+    /// Whether the error reports damaged file content.
     pub const fn is_corrupt(&self) -> bool {
         matches!(self, Self::Corrupt { .. })
     }
 
-    /// Whether the disk or the data is damaged, so that the process must stop; otherwise the batch
-    /// was wrong and the database goes on unchanged.
+    /// Whether the disk failed or the data is damaged, so that the process must stop. Otherwise the
+    /// batch was invalid and the database is unchanged.
     pub const fn is_fatal(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::Corrupt { .. } | Self::Poisoned { .. })
     }

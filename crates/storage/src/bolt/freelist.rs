@@ -1,4 +1,4 @@
-//! The pages that may be written: the free ones, and those that only old views still read.
+//! Tracks free pages, and retired pages that become free once no old view reads them.
 //!
 //! ```text
 //!  free --allocate--> live (born in a commit) --retire--> retired (freed in a later one)
@@ -7,13 +7,12 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. Every page below the high-water mark and not a meta page is exactly one of: free, live,
-//!    retired. (`audit` in the tests, after every commit.)
-//! 2. A page that a live view, or the newest durable state, can reach is never free.
-//! 3. Runs in [`Free`] are not empty, do not touch and do not overlap.
+//! 1. Every page below the high-water mark, except the meta pages, is exactly one of free, live and
+//!    retired. The tests check this with `audit` after every commit.
+//! 2. A page that a live view or the newest durable state can reach is never free.
+//! 3. Runs in [`Free`] are never empty, adjacent or overlapping.
 //!
-//! *Absent.* The list on disk: a state written by us has none, and the free pages are found at open
-//! by walking the trees.
+//! *Absent.* An on-disk freelist. Opening the database finds the free pages by walking the trees.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,51 +20,51 @@ use super::cache::IdMap;
 use super::meta::Txid;
 use super::page::PageId;
 
-/// Different lengths of runs that are looked at for the lowest one that is long enough.
+/// How many distinct run lengths an allocation examines to find the lowest run that fits.
 const LENGTHS_MAX: usize = 64;
 
-/// Free pages, as runs.
+/// The free pages, stored as runs of consecutive pages.
 #[derive(Debug, Default)]
 pub(super) struct Free {
-    /// Start to length.
+    /// Maps the first page of each run to the run's length.
     runs: BTreeMap<u64, u64>,
-    /// (length, start) of the same runs.
+    /// The same runs as `runs`, ordered by (length, first page).
     sizes: BTreeSet<(u64, u64)>,
-    /// The run being cut up: start and end. Not among `runs`.
-    cut: (u64, u64),
+    /// The start and end of the run that pages are being allocated from. It is not in `runs`.
+    current: (u64, u64),
     pages: u64,
 }
 
 impl Free {
-    /// Pages in all runs.
+    /// The total number of free pages.
     pub(super) const fn pages(&self) -> u64 {
         self.pages
     }
 
-    /// Takes `pages` neighbouring pages, low ones: single pages from the lowest run, so that those
-    /// of a commit lie together; more of them from a low run that is long enough. So what is free
-    /// gathers at the end of the file, where it can be given back.
+    /// Allocates `pages` consecutive pages, preferring low page numbers. Single pages come from the
+    /// lowest run, so that a commit's pages are adjacent. Free space thus collects at the end of
+    /// the file, where it can be truncated.
     pub(super) fn allocate(&mut self, pages: u64) -> Option<PageId> {
         self.allocate_below(pages, u64::MAX)
     }
 
-    /// The same, if what it would take begins before `limit`.
+    /// Like [`Self::allocate`], but fails unless the first page is below `limit`.
     pub(super) fn allocate_below(&mut self, pages: u64, limit: u64) -> Option<PageId> {
-        if pages == 1 && self.cut.0 == self.cut.1 {
+        if pages == 1 && self.current.0 == self.current.1 {
             let (&start, &len) = self.runs.first_key_value()?;
             if start >= limit {
                 return None;
             }
             self.remove(start, len);
-            self.cut = (start, start + len);
+            self.current = (start, start + len);
         }
-        let fits_cut = self.cut.1 - self.cut.0 >= pages;
-        let (start, len) = if fits_cut { (self.cut.0, 0) } else { self.lowest(pages)? };
+        let fits_current = self.current.1 - self.current.0 >= pages;
+        let (start, len) = if fits_current { (self.current.0, 0) } else { self.lowest(pages)? };
         if start >= limit {
             return None;
         }
-        if fits_cut {
-            self.cut.0 += pages;
+        if fits_current {
+            self.current.0 += pages;
         } else {
             self.remove(start, len);
             self.insert(start + pages, len - pages);
@@ -74,7 +73,7 @@ impl Free {
         Some(PageId(start))
     }
 
-    /// A low run of at least `pages`: start and length.
+    /// Finds a low run of at least `pages` pages and returns its start and length.
     fn lowest(&self, pages: u64) -> Option<(u64, u64)> {
         let (mut found, mut shortest) = (None, pages);
         for _ in 0..LENGTHS_MAX {
@@ -87,7 +86,7 @@ impl Free {
         found
     }
 
-    /// Removes the free pages just before `end`, the end of all pages; returns the new end.
+    /// Removes the free run that ends at the high-water mark `end`, and returns the new mark.
     pub(super) fn trim(&mut self, end: u64) -> u64 {
         let start = self.end_before(end);
         if start < end {
@@ -97,7 +96,7 @@ impl Free {
         start
     }
 
-    /// Where the free pages just before `end` begin.
+    /// The start of the free run that ends at `end`, or `end` if there is no such run.
     pub(super) fn end_before(&self, end: u64) -> u64 {
         match self.runs.last_key_value() {
             Some((&start, &len)) if start + len == end => start,
@@ -105,15 +104,15 @@ impl Free {
         }
     }
 
-    /// Gives pages back.
+    /// Marks pages as free.
     pub(super) fn release(&mut self, id: PageId, pages: u64) {
         self.insert(id.0, pages);
         self.pages += pages;
     }
 
-    /// Puts the rest of the run being cut up back among the others.
+    /// Returns the unused part of the current allocation run to the free runs.
     pub(super) fn settle(&mut self) {
-        let (start, end) = std::mem::take(&mut self.cut);
+        let (start, end) = std::mem::take(&mut self.current);
         self.insert(start, end - start);
     }
 
@@ -145,49 +144,49 @@ impl Free {
         self.sizes.insert((len, start));
     }
 
-    /// The runs, ascending.
+    /// The start and length of each free run, in file order.
     pub(super) fn runs(&self) -> impl Iterator<Item = (u64, u64)> {
-        assert_eq!(self.cut.0, self.cut.1, "settled");
+        assert_eq!(self.current.0, self.current.1, "`settle` must be called first");
         self.runs.iter().map(|(start, len)| (*start, *len))
     }
 }
 
-/// A page that no later state reaches.
+/// A page that a commit has replaced. Only views of older states can still reach it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Retired {
     pub(super) id: PageId,
-    /// With its overflow.
+    /// The number of pages, including overflow pages.
     pub(super) pages: u64,
-    /// Views at and after this txid, and before `freed`, reach it.
+    /// The commit that wrote the page. Views with `born <= txid < freed` can reach the page.
     pub(super) born: Txid,
     pub(super) freed: Txid,
 }
 
-/// Retired pages and the views they wait for.
+/// Holds retired pages until no live view can reach them.
 #[derive(Debug, Default)]
 pub(super) struct Reclaim {
-    /// Not checked yet.
-    fresh: Vec<Retired>,
-    /// By the earliest live view that reaches them; checked again when that is gone.
+    /// Retired pages that have not been checked against the live views yet.
+    unchecked: Vec<Retired>,
+    /// Retired pages by the oldest view that reaches them. Rechecked when that view is dropped.
     blocked: BTreeMap<Txid, Vec<Retired>>,
-    /// When a page was born, if after the oldest live view; some that were born before it, too.
-    /// Any other page was there for all live views.
+    /// The commit that wrote each page newer than the oldest live view; older entries may linger. A
+    /// page without an entry is older than every live view.
     births: IdMap<Txid>,
-    /// So many more pages are made before births are removed that are not needed any more.
-    look_after: usize,
+    /// The number of pages to be written before `births` is pruned again.
+    prune_after: usize,
 }
 
 impl Reclaim {
-    /// At least this many pages are made between two checks, and no fewer than there were births
-    /// after the last one: checks then cost no more than what is written.
-    const LOOK_PAGES: usize = 1024;
+    /// The minimum number of pages written between two prunings of `births`. The interval is also
+    /// at least the size of `births`, so pruning takes amortized constant time per page.
+    const PRUNE_PAGES: usize = 1024;
 
-    /// Hands every retired page that no view in `live` (ascending) reaches to `free`.
+    /// Calls `free` for every retired page that no view in `live` (sorted) can reach.
     pub(super) fn settle(&mut self, live: &[Txid], mut free: impl FnMut(&Retired)) {
-        let mut again = std::mem::take(&mut self.fresh);
-        let gone: Vec<Txid> =
+        let mut again = std::mem::take(&mut self.unchecked);
+        let dropped_views: Vec<Txid> =
             self.blocked.keys().filter(|view| live.binary_search(view).is_err()).copied().collect();
-        for view in gone {
+        for view in dropped_views {
             again.extend(self.blocked.remove(&view).unwrap_or_default());
         }
         for page in again {
@@ -199,10 +198,10 @@ impl Reclaim {
                 _ => free(&page),
             }
         }
-        if self.look_after == 0 {
+        if self.prune_after == 0 {
             let oldest = live.first().copied().unwrap_or(Txid(u64::MAX));
             self.births.retain(|_, born| *born > oldest);
-            self.look_after = self.births.len().max(Self::LOOK_PAGES);
+            self.prune_after = self.births.len().max(Self::PRUNE_PAGES);
         }
     }
 
@@ -212,7 +211,7 @@ impl Reclaim {
         self.blocked.iter().map(|(view, retired)| (*view, pages(retired))).collect()
     }
 
-    /// Notes the pages of a commit that is durable: those it made, those it no longer reaches.
+    /// Records the pages that a durable commit has written (`made`) and replaced (`dropped`).
     pub(super) fn committed(
         &mut self,
         txid: Txid,
@@ -221,23 +220,23 @@ impl Reclaim {
     ) {
         for (id, pages) in dropped {
             let born = self.births.get(&id.0).copied().unwrap_or(Txid(0));
-            self.fresh.push(Retired { id, pages, born, freed: txid });
+            self.unchecked.push(Retired { id, pages, born, freed: txid });
         }
         for id in made {
             self.births.insert(id.0, txid);
-            self.look_after = self.look_after.saturating_sub(1);
+            self.prune_after = self.prune_after.saturating_sub(1);
         }
     }
 
-    /// Whether nothing waits.
+    /// Whether no retired page is waiting to be freed.
     pub(super) fn is_empty(&self) -> bool {
-        self.fresh.is_empty() && self.blocked.is_empty()
+        self.unchecked.is_empty() && self.blocked.is_empty()
     }
 
     /// All retired pages.
     #[cfg(test)]
     pub(super) fn retired(&self) -> impl Iterator<Item = &Retired> {
-        self.fresh.iter().chain(self.blocked.values().flatten())
+        self.unchecked.iter().chain(self.blocked.values().flatten())
     }
 }
 
@@ -267,7 +266,7 @@ mod tests {
         for (start, pages) in [(5, 1), (10, 9), (30, 4), (50, 3)] {
             free.release(PageId(start), pages);
         }
-        // Of those that are long enough the lowest, not the shortest.
+        // The lowest run that fits is chosen, not the shortest.
         assert_eq!(free.allocate(3), Some(PageId(10)));
         assert_eq!(free.allocate_below(3, 13), None);
         assert_eq!(free.allocate_below(3, 14), Some(PageId(13)));
@@ -289,11 +288,11 @@ mod tests {
             freed.sort_unstable();
             freed
         };
-        // Page 5 is there from the start, 6 is born in 11; both are dropped in 12.
+        // Page 5 exists from the start, commit 11 writes page 6, and commit 12 drops both.
         reclaim.committed(Txid(11), [PageId(6)].into_iter(), [].into_iter());
         assert!(free(&mut reclaim, &[10, 11]).is_empty());
         reclaim.committed(Txid(12), [].into_iter(), [(PageId(5), 1), (PageId(6), 1)].into_iter());
-        // View 10 holds 5, and not 6; view 12 holds neither.
+        // View 10 pins page 5 but not page 6. View 12 pins neither.
         assert_eq!(free(&mut reclaim, &[10, 12]), [6]);
         assert_eq!(reclaim.retained(), BTreeMap::from([(Txid(10), 1)]));
         assert_eq!(free(&mut reclaim, &[12, 13]), [5]);
@@ -309,7 +308,7 @@ mod tests {
             reclaim.settle(&[Txid(10), Txid(txid)], |_| ());
             assert!(reclaim.births.len() <= 5000);
         }
-        // All of them are younger than the view.
+        // No entry is pruned, because every page is newer than view 10.
         assert_eq!(reclaim.births.len(), 5000);
         let tenth = PageId(100 * (990 % 50));
         reclaim.settle(&[Txid(990), Txid(999)], |_| ());
@@ -318,7 +317,7 @@ mod tests {
             [].into_iter(),
             [(tenth, 1), (PageId(tenth.0 + 100), 1)].into_iter(),
         );
-        // View 990 reaches what was born in it, and not what was born after it.
+        // View 990 pins the page written by commit 990, but not the page written later.
         let mut freed = Vec::new();
         reclaim.settle(&[Txid(990), Txid(1000)], |page| freed.push(page.id));
         assert_eq!(freed, [PageId(tenth.0 + 100)]);
@@ -326,6 +325,6 @@ mod tests {
             reclaim.committed(Txid(txid), pages(txid), [].into_iter());
             reclaim.settle(&[Txid(txid)], |_| ());
         }
-        assert!(reclaim.births.len() <= Reclaim::LOOK_PAGES + 100);
+        assert!(reclaim.births.len() <= Reclaim::PRUNE_PAGES + 100);
     }
 }

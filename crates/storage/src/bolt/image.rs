@@ -1,7 +1,7 @@
-//! The database file as of one view: the content of a snapshot.
+//! The database file as of one view. This is the content of a snapshot.
 //!
-//! Page 0 holds the state, page 1 the same one as of a commit earlier, as bbolt writes them; so
-//! either may be lost. Pages that the state does not reach hold whatever the file has there.
+//! As in bbolt, both meta pages describe the same state, page 1 with a txid that is lower by one,
+//! so either page may be lost. Unreachable pages contain whatever the live file has there.
 
 use bytes::Bytes;
 
@@ -10,29 +10,28 @@ use super::meta::{META_BYTES, Meta, Txid};
 use super::page::PageId;
 use super::view::View;
 
-/// A readable file image. Holds its view, and so the pages, until dropped.
+/// A readable image of the database file. Pins the pages of its view until it is dropped.
 #[derive(Debug, Clone)]
 pub struct Image {
     view: View,
 }
 
 impl Image {
-    /// The image of a view.
     pub(super) const fn new(view: View) -> Self {
         Self { view }
     }
 
-    /// Bytes in the image: full pages up to the high-water mark.
+    /// The size of the image in bytes: all pages below the high-water mark.
     pub fn len(&self) -> u64 {
         self.view.size_bytes()
     }
 
-    /// Never: there are always two meta pages.
+    /// Always false, because an image has at least two meta pages.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The bytes from `offset` on, at most `max`; none at the end.
+    /// Reads at most `max` bytes at `offset`. Returns no bytes at the end of the image.
     pub fn read_at(&self, offset: u64, max: usize) -> Result<Bytes, Error> {
         let len = self.len().saturating_sub(offset).min(max as u64) as usize;
         if len == 0 {
@@ -40,7 +39,7 @@ impl Image {
         }
         let meta = *self.view.meta();
         let page_size = self.view.pager().page_size as u64;
-        // Full pages, which have a checksum. Pieces usually begin and end with one.
+        // Read whole pages so that their checksums can be verified. Most reads are aligned.
         let (wanted, first) = (offset..offset + len as u64, offset / page_size);
         let offset = first * page_size;
         let mut bytes = vec![0; (wanted.end.next_multiple_of(page_size) - offset) as usize];
@@ -55,7 +54,7 @@ impl Image {
     }
 }
 
-/// Replaces what `bytes` (read at `offset`) has of a meta page, whose rest is zero.
+/// Copies the zero-padded meta page at file offset `at` over `bytes`, which were read at `offset`.
 fn overlay(bytes: &mut [u8], offset: u64, page: &[u8; META_BYTES], at: u64, page_size: u64) {
     let end = offset + bytes.len() as u64;
     for position in at.max(offset)..end.min(at + page_size) {

@@ -1,5 +1,4 @@
-//! The file with the checksums of a database's pages: what a process knows of the pages that others
-//! wrote.
+//! The checksum file, which stores the checksums of the database's pages across restarts.
 //!
 //! ```text
 //!  magic │ all sums, stamp t │ commit t+1: its pages, stamp t+1 │ commit t+2 .. │
@@ -7,21 +6,20 @@
 //!                                     run: first page u64 | count u32 | sum u32 ..
 //! ```
 //!
-//! A stamp names the state after the commit: it is the digest of its meta page combined with the
-//! checksum of its root page, which the meta page has, too. Sums are used up to the record with the
-//! stamp of the state that is opened, and only if there is one. A meta page that bbolt wrote has no
-//! root sum, so it has another stamp even when its fields are equal by chance. Then all sums are
-//! unknown and are taken from the pages that are there.
+//! A stamp identifies the state after a commit. It combines the digest of the meta page with the
+//! checksum of the root page, which is also stored in the meta page. Opening a database loads the
+//! records up to the one stamped with the opened state. If no record has that stamp, the checksums
+//! are recomputed from the pages. A meta page written by bbolt has no root checksum, so its stamp
+//! differs even if its fields match by chance.
 //!
 //! *Invariants.*
-//! 1. A record is written before the meta page with its stamp. So a killed process leaves the sums
-//!    of the state that the next one opens, whichever that is.
-//! 2. The file is never longer than twice its beginning and [`GROWTH_BYTES_MAX`], and a commit.
+//! 1. A record is written before the meta page with its stamp. So after a process is killed, the
+//!    file has the checksums of whichever state is opened next.
+//! 2. The file is at most twice its initial size plus [`GROWTH_BYTES_MAX`] plus one commit.
 //!
-//! *Absent.* Syncs: after a power loss the end may be missing, and with it the stamp. Errors: a
-//! database goes on without the file, and begins it again later.
+//! *Absent.* Syncs: a power loss may lose the last records and their stamp. Error reporting: after
+//! a write error the database continues without the file and recreates it later.
 
-use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,49 +27,49 @@ use std::sync::Arc;
 use super::meta::Meta;
 use super::page::{PageId, u32_at, u64_at};
 use super::sums::Sums;
-use crate::disk::{Disk, File, Open};
+use crate::disk::{Disk, File, Open, with_suffix};
 
-/// Begins the file. Another version of the format gets another one.
+/// The first bytes of the checksum file. A new format version needs a new value.
 const MAGIC: [u8; 8] = *b"quorsum1";
-/// Bytes of a record before its runs: length, checksum, stamp.
+/// The size of a record header: length, CRC and stamp.
 const HEAD: usize = 16;
-/// Bytes of a run before its sums.
+/// The size of a run header: first page and count.
 const RUN: usize = 12;
-/// Sums in one record; the sums of more pages are several, of which only the last has a stamp.
+/// The most checksums per record. A larger commit is split; only its last record has a stamp.
 const SUMS_MAX: usize = 1 << 14;
-/// Each sum may be a run of its own.
+/// The size of the largest record, in which every checksum is a separate run.
 const RECORD_BYTES_MAX: usize = HEAD + SUMS_MAX * (RUN + 4);
-/// What a file may grow by beside its own length at the beginning before it is written anew.
+/// The checksum file is rewritten when it exceeds twice its initial size by this many bytes.
 const GROWTH_BYTES_MAX: u64 = 1 << 20;
-/// Commits without the file after it could not be written, since the disk was full, say.
+/// The number of commits that skip the checksum file after a write error, such as a full disk.
 const RETRY_COMMITS: u32 = 64;
 
-/// The pages of a commit with their sums, ascending.
+/// The pages of a commit and their checksums, in page order.
 pub(super) type PageSums = Vec<(PageId, u32)>;
 
-/// The state that a record belongs to.
+/// Identifies the database state that a record of checksums belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp(u64);
 
 impl Stamp {
-    /// More follows before there is a complete state.
+    /// Marks a record that the next record continues.
     const NONE: Self = Self(0);
 
-    /// The stamp of a state whose meta page has that checksum of the root page, or 0 for none.
+    /// Computes the stamp of a state. `root_sum` is the root checksum in its meta page, or 0.
     pub(super) fn new(meta: &Meta, root_sum: u32) -> Self {
         Self((meta.digest() ^ u64::from(root_sum)).max(1))
     }
 }
 
-/// Reads the sums of the state with that stamp, which ends at page `end`. Returns `None` when the
-/// file does not have them or cannot be read: a database opens without it.
+/// Reads the checksums of the state with `stamp`, whose high-water mark is `end`. Returns `None` if
+/// the file lacks that state or is unreadable; the database can be opened without it.
 pub(super) fn read(disk: &dyn Disk, path: &Path, stamp: Stamp, end: u64) -> Option<Sums> {
     let file = disk.open(path, Open::Read).ok()?;
     let upto = find(&*file, stamp).ok()??;
     let (mut records, sums) = (Records::new(&*file).ok()?, Sums::default());
     while records.offset < upto {
         records.advance().ok()??;
-        // Pages of earlier states may have been cut off since.
+        // Skip pages of earlier states that have since been truncated away.
         records.runs(|first, run| {
             let pages = end.saturating_sub(first.0).min(run.len() as u64);
             sums.set(first, run.into_iter().take(pages as usize));
@@ -80,18 +78,18 @@ pub(super) fn read(disk: &dyn Disk, path: &Path, stamp: Stamp, end: u64) -> Opti
     Some(sums)
 }
 
-/// The file of a database that is written to.
+/// The writer of the checksum file.
 pub(super) struct Journal {
     disk: Arc<dyn Disk>,
     pub(super) path: PathBuf,
-    /// The file, once this process has begun it.
+    /// The open file, once this process has created it.
     file: Option<Arc<dyn File>>,
     len: u64,
-    /// Its length after which it is begun again.
+    /// The length above which the file is rewritten from scratch.
     len_max: u64,
-    /// See [`GROWTH_BYTES_MAX`]; less in tests.
+    /// Normally [`GROWTH_BYTES_MAX`]. Tests use a smaller value.
     pub(super) growth_max: u64,
-    /// Commits until it is tried again.
+    /// The number of commits to skip before retrying after a write error.
     pause: u32,
 }
 
@@ -100,14 +98,14 @@ impl Journal {
         Self { disk, path, file: None, len: 0, len_max: 0, growth_max: GROWTH_BYTES_MAX, pause: 0 }
     }
 
-    /// Begins the file with the sums of a state that ends at page `end`. If that fails, the next
-    /// commit tries again.
+    /// Recreates the file with the checksums of a state whose high-water mark is `end`. If that
+    /// fails, the next commit retries.
     pub(super) fn start(&mut self, stamp: Stamp, end: u64, sums: &Sums) {
         self.file = self.begin(stamp, end, sums).ok();
     }
 
-    /// Notes the pages of a commit that leads from one state to the next. `sums` are those of the
-    /// state before, which ends at page `end`.
+    /// Appends the page checksums of the commit from state `before` to state `after`. `sums` and
+    /// the high-water mark `end` describe `before`, in case the file has to be recreated.
     pub(super) fn append(
         &mut self,
         (before, end, sums): (Stamp, u64, &Sums),
@@ -144,18 +142,16 @@ impl Journal {
         }
     }
 
-    /// Writes all sums to a new file, which then takes the place of the old one.
+    /// Writes all checksums to a temporary file and renames it over the old file.
     fn begin(&mut self, stamp: Stamp, end: u64, sums: &Sums) -> io::Result<Arc<dyn File>> {
-        let mut name = OsString::from(&self.path);
-        name.push(".tmp");
-        let new = PathBuf::from(name);
+        let new = with_suffix(&self.path, ".tmp");
         let file = self.disk.open(&new, Open::Truncate)?;
         let written = write_all(&*file, stamp, end, sums).and_then(|len| {
             self.disk.rename(&new, &self.path)?;
             Ok(len)
         });
         if written.is_err() {
-            // It takes space that others may need; a later attempt empties it otherwise.
+            // Free the space now. If the removal fails, the next attempt truncates the file.
             drop(self.disk.remove(&new));
         }
         self.len = written?;
@@ -164,7 +160,7 @@ impl Journal {
     }
 }
 
-/// Writes the sums of all pages before `end`; the length of the file.
+/// Writes the checksums of all pages below `end` and returns the file length.
 fn write_all(file: &dyn File, stamp: Stamp, end: u64, sums: &Sums) -> io::Result<u64> {
     file.write_all_at(&MAGIC, 0)?;
     let (mut len, mut first) = (MAGIC.len() as u64, 0);
@@ -180,7 +176,7 @@ fn write_all(file: &dyn File, stamp: Stamp, end: u64, sums: &Sums) -> io::Result
     Ok(len)
 }
 
-/// A record of these pages, which are ascending.
+/// Encodes one record. `pages` must be sorted by page number.
 fn record(stamp: Stamp, pages: &[(PageId, u32)]) -> Vec<u8> {
     let mut bytes = vec![0; HEAD];
     bytes[8..HEAD].copy_from_slice(&stamp.0.to_le_bytes());
@@ -196,7 +192,7 @@ fn record(stamp: Stamp, pages: &[(PageId, u32)]) -> Vec<u8> {
     bytes
 }
 
-/// Where the last record with that stamp ends.
+/// Returns the end offset of the last record with `stamp`.
 fn find(file: &dyn File, stamp: Stamp) -> io::Result<Option<u64>> {
     let mut records = Records::new(file)?;
     let mut found = None;
@@ -208,11 +204,11 @@ fn find(file: &dyn File, stamp: Stamp) -> io::Result<Option<u64>> {
     Ok(found)
 }
 
-/// Reads a file record by record, up to the first that is not one.
+/// Reads the checksum file record by record, stopping at the first invalid record.
 struct Records<'a> {
     file: &'a dyn File,
     len: u64,
-    /// Where the next record begins.
+    /// The offset of the next record.
     offset: u64,
     record: Vec<u8>,
 }
@@ -224,12 +220,12 @@ impl<'a> Records<'a> {
         if len >= magic.len() as u64 {
             file.read_exact_at(&mut magic, 0)?;
         }
-        // A file of something else has no records.
+        // A file with the wrong magic number is treated as empty.
         let len = if magic == MAGIC { len } else { 0 };
         Ok(Self { file, len, offset: MAGIC.len() as u64, record: Vec::new() })
     }
 
-    /// The stamp of the next record.
+    /// Reads the next record and returns its stamp.
     fn advance(&mut self) -> io::Result<Option<Stamp>> {
         if self.offset + HEAD as u64 > self.len {
             return Ok(None);
@@ -249,7 +245,7 @@ impl<'a> Records<'a> {
         Ok(Some(Stamp(u64_at(&self.record, 8))))
     }
 
-    /// Hands out the runs of the record that was read last.
+    /// Calls `f` with the first page and the checksums of each run in the current record.
     fn runs(&self, mut f: impl FnMut(PageId, Vec<u32>)) {
         let mut rest = &self.record[HEAD..];
         while rest.len() >= RUN {

@@ -1,16 +1,15 @@
-//! Gets of one bucket, each of which begins where earlier ones have ended (a finger search).
+//! Point lookups in one bucket that resume where earlier lookups ended (finger search).
 //!
-//! The rows of neighbouring keys were mostly written together, at a few different times: a range
-//! goes back and forth between a few leaves, and forward on each. Any other row is looked for on
-//! pages that the processor has not seen for long, where each step of a binary search waits for the
-//! memory. Revisions are numbers, so the place on such a page is guessed first (an interpolation
-//! search).
+//! The rows of adjacent keys were usually written in a few bursts, so a range read alternates
+//! between a few leaves and moves forward on each. Any other row is on pages that are not in the
+//! CPU cache, where every step of a binary search stalls on memory. Because revisions are numbers,
+//! the position on such a page is estimated first (interpolation search).
 //!
-//! A caller may say which keys come next. When a leaf has to be read from the file, its neighbours
-//! that these keys are on come with the same read.
+//! A caller may announce the keys it will look up next. When a leaf has to be read from the file,
+//! the adjacent leaves that hold those keys are fetched by the same read.
 //!
-//! *Invariant.* A lookup holds [`FINGERS`] leaves at most, the branches above one of them, and
-//! the pages of one read.
+//! *Invariant.* A lookup holds at most [`FINGERS`] leaves, the branches above one of them, and the
+//! pages of one read.
 
 use std::ops::Range;
 
@@ -21,29 +20,29 @@ use super::page::{DEPTH_MAX, Elements, Page, PageId, child_at, compare};
 use super::pager::Pager;
 use super::view::View;
 
-/// Leaves that a lookup returns to without a search of the tree.
+/// The number of recently used leaves that a lookup checks before it searches the tree.
 const FINGERS: usize = 4;
 
-/// Leaves of one read.
+/// The most leaves that one read fetches.
 const AHEAD_MAX: usize = 16;
 
-/// Keys elsewhere, one after the other, at which a run of neighbouring keys has ended.
-const STRAYS_MAX: usize = 4;
+/// Read-ahead planning stops after this many consecutive upcoming keys on unrelated leaves.
+const UNRELATED_KEYS_MAX: usize = 4;
 
-/// Finds rows of one bucket: nearly free while keys stay on a few leaves, and cheap while they stay
-/// near the last.
+/// Looks up rows in one bucket. A lookup is almost free while the keys stay on a few leaves, and
+/// cheap while each key is near the previous key.
 #[derive(Debug)]
 pub struct Lookup {
     view: View,
     bucket: Bytes,
-    /// The branches of the last search of the tree, from the top.
+    /// The branch pages visited by the last tree search, starting at the root.
     path: Vec<Finger>,
-    /// The one that was used last comes first.
+    /// The recently used leaves, most recent first.
     leaves: [Option<Finger>; FINGERS],
     ahead: Ahead,
 }
 
-/// Neighbouring pages of the file as they were read. Each is checked when it is needed.
+/// The read-ahead buffer: raw adjacent pages, each of which is validated when it is first used.
 #[derive(Debug, Default)]
 struct Ahead {
     ids: Range<u64>,
@@ -51,16 +50,16 @@ struct Ahead {
 }
 
 impl Ahead {
-    /// Reads as many of these pages as are worth one read, if that is more than one.
+    /// Reads the leading pages of `ids` that are close enough for one read, if there are several.
     fn read(&mut self, pager: &Pager, ids: &[PageId]) -> Result<(), Error> {
-        let [first, .., last] = ids[..pager.stretch(ids)] else { return Ok(()) };
+        let [first, .., last] = ids[..pager.readable_at_once(ids)] else { return Ok(()) };
         self.ids = 0..0;
         pager.read_span(first, last, &mut self.buffer)?;
         self.ids = first.0..last.0 + 1;
         Ok(())
     }
 
-    /// The bytes from a page on; none of a page that is not here.
+    /// The buffered bytes from page `id` onwards. Empty if the page is not in the buffer.
     fn bytes(&self, id: PageId, page_size: usize) -> &[u8] {
         if !self.ids.contains(&id.0) {
             return &[];
@@ -70,14 +69,14 @@ impl Ahead {
     }
 }
 
-/// [`run_end`] of the keys that come next.
+/// A closure that calls [`run_end`] with the upcoming keys.
 type RunEnd<'a> = dyn Fn(Elements<'_>, usize) -> usize + 'a;
 
-/// A page, and where a search of it begins.
+/// A page and the position at which the next search in it starts.
 #[derive(Debug)]
 struct Finger {
     page: Page,
-    /// On a leaf the element after the last one found, on a branch that one; at first a guess.
+    /// In a leaf, the element after the last match; in a branch, the last match. At first a guess.
     next: Option<usize>,
 }
 
@@ -87,8 +86,8 @@ fn head(key: &[u8]) -> Option<u64> {
     key.first_chunk().map(|head| u64::from_be_bytes(*head))
 }
 
-/// Which of the `count` elements below a branch's element `key` would be, if their heads were
-/// spread evenly between that element's and the next one's.
+/// Estimates the position of `key` among the `count` elements of the branch's child `at`, assuming
+/// that the keys' first eight bytes are evenly spread between the two separators.
 #[inline]
 fn guess(branch: Elements<'_>, at: usize, count: usize, key: &[u8]) -> Option<usize> {
     if at + 1 == branch.len() {
@@ -99,22 +98,22 @@ fn guess(branch: Elements<'_>, at: usize, count: usize, key: &[u8]) -> Option<us
     scaled.checked_div(high - low).map(|guess| guess as usize)
 }
 
-/// The last element of a branch that keys get to, from the one `at` on, without leaving one out.
+/// The last child in the unbroken sequence of children, starting at `at`, that `keys` will visit.
 fn run_end(branch: Elements<'_>, at: usize, keys: impl Iterator<Item: AsRef<[u8]>>) -> usize {
     let is_before = |key: &[u8], at| compare(key, branch.key(at)).is_lt();
-    // Nothing tells where the last element ends.
+    // Exclude the last child, because the branch has no upper bound for its keys.
     let last_max = (at + AHEAD_MAX - 1).min(branch.len().saturating_sub(2));
-    let (mut last, mut strays) = (at, 0);
+    let (mut last, mut unrelated) = (at, 0);
     for key in keys {
         let key = key.as_ref();
-        if last >= last_max || strays == STRAYS_MAX {
+        if last >= last_max || unrelated == UNRELATED_KEYS_MAX {
             break;
         } else if is_before(key, last + 1) {
-            strays = if is_before(key, at) { strays + 1 } else { 0 };
+            unrelated = if is_before(key, at) { unrelated + 1 } else { 0 };
         } else if is_before(key, last + 2) {
-            (last, strays) = (last + 1, 0);
+            (last, unrelated) = (last + 1, 0);
         } else {
-            strays += 1;
+            unrelated += 1;
         }
     }
     last
@@ -130,14 +129,14 @@ impl Finger {
             && compare(elements.key(0), key).is_le()
     }
 
-    /// Where `key` is on the page, or the first element after it.
+    /// The index of `key` on the page, or `Err` with the index of the first greater key.
     #[inline]
     fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let elements = self.page.elements();
         self.next.map_or_else(|| elements.search(key), |next| elements.search_near(next, key))
     }
 
-    /// The value of a row of this leaf.
+    /// Looks up the value of `key` in this leaf.
     #[inline]
     fn value(&mut self, key: &[u8]) -> Option<Bytes> {
         let at = self.search(key).ok()?;
@@ -152,12 +151,12 @@ impl Lookup {
         Self { view, bucket, path: Vec::new(), leaves: Default::default(), ahead: Ahead::default() }
     }
 
-    /// The value of a row.
+    /// Returns the value of `key`.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.get_before(key, std::iter::empty::<&[u8]>())
     }
 
-    /// The same before the gets of `coming`, in that order.
+    /// Returns the value of `key`. `coming` lists the keys to be looked up next, for read-ahead.
     pub fn get_before(
         &mut self,
         key: &[u8],
@@ -178,12 +177,12 @@ impl Lookup {
         Ok(self.leaves[0].as_mut().and_then(|leaf| leaf.value(key)))
     }
 
-    /// The leaf on which `key` would be; none without the bucket.
+    /// Finds the leaf that would hold `key`. Returns `None` if the bucket does not exist.
     fn find_leaf(&mut self, key: &[u8], run_end: &RunEnd<'_>) -> Result<Option<Finger>, Error> {
-        // The branches from here on were not on the path before.
+        // The branches at depth `known` and deeper were not on the previous search path.
         let mut known = self.path.len();
         if self.path.is_empty() {
-            match self.view.bucket_page(&self.bucket)?.map(|page| Finger { page, next: None }) {
+            match self.view.find(&[&self.bucket])?.map(|page| Finger { page, next: None }) {
                 Some(branch) if !branch.page.is_leaf() => self.path.push(branch),
                 leaf => return Ok(leaf),
             }
@@ -209,10 +208,10 @@ impl Lookup {
             }
             self.path.push(Finger { page, next });
         }
-        Err(self.view.pager().misshapen(self.path[0].page.id()))
+        Err(self.view.pager().malformed_tree(self.path[0].page.id()))
     }
 
-    /// The page below an element of a branch of the path.
+    /// Loads child `at` of the branch at `depth` in the search path.
     fn child(&mut self, depth: usize, at: usize, run_end: &RunEnd<'_>) -> Result<Page, Error> {
         let (branch, pager) = (&self.path[depth].page, self.view.pager());
         let id = branch.child(at);
@@ -227,17 +226,18 @@ impl Lookup {
             }
         }
         let high_water = self.view.meta().high_water;
-        let page = match pager.cut_page(id, self.ahead.bytes(id, pager.page_size), high_water)? {
-            Some(page) => page,
-            None => pager.read_page(id, high_water)?,
-        };
+        let page =
+            match pager.parse_buffered(id, self.ahead.bytes(id, pager.page_size), high_water)? {
+                Some(page) => page,
+                None => pager.read_page(id, high_water)?,
+            };
         pager.cache.offer(id, &page);
         Ok(page)
     }
 }
 
-/// Brings the first 4 KiB of a page into the processor's cache. These loads do not depend on each
-/// other, and wait for the memory together; those of a search wait one after the other.
+/// Loads the first 4 KiB of a page into the CPU cache. These loads are independent, so their cache
+/// misses overlap, unlike the misses of a binary search.
 fn prefetch(page: &Page) {
     const LINE_BYTES: usize = 64;
     let lines = page.bytes().chunks_exact(LINE_BYTES).take(4096 / LINE_BYTES);
@@ -250,14 +250,14 @@ mod tests {
     use crate::bolt::page::{Builder, Kind, PageId};
 
     #[test]
-    fn a_run_goes_on_past_a_few_strays_and_leaves_out_no_element() {
+    fn read_ahead_tolerates_a_few_unrelated_keys_but_skips_no_leaf() {
         let mut builder = Builder::new(PageId(2), Kind::Branch, 25, 1, 4096);
         (0..25).for_each(|at| builder.child(&[at * 10], PageId(3)));
         let branch = builder.finish();
         let end = |at, keys: &[u8]| run_end(branch.elements(), at, keys.chunks(1));
         assert_eq!(end(2, &[]), 2);
         assert_eq!(end(2, &[25, 30, 39, 41]), 4);
-        assert_eq!(end(2, &[25, 40, 50]), 2, "nobody asks for the next");
+        assert_eq!(end(2, &[25, 40, 50]), 2, "no key is on the next leaf");
         assert_eq!(end(2, &[0, 200, 0, 30, 200, 21, 40]), 4);
         assert_eq!(end(2, &[0, 200, 0, 200, 30]), 2, "too many strays");
         let all: Vec<u8> = (0..=255).collect();

@@ -1,16 +1,16 @@
-//! The two meta pages, which have the root of the newest tree.
+//! The two meta pages, which point to the root of the newest tree.
 //!
 //! ```text
 //! at 16 | magic u32 | version u32 | page size u32 | flags u32 | root u64 | sequence u64 |
 //!       | freelist u64 | high water u64 | txid u64 | checksum u64 | root sum u32 |
 //! ```
 //!
-//! The root sum is not part of bbolt's format: bbolt does not read it, and writes zeros there. It
-//! ties a meta page to the file of checksums ([`super::journal`]).
+//! The root sum is an extension: bbolt ignores it and writes zeros there. It ties a meta page to
+//! the checksum file ([`super::journal`]).
 //!
-//! The checksum is FNV-1a, 64 bits, over the 56 bytes before it. The state with the higher txid is
-//! valid; after a crash that tore one page, its checksum fails, and the other one, older by a
-//! commit, is used.
+//! The checksum is the 64-bit FNV-1a of the preceding 56 bytes. The valid meta page with the higher
+//! txid wins. If a crash tears a meta page, its checksum fails and the other page, which is one
+//! commit older, is used.
 //!
 //! *Contract.* go.etcd.io/bbolt v1.5.0, `internal/common/meta.go`, `db.go`.
 
@@ -25,29 +25,29 @@ const VERSION: u32 = 2;
 /// The freelist's page number when there is none.
 const NO_FREELIST: u64 = u64::MAX;
 const CHECKSUM: usize = HEADER + 56;
-/// Bytes of header and meta.
+/// The size of the page header plus bbolt's meta fields.
 pub(super) const META_BYTES: usize = HEADER + 64;
-/// The smallest page.
+/// The smallest supported page size.
 pub(super) const PAGE_SIZE_MIN: u32 = 4 << 10;
-/// The largest page.
+/// The largest supported page size.
 pub(super) const PAGE_SIZE_MAX: u32 = 64 << 10;
 
-/// The number of a commit.
+/// The sequence number of a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Txid(pub(super) u64);
 
-/// Beyond any number of commits, and far enough from the end of the numbers to go on counting.
+/// The largest valid txid. No real database reaches it, and it leaves headroom against overflow.
 const TXID_MAX: Txid = Txid(1 << 62);
 
-/// One state of the database.
+/// The content of a meta page, which describes one state of the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Meta {
     pub(super) page_size: u32,
-    /// The tree of buckets. `FIRST <= root < high_water`.
+    /// The root page of the top tree, which lists the buckets. `FIRST <= root < high_water`.
     pub(super) root: PageId,
-    /// bbolt's counter of the top bucket: preserved, never used.
+    /// bbolt's sequence counter for the root bucket. Preserved but never used.
     pub(super) sequence: u64,
-    /// The page that lists free pages, if this state has one. Ours never do.
+    /// The freelist page, if bbolt wrote one. Quorate never writes a freelist.
     pub(super) freelist: Option<PageId>,
     /// The first page that was never allocated.
     pub(super) high_water: u64,
@@ -65,14 +65,17 @@ impl Meta {
     pub(super) fn read(bytes: &[u8], slot: u64) -> Result<Self, Fault> {
         let fault = |at: usize, what: String| Err(Fault { at, what });
         if bytes.len() < META_BYTES {
-            return fault(0, "the meta page is cut short".into());
+            return fault(0, "the meta page is truncated".into());
         }
         if u32_at(bytes, HEADER) != MAGIC {
             return fault(HEADER, "not a database (magic number missing)".into());
         }
         if u32_at(bytes, HEADER + 4) != VERSION {
             let version = u32_at(bytes, HEADER + 4);
-            return fault(HEADER + 4, format!("format version {version}, not {VERSION}"));
+            return fault(
+                HEADER + 4,
+                format!("unsupported format version {version}; expected {VERSION}"),
+            );
         }
         if u64_at(bytes, CHECKSUM) != fnv1a(&bytes[HEADER..CHECKSUM]) {
             return fault(CHECKSUM, "the checksum of the meta page does not match".into());
@@ -103,23 +106,26 @@ impl Meta {
             return fault(8, what);
         }
         if !(FIRST..self.high_water).contains(&self.root.0) {
-            return fault(16, format!("the root is page {} of {}", self.root, self.high_water));
+            return fault(
+                16,
+                format!("root page {} is outside the file of {} pages", self.root, self.high_water),
+            );
         }
         if self.freelist.is_some_and(|page| !(FIRST..self.high_water).contains(&page.0)) {
             return fault(32, "the freelist lies outside the file".into());
         }
         if self.txid > TXID_MAX {
-            return fault(48, format!("commit {} is more than can be counted", self.txid.0));
+            return fault(48, format!("transaction ID {} is too large", self.txid.0));
         }
         Ok(self)
     }
 
-    /// Its checksum, which says of which state this is.
+    /// The checksum of the meta page, which identifies the state.
     pub(super) fn digest(&self) -> u64 {
         u64_at(&self.encode(0), CHECKSUM)
     }
 
-    /// The meta page at page number `slot`, without the zeros that fill it.
+    /// Encodes the meta page for page number `slot`, without its zero padding.
     pub(super) fn encode(&self, slot: u64) -> [u8; META_BYTES] {
         let mut bytes = [0; META_BYTES];
         Header { id: slot, flags: FLAG_META, count: 0, overflow: 0 }.write(&mut bytes);
@@ -137,12 +143,12 @@ impl Meta {
     }
 }
 
-/// The checksum of the root page that a meta page has behind bbolt's fields; 0 when it has none.
+/// Reads the root page checksum that follows bbolt's fields in a meta page. 0 means absent.
 pub(super) fn root_sum(page: &[u8]) -> u32 {
     u32_at(page, META_BYTES)
 }
 
-/// Writes that checksum into a meta page.
+/// Stores the root page checksum in a meta page.
 pub(super) fn set_root_sum(page: &mut [u8], sum: u32) {
     page[META_BYTES..][..4].copy_from_slice(&sum.to_le_bytes());
 }
@@ -150,9 +156,9 @@ pub(super) fn set_root_sum(page: &mut [u8], sum: u32) {
 /// The newest valid state.
 pub(super) struct Chosen {
     pub(super) meta: Meta,
-    /// Its page: 0 or 1.
+    /// The meta page that holds the state: 0 or 1.
     pub(super) slot: u64,
-    /// The other one, or its damage.
+    /// The other meta page, or the damage found in it.
     pub(super) other: Result<Meta, Error>,
 }
 
@@ -178,7 +184,7 @@ pub(super) fn choose(file: &dyn File, path: &Path, len: u64) -> Result<Chosen, E
     }
 }
 
-/// Without the first meta page the page size is unknown: the second is where its checksum is valid.
+/// Finds the second meta page by trying every page size, for when the first one is damaged.
 fn search_second(file: &dyn File, path: &Path, len: u64) -> Result<Result<Meta, Error>, Error> {
     let mut page_size = PAGE_SIZE_MIN;
     while page_size <= PAGE_SIZE_MAX {
@@ -192,7 +198,7 @@ fn search_second(file: &dyn File, path: &Path, len: u64) -> Result<Result<Meta, 
     Ok(Err(corrupt(path, u64::from(PAGE_SIZE_MIN), "the second meta page is damaged too")))
 }
 
-/// The outer error is the disk's, the inner one the page's.
+/// Reads a meta page. The outer error is an I/O error; the inner error reports a damaged page.
 fn read_at(
     file: &dyn File,
     path: &Path,
@@ -238,7 +244,7 @@ mod tests {
         for bit in 0..META_BYTES * 8 {
             let at = bit / 8;
             if (10..16).contains(&at) {
-                continue; // Count and overflow of the header mean nothing on a meta page.
+                continue; // A meta page does not use the header's count and overflow.
             }
             let mut broken = bytes;
             broken[at] ^= 1 << (bit % 8);

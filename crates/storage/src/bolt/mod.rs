@@ -1,4 +1,4 @@
-//! The database: rows in buckets, in one file of bbolt's format, written by sorted batches.
+//! The database: buckets of rows in a single bbolt-format file, written in sorted batches.
 //!
 //! ```text
 //! Batch --merge--> new pages --write, sync--> meta page --write, sync--> View
@@ -6,25 +6,25 @@
 //!                    +--- pages that no live view can reach <--- drop -----+
 //! ```
 //!
-//! A copy-on-write B+tree of trees: the top tree maps bucket names to buckets, a bucket maps keys
-//! to values. Two meta pages take turns in naming the tree that counts. A [`View`] is one state;
-//! its pages are never written while it lives.
+//! The file is a copy-on-write B+tree of B+trees. The top tree maps bucket names to buckets, and
+//! each bucket maps keys to values. Commits alternate between two meta pages, which point to the
+//! current top tree. A [`View`] is one state; its pages are not overwritten while it exists.
 //!
 //! *Invariants.*
-//! 1. Every page that the newest durable meta page reaches is durable, and is not written before a
-//!    newer meta page is durable. So a power loss at any moment leaves the last commit, or the one
-//!    under way, complete. (`docs/formats.md` has the argument.)
-//! 2. Free pages, live pages and pages retired for the sake of old views are disjoint, and
-//!    together they are all pages below the high-water mark.
-//! 3. After a failed write or sync nothing is committed any more.
-//! 4. A page that is read from the disk has its checksum, if that is known: `journal` is a file
-//!    with those that earlier processes wrote.
+//! 1. Every page reachable from the newest durable meta page is durable, and is not overwritten
+//!    until a newer meta page is durable. So a power loss at any moment leaves either the last
+//!    commit or the commit in progress intact. `docs/formats.md` has the full argument.
+//! 2. Free pages, live pages and retired pages (which old views still read) are disjoint, and
+//!    together they cover all pages below the high-water mark.
+//! 3. After a failed write or sync, every commit fails.
+//! 4. A page read from disk is verified against its checksum, if the checksum is known. `journal`
+//!    stores the checksums across restarts.
 //!
-//! *Absent.* A list of free pages in the file (it is found at open, by walking the trees), memory
-//! mapping, more than one writer, writing to nested buckets.
+//! *Absent.* An on-disk freelist (opening walks the trees instead), memory mapping, concurrent
+//! writers, and writing to nested buckets.
 //!
-//! *Contract.* go.etcd.io/bbolt v1.5.0, with etcd v3.7's settings for it
-//! (`server/storage/backend/backend.go`): no freelist in the file, flock.
+//! *Contract.* go.etcd.io/bbolt v1.5.0 as etcd v3.7 configures it
+//! (`server/storage/backend/backend.go`): no freelist in the file, and locking with flock.
 
 mod batch;
 mod cache;

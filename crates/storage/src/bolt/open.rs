@@ -1,9 +1,8 @@
-//! What opening a database needs: the file, made when it is missing and locked; its newest state;
-//! and what is known of its pages.
+//! The steps of opening a database: create and lock the file, choose its newest state, and load the
+//! page checksums.
 
-use std::ffi::OsString;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use super::db::Options;
@@ -18,9 +17,9 @@ use super::sums::{Sums, sum};
 use super::view::View;
 use crate::crc::wrong_byte;
 use crate::datadir;
-use crate::disk::{Disk, File, Lock, Open};
+use crate::disk::{Disk, File, Lock, Open, with_suffix};
 
-/// The newest valid state of a file of `len` bytes, which must be complete.
+/// Chooses the newest valid state and checks that a file of `len` bytes holds all its pages.
 pub(super) fn choose(file: &dyn File, path: &Path, len: u64) -> Result<meta::Chosen, Error> {
     let chosen = meta::choose(file, path, len)?;
     let meta = chosen.meta;
@@ -31,10 +30,10 @@ pub(super) fn choose(file: &dyn File, path: &Path, len: u64) -> Result<meta::Cho
     Ok(chosen)
 }
 
-/// The checksums that an earlier process left for a state.
+/// The page checksums that an earlier process stored for a state.
 pub(super) struct Known {
     pub(super) sums: Sums,
-    /// Their stamp in the file.
+    /// The stamp under which the checksum file stores `sums`.
     pub(super) stamp: Stamp,
 }
 
@@ -55,16 +54,16 @@ pub(super) fn known_sums(
     let recorded = meta::root_sum(&page);
     pager.read(&mut page, meta.root.offset(pager.page_size))?;
     let actual = sum(&page);
-    // Either the root page or its sum in the meta page may be damaged; the other one still
-    // identifies the state.
+    // Either the root page or its checksum in the meta page may be damaged. The undamaged one of
+    // the two still identifies the state.
     if recorded != 0
         && let Some(known) = read(recorded).or_else(|| read(actual))
     {
         return Ok(Some(known));
     }
-    // Files of earlier releases have stamps without a root sum, which the meta page of another
-    // database may match by chance. The root page tells the two apart, because it has the term and
-    // the index of the last entry. A difference of one bit is damage, which the walk reports.
+    // Earlier releases wrote stamps without a root checksum, which another database's meta page may
+    // match by chance. The root page distinguishes them, because it holds the term and index of the
+    // last entry. A single flipped bit counts as damage, which the tree walk reports.
     Ok(read(0).filter(|known| {
         let expected = known.sums.get(meta.root, 1)[0];
         expected == actual || wrong_byte(page.len(), expected ^ actual).is_some()
@@ -81,14 +80,14 @@ pub(super) fn first_view(
 }
 
 impl View {
-    /// Opens the newest state of a database to read it: nothing is written, whatever the file
-    /// holds, and it is locked against writers. Checks all of it, as [`super::Database::open`]
-    /// does. The database of a member is compared with its checksums, too.
+    /// Opens the newest state of a database read-only, and locks the file against writers. Never
+    /// writes to the file. Validates every page, as [`super::Database::open`] does, and also
+    /// verifies the page checksums if the file is in a member's data directory.
     pub fn open(disk: &dyn Disk, path: &Path, cache_bytes: usize) -> Result<Self, Error> {
         Self::open_copy(disk, path, path, cache_bytes)
     }
 
-    /// The same with the copy of a database, whose errors name the file that it is a copy of.
+    /// Like [`Self::open`], for a copy at `path` of the database `of`. Errors name `of`.
     pub fn open_copy(
         disk: &dyn Disk,
         path: &Path,
@@ -102,22 +101,22 @@ impl View {
         first_view(&pager, meta, &reached)
     }
 
-    /// The same for a few rows, without the check: damage is found only on the way to them, and all
-    /// pages count as used.
+    /// Like [`Self::open`], but skips the full validation, for reading a few rows. Damage is
+    /// detected only in the pages that are read, and all pages count as in use.
     pub fn glance(disk: &dyn Disk, path: &Path, cache_bytes: usize) -> Result<Self, Error> {
         let (pager, meta) = open_to_read(disk, path, path, cache_bytes)?;
         let root = pager.page(meta.root, meta.high_water)?;
         Ok(Self::new(pager, meta, meta.high_water, root))
     }
 
-    /// The damage to one of the two meta pages of a database that was opened to be read. The other
-    /// page was used, which may be older by one commit.
+    /// The damage found in one of the two meta pages when the database was opened read-only. The
+    /// other meta page was used, and its state may be one commit older.
     pub fn damaged_meta(&self) -> Option<&str> {
         self.pager().damaged_meta.as_deref()
     }
 }
 
-/// The file at `path`, locked with others that only read, and its newest state.
+/// Opens the file at `path` with a shared lock and chooses its newest state.
 fn open_to_read(
     disk: &dyn Disk,
     path: &Path,
@@ -127,7 +126,7 @@ fn open_to_read(
     let io = |action, source| Error::Io { file: of.into(), action, offset: 0, source };
     let file = disk.open(path, Open::Read).map_err(|source| io("open", source))?;
     take_lock(&*file, of, Lock::FlockShared)?;
-    let len = file.len().map_err(|source| io("measure", source))?;
+    let len = file.len().map_err(|source| io("get the file size", source))?;
     let chosen = choose(&*file, of, len)?;
     let meta = chosen.meta;
     let mut pager = Pager::new(file, of.into(), meta.page_size as usize, cache_bytes);
@@ -138,7 +137,7 @@ fn open_to_read(
     Ok((Arc::new(pager), meta))
 }
 
-/// The pages below the high-water mark that are not in a set.
+/// Collects the pages below the high-water mark that are not in `pages`.
 pub(super) fn unreached(pages: &reach::PageSet, high_water: u64) -> Free {
     let mut free = Free::default();
     let mut start = FIRST;
@@ -164,16 +163,14 @@ fn take_lock(file: &dyn File, path: &Path, lock: Lock) -> Result<(), Error> {
     })
 }
 
-/// Makes an empty database under a temporary name and renames it, so that a crash leaves either
-/// none or a complete one. (etcd removes `db.tmp*` at its start.)
+/// Creates an empty database under a temporary name and renames it, so that a crash leaves either a
+/// complete database or none. etcd also removes `db.tmp*` files at startup.
 pub(super) fn create(
     disk: &dyn Disk,
     path: &Path,
     options: Options,
 ) -> Result<(Arc<dyn File>, u64), Error> {
-    let mut name = OsString::from(path);
-    name.push(".tmp.new");
-    let new = PathBuf::from(name);
+    let new = with_suffix(path, ".tmp.new");
     let io = |action| move |source| Error::Io { file: path.into(), action, offset: 0, source };
     let size = options.page_size;
     if !(PAGE_SIZE_MIN..=PAGE_SIZE_MAX).contains(&size) || !size.is_power_of_two() {
@@ -182,11 +179,11 @@ pub(super) fn create(
     }
     let file = disk.open(&new, Open::Create).map_err(io("create"))?;
     lock(&*file, path)?;
-    if disk.exists(path).map_err(io("look for"))? {
-        // Another process that made it meanwhile renamed it with its lock.
+    if disk.exists(path).map_err(io("check for the file"))? {
+        // Another process may have created the database meanwhile, and would hold its lock.
         let there = disk.open(path, Open::Write).map_err(io("open"))?;
         lock(&*there, path)?;
-        let len = there.len().map_err(io("measure"))?;
+        let len = there.len().map_err(io("get the file size"))?;
         if len > 0 {
             return Ok((there, len));
         }

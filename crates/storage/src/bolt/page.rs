@@ -1,4 +1,4 @@
-//! Pages of the file, read in place.
+//! Database pages, which are read in place without decoding.
 //!
 //! ```text
 //! page    | id u64 | flags u16 | count u16 | overflow u32 | elements.. | data..        |
@@ -7,11 +7,11 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A [`Page`] has been checked: its number is its position, its kind is known, every element
-//!    lies inside it, its keys ascend strictly. Accessors therefore cannot leave the page.
-//! 2. Everything little endian; `pos` counts from the start of its element.
+//! 1. A [`Page`] has been validated: its number matches its position, its kind is known, every
+//!    element lies inside it, and its keys strictly ascend. So accessors stay in bounds.
+//! 2. All integers are little-endian. `pos` is relative to the start of its element.
 //!
-//! What reads elements is `#[inline]`: scans call it for each row, from other modules.
+//! The element accessors are `#[inline]`, because scans in other modules call them for every row.
 //!
 //! *Contract.* go.etcd.io/bbolt v1.5.0, `internal/common/page.go`.
 
@@ -20,15 +20,15 @@ use std::fmt;
 
 use bytes::Bytes;
 
-/// Bytes of a page's header.
+/// The size of a page header.
 pub(super) const HEADER: usize = 16;
-/// Bytes of an element beside its key and value, on leaves and branches alike.
+/// The size of a leaf or branch element, excluding its key and value.
 pub(super) const ELEMENT: usize = 16;
-/// Bytes before the inline page in the value of a bucket: root page and sequence.
+/// The size of a bucket header (root page and sequence), which precedes an inline page.
 pub(super) const BUCKET: usize = 16;
 /// The first page that is not a meta page.
 pub(super) const FIRST: u64 = 2;
-/// Pages below each other from a root to a leaf; more means a loop.
+/// The maximum depth of a tree. A deeper tree must contain a cycle.
 pub(super) const DEPTH_MAX: usize = 64;
 
 const FLAG_BRANCH: u16 = 0x01;
@@ -45,10 +45,10 @@ pub(super) const ELEMENT_BUCKET: u32 = 1;
 pub(super) struct PageId(pub(super) u64);
 
 impl PageId {
-    /// The number in the header of an inline page, which lies in the value of its bucket.
+    /// The page number of an inline page, which is stored in its bucket's value.
     pub(super) const INLINE: Self = Self(0);
 
-    /// Where the page begins in the file.
+    /// The byte offset of the page in the file.
     pub(super) const fn offset(self, page_size: usize) -> u64 {
         self.0 * page_size as u64
     }
@@ -60,21 +60,21 @@ impl fmt::Display for PageId {
     }
 }
 
-/// The kind of a tree's page.
+/// The kind of a B+tree page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Separators and children.
+    /// An inner page with separator keys and child page numbers.
     Branch,
-    /// Rows.
+    /// A page with keys and values.
     Leaf,
 }
 
 /// Damage found in a page.
 #[derive(Debug)]
 pub(super) struct Fault {
-    /// Where, counted from the start of the page.
+    /// The byte offset of the damage within the page.
     pub(super) at: usize,
-    /// What is wrong.
+    /// A description of the damage.
     pub(super) what: String,
 }
 
@@ -100,8 +100,8 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(number)
 }
 
-/// The order of keys. Most differ in the first eight bytes, and the changes of a transaction in the
-/// nine after them: no call then.
+/// Compares keys bytewise, with fast paths that avoid `memcmp`: most keys differ in their first
+/// eight bytes, and the revisions of one transaction differ in the next nine.
 #[inline]
 pub(super) fn compare(one: &[u8], other: &[u8]) -> Ordering {
     match (one.first_chunk(), other.first_chunk()) {
@@ -122,12 +122,12 @@ pub(super) struct Header {
     pub(super) id: u64,
     pub(super) flags: u16,
     pub(super) count: u16,
-    /// Pages that follow this one and belong to it.
+    /// The number of following pages that continue this page.
     pub(super) overflow: u32,
 }
 
 impl Header {
-    /// Reads the header; `bytes` holds at least [`HEADER`] of them.
+    /// Reads a header. `bytes` must be at least [`HEADER`] bytes long.
     pub(super) fn read(bytes: &[u8]) -> Self {
         let low = u32_at(bytes, 8);
         Self {
@@ -138,7 +138,6 @@ impl Header {
         }
     }
 
-    /// Writes the header.
     pub(super) fn write(self, bytes: &mut [u8]) {
         bytes[..8].copy_from_slice(&self.id.to_le_bytes());
         bytes[8..10].copy_from_slice(&self.flags.to_le_bytes());
@@ -146,8 +145,8 @@ impl Header {
         bytes[12..16].copy_from_slice(&self.overflow.to_le_bytes());
     }
 
-    /// The number of pages that the page at `id` takes, when it is a page of a tree of a file of
-    /// `high_water` pages.
+    /// Validates the header of tree page `id` in a file of `high_water` pages, and returns the
+    /// number of pages that it spans.
     pub(super) fn check(self, id: PageId, high_water: u64) -> Result<u64, Fault> {
         if self.id != id.0 {
             return Fault::new(0, format!("page {id} calls itself page {}", self.id));
@@ -158,7 +157,7 @@ impl Header {
         }
         let pages = u64::from(self.overflow) + 1;
         if id.0.saturating_add(pages) > high_water {
-            let what = format!("page {id} of {pages} pages ends beyond page {high_water}");
+            let what = format!("page {id} spans {pages} pages, but the file has only {high_water}");
             return Fault::new(12, what);
         }
         Ok(pages)
@@ -174,8 +173,8 @@ pub(super) struct Elements<'a> {
 }
 
 impl<'a> Elements<'a> {
-    /// Checks every element of the page that is exactly `bytes`. Children must lie in
-    /// `FIRST..high_water`. The header has been checked by the caller.
+    /// Validates every element of the page in `bytes`. Child page numbers must lie in
+    /// `FIRST..high_water`. The caller has validated the header.
     pub(super) fn parse(bytes: &'a [u8], high_water: u64) -> Result<Self, Fault> {
         let header = Header::read(bytes);
         let kind = if header.flags == FLAG_BRANCH { Kind::Branch } else { Kind::Leaf };
@@ -185,10 +184,10 @@ impl<'a> Elements<'a> {
             return Fault::new(10, format!("{} elements do not fit the page", elements.count));
         }
         if kind == Kind::Branch && elements.count == 0 {
-            return Fault::new(10, "a branch without children");
+            return Fault::new(10, "a branch page has no children");
         }
         if elements.count == 0 && bytes[HEADER..].iter().any(|byte| *byte != 0) {
-            return Fault::new(10, "a page without elements is not empty");
+            return Fault::new(10, "a page with no elements contains data");
         }
         let mut previous: &[u8] = &[];
         let mut end = table as u64;
@@ -204,8 +203,8 @@ impl<'a> Elements<'a> {
         Ok(elements)
     }
 
-    /// Checks that an element begins where the one before it ended, as every writer of the
-    /// format lays them out, and ends inside the page; where it ends.
+    /// Checks that an element's data starts at `begin`, directly after the previous element's data,
+    /// and ends inside the page. Every bbolt writer uses this layout. Returns the data's end.
     fn check(&self, index: usize, begin: u64, high_water: u64) -> Result<u64, Fault> {
         let at = HEADER + index * ELEMENT;
         let (position, key, value) = match self.kind {
@@ -218,7 +217,10 @@ impl<'a> Elements<'a> {
             Kind::Branch => {
                 let child = u64_at(self.bytes, at + 8);
                 if !(FIRST..high_water).contains(&child) {
-                    return Fault::new(at + 8, format!("element {index} points to page {child}"));
+                    return Fault::new(
+                        at + 8,
+                        format!("element {index} points to invalid page {child}"),
+                    );
                 }
                 (at, u32_at(self.bytes, at + 4), 0)
             }
@@ -226,24 +228,25 @@ impl<'a> Elements<'a> {
         let start = at as u64 + u64::from(u32_at(self.bytes, position));
         let end = start + u64::from(key) + u64::from(value);
         if key == 0 || start != begin || end > self.bytes.len() as u64 {
-            return Fault::new(at, format!("element {index} is not where it should be"));
+            return Fault::new(
+                at,
+                format!("the data of element {index} is not where it should be"),
+            );
         }
         Ok(end)
     }
 
-    /// Branch or leaf.
     #[inline]
     pub(super) const fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// Elements.
     #[inline]
     pub(super) const fn len(&self) -> usize {
         self.count
     }
 
-    /// Where key and value of a row lie: start, end of key, end of value.
+    /// The offsets of a row's key start, key end and value end.
     #[inline]
     fn row(&self, index: usize) -> (usize, usize, usize) {
         let at = HEADER + index * ELEMENT;
@@ -281,12 +284,12 @@ impl<'a> Elements<'a> {
         &self.bytes[middle..end]
     }
 
-    /// Where the key of a row begins on the page.
+    /// The offset of a row's key within the page.
     pub(super) fn key_at(&self, index: usize) -> usize {
         self.row(index).0
     }
 
-    /// Where the value of a row begins on the page.
+    /// The offset of a row's value within the page.
     pub(super) fn value_at(&self, index: usize) -> usize {
         self.row(index).1
     }
@@ -297,13 +300,13 @@ impl<'a> Elements<'a> {
         u32_at(self.bytes, HEADER + index * ELEMENT) & ELEMENT_BUCKET != 0
     }
 
-    /// The page below an element of a branch.
+    /// The child page that a branch element points to.
     #[inline]
     pub(super) fn child(&self, index: usize) -> PageId {
         PageId(u64_at(self.bytes, HEADER + index * ELEMENT + 8))
     }
 
-    /// Bytes that an element takes on any page.
+    /// The space that an element occupies in a page, including its key and value.
     pub(super) fn size(&self, index: usize) -> usize {
         match self.kind {
             Kind::Leaf => {
@@ -317,14 +320,14 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// Where `key` is, or the first element after it.
+    /// The index of `key`, or `Err` with the index of the first greater key.
     #[inline]
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         self.search_between(0, self.count, key)
     }
 
-    /// The same, with a look at one element and at its neighbour first. A guess that is wrong costs
-    /// these two comparisons at most.
+    /// Like [`Self::search`], but first tries the element at `guess` and its neighbour. A wrong
+    /// guess costs at most two extra comparisons.
     #[inline]
     pub(super) fn search_near(&self, guess: usize, key: &[u8]) -> Result<usize, usize> {
         let order = |at: usize| compare(self.key(at), key);
@@ -362,20 +365,20 @@ impl<'a> Elements<'a> {
         Err(low)
     }
 
-    /// The element of a branch below which `key` would be.
+    /// The index of the branch element whose subtree would hold `key`.
     #[inline]
     pub(super) fn child_for(&self, key: &[u8]) -> usize {
         child_at(self.search(key))
     }
 }
 
-/// The element of a branch below which a key would be, by the result of its search there.
+/// Converts the result of a key search in a branch to the index of the child to descend into.
 #[inline]
 pub(super) fn child_at(searched: Result<usize, usize>) -> usize {
     searched.unwrap_or_else(|after| after.saturating_sub(1))
 }
 
-/// A checked page of a tree. Clones share the bytes.
+/// A validated B+tree page. Clones share the bytes.
 #[derive(Clone)]
 pub(super) struct Page {
     bytes: Bytes,
@@ -390,39 +393,42 @@ impl fmt::Debug for Page {
 }
 
 impl Page {
-    /// Checks the elements; the header has been checked.
+    /// Validates the elements of a page. The caller has validated the header.
     pub(super) fn parse(bytes: Bytes, high_water: u64) -> Result<Self, Fault> {
         let elements = Elements::parse(&bytes, high_water)?;
         let (kind, count) = (elements.kind, elements.count);
         Ok(Self { bytes, kind, count })
     }
 
-    /// The inline page in the value of a bucket.
+    /// Validates the inline page in a bucket's value.
     pub(super) fn parse_inline(bytes: Bytes, high_water: u64) -> Result<Self, Fault> {
         if bytes.len() < HEADER {
-            return Fault::new(0, "an inline bucket is cut short");
+            return Fault::new(0, "an inline bucket is truncated");
         }
         let header = Header::read(&bytes);
         if header.flags != FLAG_LEAF || header.overflow != 0 {
-            return Fault::new(8, format!("an inline bucket has flags {:#x}", header.flags));
+            return Fault::new(
+                8,
+                format!("an inline bucket has invalid flags {:#x}", header.flags),
+            );
         }
         Self::parse(bytes, high_water)
     }
 
-    /// A leaf without rows or number.
+    /// An empty leaf without a page number.
     pub(super) const fn empty() -> Self {
         const BYTES: [u8; HEADER] = [0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0];
         Self { bytes: Bytes::from_static(&BYTES), kind: Kind::Leaf, count: 0 }
     }
 
-    /// A page as the builder made it.
+    /// Wraps the output of a [`Builder`] without validating it.
     fn built(bytes: Vec<u8>) -> Self {
         let header = Header::read(&bytes);
         let kind = if header.flags == FLAG_BRANCH { Kind::Branch } else { Kind::Leaf };
         Self { bytes: Bytes::from(bytes), kind, count: usize::from(header.count) }
     }
 
-    /// The page under another number, with other pages below some elements of a branch.
+    /// Copies the page under a new number, replacing the listed child pointers of a branch.
     pub(super) fn moved(&self, id: PageId, children: &[(usize, PageId)]) -> Self {
         assert!(children.is_empty() || self.kind == Kind::Branch, "leaves have no children");
         let mut bytes = self.bytes.to_vec();
@@ -433,31 +439,29 @@ impl Page {
         Self { bytes: Bytes::from(bytes), ..*self }
     }
 
-    /// The elements.
     #[inline]
     pub(super) fn elements(&self) -> Elements<'_> {
         Elements { bytes: &self.bytes, kind: self.kind, count: self.count }
     }
 
-    /// Whether it holds rows.
     #[inline]
     pub(super) const fn is_leaf(&self) -> bool {
         matches!(self.kind, Kind::Leaf)
     }
 
-    /// Elements.
+    /// The number of elements.
     #[inline]
     pub(super) const fn len(&self) -> usize {
         self.count
     }
 
-    /// Its number; 0 for an inline page.
+    /// The page number, or 0 for an inline page.
     #[inline]
     pub(super) fn id(&self) -> PageId {
         PageId(u64_at(&self.bytes, 0))
     }
 
-    /// All bytes, overflow included.
+    /// The bytes of the page, including its overflow pages.
     #[inline]
     pub(super) const fn bytes(&self) -> &Bytes {
         &self.bytes
@@ -483,14 +487,14 @@ impl Page {
         (self.bytes.slice(start..middle), self.bytes.slice(middle..end))
     }
 
-    /// The page below an element of a branch.
+    /// The child page that a branch element points to.
     #[inline]
     pub(super) fn child(&self, index: usize) -> PageId {
         self.elements().child(index)
     }
 }
 
-/// Puts elements on a page, one after the other.
+/// Builds a page by appending elements in key order.
 pub(super) struct Builder {
     bytes: Vec<u8>,
     kind: Kind,
@@ -500,7 +504,7 @@ pub(super) struct Builder {
 }
 
 impl Builder {
-    /// A page for `count` elements, of `pages` pages of `page_size` bytes.
+    /// Starts a page for `count` elements that spans `pages` pages of `page_size` bytes.
     pub(super) fn new(
         id: PageId,
         kind: Kind,
@@ -511,7 +515,7 @@ impl Builder {
         let mut bytes = vec![0; pages * page_size];
         let flags = if kind == Kind::Branch { FLAG_BRANCH } else { FLAG_LEAF };
         let count_field = u16::try_from(count).unwrap_or(u16::MAX);
-        assert!(count < usize::from(u16::MAX), "a page of {count} elements cannot be counted");
+        assert!(count < usize::from(u16::MAX), "{count} elements are too many for one page");
         let overflow = u32::try_from(pages - 1).unwrap_or(u32::MAX);
         Header { id: id.0, flags, count: count_field, overflow }.write(&mut bytes);
         Self { bytes, kind, count: 0, capacity: count, data: HEADER + count * ELEMENT }
@@ -529,7 +533,7 @@ impl Builder {
         self.data += data.len();
     }
 
-    /// Adds a row. Lengths have been checked by the batch or the page that they come from.
+    /// Adds a row. The lengths were validated with the batch or page that the row comes from.
     pub(super) fn row(&mut self, flags: u32, key: &[u8], value: &[u8]) {
         assert!(self.kind == Kind::Leaf, "rows belong on leaves");
         let (at, position) = self.element();
@@ -542,7 +546,7 @@ impl Builder {
         self.append(value);
     }
 
-    /// Adds a child.
+    /// Adds a separator key and its child page to a branch.
     pub(super) fn child(&mut self, key: &[u8], child: PageId) {
         assert!(self.kind == Kind::Branch, "children belong on branches");
         let (at, position) = self.element();
@@ -553,14 +557,13 @@ impl Builder {
         self.append(key);
     }
 
-    /// The page.
     pub(super) fn finish(self) -> Page {
         assert!(self.count == self.capacity, "fewer elements than the page was made for");
         Page::built(self.bytes)
     }
 }
 
-/// The numbers on a page that lists free pages, in either of its two forms.
+/// Parses the page numbers in a freelist page, whose count is in the header or in the first word.
 pub(super) fn parse_freelist(bytes: &[u8]) -> Result<Vec<PageId>, Fault> {
     let header = Header::read(bytes);
     let (start, count) = if header.count == u16::MAX {
@@ -570,7 +573,7 @@ pub(super) fn parse_freelist(bytes: &[u8]) -> Result<Vec<PageId>, Fault> {
     };
     let room = (bytes.len() - start) as u64 / 8;
     if count > room {
-        return Fault::new(10, format!("{count} free pages do not fit the page that lists them"));
+        return Fault::new(10, format!("the freelist is too short for its {count} entries"));
     }
     let end = start + count as usize * 8;
     Ok(bytes[start..end].chunks_exact(8).map(|number| PageId(u64_at(number, 0))).collect())

@@ -1,4 +1,4 @@
-//! The file as checked pages, shared by the writer and all views.
+//! Reads, validates and caches the pages of the file. Shared by the writer and all views.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,8 +17,8 @@ use super::page::{FLAG_FREELIST, Fault, HEADER, Header, Page, PageId};
 use super::sums::{Sums, sum};
 use crate::disk::File;
 
-/// What the system answers when a device does not give back what it was given: an unreadable
-/// sector, or one whose own checksum does not fit.
+/// The errors by which the kernel reports lost data: an unreadable sector, or a sector that fails
+/// the device's own checksum.
 const LOST: [Errno; 4] = [Errno::EIO, Errno::EBADMSG, Errno::EILSEQ, Errno::ENODATA];
 
 /// The open file of a database.
@@ -27,13 +27,13 @@ pub(super) struct Pager {
     pub(super) path: PathBuf,
     pub(super) page_size: usize,
     pub(super) cache: Cache,
-    /// The checksums of its pages, if they are kept.
+    /// The page checksums, if they are enabled.
     pub(super) sums: Option<Sums>,
     /// See [`super::View::damaged_meta`].
     pub(super) damaged_meta: Option<String>,
     /// Live views by txid.
     pins: Mutex<BTreeMap<Txid, Pin>>,
-    /// A request to shrink the file.
+    /// Whether a shrink of the file has been requested and is not finished.
     pub(super) shrinks: AtomicBool,
     /// See [`super::Options::pause`].
     pub(super) pause: fn(),
@@ -45,12 +45,12 @@ struct Pin {
     views: usize,
     /// The high-water mark of the state.
     high_water: u64,
-    /// Pages that no later state reaches and no view of an earlier one, as of the last commit.
+    /// The number of retired pages whose oldest reader is this state, as of the last commit.
     retained: u64,
 }
 
-/// The first bytes of a buffer that is used again and again, for a read that fills them: it grows
-/// when it must, and is not zeroed again.
+/// Returns the first `len` bytes of a reusable read buffer. The buffer grows as needed and is not
+/// cleared between uses.
 pub(super) fn room(space: &mut Vec<u8>, len: usize) -> &mut [u8] {
     if space.len() < len {
         *space = vec![0; len];
@@ -59,7 +59,6 @@ pub(super) fn room(space: &mut Vec<u8>, len: usize) -> &mut [u8] {
 }
 
 impl Pager {
-    /// The pages of a file.
     pub(super) fn new(
         file: Arc<dyn File>,
         path: PathBuf,
@@ -80,7 +79,7 @@ impl Pager {
         }
     }
 
-    /// A page of a tree of a state with that high-water mark.
+    /// Returns a tree page from the cache or the disk, validated against `high_water`.
     pub(super) fn page(&self, id: PageId, high_water: u64) -> Result<Page, Error> {
         if let Some(page) = self.cache.get(id) {
             return Ok(page);
@@ -90,7 +89,7 @@ impl Pager {
         Ok(page)
     }
 
-    /// The same, from the disk.
+    /// Reads and validates a tree page, bypassing the cache.
     pub(super) fn read_page(&self, id: PageId, high_water: u64) -> Result<Page, Error> {
         let offset = id.offset(self.page_size);
         let mut bytes = vec![0; self.page_size];
@@ -98,7 +97,7 @@ impl Pager {
         let header = Header::read(&bytes);
         let pages = header.check(id, high_water).map_err(|fault| self.corrupt(offset, fault))?;
         if pages > 1 {
-            // Not `resize`, which zeroes what is read over.
+            // Avoid `resize`, which would zero bytes that the read overwrites anyway.
             let mut all = vec![0; pages as usize * self.page_size];
             let (first, rest) = all.split_at_mut(self.page_size);
             first.copy_from_slice(&bytes);
@@ -108,9 +107,9 @@ impl Pager {
         self.parse(id, Bytes::from(bytes), high_water)
     }
 
-    /// The page at the start of `bytes`, which were read from its offset and may hold more, or
-    /// less: then it returns nothing.
-    pub(super) fn cut_page(
+    /// Parses page `id` from the start of `bytes`, which may extend beyond the page. Returns `None`
+    /// if `bytes` does not contain the entire page.
+    pub(super) fn parse_buffered(
         &self,
         id: PageId,
         bytes: &[u8],
@@ -123,11 +122,11 @@ impl Pager {
         let header = Header::read(bytes);
         let pages = header.check(id, high_water).map_err(|fault| self.corrupt(offset, fault))?;
         let Some(bytes) = bytes.get(..pages as usize * self.page_size) else { return Ok(None) };
-        // Copied, so that a row that is held does not hold its neighbours' pages.
+        // Copy the page, so that holding one row does not keep the entire read buffer alive.
         self.parse(id, Bytes::copy_from_slice(bytes), high_water).map(Some)
     }
 
-    /// Checks what was read, the structure first: its faults are told more precisely.
+    /// Validates a page's structure before its checksum, because structural errors say more.
     fn parse(&self, id: PageId, bytes: Bytes, high_water: u64) -> Result<Page, Error> {
         let page = Page::parse(bytes, high_water)
             .map_err(|fault| self.corrupt(id.offset(self.page_size), fault))?;
@@ -135,7 +134,7 @@ impl Pager {
         Ok(page)
     }
 
-    /// A page that lists free pages, with its overflow.
+    /// Reads a freelist page, including its overflow pages.
     pub(super) fn read_freelist(&self, id: PageId, high_water: u64) -> Result<Vec<u8>, Error> {
         let offset = id.offset(self.page_size);
         let mut bytes = vec![0; self.page_size];
@@ -151,14 +150,14 @@ impl Pager {
         Ok(bytes)
     }
 
-    /// Checks pages that a live view reaches, so that nobody writes them.
+    /// Verifies the checksums of pages. A live view must pin them against concurrent writes.
     fn check(&self, first: PageId, bytes: &[u8]) -> Result<(), Error> {
         let Some(sums) = &self.sums else { return Ok(()) };
         self.compare(first, bytes, &sums.get(first, bytes.len() / self.page_size))
     }
 
-    /// The same when the database is opened: a page whose sum is unknown gets it now.
-    fn learn(&self, first: PageId, bytes: &[u8]) -> Result<(), Error> {
+    /// Verifies the known checksums of pages and records the unknown ones. Used while opening.
+    fn check_or_record(&self, first: PageId, bytes: &[u8]) -> Result<(), Error> {
         let Some(sums) = &self.sums else { return Ok(()) };
         let known = sums.get(first, bytes.len() / self.page_size);
         self.compare(first, bytes, &known)?;
@@ -169,13 +168,15 @@ impl Pager {
     }
 
     fn compare(&self, first: PageId, bytes: &[u8], known: &[u32]) -> Result<(), Error> {
-        let Some(id) = Sums::misfit(first, bytes, self.page_size, known) else { return Ok(()) };
-        let what = format!("the checksum of page {id} does not fit");
+        let Some(id) = Sums::first_mismatch(first, bytes, self.page_size, known) else {
+            return Ok(());
+        };
+        let what = format!("the checksum of page {id} does not match");
         Err(self.corrupt(id.offset(self.page_size), Fault { at: 0, what }))
     }
 
-    /// Neighbouring pages, whatever they are for. Those that are free, or are written meanwhile,
-    /// are not checked.
+    /// Reads consecutive raw pages and verifies their checksums, except for pages that are free or
+    /// are rewritten during the read.
     pub(super) fn read_pages(&self, first: PageId, buffer: &mut [u8]) -> Result<(), Error> {
         let pages = buffer.len() / self.page_size;
         let sums = || self.sums.as_ref().map(|sums| sums.get(first, pages)).unwrap_or_default();
@@ -189,14 +190,14 @@ impl Pager {
         self.compare(first, buffer, &known)
     }
 
-    /// Forgets the sums of pages that are free now.
+    /// Forgets the checksums of pages that have become free.
     pub(super) fn forget_sums(&self, first: PageId, pages: u64) {
         if let Some(sums) = &self.sums {
             sums.forget(first, pages);
         }
     }
 
-    /// Raw bytes. What the disk has lost is damage, as if it had given back others.
+    /// Reads raw bytes. An unreadable sector is reported as damage, just like wrong content.
     pub(super) fn read(&self, buffer: &mut [u8], offset: u64) -> Result<(), Error> {
         self.file.read_exact_at(buffer, offset).map_err(|source| {
             if source.raw_os_error().is_some_and(|code| LOST.contains(&Errno::from_raw(code))) {
@@ -207,9 +208,9 @@ impl Pager {
         })
     }
 
-    /// Pages of a tree, given by ascending numbers: hands each one's bytes (overflow included)
-    /// to `f`. Reads what lies close together at once. For a database that is being opened: notes
-    /// the sums of pages that have none.
+    /// Calls `f` with the bytes of each tree page in `ids` (sorted), including overflow pages.
+    /// Nearby pages are fetched by one read. Used while opening, so it also records the checksums
+    /// that are not known yet.
     pub(super) fn for_each(
         &self,
         ids: &[PageId],
@@ -219,7 +220,7 @@ impl Pager {
         let mut space = Vec::new();
         let mut rest = ids;
         while let Some(&first) = rest.first() {
-            let count = self.stretch(rest);
+            let count = self.readable_at_once(rest);
             let (group, next) = rest.split_at(count);
             let last = group.last().copied().unwrap_or(first);
             let buffer = self.read_span(first, last, &mut space)?;
@@ -239,14 +240,14 @@ impl Pager {
                     }
                 };
                 f(id, bytes)?;
-                self.learn(id, bytes)?;
+                self.check_or_record(id, bytes)?;
             }
             rest = next;
         }
         Ok(())
     }
 
-    /// The bytes of the pages from `first` to `last`, by one read into `space`. None is checked.
+    /// Reads the pages `first..=last` into `space` with one read, without validating them.
     pub(super) fn read_span<'a>(
         &self,
         first: PageId,
@@ -258,8 +259,8 @@ impl Pager {
         Ok(buffer)
     }
 
-    /// How many of these pages are worth one read: ascending, close together, not too many.
-    pub(super) fn stretch(&self, ids: &[PageId]) -> usize {
+    /// How many leading pages of `ids` are ascending and close enough to fetch with one read.
+    pub(super) fn readable_at_once(&self, ids: &[PageId]) -> usize {
         let span_max = (READ_BYTES_MAX / self.page_size) as u64;
         let Some(first) = ids.first() else { return 0 };
         let mut previous = first.0;
@@ -272,7 +273,7 @@ impl Pager {
         ids.iter().take_while(fits).count()
     }
 
-    /// Damage in the page that begins at `offset`.
+    /// Builds the error for damage in the page that starts at `offset`.
     pub(super) fn corrupt(&self, offset: u64, fault: Fault) -> Error {
         Error::Corrupt {
             file: self.path.clone(),
@@ -281,18 +282,18 @@ impl Pager {
         }
     }
 
-    /// A tree that loops, or mixes branches and leaves.
-    pub(super) fn misshapen(&self, id: PageId) -> Error {
-        let what = format!("the tree through page {id} is misshapen");
+    /// Builds the error for a tree that has a cycle, or branches and leaves on the same level.
+    pub(super) fn malformed_tree(&self, id: PageId) -> Error {
+        let what = format!("the tree at page {id} has a cycle or leaves of unequal depth");
         self.corrupt(id.offset(self.page_size), Fault { at: 0, what })
     }
 
-    /// An error of the system.
+    /// Adds the path, the operation and the offset to an I/O error.
     pub(super) fn io(&self, action: &'static str, offset: u64, source: io::Error) -> Error {
         Error::Io { file: self.path.clone(), action, offset, source }
     }
 
-    /// Notes a live view of a state with that high-water mark.
+    /// Registers a live view of the state `txid`.
     pub(super) fn pin(&self, txid: Txid, high_water: u64) {
         let mut pins = self.pins.lock();
         let pin = pins.entry(txid).or_default();
@@ -300,12 +301,12 @@ impl Pager {
         pin.high_water = high_water;
     }
 
-    /// The end of the pages that live views may read.
+    /// The greatest high-water mark of all live views.
     pub(super) fn views_end(&self) -> u64 {
         self.pins.lock().values().map(|pin| pin.high_water).max().unwrap_or(0)
     }
 
-    /// Notes that a view is gone.
+    /// Unregisters a dropped view.
     pub(super) fn unpin(&self, txid: Txid) {
         let mut pins = self.pins.lock();
         if let Some(pin) = pins.get_mut(&txid) {
@@ -316,30 +317,30 @@ impl Pager {
         }
     }
 
-    /// How many views are alive.
+    /// The number of live views.
     pub(super) fn views(&self) -> usize {
         self.pins.lock().values().map(|pin| pin.views).sum()
     }
 
-    /// Notes how many pages are retained for each state.
-    pub(super) fn note_retained(&self, retained: &BTreeMap<Txid, u64>) {
+    /// Records how many retired pages each live state pins.
+    pub(super) fn record_retained(&self, retained: &BTreeMap<Txid, u64>) {
         for (txid, pin) in self.pins.lock().iter_mut() {
             pin.retained = retained.get(txid).copied().unwrap_or(0);
         }
     }
 
-    /// Bytes of pages that are retained for all live states together.
+    /// The total size of the retired pages that live views pin.
     pub(super) fn retained_bytes(&self) -> u64 {
         self.pins.lock().values().map(|pin| pin.retained).sum::<u64>() * self.page_size as u64
     }
 
-    /// The live views, ascending.
+    /// The txids of the live views in ascending order.
     pub(super) fn live(&self) -> Vec<Txid> {
         self.pins.lock().keys().copied().collect()
     }
 }
 
-/// Bytes read or written by one call.
+/// The most bytes that one call reads when it combines several pages.
 pub(super) const READ_BYTES_MAX: usize = 256 << 10;
-/// Unwanted pages between two wanted ones that are read along rather than skipped.
+/// The longest gap between two wanted pages that a combined read covers instead of skipping.
 const GAP_PAGES_MAX: u64 = 8;

@@ -1,7 +1,7 @@
-//! Finds every page that a state reaches, checking each on the way.
+//! Finds and validates every page that is reachable from a meta page.
 //!
-//! Level by level over all trees at once, each level in the order of the file, so that opening a
-//! large database is a few nearly sequential passes.
+//! The walk visits all trees together, level by level, and each level in file order. Opening a
+//! large database therefore takes only a few nearly sequential passes.
 
 use bytes::Bytes;
 
@@ -10,10 +10,10 @@ use super::meta::Meta;
 use super::page::{BUCKET, Elements, FIRST, Fault, Kind, Page, PageId, parse_freelist, u64_at};
 use super::pager::Pager;
 
-/// Inline buckets inside each other, each read once more for every one around it.
+/// The nesting limit for inline buckets, because each is read again for every enclosing bucket.
 const INLINE_DEPTH_MAX: usize = 16;
 
-/// A set of pages, a bit each.
+/// A set of page numbers, stored as a bitmap.
 pub(super) struct PageSet {
     words: Vec<u64>,
     count: u64,
@@ -24,7 +24,7 @@ impl PageSet {
         Self { words: vec![0; pages.div_ceil(64) as usize], count: 0 }
     }
 
-    /// False when the page was there already.
+    /// Adds a page and returns false if it was already in the set.
     fn insert(&mut self, id: u64) -> bool {
         let (word, bit) = ((id / 64) as usize, 1 << (id % 64));
         let new = self.words[word] & bit == 0;
@@ -33,30 +33,28 @@ impl PageSet {
         new
     }
 
-    /// Whether the page is there.
     pub(super) fn contains(&self, id: u64) -> bool {
         self.words[(id / 64) as usize] & (1 << (id % 64)) != 0
     }
 
-    /// Pages in the set.
     pub(super) const fn count(&self) -> u64 {
         self.count
     }
 }
 
-/// The pages of a state.
+/// The pages that are reachable from a meta page.
 pub(super) struct Reached {
-    /// The pages of its trees, and its freelist's.
+    /// The tree pages and the pages that store the freelist.
     pub(super) pages: PageSet,
-    /// The pages that list its free pages, if it has any: first, and how many.
+    /// The first page and the length of the freelist, if the state has one.
     pub(super) freelist: Option<(PageId, u64)>,
 }
 
-/// Walks a state.
+/// Validates all pages that are reachable from `meta` and returns them.
 pub(super) fn walk(pager: &Pager, meta: &Meta) -> Result<Reached, Error> {
     let mut reached = Reached { pages: PageSet::new(meta.high_water), freelist: None };
     let mut level = vec![meta.root];
-    // Ends: a page is walked once.
+    // The loop terminates because `mark` rejects a page that is visited twice.
     while !level.is_empty() {
         level.sort_unstable();
         let mut next = Vec::new();
@@ -78,14 +76,14 @@ pub(super) fn walk(pager: &Pager, meta: &Meta) -> Result<Reached, Error> {
 fn mark(pages: &mut PageSet, id: PageId, count: u64) -> Result<(), Fault> {
     for page in id.0..id.0 + count {
         if !pages.insert(page) {
-            return Err(Fault { at: 0, what: format!("page {page} belongs to two others") });
+            return Err(Fault { at: 0, what: format!("page {page} is referenced twice") });
         }
     }
     Ok(())
 }
 
-/// The pages below a page: children of a branch, roots of the buckets on a leaf, which lies inside
-/// so many others.
+/// Appends to `next` the children of a branch, or the root pages of the buckets in a leaf. `depth`
+/// is the number of inline buckets that enclose `elements`.
 fn children(
     elements: Elements<'_>,
     high_water: u64,
@@ -93,7 +91,7 @@ fn children(
     depth: usize,
 ) -> Result<(), Fault> {
     if depth > INLINE_DEPTH_MAX {
-        return Err(Fault { at: 0, what: "too many inline buckets inside each other".into() });
+        return Err(Fault { at: 0, what: "inline buckets are nested too deeply".into() });
     }
     for index in 0..elements.len() {
         if elements.kind() == Kind::Branch {
@@ -103,8 +101,7 @@ fn children(
             let inside = |fault: Fault| Fault { at: elements.value_at(index) + fault.at, ..fault };
             match Root::parse(value, high_water).map_err(inside)? {
                 (Root::Page(id), _) => next.push(id),
-                // bbolt keeps no bucket inline that holds another; files of other writers are
-                // followed.
+                // bbolt never inlines a bucket that contains buckets, but other writers might.
                 (Root::Inline(page), _) => {
                     children(page.elements(), high_water, next, depth + 1).map_err(inside)?;
                 }
@@ -114,17 +111,17 @@ fn children(
     Ok(())
 }
 
-/// Where the tree of a bucket begins.
+/// The location of a bucket's root page.
 #[derive(Clone)]
 pub(super) enum Root {
-    /// On a page of its own.
+    /// The root is a separate page.
     Page(PageId),
-    /// In the value of the bucket.
+    /// The root is stored inline in the bucket's value.
     Inline(Page),
 }
 
 impl Root {
-    /// The value of a bucket with that root and sequence.
+    /// Encodes the value of a bucket with this root and `sequence`.
     pub(super) fn value(&self, sequence: u64) -> Vec<u8> {
         let (id, page) = match self {
             Self::Page(id) => (id.0, &[][..]),
@@ -133,10 +130,10 @@ impl Root {
         [&id.to_le_bytes()[..], &sequence.to_le_bytes(), page].concat()
     }
 
-    /// Reads the value of a bucket: its root, and its sequence.
+    /// Decodes the value of a bucket into its root and its sequence counter.
     pub(super) fn parse(value: Bytes, high_water: u64) -> Result<(Self, u64), Fault> {
         if value.len() < BUCKET {
-            return Err(Fault { at: 0, what: "the value of a bucket is cut short".into() });
+            return Err(Fault { at: 0, what: "a bucket's header is truncated".into() });
         }
         let (id, sequence) = (u64_at(&value, 0), u64_at(&value, 8));
         if id == 0 {
@@ -144,13 +141,13 @@ impl Root {
             return Ok((Self::Inline(page), sequence));
         }
         if !(FIRST..high_water).contains(&id) {
-            return Err(Fault { at: 0, what: format!("a bucket has its root at page {id}") });
+            return Err(Fault { at: 0, what: format!("a bucket has invalid root page {id}") });
         }
         Ok((Self::Page(PageId(id)), sequence))
     }
 }
 
-/// Checks the list of free pages that bbolt left, and marks its own pages.
+/// Validates a freelist written by bbolt and marks the pages that store it as reachable.
 fn freelist(pager: &Pager, meta: &Meta, id: PageId, pages: &mut PageSet) -> Result<u64, Error> {
     let offset = id.offset(pager.page_size);
     let bytes = pager.read_freelist(id, meta.high_water)?;
@@ -159,7 +156,7 @@ fn freelist(pager: &Pager, meta: &Meta, id: PageId, pages: &mut PageSet) -> Resu
     mark(pages, id, count).map_err(fault)?;
     for listed in parse_freelist(&bytes).map_err(fault)? {
         if !(FIRST..meta.high_water).contains(&listed.0) || pages.contains(listed.0) {
-            let what = format!("page {listed} is listed as free, and is not");
+            let what = format!("page {listed} is listed as free, but is in use or out of range");
             return Err(fault(Fault { at: 0, what }));
         }
     }

@@ -11,16 +11,15 @@ use super::page::Fault;
 use super::view::View;
 use crate::disk::Disk;
 
-/// A commit of the copy holds so many rows, or so many bytes and one row.
+/// While copying, a batch is committed once it reaches this many rows or `BYTES_MAX` bytes.
 const ROWS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 16 << 20;
 
 impl View {
-    /// Writes the rows of this state to a new database at `path`, page after page, and makes it
-    /// durable; its directory entry is for the caller to sync. Refuses buckets inside buckets,
-    /// which etcd does not have.
+    /// Copies the rows of this state into a new, densely packed database at `path` and syncs it.
+    /// The caller must sync the directory. Rejects nested buckets, which etcd does not use.
     ///
-    /// The database is locked until it is dropped. After an error the file is useless.
+    /// The returned database is locked until it is dropped. After an error the file is unusable.
     pub fn rewrite(&self, disk: &dyn Disk, path: &Path) -> Result<Database, Error> {
         let page_size = self.meta().page_size;
         let options = Options { page_size, sync: false, ..Options::default() };
@@ -35,12 +34,10 @@ impl View {
             let mut before = Bytes::new();
             for row in self.scan(&bucket, &[]) {
                 let (key, value) = row?;
-                // Sorting them again would hide pages that are in the wrong order.
+                // The batch would sort the rows and so hide pages that are out of order.
                 if key <= before {
                     let (bucket, key) = (bucket.escape_ascii(), key.escape_ascii());
-                    let what = format!(
-                        "bucket {bucket}, row {key}: it does not come after the one before it"
-                    );
+                    let what = format!("bucket {bucket}, row {key}: the key is out of order");
                     return Err(self.pager().corrupt(0, Fault { at: 0, what }));
                 }
                 before = key.clone();
@@ -95,7 +92,7 @@ mod tests {
         let file = disk.open(Path::new("/d/copy"), Open::Read).unwrap();
         assert_eq!(file.len().unwrap(), copy.size_bytes());
         drop((copied, copy));
-        // It may be opened as any other, by readers and by a writer.
+        // The copy can be opened like any database, both read-only and for writing.
         let read = View::open(&disk, Path::new("/d/copy"), 1 << 20).unwrap();
         assert_eq!(rows(&read).len(), 2000);
         drop(read);
@@ -125,7 +122,7 @@ mod tests {
         disk.open(path, Open::Write).unwrap().write_all_at(&bytes, 0).unwrap();
         let view = View::open(&disk, path, 1 << 20).unwrap();
         let error = view.rewrite(&disk, Path::new("/d/copy")).map(drop).unwrap_err().finding();
-        assert!(error.ends_with("it does not come after the one before it"), "{error}");
+        assert!(error.ends_with("the key is out of order"), "{error}");
     }
 
     #[test]
@@ -140,7 +137,7 @@ mod tests {
         assert!(matches!(locked, Error::Locked { .. }), "{locked}");
         drop(view);
         assert_eq!(disk.read(path).unwrap(), before);
-        // An empty file is a new database only to a writer.
+        // Only a writer treats an empty file as a new database.
         disk.open(Path::new("/d/empty"), Open::Create).unwrap();
         assert!(View::open(&disk, Path::new("/d/empty"), 1 << 20).is_err());
         assert!(disk.read(Path::new("/d/empty")).unwrap().is_empty());

@@ -1,15 +1,14 @@
-//! The elements of neighbouring pages between being taken apart and put on new pages.
+//! A run holds the merged elements of adjacent pages until they are split into new pages.
 //!
 //! ```text
 //! old pages + changes --merge--> run of elements --plan--> page, page, page
 //! ```
 //!
-//! *Invariants* of a plan.
-//! 1. Every part is a page that fits, or a page with overflow for elements that do not.
-//! 2. A part of a branch has at least two children: bbolt asserts that when it rebalances.
-//! 3. A run at the end of its tree that grew there is packed full, the last part apart: rows that
-//!    come in the order of their keys fill pages. Any other run is cut evenly, so that the next
-//!    row between the others finds room.
+//! *Invariants* of a plan, which splits a run into parts.
+//! 1. Every part fits in one page, or gets overflow pages if its elements are too large.
+//! 2. Every part of a branch has at least two children. bbolt asserts this when it rebalances.
+//! 3. A run that grew at the end of its tree fills every part but the last, so that rows inserted
+//!    in key order fill their pages. Any other run is split evenly to leave room for inserts.
 
 use bytes::Bytes;
 
@@ -21,7 +20,7 @@ pub(super) struct Op<'a> {
     pub(super) change: Change<'a>,
 }
 
-/// What a change does.
+/// The kind of change to a key.
 #[derive(Clone, Copy)]
 pub(super) enum Change<'a> {
     /// Writes a row.
@@ -30,12 +29,12 @@ pub(super) enum Change<'a> {
     Delete,
     /// Writes a bucket: root page, sequence, and the page itself when it is inline.
     Bucket(&'a [u8]),
-    /// Removes a bucket. Its pages are freed before.
+    /// Removes a bucket whose pages have already been freed.
     DropBucket,
 }
 
 impl Change<'_> {
-    /// Bytes of the value.
+    /// The size of the value that the change writes.
     fn len(&self) -> usize {
         match self {
             Self::Put(value) | Self::Bucket(value) => value.len(),
@@ -44,7 +43,7 @@ impl Change<'_> {
     }
 }
 
-/// A page that this commit made or reused, as its parent sees it.
+/// A parent's reference to a page that this commit wrote or reused: its first key and number.
 #[derive(Debug, Clone)]
 pub(super) struct Child {
     pub(super) key: Bytes,
@@ -53,43 +52,42 @@ pub(super) struct Child {
 
 #[derive(Debug, Clone, Copy)]
 enum From {
-    /// An element of a page of the run.
+    /// An unchanged element of one of the run's source pages.
     Old { source: u32, index: u32 },
-    /// A change, by its index among those of the tree.
+    /// A change, identified by its index in the tree's list of changes.
     Op(u32),
-    /// A page of this commit.
+    /// A child page of this commit, identified by its index in `children`.
     Child(u32),
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
     from: From,
-    /// Bytes on a page, with the element. Below 2^32: a value is shorter than 2^31, a key than
-    /// 2^15.
+    /// The space that the element needs in a page. Fits in `u32` because a value is shorter than
+    /// 2^31 bytes and a key is at most 2^15 bytes.
     size: u32,
 }
 
-/// Elements of one level of a tree, ascending.
+/// A sorted sequence of elements from one level of a tree.
 #[derive(Debug)]
 pub(super) struct Run {
     kind: Kind,
-    /// Pages that elements come from.
+    /// The existing pages that unchanged elements are copied from.
     sources: Vec<Page>,
     children: Vec<Child>,
     entries: Vec<Entry>,
     /// The sum of the entries' sizes.
     bytes: usize,
-    /// Elements were removed, so the pages may have become too empty.
+    /// Whether elements were removed, so that the resulting pages may be underfull.
     pub(super) shrunk: bool,
-    /// The last element is new and the last of the tree.
+    /// Whether the last element is new and is also the last element of the tree.
     pub(super) append: bool,
-    /// Of a branch without elements: its only child in the making, which has too few children
-    /// itself to become a page, and no neighbour to join.
+    /// Set only in a branch run without elements: its sole future child, which has too few children
+    /// to become a page and has no sibling to merge with.
     pub(super) below: Option<Box<Run>>,
 }
 
 impl Run {
-    /// No elements yet.
     pub(super) const fn new(kind: Kind) -> Self {
         Self {
             kind,
@@ -103,17 +101,15 @@ impl Run {
         }
     }
 
-    /// Branch or leaf.
     pub(super) const fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// Elements.
     pub(super) const fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Bytes of all elements.
+    /// The total size of the elements.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -123,13 +119,13 @@ impl Run {
         self.entries.push(Entry { from, size: u32::try_from(size).unwrap_or(u32::MAX) });
     }
 
-    /// Notes a page whose elements are about to be pushed; the number to push them by.
+    /// Registers a page to copy elements from, and returns its index for [`Self::keep`].
     pub(super) fn source(&mut self, page: Page) -> u32 {
         self.sources.push(page);
         (self.sources.len() - 1) as u32
     }
 
-    /// Pushes elements of a page noted before, unchanged.
+    /// Appends unchanged elements of a registered source page.
     pub(super) fn keep(
         &mut self,
         source: u32,
@@ -142,26 +138,26 @@ impl Run {
         }
     }
 
-    /// Pushes the row or bucket that a change writes.
+    /// Appends the row or bucket that a change writes.
     pub(super) fn write(&mut self, index: usize, op: &Op<'_>) {
         self.push(From::Op(index as u32), ELEMENT + op.key.len() + op.change.len());
     }
 
-    /// Pushes a page of this commit.
+    /// Appends a reference to a child page.
     pub(super) fn child(&mut self, child: Child) {
         let size = ELEMENT + child.key.len();
         self.children.push(child);
         self.push(From::Child((self.children.len() - 1) as u32), size);
     }
 
-    /// Takes the last child off.
+    /// Removes the last child and returns its page number.
     pub(super) fn pop_child(&mut self) -> Option<PageId> {
         let entry = self.entries.pop()?;
         self.bytes -= entry.size as usize;
         self.child_of(entry)
     }
 
-    /// Takes the first child off.
+    /// Removes the first child and returns its page number.
     pub(super) fn pop_first_child(&mut self) -> Option<PageId> {
         if self.entries.is_empty() {
             return None;
@@ -171,7 +167,7 @@ impl Run {
         self.child_of(entry)
     }
 
-    /// The one page below, if there is just one.
+    /// The child page, if the run has exactly one.
     pub(super) fn only_child(&self) -> Option<PageId> {
         match self.entries[..] {
             [entry] => self.child_of(entry),
@@ -189,9 +185,9 @@ impl Run {
         }
     }
 
-    /// Puts the elements of `after` behind these.
+    /// Appends all elements of `after`.
     pub(super) fn join(&mut self, after: Self) {
-        assert!(self.kind == after.kind, "runs of one level are of one kind");
+        assert!(self.kind == after.kind, "cannot join a leaf run with a branch run");
         let (sources, children) = (self.sources.len() as u32, self.children.len() as u32);
         self.sources.extend(after.sources);
         self.children.extend(after.children);
@@ -208,18 +204,18 @@ impl Run {
         self.append = after.append;
     }
 
-    /// Whether the run should share pages with a neighbour rather than have its own.
-    pub(super) fn is_thin(&self, page_size: usize) -> bool {
+    /// Whether the run is underfull and should be merged with a sibling.
+    pub(super) fn is_underfull(&self, page_size: usize) -> bool {
         let empty = self.shrunk && HEADER + self.bytes < page_size / 4;
-        self.below.is_some() || (self.len() > 0 && (self.is_few() || empty))
+        self.below.is_some() || (self.len() > 0 && (self.lacks_children() || empty))
     }
 
-    /// Whether the elements may not become a page.
-    pub(super) fn is_few(&self) -> bool {
+    /// Whether the run is a branch with fewer than two children, which is not a valid page.
+    pub(super) fn lacks_children(&self) -> bool {
         self.kind == Kind::Branch && self.len() < 2
     }
 
-    /// Where to cut: the end of each part.
+    /// Splits the run into page-sized parts and returns the end index of each part.
     pub(super) fn plan(&self, page_size: usize) -> Vec<usize> {
         if self.entries.is_empty() {
             return Vec::new();
@@ -231,7 +227,7 @@ impl Run {
         self.pack(page_size, self.bytes / full.len())
     }
 
-    /// Cuts where the next element does not fit, or where a part has reached `target`.
+    /// Ends a part when the next element does not fit or the part has reached `target` bytes.
     fn pack(&self, page_size: usize, target: usize) -> Vec<usize> {
         let least = if self.kind == Kind::Branch { 2 } else { 1 };
         let (mut ends, mut start, mut bytes) = (Vec::new(), 0, 0);
@@ -250,7 +246,7 @@ impl Run {
         if count - start < least
             && let Some(last) = ends.last_mut()
         {
-            // One child alone takes its neighbour along, or joins it.
+            // A lone last child borrows a child from the previous part, or merges with that part.
             *last -= 1;
             let before = ends.iter().rev().nth(1).copied().unwrap_or(0);
             if ends.last().is_some_and(|last| last - before < least) {
@@ -261,14 +257,14 @@ impl Run {
         ends
     }
 
-    /// Pages that the elements of a part need.
+    /// The number of pages that a part of the run needs.
     pub(super) fn pages(&self, part: std::ops::Range<usize>, page_size: usize) -> usize {
         let bytes: usize = self.entries[part].iter().map(|entry| entry.size as usize).sum();
         (HEADER + bytes).div_ceil(page_size)
     }
 
-    /// Whether the elements are the rows of a bucket that takes at most `max` bytes, and may
-    /// therefore be stored inline.
+    /// Whether the run can be stored as an inline bucket: it has only rows, no nested buckets, and
+    /// takes at most `max` bytes.
     pub(super) fn is_inline(&self, ops: &[Op<'_>], max: usize) -> bool {
         if self.kind != Kind::Leaf || HEADER + self.bytes > max {
             return false;
@@ -278,7 +274,7 @@ impl Run {
         !has_buckets
     }
 
-    /// The inline page.
+    /// Builds the page of an inline bucket from the run.
     pub(super) fn inline(&self, ops: &[Op<'_>]) -> Page {
         let bytes = HEADER + self.bytes;
         let mut page = Builder::new(PageId::INLINE, Kind::Leaf, self.len(), 1, bytes);
@@ -286,7 +282,7 @@ impl Run {
         page.finish()
     }
 
-    /// Hands the rows of a part, in order, to `f`: flags, key, value.
+    /// Calls `f` with the flags, key and value of each row in `part`, in order.
     pub(super) fn rows(
         &self,
         part: std::ops::Range<usize>,
@@ -313,7 +309,7 @@ impl Run {
         }
     }
 
-    /// Hands the children of a part, in order, to `f`: separator, page.
+    /// Calls `f` with the separator key and page number of each child in `part`, in order.
     pub(super) fn branches(&self, part: std::ops::Range<usize>, mut f: impl FnMut(&[u8], PageId)) {
         for entry in &self.entries[part] {
             match entry.from {
@@ -331,13 +327,13 @@ impl Run {
     }
 }
 
-/// Elements of a page; its header counts them in 16 bits, and bbolt refuses the largest.
+/// The most elements per page. The header's count has 16 bits, and bbolt rejects 0xFFFF.
 const COUNT_MAX: usize = 0xFFFE;
-/// Rows larger than half a page are put together up to this many bytes, so that little of the
-/// last page is wasted.
+/// Rows larger than half a page are grouped into multi-page nodes of up to this size, so that
+/// little of the last page is wasted.
 const LARGE_BYTES: usize = 16 << 10;
 
-/// Whether an element of `size` may join `used` bytes (header included) on a page.
+/// Whether an element of `size` bytes may be added to a page with `used` bytes, header included.
 fn fits(used: usize, size: usize, page_size: usize) -> bool {
     if used + size <= page_size {
         return true;

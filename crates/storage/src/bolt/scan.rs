@@ -1,4 +1,4 @@
-//! The rows of a bucket in order, reading ahead.
+//! Iterates over the rows of a bucket in key order, with read-ahead.
 
 use std::collections::VecDeque;
 
@@ -9,50 +9,50 @@ use super::page::{DEPTH_MAX, Page, PageId};
 use super::pager::READ_BYTES_MAX;
 use super::view::View;
 
-/// Reads that go through the cache one by one before reading ahead begins, and the cache is
-/// bypassed: a long scan must not evict the pages of others.
+/// After this many cache misses, a scan starts reading ahead and bypasses the page cache, so that a
+/// long scan does not evict the pages of other readers.
 const CACHED_READS: u32 = 4;
 
-/// Key and value.
+/// A key and a value, borrowed from a scan.
 pub type LentRow<'a> = (&'a [u8], &'a [u8]);
 
-/// Rows of one bucket, ascending.
+/// A scan over the rows of one bucket in key order.
 ///
-/// As an iterator it yields rows that share their page's bytes; [`Scan::next_row`] lends them,
+/// The iterator yields rows that share their page's bytes. [`Scan::next_row`] borrows them instead,
 /// which is cheaper.
 #[derive(Debug)]
 pub struct Scan {
     view: View,
-    /// From the first page of the bucket down to the leaf of the current row.
+    /// The path from the bucket's root page to the leaf of the current row.
     frames: Vec<Frame>,
     start: Start,
-    /// Pages that were not in the cache, up to a bound that matters.
+    /// The number of cache misses so far, which decides how far to read ahead.
     reads: u32,
-    /// What was read ahead, before it is cut into pages; its memory is used again.
+    /// The reusable buffer for read-ahead.
     buffer: Vec<u8>,
 }
 
 #[derive(Debug)]
 enum Start {
-    /// Nothing has been read but the first page.
+    /// Only the bucket's root page has been read.
     Before { from: Bytes },
-    /// Finding the first page failed.
+    /// Finding the bucket's root page failed.
     Failed(Error),
-    /// On a row, or at the end.
+    /// The scan is positioned on a row or has finished.
     Running,
 }
 
 #[derive(Debug)]
 struct Frame {
     page: Page,
-    /// The current element.
+    /// The index of the current element in `page`.
     index: usize,
     /// Children of this page that were read ahead, ascending.
     ahead: VecDeque<Page>,
 }
 
 impl Scan {
-    /// The rows from `from` on of the tree whose first page was looked for.
+    /// Starts a scan at the key `from`. `first` is the result of looking up the bucket's root.
     pub(super) fn new(view: View, first: Result<Option<Page>, Error>, from: &[u8]) -> Self {
         let mut frames = Vec::new();
         let start = match first {
@@ -66,7 +66,7 @@ impl Scan {
         Self { view, frames, start, reads: 0, buffer: Vec::new() }
     }
 
-    /// The next row, lent until the one after it is asked for.
+    /// Returns the next row, borrowed until the next call.
     pub fn next_row(&mut self) -> Result<Option<LentRow<'_>>, Error> {
         if !self.advance_row()? {
             return Ok(None);
@@ -77,7 +77,7 @@ impl Scan {
         }))
     }
 
-    /// Goes to the next row that is not a bucket.
+    /// Advances to the next row, skipping nested buckets.
     fn advance_row(&mut self) -> Result<bool, Error> {
         while self.advance()? {
             if !self.is_bucket() {
@@ -87,7 +87,7 @@ impl Scan {
         Ok(false)
     }
 
-    /// Goes to the next element of the bucket; false at its end. After an error the scan is over.
+    /// Advances to the next row or nested bucket. Returns false at the end. An error ends the scan.
     pub(super) fn advance(&mut self) -> Result<bool, Error> {
         let result = self.step();
         if result.is_err() {
@@ -107,7 +107,7 @@ impl Scan {
             }
         }
         loop {
-            // Up past pages that are done, then down to the leaf beside.
+            // Pop the exhausted pages, then descend to the next leaf.
             while let Some(frame) = self.frames.last() {
                 if frame.index < frame.page.len() {
                     break;
@@ -125,7 +125,7 @@ impl Scan {
         }
     }
 
-    /// Opens pages from the last frame down to a leaf: to the position of `from`, or to the first.
+    /// Descends from the last frame to the first key that is at least `from`, or to the first key.
     fn descend(&mut self, from: Option<&[u8]>) -> Result<(), Error> {
         while let Some(frame) = self.frames.last_mut() {
             let elements = frame.page.elements();
@@ -137,7 +137,7 @@ impl Scan {
                 frame.index = elements.child_for(key);
             }
             if self.frames.len() > DEPTH_MAX {
-                return Err(self.view.pager().misshapen(self.frames[0].page.id()));
+                return Err(self.view.pager().malformed_tree(self.frames[0].page.id()));
             }
             let page = self.child()?;
             self.frames.push(Frame { page, index: 0, ahead: VecDeque::new() });
@@ -145,10 +145,10 @@ impl Scan {
         Ok(())
     }
 
-    /// The page below the current element of the last frame.
+    /// Loads the child page that the current element of the last frame points to.
     fn child(&mut self) -> Result<Page, Error> {
         let Some(frame) = self.frames.last_mut() else {
-            unreachable!("a scan descends from a frame");
+            unreachable!("a scan can only descend from an open page");
         };
         let id = frame.page.child(frame.index);
         while let Some(page) = frame.ahead.pop_front() {
@@ -181,30 +181,30 @@ impl Scan {
         self.frames.last().is_some_and(|frame| frame.page.elements().is_bucket(frame.index))
     }
 
-    /// The page of the current element, and where on it the key begins.
+    /// The page that holds the current element, and the offset of the element's key in that page.
     pub(super) fn position(&self) -> Option<(PageId, usize)> {
         let frame = self.frames.last()?;
         Some((frame.page.id(), frame.page.elements().key_at(frame.index)))
     }
 
-    /// The current element; empty bytes at the end.
+    /// The key and value of the current element. Both are empty at the end of the scan.
     pub(super) fn row(&self) -> (Bytes, Bytes) {
         self.frames.last().map_or_else(Default::default, |frame| frame.page.row(frame.index))
     }
 }
 
-/// Reads as many of these pages as one read covers. Only pages of the view are parsed: those
-/// between them may be changing. Damage in one but the first is reported when the scan gets there.
+/// Reads the leading pages of `ids` that one read covers. Pages in the gaps are not parsed, because
+/// the writer may be changing them. A damaged page is reported when the scan reaches it.
 fn read_ahead(view: &View, ids: &[PageId], space: &mut Vec<u8>) -> Result<VecDeque<Page>, Error> {
     let pager = view.pager();
     let high_water = view.meta().high_water;
-    let ids = &ids[..pager.stretch(ids)];
+    let ids = &ids[..pager.readable_at_once(ids)];
     let mut pages = VecDeque::with_capacity(ids.len());
     let (Some(first), Some(last)) = (ids.first(), ids.last()) else { return Ok(pages) };
     let buffer = pager.read_span(*first, *last, space)?;
     for id in ids {
         let at = (id.0 - first.0) as usize * pager.page_size;
-        match pager.cut_page(*id, &buffer[at..], high_water) {
+        match pager.parse_buffered(*id, &buffer[at..], high_water) {
             Ok(Some(page)) => pages.push_back(page),
             Ok(None) | Err(_) => break,
         }

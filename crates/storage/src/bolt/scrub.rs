@@ -1,9 +1,8 @@
-//! Reads pages that nobody has read for long, so that damage is found while other members still
-//! have what was there.
+//! Scrubbing: rereads rarely used pages to find damage while other members still have the data.
 //!
-//! *Invariant.* A slice is one read. Free pages are read along and not checked.
+//! *Invariant.* Each call performs one read. Free pages are read too, but not verified.
 //!
-//! *Absent.* When: the owner of the database decides.
+//! *Absent.* Scheduling. The owner of the database decides when to scrub.
 
 use super::db::Database;
 use super::error::Error;
@@ -11,8 +10,8 @@ use super::page::{FIRST, PageId};
 use super::pager::READ_BYTES_MAX;
 
 impl Database {
-    /// Reads the next pages of the file from the disk, not from the system's memory, and compares
-    /// them with their checksums; after the last it begins again. Returns how many bytes it read.
+    /// Reads the next pages from the disk, bypassing the kernel's cache, and verifies their
+    /// checksums. Wraps around at the end of the file. Returns the number of bytes read.
     pub fn scrub(&mut self) -> Result<u64, Error> {
         let (page_size, end) = (self.pager.page_size, self.view.meta().high_water);
         let pages_max = (READ_BYTES_MAX / page_size) as u64;

@@ -1,4 +1,4 @@
-//! Returns free pages to the file system, a slice at a time.
+//! Shrinks the file in small commits (slices), returning free pages to the file system.
 //!
 //! ```text
 //!  live live free live free free live │ live free live      pages from the mark on are moved into
@@ -6,18 +6,17 @@
 //!            └──────────────┴─────────┼──┴─────────┘        then the file ends at the mark
 //! ```
 //!
-//! The parent of a page is found by walking the trees in the order of their keys, which reads
-//! branches and the moved pages, and nothing else. A key marks where the next slice continues, so
-//! that commits may change the trees in between.
+//! The parent of a page is found by walking the trees in key order, which reads only the branches
+//! and the moved pages. The cursor is a key, so other commits may change the trees between slices.
 //!
 //! *Invariants.*
-//! 1. A slice is one commit like any other: a crash leaves the state before or after it.
-//! 2. Leaves only move to lower pages. One that finds none stays, and limits how far the file
-//!    shrinks.
-//! 3. The file is truncated only where both durable meta pages, and every live view, end before.
-//! 4. It ends: the passes, and the waits for views, are bounded.
+//! 1. A slice is an ordinary commit: a crash leaves the state before or after it.
+//! 2. Leaves move only to lower page numbers. A leaf with no free page below it stays in place and
+//!    limits how far the file shrinks.
+//! 3. Truncation never removes a page that a durable meta page or a live view covers.
+//! 4. A shrink terminates, because the number of passes and of waits for views is bounded.
 //!
-//! *Absent.* Moving pages of buckets inside buckets, which etcd does not have.
+//! *Absent.* Moving the pages of nested buckets, which etcd does not use.
 
 use bytes::Bytes;
 
@@ -29,38 +28,38 @@ use super::view::View;
 use super::write::Writer;
 use crate::disk::is_full;
 
-/// Leaves that one slice moves.
+/// The most leaves that one slice moves.
 const RUNS_MAX: usize = 512;
-/// Bytes of leaves after which it moves no more.
+/// A slice ends once it has moved this many bytes of leaves.
 const BYTES_MAX: usize = 2 << 20;
-/// Branches that one slice reads.
+/// The most branch pages that one slice reads.
 const BRANCHES_MAX: usize = 1024;
-/// Passes over the trees; each can use the pages freed by the one before.
+/// The most passes over the trees per shrink. Each pass can use the pages freed by the last.
 const PASSES_MAX: u32 = 4;
-/// How often in a row a view may prevent the truncation. Later commits do it then.
+/// How often a shrink waits for views that block truncation before leaving it to later commits.
 const WAITS_MAX: u32 = 16;
-/// A file shrinks by itself when so many bytes of it are free, and three quarters.
+/// A file shrinks automatically when more than this many bytes and three quarters of it are free.
 const FREE_BYTES_MAX: u64 = 64 << 20;
 
-/// A shrinking under way.
+/// A shrink in progress.
 pub(super) struct Shrink {
     stage: Stage,
-    /// The passes so far, with the one under way.
+    /// The number of passes so far, including the current pass.
     passes: u32,
-    /// The high-water mark when it began.
+    /// The high-water mark at the start of the current pass.
     before: u64,
 }
 
 enum Stage {
-    /// Pages are moved.
+    /// Moving pages towards the start of the file.
     Moving(Cursor),
-    /// Views of earlier states are waited for, so often so far.
+    /// Waiting for views of older states to be dropped. Holds the number of waits so far.
     Settling(u32),
 }
 
 /// The position where a slice continues.
 struct Cursor {
-    /// Pages from here on are to become free.
+    /// Pages with this number or higher are to be moved.
     from: u64,
     bucket: Bytes,
     key: Bytes,
@@ -74,9 +73,9 @@ impl Shrink {
 }
 
 impl Database {
-    /// Does a slice of the shrinking that [`View::ask_to_shrink`] has asked for, or that is due
-    /// because most of the file is free; nothing else. To be called after each commit. True when
-    /// there is a new state: its rows are the same.
+    /// Performs one slice of shrinking if [`View::ask_to_shrink`] requested it or most of the file
+    /// is free. Call this after each commit. Returns true if it committed a new state, which has
+    /// the same rows.
     pub fn shrink(&mut self) -> Result<bool, Error> {
         let shrink = match self.shrink.take() {
             Some(shrink) => shrink,
@@ -99,7 +98,7 @@ impl Database {
             }),
         };
         self.shrink = match next {
-            // Nothing was written: the database can go on.
+            // The disk is full, but nothing was written: abandon the shrink and keep the database.
             Err(Error::Io { action: "grow", ref source, .. }) if is_full(source) => None,
             next => next?,
         };
@@ -123,7 +122,7 @@ impl Database {
         last.passes < PASSES_MAX && end < last.before && end > live + live / 16
     }
 
-    /// Moves pages from that position on; returns where to continue, if there is more.
+    /// Commits one slice of page moves and returns the next cursor, or `None` after the last slice.
     fn move_slice(&mut self, cursor: Cursor) -> Result<Option<Cursor>, Error> {
         let mut next = None;
         self.change(|writer, view| {
@@ -134,7 +133,7 @@ impl Database {
         Ok(next)
     }
 
-    /// Truncates a file without readers after the last page in use.
+    /// Truncates the file after the last page in use. Meant for a database without readers.
     pub(super) fn settle(&mut self) -> Result<(), Error> {
         for _ in 0..WAITS_MAX {
             if self.settle_end()? {
@@ -144,10 +143,10 @@ impl Database {
         Ok(())
     }
 
-    /// Lowers the high-water mark of both meta pages to the last page in use, and then truncates
-    /// the file. False while a view prevents it.
+    /// Lowers the high-water mark in both meta pages to the last page in use, then truncates the
+    /// file. Returns false if another call is needed, for example because a view pins pages.
     fn settle_end(&mut self) -> Result<bool, Error> {
-        self.release_unseen();
+        self.release_unreachable();
         let meta = *self.view.meta();
         let end = self.free.end_before(meta.high_water);
         let is_root_last = meta.root.0 + 1 == end && self.free.pages() > meta.high_water - end;
@@ -157,13 +156,13 @@ impl Database {
                 Ok(Some(if is_root_last { writer.lower(&root) } else { root.id() }))
             })?;
         }
-        self.cut(0)?;
+        self.truncate(0)?;
         let end = self.view.size_bytes();
         Ok(self.len == end && self.end_bytes() == end && self.reclaim.is_empty() && !is_root_last)
     }
 }
 
-/// The new root of the top tree, if anything has moved, and where to continue, if there is more.
+/// Moves one slice of pages. Returns the top tree's new root and the next cursor, if any.
 fn move_pages(
     writer: &mut Writer<'_>,
     view: &View,
@@ -190,13 +189,13 @@ fn move_pages(
     if next.is_some() {
         return Ok((merged, next));
     }
-    // The top tree is small: what one slice does not reach of it stays.
+    // The top tree is small, so it gets one slice. Pages that the slice misses stay in place.
     let root = merged.unwrap_or(top);
     let (new, _) = Mover::new(writer, view, from).tree(root, &[])?;
     Ok((merged.or((new != root).then_some(new)).map(|_| new), None))
 }
 
-/// Moves leaves, and writes the branches above them anew, until the slice is over.
+/// Moves leaves and rewrites the branches above them until the slice's budget is used up.
 struct Mover<'m, 'w> {
     writer: &'m mut Writer<'w>,
     view: &'m View,
@@ -215,8 +214,8 @@ impl<'m, 'w> Mover<'m, 'w> {
         self.runs >= RUNS_MAX || self.bytes >= BYTES_MAX || self.branches >= BRANCHES_MAX
     }
 
-    /// Moves pages of a tree from `key` on. Returns its root now and, when the slice is over before
-    /// the tree is, the key to continue with.
+    /// Moves the pages of a tree, starting at `key`. Returns the tree's new root and, if the budget
+    /// ran out, the key at which to continue.
     fn tree(&mut self, root: PageId, key: &[u8]) -> Result<(PageId, Option<Bytes>), Error> {
         if self.is_over() {
             return Ok((root, Some(Bytes::copy_from_slice(key))));
@@ -228,13 +227,14 @@ impl<'m, 'w> Mover<'m, 'w> {
                 return self.below(root, height, key);
             }
             if height > DEPTH_MAX {
-                return Err(self.view.pager().misshapen(root));
+                return Err(self.view.pager().malformed_tree(root));
             }
             (height, id) = (height + 1, page.child(0));
         }
     }
 
-    /// The same below one page, which has so many branches to a leaf, itself included.
+    /// Like [`Self::tree`], for the subtree at page `id`, which is `height` levels above the
+    /// leaves.
     fn below(
         &mut self,
         id: PageId,
@@ -245,14 +245,14 @@ impl<'m, 'w> Mover<'m, 'w> {
             if id.0 < self.from {
                 return Ok((id, None));
             }
-            let page = self.writer.glance(id)?;
+            let page = self.writer.load_uncached(id)?;
             self.runs += 1;
             self.bytes += page.bytes().len();
             return Ok((self.writer.lower(&page), None));
         }
         let page = self.writer.load(id)?;
         if page.is_leaf() {
-            return Err(self.view.pager().misshapen(id));
+            return Err(self.view.pager().malformed_tree(id));
         }
         self.branches += 1;
         let elements = page.elements();

@@ -1,18 +1,17 @@
-//! The checksums of the pages in use, in memory: four bytes for each page of the file.
+//! The in-memory table of page checksums, which takes four bytes per page of the file.
 //!
 //! *Invariants.*
-//! 1. A page has a sum only while it is live or retired: it gets it when it is durable, and loses
-//!    it when it becomes free. So a sum that is the same before and after a read belongs to what
-//!    was read, although other pages are being written.
-//! 2. No sum is 0, which stands for an unknown one.
+//! 1. A page has a checksum only from when it is durable until it is freed. So a checksum that is
+//!    the same before and after a read applies to the bytes read, despite concurrent commits.
+//! 2. A checksum is never 0, because 0 means unknown.
 //!
-//! *Absent.* The file that has them between two processes: [`super::journal`].
+//! *Absent.* Storing the checksums across restarts, which [`super::journal`] does.
 
 use parking_lot::Mutex;
 
 use super::page::PageId;
 
-/// Sums that are allocated together: 4 KiB of memory for 4 MiB of small pages.
+/// The number of checksums per allocation: 4 KiB of memory covers 4 MiB of 4 KiB pages.
 const CHUNK: usize = 1024;
 
 /// The checksum of a page.
@@ -20,12 +19,12 @@ pub(super) fn sum(page: &[u8]) -> u32 {
     crc32c::crc32c(page).max(1)
 }
 
-/// A sum for each page, or 0.
+/// The checksum of each page, or 0 where it is unknown.
 #[derive(Default)]
 pub(super) struct Sums(Mutex<Vec<Box<[u32; CHUNK]>>>);
 
 impl Sums {
-    /// The sums of so many pages from `first` on.
+    /// Returns the checksums of `pages` consecutive pages, starting at `first`.
     pub(super) fn get(&self, first: PageId, pages: usize) -> Vec<u32> {
         let chunks = self.0.lock();
         let sum = |id: usize| chunks.get(id / CHUNK).map_or(0, |chunk| chunk[id % CHUNK]);
@@ -33,7 +32,7 @@ impl Sums {
         (first..first + pages).map(sum).collect()
     }
 
-    /// Notes the sums of the pages from `first` on.
+    /// Stores the checksums of consecutive pages, starting at `first`.
     pub(super) fn set(&self, first: PageId, sums: impl IntoIterator<Item = u32>) {
         let mut chunks = self.0.lock();
         for (id, sum) in (first.0 as usize..).zip(sums) {
@@ -44,7 +43,7 @@ impl Sums {
         }
     }
 
-    /// Forgets the sums of pages that are free now.
+    /// Forgets the checksums of pages that have become free.
     pub(super) fn forget(&self, first: PageId, pages: u64) {
         let mut chunks = self.0.lock();
         let (first, end) = (first.0 as usize, (first.0 + pages) as usize);
@@ -53,9 +52,9 @@ impl Sums {
         }
     }
 
-    /// The first of the pages in `bytes`, which begin with `first`, that does not have its sum.
-    /// `known` has the sums.
-    pub(super) fn misfit(
+    /// Returns the first page in `bytes` whose checksum differs from its entry in `known`. `bytes`
+    /// starts at page `first`. Pages with an unknown checksum are skipped.
+    pub(super) fn first_mismatch(
         first: PageId,
         bytes: &[u8],
         page_size: usize,
@@ -84,13 +83,17 @@ mod tests {
     }
 
     #[test]
-    fn the_first_page_that_does_not_fit_is_named() {
+    fn the_first_checksum_mismatch_is_reported() {
         let mut bytes = vec![3; 3 * 4096];
         let right = [0, sum(&bytes[..4096]), sum(&bytes[..4096])];
-        assert_eq!(Sums::misfit(PageId(5), &bytes, 4096, &right), None);
+        assert_eq!(Sums::first_mismatch(PageId(5), &bytes, 4096, &right), None);
         bytes[0] ^= 1;
-        assert_eq!(Sums::misfit(PageId(5), &bytes, 4096, &right), None, "its sum is unknown");
+        assert_eq!(
+            Sums::first_mismatch(PageId(5), &bytes, 4096, &right),
+            None,
+            "its sum is unknown"
+        );
         bytes[2 * 4096 + 9] ^= 1;
-        assert_eq!(Sums::misfit(PageId(5), &bytes, 4096, &right), Some(PageId(7)));
+        assert_eq!(Sums::first_mismatch(PageId(5), &bytes, 4096, &right), Some(PageId(7)));
     }
 }

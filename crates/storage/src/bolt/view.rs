@@ -14,17 +14,17 @@ use super::pager::Pager;
 use super::reach::Root;
 use super::scan::Scan;
 
-/// An immutable state. Clones are cheap; the pages it reaches stay until the last is dropped, and
-/// so does the lock of the file.
+/// An immutable state of the database. Cloning is cheap. The state's pages and the file lock are
+/// held until the last clone is dropped.
 #[derive(Clone)]
 pub struct View(Arc<Pinned>);
 
 struct Pinned {
     pager: Arc<Pager>,
     meta: Meta,
-    /// Pages that this state uses, meta pages included.
+    /// The number of pages that this state uses, including the meta pages.
     live_pages: u64,
-    /// The first page of the tree of buckets.
+    /// The root page of the top tree, which lists the buckets.
     root: Page,
 }
 
@@ -41,18 +41,18 @@ impl std::fmt::Debug for View {
 }
 
 impl View {
-    /// A view of a state whose root page is known.
+    /// Creates a view and pins the pages of its state.
     pub(super) fn new(pager: Arc<Pager>, meta: Meta, live_pages: u64, root: Page) -> Self {
         pager.pin(meta.txid, meta.high_water);
         Self(Arc::new(Pinned { pager, meta, live_pages, root }))
     }
 
-    /// The value of a row. A missing bucket is an empty one.
+    /// Returns the value of `key`. A missing bucket is treated as empty.
     pub fn get(&self, bucket: &[u8], key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.lookup(bucket).get(key)
     }
 
-    /// Damage in a row, with its offset in the file; nothing when there is no such row.
+    /// Builds a damage error with the file offset of a row. Returns `None` if the row is missing.
     pub fn damaged_row(
         &self,
         bucket: &[u8],
@@ -76,17 +76,17 @@ impl View {
         Ok(Some(self.0.pager.corrupt(page.id().offset(page_size) + value as u64, fault)))
     }
 
-    /// The rows of a bucket from `from` on, ascending.
+    /// Scans a bucket in key order, starting at the key `from`.
     pub fn scan(&self, bucket: &[u8], from: &[u8]) -> Scan {
         self.scan_nested(&[bucket], from)
     }
 
-    /// The same for a bucket inside buckets, by its path.
+    /// Scans a nested bucket, identified by the bucket names in `path`.
     pub fn scan_nested(&self, path: &[&[u8]], from: &[u8]) -> Scan {
         Scan::new(self.clone(), self.find(path), from)
     }
 
-    /// Gets of one bucket that share the work of finding their leaf.
+    /// Creates a cursor for repeated lookups in one bucket, which remembers recently used leaves.
     pub fn lookup(&self, bucket: &[u8]) -> Lookup {
         Lookup::new(self.clone(), bucket)
     }
@@ -113,43 +113,43 @@ impl View {
         self.0.meta.high_water * self.0.pager.page_size as u64
     }
 
-    /// Bytes of the pages that this state uses.
+    /// The total size of the pages that this state uses.
     pub fn in_use_bytes(&self) -> u64 {
         self.0.live_pages * self.0.pager.page_size as u64
     }
 
-    /// Bytes of the pages that the database has cached, for all views together.
+    /// The memory used by the page cache, which all views share.
     pub fn cached_bytes(&self) -> usize {
         self.0.pager.cache.bytes()
     }
 
-    /// How many states of the database are being read, this one included.
+    /// The number of open views of the database, including this one. Clones count once.
     pub fn open_views(&self) -> usize {
         self.0.pager.views()
     }
 
-    /// Bytes of pages that are retained for views of earlier states alone, as of the last commit.
+    /// The size of the pages that only views of older states still need, as of the last commit.
     pub fn pinned_bytes(&self) -> u64 {
         self.0.pager.retained_bytes()
     }
 
-    /// Asks for the free pages to be returned to the file system: the owner of the database does
-    /// it, a slice after each commit ([`super::Database::shrink`]).
+    /// Requests that free pages be returned to the file system. The owner of the database does so
+    /// in slices, one after each commit ([`super::Database::shrink`]).
     pub fn ask_to_shrink(&self) {
         self.0.pager.shrinks.store(true, Ordering::Relaxed);
     }
 
-    /// Whether that is still to be done.
+    /// Whether a requested shrink is still unfinished.
     pub fn is_shrinking(&self) -> bool {
         self.0.pager.shrinks.load(Ordering::Relaxed)
     }
 
-    /// The database file that holds exactly this state.
+    /// Returns the image of a database file that holds exactly this state.
     pub fn image(&self) -> Image {
         Image::new(self.clone())
     }
 
-    /// The value of a bucket's element in the tree that begins at `page`.
+    /// Finds the root and sequence counter of bucket `name` in the tree rooted at `page`.
     fn bucket_in(&self, page: Page, name: &[u8]) -> Result<Option<(Root, u64)>, Error> {
         let Some((page, at)) = self.bucket_element(page, name)? else { return Ok(None) };
         let parsed = Root::parse(page.value(at), self.0.meta.high_water);
@@ -159,7 +159,7 @@ impl View {
         })
     }
 
-    /// The leaf with a bucket's element in the tree that begins at `page`, and which it is there.
+    /// Finds the leaf and element index of bucket `name` in the tree rooted at `page`.
     fn bucket_element(&self, mut page: Page, name: &[u8]) -> Result<Option<(Page, usize)>, Error> {
         for _ in 0..DEPTH_MAX {
             let elements = page.elements();
@@ -170,57 +170,40 @@ impl View {
             let child = elements.child(elements.child_for(name));
             page = self.page(child)?;
         }
-        Err(self.0.pager.misshapen(page.id()))
+        Err(self.0.pager.malformed_tree(page.id()))
     }
 
-    /// The first page of a bucket.
-    pub(super) fn bucket_page(&self, name: &[u8]) -> Result<Option<Page>, Error> {
-        match self.bucket_in(self.0.root.clone(), name)? {
-            Some((root, _)) => self.root_page(root).map(Some),
-            None => Ok(None),
-        }
-    }
-
-    /// The first page of a bucket inside buckets; of the top for an empty path.
-    fn find(&self, path: &[&[u8]]) -> Result<Option<Page>, Error> {
+    /// Loads the root page of the nested bucket at `path`, or of the top tree for an empty path.
+    pub(super) fn find(&self, path: &[&[u8]]) -> Result<Option<Page>, Error> {
         let mut page = self.0.root.clone();
         for name in path {
-            match self.bucket_in(page, name)? {
-                Some((root, _)) => page = self.root_page(root)?,
+            page = match self.bucket_in(page, name)? {
+                Some((Root::Page(id), _)) => self.page(id)?,
+                Some((Root::Inline(inline), _)) => inline,
                 None => return Ok(None),
-            }
+            };
         }
         Ok(Some(page))
     }
 
-    fn root_page(&self, root: Root) -> Result<Page, Error> {
-        match root {
-            Root::Page(id) => self.page(id),
-            Root::Inline(page) => Ok(page),
-        }
-    }
-
-    /// Root and sequence of a bucket.
+    /// Finds the root and sequence counter of a top-level bucket.
     pub(super) fn bucket(&self, name: &[u8]) -> Result<Option<(Root, u64)>, Error> {
         self.bucket_in(self.0.root.clone(), name)
     }
 
-    /// A page that this state reaches.
+    /// Loads a page of this state.
     pub(super) fn page(&self, id: PageId) -> Result<Page, Error> {
         self.0.pager.page(id, self.0.meta.high_water)
     }
 
-    /// The file.
     pub(super) fn pager(&self) -> &Pager {
         &self.0.pager
     }
 
-    /// The state.
     pub(super) fn meta(&self) -> &Meta {
         &self.0.meta
     }
 
-    /// Pages in use.
     pub(super) fn live_pages(&self) -> u64 {
         self.0.live_pages
     }

@@ -8,14 +8,14 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. No page of an existing state is written: new pages come from [`Free`] or from beyond the
+//! 1. No page of an existing state is overwritten: new pages come from [`Free`] or from beyond the
 //!    high-water mark.
-//! 2. Until [`Writer::finish`] nothing outside the writer has changed but `Free`, and
-//!    [`Writer::abort`] restores it.
-//! 3. Leaves of a tree are all equally deep, branches have two children or more (but for those
-//!    that another program left so), no leaf but a root is empty.
+//! 2. Until [`Writer::finish`], only `Free` changes outside the writer, and [`Writer::abort`]
+//!    restores it.
+//! 3. All leaves of a tree have the same depth, only a root leaf may be empty, and every branch has
+//!    at least two children unless another program wrote it with fewer.
 //!
-//! *Contract.* The files are go.etcd.io/bbolt v1.5.0's; how they are written is our own.
+//! *Contract.* The file format is that of go.etcd.io/bbolt v1.5.0. The algorithm is our own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -30,43 +30,43 @@ use super::pager::Pager;
 use super::reach::Root;
 use super::run::{Change, Child, Op, Run};
 
-/// A run is written once it fills this many pages and its neighbours go on: a bound on memory.
+/// To bound memory, a run that exceeds this many pages is written before it is extended further.
 const RUN_PAGES_MAX: usize = 64;
 
-/// One commit in the making.
+/// Builds the pages of one commit on top of the newest state (the base).
 pub(super) struct Writer<'a> {
     pager: &'a Pager,
     free: &'a mut Free,
-    /// The end of the pages that the base uses, or some view.
+    /// The first page above all pages that the base state or any view uses.
     base: u64,
-    /// Free pages between there and the base's high-water mark: forgotten, unless this is aborted.
+    /// The number of free pages trimmed from the end of the file. An abort restores them.
     trimmed: u64,
     high_water: u64,
     /// New pages by number.
     built: BTreeMap<u64, Page>,
-    /// Everything taken, in order: first page and length.
+    /// The first page and length of every allocation, in order.
     taken: Vec<(PageId, u64)>,
-    /// New pages that turned out to be needed differently.
+    /// Pages that this commit built and then replaced again.
     undone: Vec<(PageId, u64)>,
-    /// Pages of the base that the new state does not reach.
+    /// Pages of the base state that the new state no longer reaches.
     dropped: Vec<(PageId, u64)>,
-    /// New pages that were not read lately.
+    /// Moved pages that were not in the cache and should not enter it.
     cold: BTreeSet<u64>,
 }
 
-/// What a commit writes.
+/// The pages that a commit writes and retires.
 pub(super) struct Built {
     pub(super) high_water: u64,
-    /// By number.
+    /// The new pages by page number.
     pub(super) pages: BTreeMap<u64, Page>,
-    /// First page and length.
+    /// The first page and length of each retired page.
     pub(super) dropped: Vec<(PageId, u64)>,
     /// The pages that are not worth caching.
     pub(super) cold: BTreeSet<u64>,
 }
 
 impl<'a> Writer<'a> {
-    /// Begins on a state of that high-water mark. What is free at its end is given up.
+    /// Starts a commit on a state with the given high-water mark, trimming trailing free pages.
     pub(super) fn new(pager: &'a Pager, free: &'a mut Free, high_water: u64) -> Self {
         let base = free.trim(high_water);
         Self {
@@ -83,7 +83,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The new pages. `Free` is as it will be when they are durable.
+    /// Returns the new pages, and leaves `Free` as it must be once they are durable.
     pub(super) fn finish(self) -> Built {
         for (id, pages) in self.undone {
             self.free.release(id, pages);
@@ -93,7 +93,7 @@ impl<'a> Writer<'a> {
         Built { high_water: self.high_water, pages, dropped, cold }
     }
 
-    /// Gives everything back.
+    /// Discards the commit and returns all allocated pages to `Free`.
     pub(super) fn abort(self) {
         for (id, pages) in self.taken {
             if id.0 < self.base {
@@ -104,19 +104,19 @@ impl<'a> Writer<'a> {
         self.free.settle();
     }
 
-    /// The first page beyond all that are used.
+    /// The first page number above all pages in use.
     pub(super) const fn high_water(&self) -> u64 {
         self.high_water
     }
 
-    /// Retires pages of the base.
+    /// Retires pages of the base state.
     pub(super) fn drop_pages(&mut self, id: PageId, pages: u64) {
         self.dropped.push((id, pages));
     }
 
-    /// Merges `ops` (ascending, each key once) into a tree. The new root, or nothing when the
-    /// tree stays as it is. Without a root there is no tree yet. One of `inline_max` bytes or less
-    /// gets no page.
+    /// Merges `ops` (sorted, with unique keys) into a tree and returns its new root, or `None` if
+    /// the tree is unchanged. A `root` of `None` creates the tree. A tree of at most `inline_max`
+    /// bytes is stored inline.
     pub(super) fn merge_tree(
         &mut self,
         root: Option<Root>,
@@ -137,7 +137,7 @@ impl<'a> Writer<'a> {
         if on_page {
             self.drop_page(&page);
         }
-        // Ends: each round is a level nearer to the root, or has less than half the elements.
+        // The loop terminates: each round unwraps one level or at least halves the elements.
         loop {
             if let Some(below) = run.below.take() {
                 run = *below;
@@ -157,8 +157,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The elements of `page` after the changes `range` of `ops`, which belong on it or below;
-    /// nothing when they change nothing. `last`: the page ends its tree.
+    /// Applies `ops[range]` to the subtree at `page` and returns the page's new elements, or `None`
+    /// if nothing changes. `last` says whether the page is the rightmost on its level.
     fn merge(
         &mut self,
         page: &Page,
@@ -168,10 +168,9 @@ impl<'a> Writer<'a> {
         depth: usize,
     ) -> Result<Option<Run>, Error> {
         if depth > DEPTH_MAX {
-            return Err(self.pager.misshapen(page.id()));
+            return Err(self.pager.malformed_tree(page.id()));
         }
-        // A large commit has much to do at once, and no request waits for it: threads of requests
-        // go first.
+        // A large commit is CPU-heavy and no request waits for it, so yield to request threads.
         (self.pager.pause)();
         if page.is_leaf() {
             merge_leaf(page, ops, range, last, self.pager.pause)
@@ -194,7 +193,7 @@ impl<'a> Writer<'a> {
         out.source = out.run.source(page.clone());
         let (mut index, mut at, mut changed) = (0, range.start, false);
         while index < count {
-            // Children without changes stay, but for those that a thin neighbour takes in.
+            // Keep unchanged children, unless an underfull sibling has to absorb them.
             let next =
                 if at < range.end { elements.child_for(ops[at].key).max(index) } else { count };
             while index < next {
@@ -237,8 +236,8 @@ impl<'a> Writer<'a> {
         Ok(Some(out.run))
     }
 
-    /// Before child `index` of `page` is reused: what is pending is written, or, when it is too
-    /// small, takes the child in (true).
+    /// Resolves the pending run before child `index` of `page` is reused. An underfull run absorbs
+    /// the child and true is returned; otherwise the run is written.
     fn settle(
         &mut self,
         out: &mut Out,
@@ -247,7 +246,7 @@ impl<'a> Writer<'a> {
         ops: &[Op<'_>],
     ) -> Result<bool, Error> {
         let Some(pending) = out.pending.take() else { return Ok(false) };
-        if !pending.is_thin(self.pager.page_size) {
+        if !pending.is_underfull(self.pager.page_size) {
             self.flush(&pending, &mut out.run, ops)?;
             return Ok(false);
         }
@@ -256,7 +255,7 @@ impl<'a> Writer<'a> {
         Ok(true)
     }
 
-    /// Adds the run of a changed child to what is pending.
+    /// Appends the run of a changed child to the pending run.
     fn join(&mut self, out: &mut Out, run: Run, ops: &[Op<'_>]) -> Result<(), Error> {
         out.pending = Some(match out.pending.take() {
             None => run,
@@ -269,11 +268,12 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes what is pending after the last child; when it is too small, with the pages before it.
+    /// Writes the pending run after the last child. An underfull run first absorbs its left
+    /// siblings.
     fn finish_branch(&mut self, out: &mut Out, ops: &[Op<'_>]) -> Result<(), Error> {
         let Some(mut pending) = out.pending.take() else { return Ok(()) };
         let append = pending.append;
-        while pending.is_thin(self.pager.page_size) {
+        while pending.is_underfull(self.pager.page_size) {
             let Some(before) = out.run.pop_child() else { break };
             let before = self.take(before, pending.kind())?;
             pending = self.merge_runs(before, pending, ops)?;
@@ -283,10 +283,10 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Two neighbouring runs of one level as one.
+    /// Merges two adjacent runs of the same level.
     fn merge_runs(&mut self, mut left: Run, mut right: Run, ops: &[Op<'_>]) -> Result<Run, Error> {
         if left.kind() != right.kind() {
-            return Err(self.pager.misshapen(PageId(0)));
+            return Err(self.pager.malformed_tree(PageId(0)));
         }
         let page_size = self.pager.page_size;
         let below = match (left.below.take(), right.below.take()) {
@@ -297,7 +297,7 @@ impl<'a> Writer<'a> {
             (Some(below), Some(after)) => self.merge_runs(*below, *after, ops)?,
             (Some(below), None) => {
                 let mut below = *below;
-                while below.is_thin(page_size) {
+                while below.is_underfull(page_size) {
                     let Some(after) = right.pop_first_child() else { break };
                     let after = self.take(after, below.kind())?;
                     below = self.merge_runs(below, after, ops)?;
@@ -306,7 +306,7 @@ impl<'a> Writer<'a> {
             }
             (None, Some(below)) => {
                 let mut below = *below;
-                while below.is_thin(page_size) {
+                while below.is_underfull(page_size) {
                     let Some(before) = left.pop_child() else { break };
                     let before = self.take(before, below.kind())?;
                     below = self.merge_runs(before, below, ops)?;
@@ -320,11 +320,11 @@ impl<'a> Writer<'a> {
         Ok(left)
     }
 
-    /// Writes a run below a run of branches, unless it is a branch of one child without a
-    /// neighbour: then it waits for the neighbours of its parent.
+    /// Writes `run` to pages and adds them to `above`. A branch with a single child and no sibling
+    /// is instead stored in `above.below`, to be merged when its parent is merged with a sibling.
     fn put_below(&mut self, run: Run, above: &mut Run, ops: &[Op<'_>]) -> Result<(), Error> {
-        if run.below.is_some() || (run.len() > 0 && run.is_few()) {
-            assert!(above.len() == 0, "a thin run takes its neighbours in");
+        if run.below.is_some() || (run.len() > 0 && run.lacks_children()) {
+            assert!(above.len() == 0, "an underfull run must have absorbed its siblings");
             above.below = Some(Box::new(run));
             return Ok(());
         }
@@ -367,7 +367,7 @@ impl<'a> Writer<'a> {
         id
     }
 
-    /// A page of the base or of this commit.
+    /// Loads a page of the base state or of this commit.
     pub(super) fn load(&self, id: PageId) -> Result<Page, Error> {
         match self.built.get(&id.0) {
             Some(page) => Ok(page.clone()),
@@ -375,13 +375,13 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The same, without caching it.
-    pub(super) fn glance(&self, id: PageId) -> Result<Page, Error> {
+    /// Like [`Self::load`], but does not add the page to the cache.
+    pub(super) fn load_uncached(&self, id: PageId) -> Result<Page, Error> {
         let here = self.built.get(&id.0).cloned().or_else(|| self.pager.cache.get(id));
         here.map_or_else(|| self.pager.read_page(id, self.base), Ok)
     }
 
-    /// The same page under a lower number, if one is free, else where it is.
+    /// Moves a page to a lower free page number, if there is one, and returns its number.
     pub(super) fn lower(&mut self, page: &Page) -> PageId {
         let (id, pages) = (page.id(), (page.bytes().len() / self.pager.page_size) as u64);
         let Some(lower) = self.free.allocate_below(pages, id.0) else { return id };
@@ -393,7 +393,7 @@ impl<'a> Writer<'a> {
         lower
     }
 
-    /// The same branch, some of whose children (by their index) are other pages now.
+    /// Copies a branch to a new page, replacing the child pointers at the given indexes.
     pub(super) fn relink(&mut self, page: &Page, children: &[(usize, PageId)]) -> PageId {
         let id = self.allocate((page.bytes().len() / self.pager.page_size) as u64);
         self.replace(page, page.moved(id, children));
@@ -405,23 +405,23 @@ impl<'a> Writer<'a> {
         self.built.insert(new.id().0, new);
     }
 
-    /// The elements of such a page, which is to be replaced.
+    /// Retires page `id` and returns its elements as a run.
     fn take(&mut self, id: PageId, kind: Kind) -> Result<Run, Error> {
         let page = self.load(id)?;
         let elements = page.elements();
         if elements.kind() != kind {
-            return Err(self.pager.misshapen(id));
+            return Err(self.pager.malformed_tree(id));
         }
         self.drop_page(&page);
         let mut run = Run::new(kind);
         let source = run.source(page.clone());
         run.keep(source, elements, 0..elements.len());
-        // A page is taken in because something became too small.
+        // A page is absorbed only because its sibling became underfull.
         run.shrunk = true;
         Ok(run)
     }
 
-    /// Frees all pages of a bucket, which has these rows.
+    /// Frees all pages of a bucket. `rows` must delete every row in it.
     pub(super) fn drop_tree(
         &mut self,
         root: Root,
@@ -432,7 +432,7 @@ impl<'a> Writer<'a> {
             Root::Page(id) => Some(*id),
             Root::Inline(_) => None,
         };
-        // A bucket without rows is inline, or one page.
+        // The emptied bucket is either inline or a single page.
         let left = match self.merge_tree(Some(root), rows, inline_max)? {
             Some(Root::Page(id)) => Some(id),
             Some(Root::Inline(_)) => None,
@@ -445,7 +445,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// The new state does not reach this page.
+    /// Marks a page as unreachable from the new state.
     fn drop_page(&mut self, page: &Page) {
         let id = page.id();
         let pages = (page.bytes().len() / self.pager.page_size) as u64;
@@ -457,10 +457,10 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// The new elements of a branch, and those of the level below that are not on pages yet.
+/// The output of merging a branch: its new elements, and a pending child run not yet written.
 struct Out {
     run: Run,
-    /// The number of the old branch page in `run`.
+    /// The source index of the old branch page in `run`.
     source: u32,
     pending: Option<Run>,
 }

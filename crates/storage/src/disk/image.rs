@@ -1,4 +1,4 @@
-//! The content of a disk after a power loss: files as values, cheap to copy and to compare.
+//! Disk images: the files on a simulated disk, as values that are cheap to copy and compare.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,40 +11,40 @@ use super::{Disk, Open, Real};
 const PAGE: usize = 4096;
 const PAGE_BYTES: u64 = PAGE as u64;
 
-/// The bytes of a file. Pages never written are zero and cost nothing; clones share pages.
+/// The content of a sparse in-memory file. Unwritten pages read as zero, and clones share pages.
 #[derive(Debug, Clone, Default)]
 pub struct Blob {
     len: u64,
-    /// By page number. A page beyond `len` does not exist; bytes beyond `len` in the last are 0.
+    /// The written pages by number. None lies beyond `len`, and bytes beyond `len` are zero.
     pages: BTreeMap<u64, Arc<[u8; PAGE]>>,
 }
 
 impl Blob {
-    /// A file of these bytes.
+    /// Creates a file that contains `bytes`.
     pub fn new(bytes: &[u8]) -> Self {
         let mut blob = Self::default();
         blob.write(bytes, 0);
         blob
     }
 
-    /// Length in bytes.
+    /// The file length in bytes.
     pub const fn len(&self) -> u64 {
         self.len
     }
 
-    /// Whether there are no bytes.
+    /// Whether the file is empty.
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// All bytes.
+    /// Copies the entire content into a vector.
     pub fn to_vec(&self) -> Vec<u8> {
         let mut bytes = vec![0; usize::try_from(self.len).unwrap_or(usize::MAX)];
         self.read(&mut bytes, 0).unwrap_or(());
         bytes
     }
 
-    /// Fills `buffer` from `offset`; `UnexpectedEof` when the file ends before.
+    /// Fills `buffer` from `offset`. Fails with `UnexpectedEof` if the file is too short.
     pub fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let end = offset.checked_add(buffer.len() as u64);
         if end.is_none_or(|end| end > self.len) {
@@ -65,8 +65,8 @@ impl Blob {
         Ok(())
     }
 
-    /// The first stretch from `offset` on whose pages have not been written; empty, at the end,
-    /// when there is none.
+    /// Returns the first range of unwritten pages at or after `offset`, or an empty range at the
+    /// end of the file if there is none.
     pub fn unwritten(&self, offset: u64) -> Range<u64> {
         let mut at = offset;
         for number in self.pages.range(offset / PAGE_BYTES..).map(|(number, _)| *number) {
@@ -96,7 +96,7 @@ impl Blob {
         self.len = self.len.max(at);
     }
 
-    /// Cuts, or extends with zeros.
+    /// Truncates the file or extends it with zeros.
     pub fn set_len(&mut self, len: u64) {
         if len < self.len {
             self.pages.split_off(&len.div_ceil(PAGE_BYTES));
@@ -107,8 +107,8 @@ impl Blob {
         self.len = len;
     }
 
-    /// The same as writing the `len` bytes that `other` has at `offset`, when what surrounds them
-    /// in their pages is equal or will be: shares the pages.
+    /// Copies `len` bytes at `offset` from `other` by sharing its pages. The rest of those pages
+    /// must be equal in both files, or become equal through later copies.
     pub(super) fn share(&mut self, other: &Self, offset: u64, len: u64) {
         let end = offset + len;
         for number in offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES) {
@@ -120,7 +120,7 @@ impl Blob {
         self.len = self.len.max(end);
     }
 
-    /// Changes the bits of `mask` in the byte at `offset`, if there is one.
+    /// XORs the byte at `offset` with `mask`. Does nothing beyond the end of the file.
     pub fn flip(&mut self, offset: u64, mask: u8) {
         let mut byte = [0];
         if self.read(&mut byte, offset).is_ok() {
@@ -130,7 +130,7 @@ impl Blob {
 }
 
 impl PartialEq for Blob {
-    /// By bytes: a page of zeros equals one that was never written.
+    /// Compares content, so a page of zeros equals a page that was never written.
     fn eq(&self, other: &Self) -> bool {
         let covered = |one: &Self, two: &Self| {
             one.pages.iter().all(|(number, page)| match two.pages.get(number) {
@@ -149,11 +149,11 @@ impl Eq for Blob {}
 pub struct Image {
     /// Every directory but the root; a parent comes before its children.
     pub directories: Vec<PathBuf>,
-    /// Every file; its directory is among `directories`.
+    /// Every file by path. Each file's parent is the root or is listed in `directories`.
     pub files: BTreeMap<PathBuf, Blob>,
 }
 
-/// Bytes read or written by one call when an image is copied to or from a real directory.
+/// The chunk size for copying an image from a real directory.
 const COPY_BYTES: u64 = 1 << 20;
 
 impl Image {

@@ -1,14 +1,14 @@
-//! The one interface to the file system: bytes of named files, and when they are durable.
+//! The only interface to the file system, with explicit rules for when data is durable.
 //!
-//! Production uses [`Real`]; tests and the simulator use [`SimDisk`], which stores files in memory,
-//! tracks what has been synced, and can lose, tear or refuse the rest.
+//! Production uses [`Real`]. Tests and the simulator use [`SimDisk`], which stores files in memory,
+//! tracks what has been synced, and can lose, tear or fail unsynced writes.
 //!
 //! *Invariants.*
-//! 1. Bytes written are durable only after `sync_data` of the file; a created, renamed or removed
-//!    name only after `sync_dir` of its directory.
-//! 2. After a failed `sync_data` the file's unsynced bytes are undefined: the caller stops.
+//! 1. Written bytes are durable only after `sync_data` on the file. Creating, renaming or removing
+//!    a file is durable only after `sync_dir` on its directory.
+//! 2. After a failed `sync_data`, the file's unsynced bytes are undefined and the caller must stop.
 //!
-//! *Absent.* Memory mapping, buffering, asynchronous I/O.
+//! *Absent.* Memory mapping, buffering and asynchronous I/O.
 
 use std::io;
 use std::ops::Range;
@@ -26,27 +26,26 @@ pub use sim_disk::SimDisk;
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Open {
-    /// For reading; the file must exist.
+    /// Opens an existing file for reading.
     Read,
-    /// For reading and writing; the file must exist.
+    /// Opens an existing file for reading and writing.
     Write,
-    /// For reading and writing; the file is created when missing, opened as it is when there (mode
-    /// 0600).
+    /// Opens a file for reading and writing, creating it with mode 0600 if it is missing.
     Create,
-    /// For reading and writing; the file is created, or emptied when there (mode 0600).
+    /// Like `Create`, but empties an existing file.
     Truncate,
 }
 
 /// Which of etcd's two lock kinds guards a file. On Linux they do not exclude each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lock {
-    /// Open-file-description record lock over the complete file: WAL segments.
+    /// An exclusive open file description (OFD) lock on the entire file. Used for WAL segments.
     Ofd,
-    /// The same, shared with others that only read; the file need not be open for writing.
+    /// A shared OFD lock for readers. The file need not be open for writing.
     OfdShared,
-    /// `flock`: the database.
+    /// An exclusive `flock`. Used for the database.
     Flock,
-    /// The same, shared with others that only read.
+    /// A shared `flock` for readers.
     FlockShared,
 }
 
@@ -54,7 +53,7 @@ pub enum Lock {
 pub trait Disk: Send + Sync {
     /// Opens a file.
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>>;
-    /// Creates a directory and its missing parents (mode 0700). Existing ones are fine.
+    /// Creates a directory and its missing parents with mode 0700. Succeeds if it already exists.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// The names in a directory, sorted bytewise.
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
@@ -64,19 +63,26 @@ pub trait Disk: Send + Sync {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Removes a directory with all it holds.
+    /// Removes a directory and everything in it.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Makes the names in a directory durable.
+    /// Makes the entries of a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 }
 
-/// Whether a write failed because there is no space, or none left for this user.
+/// Appends `suffix` to a path, as for the name of a temporary file.
+pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+/// Whether a write failed because the disk is full or the user's disk quota is exceeded.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Whether a directory cannot be synced at all: it belongs to another user, or is on a read-only
-/// file system, such as the image of an operating system or a container.
+/// Whether an error means that a directory can never be synced: it belongs to another user or is on
+/// a read-only file system, such as a container image.
 pub(crate) fn cannot_sync(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     matches!(error.kind(), InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported)
@@ -84,30 +90,28 @@ pub(crate) fn cannot_sync(error: &io::Error) -> bool {
 
 /// An open file. Positioned reads and writes only; clones of the `Arc` share the descriptor.
 pub trait File: Send + Sync {
-    /// Length in bytes.
+    /// The file length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Whether the file has no bytes.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Reads at `offset` until `buffer` is full; `UnexpectedEof` when the file ends before.
+    /// Fills `buffer` from `offset`. Fails with `UnexpectedEof` if the file is too short.
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
-    /// The first stretch from `offset` on that is known to have never been written, so that it is
-    /// zero; empty, at the end of the file, when there is none or the file system does not report
-    /// it.
+    /// Returns the first hole (a range that was never written and reads as zero) at or after
+    /// `offset`. Returns an empty range at the end of the file if no hole is known.
     fn unwritten(&self, offset: u64) -> io::Result<Range<u64>>;
     /// Writes all of `bytes` at `offset`, growing the file when needed.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Cuts or extends (with zeros) to `len` bytes.
+    /// Truncates the file, or extends it with zeros, to `len` bytes.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Reserves and extends to `len` bytes, so that writes below it cannot run out of space.
+    /// Extends the file to `len` bytes and reserves the disk space for later writes.
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// Makes written bytes and the length durable (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
-    /// Lets the system forget its copy of these bytes, as far as they are durable, so that the next
-    /// read shows what the disk has. It need not.
+    /// Asks the kernel to drop the synced part of this range from its cache, so that the next read
+    /// comes from the disk. The kernel may ignore the request.
     fn forget(&self, _offset: u64, _len: u64) {}
-    /// Takes the lock; `WouldBlock` when another holder has it. Released with the last
-    /// `Arc`.
+    /// Takes the lock, or fails with `WouldBlock` if it is held. Dropping the last `Arc` unlocks.
     fn try_lock(&self, lock: Lock) -> io::Result<()>;
 }

@@ -1,9 +1,9 @@
-//! Files of the operating system.
+//! The implementation of [`Disk`] on the operating system's file system.
 //!
-//! *Invariants.* New files have mode 0600, new directories 0700, both close on exec.
+//! *Invariants.* New files have mode 0600 and new directories 0700. Descriptors close on exec.
 //!
-//! *Contract.* `client/pkg/fileutil` of etcd v3.7: which lock guards which file, and what is
-//! done on a file system that cannot reserve space or has no open file description locks.
+//! *Contract.* `client/pkg/fileutil` of etcd v3.7: which lock guards which file, and the fallbacks
+//! for file systems without preallocation or open file description locks.
 
 use std::fs::{self, DirBuilder, OpenOptions, TryLockError};
 use std::io;
@@ -32,7 +32,7 @@ impl Disk for Real {
             Open::Truncate => _ = options.write(true).create(true).truncate(true),
         }
         let file = options.open(path)?;
-        // Unlike for writing, the system opens these for reading, and gives them a length.
+        // The kernel lets a directory be opened for reading and even reports a length for it.
         if how == Open::Read && file.metadata()?.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
         }
@@ -69,7 +69,7 @@ impl Disk for Real {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        // The parent of a relative path of one name is the empty path.
+        // `Path::parent` returns the empty path for a relative path with one component.
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         fs::File::open(path)?.sync_all()
     }
@@ -105,7 +105,7 @@ impl File for RealFile {
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         match reserve(&self.0, len) {
-            // The file system cannot reserve: a file of zeros that may run out of space later.
+            // Without preallocation, fall back to a sparse file, which may run out of space later.
             Err(error) if error.kind() == io::ErrorKind::Unsupported && self.len()? < len => {
                 self.0.set_len(len)
             }
@@ -123,7 +123,7 @@ impl File for RealFile {
         use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
         let (Ok(offset), Ok(len)) = (i64::try_from(offset), i64::try_from(len)) else { return };
-        // Advice: without it the next read shows the system's copy.
+        // This is only a hint. If it fails, the next read comes from the kernel's cache.
         let _refused = posix_fadvise(&self.0, offset, len, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     }
 
@@ -174,9 +174,9 @@ enum Seek {
     Data,
 }
 
-/// The next hole (the end of the file is one) or data from `offset` on; `None` when there is none,
-/// or the file system does not report it. Space that was reserved and never written is a hole,
-/// except for what of it is in the page cache.
+/// Finds the next hole or data at or after `offset`; the end of the file counts as a hole. Returns
+/// `None` if there is none or the file system cannot say. Preallocated space that was never written
+/// is a hole, except where it is in the page cache.
 #[cfg(target_os = "linux")]
 fn seek(file: &fs::File, offset: u64, what: Seek) -> io::Result<Option<u64>> {
     use nix::errno::Errno;
@@ -187,7 +187,7 @@ fn seek(file: &fs::File, offset: u64, what: Seek) -> io::Result<Option<u64>> {
         Seek::Hole => Whence::SeekHole,
         Seek::Data => Whence::SeekData,
     };
-    // The file's own position moves, which is never used.
+    // This moves the file position, which is harmless because all I/O uses explicit offsets.
     match lseek64(file, start, whence) {
         Ok(at) => Ok(u64::try_from(at).ok()),
         Err(Errno::ENXIO | Errno::EINVAL | Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EPERM) => {
@@ -226,8 +226,8 @@ fn flock(file: &fs::File, shared: bool) -> io::Result<()> {
     }
 }
 
-/// A record lock over the complete file, owned by the open file description: unlike a POSIX lock it
-/// excludes other descriptors of this process, and outlives their closing.
+/// Takes an open file description (OFD) lock on the entire file. Unlike a POSIX lock, it also
+/// excludes other descriptors in this process and survives when they are closed.
 #[cfg(target_os = "linux")]
 fn lock_description(file: &fs::File, shared: bool) -> io::Result<()> {
     use nix::errno::Errno;
@@ -269,7 +269,7 @@ mod tests {
             let second = Real.open(&path, Open::Write).unwrap();
             first.try_lock(lock).unwrap();
             assert_eq!(second.try_lock(lock).unwrap_err().kind(), io::ErrorKind::WouldBlock);
-            // Closing another descriptor of the file must not end the lock (as POSIX ones do).
+            // Closing another descriptor must not release the lock, as it would a POSIX lock.
             drop(Real.open(&path, Open::Read).unwrap());
             assert_eq!(second.try_lock(lock).unwrap_err().kind(), io::ErrorKind::WouldBlock);
             drop(first);
@@ -340,13 +340,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_written_is_passed_over() {
+    fn holes_never_include_written_bytes() {
         let dir = tempfile::tempdir().unwrap();
         let file = Real.open(&dir.path().join("a"), Open::Create).unwrap();
         file.allocate(1 << 22).unwrap();
         file.write_all_at(b"head", 0).unwrap();
         file.write_all_at(b"far", 3 << 20).unwrap();
-        // What is known to be unwritten is the file system's business; what was written is not.
+        // Which holes are reported depends on the file system, but written bytes are never a hole.
         for from in [0, 4, 1 << 20, 3 << 20, (3 << 20) + 2, (1 << 22) - 1, 1 << 22] {
             let hole = file.unwritten(from).unwrap();
             assert!(from <= hole.start && hole.start <= hole.end && hole.end <= 1 << 22);

@@ -1,4 +1,4 @@
-//! A disk in memory that tracks what is durable, and can stop, lose, tear, lie, fill up and rot.
+//! An in-memory disk that tracks durability and can simulate crashes, I/O errors and damage.
 //!
 //! ```text
 //!  write, set_len, allocate --> live bytes   --sync_data--> durable bytes
@@ -7,17 +7,18 @@
 //!                                    +------- image(rng) <------+
 //! ```
 //!
-//! [`SimDisk::image`] draws what a power loss at this moment would leave: every unsynced change of
-//! a file is preserved, lost or torn at sectors of 512 bytes, each for itself; of the unsynced
-//! names of a directory a prefix is preserved, because file systems have names in a journal.
+//! [`SimDisk::image`] picks a random outcome of a power loss at this moment. Each unsynced write is
+//! independently preserved, lost, or torn at 512-byte sectors. A prefix of each directory's
+//! unsynced changes is preserved, because file systems journal those changes in order.
 //!
 //! *Invariants.*
-//! 1. The same seed, operations and draws give the same disk, error for error.
-//! 2. Bytes and names that are durable are in every image.
-//! 3. After a failed sync of a file no later sync of it makes durable what was lost then, unless it
-//!    is written again: the kernel has forgotten which pages were dirty, and still shows them.
+//! 1. The same seed, operations and random numbers produce the same disk and the same errors.
+//! 2. Durable bytes and directory entries are in every image.
+//! 3. Data lost by a failed sync does not become durable in a later sync unless it is rewritten.
+//!    This mimics a kernel that marks the pages as clean but keeps serving them from its cache.
 //!
-//! *Absent.* Renames between directories, links, permissions; freeing of memory before the disk is
+//! *Absent.* Renames across directories, links, permissions, and freeing memory before the disk is
+//! dropped.
 //! dropped.
 
 mod faults;
@@ -39,38 +40,38 @@ use super::image::{Blob, Image};
 use super::{Disk, File, Lock, Open};
 use handle::Handle;
 
-/// The unit in which a disk writes: either all of it arrives or nothing.
+/// The size of a sector, which a disk writes either completely or not at all.
 const SECTOR: u64 = 512;
 
-/// The unit in which a kernel takes a write.
+/// The size of a kernel page. A failed write stops at a page boundary.
 const PAGE: u64 = 4096;
 
-/// The disk. Clones are the same disk.
+/// A simulated disk. Clones share the same state.
 #[derive(Clone)]
 pub struct SimDisk(Arc<Mutex<State>>);
 
 struct State {
     inodes: Vec<Inode>,
     next_handle: u64,
-    /// Operations so far that change or sync something.
+    /// The number of writes, syncs and directory changes so far.
     operations: u64,
     crash_at: Option<u64>,
     crashed: bool,
     capacity_bytes: Option<u64>,
-    /// The error when there is no space.
+    /// The error that a write returns when the disk is full.
     full: Errno,
     /// How many syncs succeed before one fails.
     syncs_until_failure: Option<u64>,
     sync_failed: bool,
-    /// Errors given so far, but for those after a crash.
+    /// The number of injected errors so far, excluding errors after a crash.
     errors: u64,
-    /// How many writes succeed before one fails half done.
+    /// How many writes succeed before one fails halfway.
     writes_until_failure: Option<u64>,
-    sync_is_a_lie: bool,
+    ignores_syncs: bool,
     flip_one_read_in: Option<u64>,
-    /// Bytes of files that the disk cannot read any more.
+    /// The file offsets at which reads fail with `EIO`.
     unreadable: BTreeSet<(InodeId, u64)>,
-    /// Bytes asked for by the largest read.
+    /// The size of the largest read so far.
     largest_read: usize,
     rng: Rng,
 }
@@ -87,11 +88,11 @@ enum Inode {
 struct FileNode {
     live: Blob,
     durable: Blob,
-    /// In order, what leads from `durable` to `live`.
+    /// The changes that turn `durable` into `live`, in order.
     unsynced: Vec<Change>,
-    /// A sync has failed: `live` has bytes that neither are durable nor will be.
-    has_forgotten: bool,
-    /// Names and open handles: without any the file takes no space.
+    /// Whether a failed sync has left bytes in `live` that no later sync makes durable.
+    has_lost_writes: bool,
+    /// The number of directory entries and open handles. A file with none takes no space.
     references: usize,
     locks: BTreeMap<Lock, u64>,
 }
@@ -105,7 +106,7 @@ enum Change {
 struct DirectoryNode {
     live: BTreeMap<OsString, InodeId>,
     durable: BTreeMap<OsString, InodeId>,
-    /// In order, what leads from `durable` to `live`.
+    /// The changes that turn `durable` into `live`, in order.
     unsynced: Vec<NameChange>,
 }
 
@@ -116,7 +117,7 @@ enum NameChange {
 }
 
 impl SimDisk {
-    /// An empty disk. The seed decides the bits that [`Self::flip_reads`] flips.
+    /// Creates an empty disk. The seed selects the bits that [`Self::flip_reads`] flips.
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
             inodes: vec![Inode::Directory(DirectoryNode::default())],
@@ -130,7 +131,7 @@ impl SimDisk {
             sync_failed: false,
             errors: 0,
             writes_until_failure: None,
-            sync_is_a_lie: false,
+            ignores_syncs: false,
             flip_one_read_in: None,
             unreadable: BTreeSet::new(),
             largest_read: 0,
@@ -138,7 +139,7 @@ impl SimDisk {
         })))
     }
 
-    /// The disk after power has come back: what the image holds is durable.
+    /// Creates a disk on which everything in `image` is durable, as after a reboot.
     pub fn from_image(image: &Image, seed: u64) -> io::Result<Self> {
         let disk = Self::new(seed);
         {
@@ -161,36 +162,35 @@ impl SimDisk {
         Ok(disk)
     }
 
-    /// How many operations have changed or synced something (reads do not count).
+    /// The number of writes, syncs and directory changes so far. Reads are not counted.
     pub fn operations(&self) -> u64 {
         self.0.lock().operations
     }
 
-    /// Lets the operation with this number (from 0) and all later ones fail, reads included.
+    /// Crashes the disk at this operation (counted from 0). Everything after it fails, even reads.
     pub fn crash_at(&self, operation: u64) {
         self.0.lock().crash_at = Some(operation);
     }
 
-    /// Lets everything fail from now on, reads included.
+    /// Crashes the disk now. Every later operation fails, even reads.
     pub fn stop_now(&self) {
         self.0.lock().crashed = true;
     }
 
-    /// Whether the disk has stopped.
+    /// Whether the disk has crashed.
     pub fn crashed(&self) -> bool {
         self.0.lock().crashed
     }
 
-    /// Lets operations succeed again after a crash, with nothing lost: the process was killed, the
-    /// machine went on.
+    /// Resumes after a crash without losing data, as if only the process had been killed.
     pub fn restart(&self) {
         let mut state = self.0.lock();
         state.crash_at = None;
         state.crashed = false;
     }
 
-    /// What a power loss at this moment could leave. Half of the draws mix; the others lose or
-    /// preserve everything that is not synced.
+    /// Picks a random outcome of a power loss at this moment. Half of the outcomes lose or preserve
+    /// all unsynced changes; the rest preserve a random subset.
     pub fn image(&self, rng: &mut Rng) -> Image {
         let fate = match rng.below(8) {
             0 | 1 => Fate::Lose,
@@ -200,12 +200,12 @@ impl SimDisk {
         self.0.lock().image(fate, rng)
     }
 
-    /// What a killed process leaves: everything written, synced or not.
+    /// Returns the disk as a killed process leaves it: with all writes, synced or not.
     pub fn live_image(&self) -> Image {
         self.0.lock().image(Fate::Keep, &mut Rng::new(0))
     }
 
-    /// All bytes of a file as they are now.
+    /// Returns the current content of a file, including unsynced writes.
     pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let mut state = self.0.lock();
         let inode = state.find(path)?;
@@ -213,7 +213,7 @@ impl SimDisk {
     }
 }
 
-/// The fate of an image's unsynced changes.
+/// Whether a crash image loses, keeps or randomly mixes the unsynced changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Lose,
@@ -222,8 +222,8 @@ enum Fate {
 }
 
 impl State {
-    /// Counts an operation, or refuses it because the disk has stopped.
-    fn act(&mut self) -> io::Result<()> {
+    /// Counts an operation, or fails it if the disk has crashed.
+    fn count_operation(&mut self) -> io::Result<()> {
         self.alive()?;
         if self.crash_at == Some(self.operations) {
             self.crashed = true;
@@ -234,7 +234,7 @@ impl State {
     }
 
     fn alive(&self) -> io::Result<()> {
-        if self.crashed { Err(io::Error::other("the disk has stopped")) } else { Ok(()) }
+        if self.crashed { Err(io::Error::other("the simulated disk has crashed")) } else { Ok(()) }
     }
 
     fn file(&mut self, inode: InodeId) -> io::Result<&mut FileNode> {
@@ -259,7 +259,7 @@ impl State {
         Ok(at)
     }
 
-    /// The directory of `path` and the name in it.
+    /// Splits `path` into the inode of its parent directory and its file name.
     fn find_parent<'a>(&mut self, path: &'a Path) -> io::Result<(InodeId, &'a OsStr)> {
         let name = path.file_name().ok_or(Errno::EINVAL)?;
         let parent = self.find(path.parent().unwrap_or(Path::new("/")))?;
@@ -285,7 +285,7 @@ impl State {
             match self.find(&at) {
                 Ok(inode) => _ = self.directory(inode)?,
                 Err(_) => {
-                    self.act()?;
+                    self.count_operation()?;
                     self.add(&at, Inode::Directory(DirectoryNode::default()))?;
                 }
             }
@@ -293,7 +293,7 @@ impl State {
         Ok(())
     }
 
-    /// Takes a name away; a directory is emptied first, one operation a name.
+    /// Removes a directory entry, recursively. Each removed entry counts as one operation.
     fn unlink(&mut self, parent: InodeId, name: &OsStr) -> io::Result<()> {
         let inode = *self.directory(parent)?.live.get(name).ok_or(Errno::ENOENT)?;
         if let Inode::Directory(directory) = &self.inodes[inode] {
@@ -301,7 +301,7 @@ impl State {
                 self.unlink(inode, &inner)?;
             }
         }
-        self.act()?;
+        self.count_operation()?;
         if let Inode::File(file) = &mut self.inodes[inode] {
             file.references -= 1;
         }
@@ -309,7 +309,7 @@ impl State {
         Ok(())
     }
 
-    /// The lengths of all files that have a name or are open.
+    /// The total length of all files that are linked or open.
     fn used(&self) -> u64 {
         let lengths = self.inodes.iter().map(|inode| match inode {
             Inode::File(file) if file.references > 0 => file.live.len(),
@@ -318,7 +318,7 @@ impl State {
         lengths.sum()
     }
 
-    /// How long `inode` may become when it wants `len`.
+    /// The largest length, up to `len`, to which `inode` can grow within the disk's capacity.
     fn space_for(&mut self, inode: InodeId, len: u64) -> io::Result<u64> {
         let Some(capacity) = self.capacity_bytes else { return Ok(len) };
         let own = self.file(inode)?.live.len();
@@ -344,13 +344,13 @@ impl State {
             Some(left) => Some(left - 1),
         };
         if fails {
-            // As far as full pages went.
+            // A failing write stops at the last page boundary before its middle.
             let middle = offset + fits as u64 / 2;
             let full_pages = (middle / PAGE * PAGE).saturating_sub(offset);
             fits = fits.min(usize::try_from(full_pages).unwrap_or(0));
         }
         if end > self.file(inode)?.live.len() {
-            // A full disk takes the part of a write that fits.
+            // A full disk accepts the part of a write that fits.
             let room = self.space_for(inode, end)?.saturating_sub(offset);
             fits = fits.min(usize::try_from(room).unwrap_or(usize::MAX));
         }
@@ -366,15 +366,15 @@ impl State {
         }
     }
 
-    /// An injected error.
+    /// Counts an injected error and returns it.
     fn fail(&mut self, error: Errno) -> io::Error {
         self.errors += 1;
         error.into()
     }
 
-    /// Whether a sync may do its work; `Ok(false)` when it only pretends to.
+    /// Decides the outcome of a sync. `Ok(false)` means report success but persist nothing.
     fn may_sync(&mut self) -> io::Result<bool> {
-        self.act()?;
+        self.count_operation()?;
         match self.syncs_until_failure {
             Some(0) => {
                 self.syncs_until_failure = None;
@@ -384,7 +384,7 @@ impl State {
             Some(left) => self.syncs_until_failure = Some(left - 1),
             None => {}
         }
-        Ok(!self.sync_is_a_lie)
+        Ok(!self.ignores_syncs)
     }
 
     fn image(&self, fate: Fate, rng: &mut Rng) -> Image {
@@ -412,23 +412,23 @@ impl FileNode {
     fn sync(&mut self) {
         for change in self.unsynced.drain(..) {
             match change {
-                // Less than a clone of a large file.
-                Change::Write { offset, bytes } if !self.has_forgotten => {
+                // Sharing the changed pages is cheaper than cloning a large file.
+                Change::Write { offset, bytes } if !self.has_lost_writes => {
                     self.durable.share(&self.live, offset, bytes.len() as u64);
                 }
                 change => change.perform(&mut self.durable),
             }
         }
-        debug_assert!(self.has_forgotten || self.durable.len() == self.live.len());
+        debug_assert!(self.has_lost_writes || self.durable.len() == self.live.len());
     }
 
-    /// Some of what was to be synced has arrived; the rest is never written. The length is in the
-    /// file system's journal, which is.
+    /// Simulates a failed sync: a random subset of the writes becomes durable, and the rest never
+    /// does. The file length is journaled by the file system, so it always becomes durable.
     fn forget(&mut self, rng: &mut Rng) {
         self.durable = self.survivors(Fate::Mix, rng);
         self.durable.set_len(self.live.len());
         self.unsynced.clear();
-        self.has_forgotten = true;
+        self.has_lost_writes = true;
     }
 
     fn survivors(&self, fate: Fate, rng: &mut Rng) -> Blob {
@@ -462,7 +462,7 @@ impl Change {
     }
 }
 
-/// Writes some of the sectors; the file may have grown to the full length before they came.
+/// Writes a random subset of the sectors. The file may still grow to the write's full length.
 fn tear(blob: &mut Blob, offset: u64, bytes: &[u8], rng: &mut Rng) {
     let end = offset + bytes.len() as u64;
     if end > blob.len() && rng.one_in(2) {
@@ -535,14 +535,14 @@ impl Disk for SimDisk {
         let inode = match state.find(path) {
             Ok(inode) => {
                 if how == Open::Truncate && !state.file(inode)?.live.is_empty() {
-                    state.act()?;
+                    state.count_operation()?;
                     state.set_len(inode, 0)?;
                 }
                 inode
             }
             Err(_) if matches!(how, Open::Create | Open::Truncate) => {
                 state.find_parent(path)?;
-                state.act()?;
+                state.count_operation()?;
                 state.add(path, Inode::File(FileNode::default()))?
             }
             Err(error) => return Err(error),
@@ -590,7 +590,7 @@ impl Disk for SimDisk {
         {
             return Err(Errno::ENOTEMPTY.into());
         }
-        state.act()?;
+        state.count_operation()?;
         if let Some(Inode::File(file)) = replaced.map(|inode| &mut state.inodes[inode]) {
             file.references -= 1;
         }

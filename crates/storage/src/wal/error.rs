@@ -1,4 +1,4 @@
-//! Errors of the log, each in one line with path, offset and advice.
+//! WAL errors. Each is one line with the path and, for damage, the offset and recovery advice.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,28 +7,28 @@ use base::{LogIndex, Term};
 
 use crate::disk::is_full;
 
-/// Why the log cannot be read or written. All of them are fatal to a running member.
+/// An error from reading or writing the WAL. Every such error is fatal to a running member.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The operating system refused an operation.
+    /// A file operation failed.
     #[error("{}: cannot {action}: {source}", path.display())]
     Io {
-        /// The file or directory.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
-        /// The operation, as an infinitive.
+        /// The operation that failed, as a verb that can follow "cannot".
         action: &'static str,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Bytes that no crash explains.
+    /// A segment is damaged in a way that a crash cannot explain.
     #[error("{}: damaged at byte {offset}: {what}; {}", path.display(), crate::REMEDY)]
     Corrupt {
-        /// The segment.
+        /// The damaged segment.
         path: PathBuf,
         /// The offset of the damaged record.
         offset: u64,
-        /// What is wrong with it.
+        /// A description of the damage.
         what: String,
     },
     /// Another process has the log open.
@@ -37,25 +37,25 @@ pub enum Error {
         /// The first segment whose lock is held.
         path: PathBuf,
     },
-    /// A log is there already.
-    #[error("{}: holds a log already", dir.display())]
+    /// A WAL cannot be created because the directory already has one.
+    #[error("{}: the directory already contains a log", dir.display())]
     Exists {
         /// The directory of the log.
         dir: PathBuf,
     },
-    /// A log is to be created where other files are.
+    /// A WAL cannot be created because the directory contains unrelated files.
     #[error(
-        "{}: a log cannot be made here, where {} is: name a directory that is empty or not there",
+        "{}: a log cannot be made here because {} exists; use an empty or new directory",
         dir.display(),
         path.display()
     )]
     Foreign {
-        /// The directory.
+        /// The intended WAL directory.
         dir: PathBuf,
-        /// The first thing in it that is not of a log.
+        /// The first file in the directory that does not belong to a WAL.
         path: PathBuf,
     },
-    /// The segments needed are not there.
+    /// No segment holds the entries that follow the snapshot.
     #[error(
         "{}: no segment holds the entry after snapshot index {index}; {}",
         dir.display(),
@@ -64,7 +64,7 @@ pub enum Error {
     NoSegment {
         /// The directory of the log.
         dir: PathBuf,
-        /// The snapshot asked for.
+        /// The index of the requested snapshot.
         index: LogIndex,
     },
     /// A segment in the middle is missing.
@@ -74,9 +74,9 @@ pub enum Error {
         crate::REMEDY
     )]
     MissingSegment {
-        /// The segment after the missing one.
+        /// The segment that follows the gap.
         path: PathBuf,
-        /// The number of the missing one.
+        /// The sequence number of the missing segment.
         expected: u64,
     },
     /// The snapshot to start from was never recorded.
@@ -88,9 +88,9 @@ pub enum Error {
     SnapshotNotFound {
         /// The directory of the log.
         dir: PathBuf,
-        /// The index asked for.
+        /// The index of the requested snapshot.
         index: LogIndex,
-        /// The term asked for.
+        /// The term of the requested snapshot.
         term: Term,
     },
     /// An earlier write or sync failed: the content of the file is unknown until it is read again.
@@ -113,12 +113,12 @@ impl Error {
 }
 
 /// Adds the path and the operation to an error of the system.
-pub(super) trait Doing<T> {
-    fn doing(self, action: &'static str, path: &Path) -> Result<T, Error>;
+pub(super) trait Context<T> {
+    fn context(self, action: &'static str, path: &Path) -> Result<T, Error>;
 }
 
-impl<T> Doing<T> for io::Result<T> {
-    fn doing(self, action: &'static str, path: &Path) -> Result<T, Error> {
+impl<T> Context<T> for io::Result<T> {
+    fn context(self, action: &'static str, path: &Path) -> Result<T, Error> {
         self.map_err(|source| Error::Io { path: path.to_owned(), action, source })
     }
 }

@@ -1,7 +1,7 @@
-//! A log that was read under its locks, and is unchanged yet.
+//! A WAL that has been locked and read, but not yet modified.
 //!
-//! It is to be checked now, together with the database: opening cuts a torn end off and prepares
-//! segments, so that a log that cannot be used would be changed.
+//! Callers validate the WAL against the database at this stage. Opening it for appends truncates a
+//! torn end and preallocates segments, which must not happen to a WAL that is then rejected.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,31 +10,30 @@ use base::{LogIndex, Term};
 use bytes::Bytes;
 use proto::{raftpb, walpb};
 
-use super::error::{Doing, Error};
-use super::plain;
+use super::error::{Context, Error};
+use super::etcd2;
 use super::record::Encoder;
 use super::replay::{self, Collector, Tail};
 use super::segment::{self, Segment};
 use super::{Opened, Options, Wal, repair};
 use crate::disk::Disk;
 
-/// The log, read and locked.
+/// A WAL that is locked and has been read, but is not yet open for appends.
 pub struct Locked {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     segments: Vec<Segment>,
     read: Collector,
     end: Tail,
-    /// The last entry, or a snapshot beyond it.
+    /// The index of the last entry, or of a later snapshot.
     last: LogIndex,
 }
 
 impl Locked {
-    /// Takes the locks of the segments of `dir` that hold what follows the recorded snapshot `at`,
-    /// and reads them.
+    /// Locks and reads the segments in `dir` that hold the records after the snapshot `at`.
     pub fn read(disk: Arc<dyn Disk>, dir: &Path, at: &walpb::Snapshot) -> Result<Self, Error> {
         let (index, term) = (LogIndex(at.index()), Term(at.term()));
-        let names = segment::list(&*disk, dir).doing("list", dir)?;
+        let names = segment::list(&*disk, dir).context("list", dir)?;
         let names = segment::needed(names, dir, index)?;
         let segments = segment::open_to_write(&*disk, dir, &names)?;
         let mut read = Collector::new(at);
@@ -53,7 +52,7 @@ impl Locked {
         Ok(Self { disk, dir: dir.to_owned(), segments, read, end, last })
     }
 
-    /// The bytes given at creation: `etcdserverpb.Metadata`.
+    /// The encoded `etcdserverpb.Metadata` that the WAL was created with.
     pub fn metadata(&self) -> &Bytes {
         &self.end.metadata
     }
@@ -63,23 +62,23 @@ impl Locked {
         &self.read.state
     }
 
-    /// The entries after the snapshot it was read at, ascending, without a gap.
+    /// The consecutive entries that follow the starting snapshot.
     pub fn entries(&self) -> &[raftpb::Entry] {
         &self.read.entries
     }
 
-    /// Makes it ready for appends: a torn end is cut off, and what was read is durable.
+    /// Opens the WAL for appends: truncates a torn end and makes the records read durable.
     pub fn open(self, options: Options) -> Result<Opened, Error> {
         let Self { disk, dir, mut segments, read, end, last } = self;
-        // First: on a full disk the copy of a torn end needs the space that they took.
+        // Remove spare segments first: on a full disk, the copy of a torn segment needs the space.
         segment::remove_spares(&*disk, &dir)?;
         for segment in &mut segments {
-            plain::replace(&*disk, &dir, segment)?;
+            etcd2::replace(&*disk, &dir, segment)?;
         }
         let mut repaired = None;
         if let Some(tail) = segments.last() {
             if let Some(reason) = end.torn {
-                repaired = Some(repair::cut_off(&*disk, &dir, tail, end.offset, reason)?);
+                repaired = Some(repair::truncate_torn(&*disk, &dir, tail, end.offset, reason)?);
             }
             repair::reserve_rest(tail, options.segment_bytes)?;
             if options.sync {

@@ -6,27 +6,28 @@
 //!            0.tmp                                 the next segment, space reserved, empty
 //! ```
 //!
-//! [`Wal::append`] and [`Wal::save_snapshot`] encode into memory (and write when that grows);
-//! [`Wal::sync`] makes everything appended so far durable with one `fdatasync`. A segment that has
-//! reached its size is cut at the end of an append: synced, truncated to its length, and followed
-//! by the prepared segment.
+//! [`Wal::append`] and [`Wal::save_snapshot`] encode into a buffer, which is written when it is
+//! full. [`Wal::sync`] makes everything appended so far durable with one `fdatasync`. When an
+//! append fills a segment, the segment is cut: it is truncated to its used length and synced, and
+//! the preallocated spare becomes the new tail.
 //!
 //! *Invariants.*
-//! 1. An entry is at most one after the last: the log has no gap.
-//! 2. A segment gets its name only when its head is synced; all before it are then synced too.
-//! 3. What [`Wal::open`] returns is durable, and so are the zeros after it, whoever wrote them.
-//! 4. After a failed write or sync nothing is written any more.
-//! 5. A log is read before anything of it is changed: see [`Locked`].
+//! 1. The log has no gaps: an entry's index exceeds the last index by at most one.
+//! 2. A segment gets its final name only after its header and all earlier segments are synced.
+//! 3. The records that [`Wal::open`] returns, and the zeros after them, are durable, no matter
+//!    which process wrote them.
+//! 4. After a failed write or sync, nothing more is written.
+//! 5. A log is read completely before it is modified; see [`Locked`].
 //!
-//! *Absent.* Threads (etcd prepares segments in the background; reserving one takes a few
-//! milliseconds and happens at open and after a cut), reading while writing, clocks, logging.
+//! *Absent.* Reading while writing, clocks, logging and threads. etcd preallocates segments in the
+//! background; here that takes a few milliseconds at open and after each cut.
 //!
-//! *Contract.* `server/storage/wal` of etcd v3.7. Stricter where it can be: see `reader` for
-//! the damage that etcd takes for a torn end, `replay` for that which it does not see.
+//! *Contract.* `server/storage/wal` of etcd v3.7, but stricter: `reader` rejects damage that etcd
+//! treats as a torn end, and `replay` rejects damage that etcd does not detect.
 
 mod error;
+mod etcd2;
 mod locked;
-mod plain;
 mod reader;
 mod record;
 mod repair;
@@ -50,25 +51,22 @@ pub use repair::Repair;
 pub(crate) use segment::{foreign_file, hex};
 pub use survey::{Salvaged, Survey, Surveyed, salvage, survey};
 
-use crate::disk::{Disk, File, Lock, Open};
-use error::Doing;
+use crate::disk::{Disk, File, Lock, Open, with_suffix};
+use error::Context;
 use record::{Encoder, Kind};
 use replay::Collector;
 use segment::{Name, Segment};
 
-/// At which length etcd cuts a segment.
+/// The size at which etcd starts a new segment.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
 
-/// Encoded bytes that may wait in memory for a sync before they are written.
+/// Encoded records are written to the file, even before a sync, once they reach this size.
 const BUFFER_BYTES_MAX: usize = 128 * 1024;
 
-/// Segments that [`purge`] retains, as etcd's `--max-wals` by default.
-pub const SEGMENTS_RETAINED: usize = 5;
-
-/// How a log is written.
+/// Options for writing a WAL.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// At which length a segment is cut. It may be longer, by one append.
+    /// The size at which a new segment is started. A segment may exceed it by one append.
     pub segment_bytes: u64,
     /// Whether to sync at all: `--unsafe-no-fsync` turns it off.
     pub sync: bool,
@@ -79,28 +77,28 @@ pub struct Wal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     options: Options,
-    /// The same bytes at the head of every segment.
+    /// The metadata record that is written at the start of every segment.
     metadata: Bytes,
-    /// The last state appended: repeated at the head of a segment.
+    /// The last hard state appended, which is repeated at the start of each new segment.
     state: raftpb::HardState,
-    /// The index of the last entry, or of a snapshot beyond it.
+    /// The index of the last entry, or of a later snapshot.
     last: LogIndex,
-    /// Locked, not yet released, ascending; the last one is the tail, there always is one.
+    /// The segments that are still locked, oldest first. Never empty; the last is the tail.
     segments: VecDeque<Segment>,
-    /// Where in the tail the encoder's first byte goes.
+    /// The offset in the tail segment at which the encoder's buffer will be written.
     offset: u64,
     encoder: Encoder,
     /// Whether something was written to the tail since its last sync.
     unsynced: bool,
-    /// The segment after the tail; `None` when there was no space for it.
+    /// The preallocated next segment, or `None` if the disk had no space for it.
     spare: Option<Spare>,
-    /// Selects which of its two names a prepared segment gets.
+    /// The number of spare segments created so far, which selects the next spare's file name.
     spares: u64,
-    /// A write or sync has failed.
+    /// Whether a write or sync has failed.
     stopped: bool,
 }
 
-/// A segment without a name, its space reserved and zero.
+/// A preallocated, zero-filled file that will become the next segment.
 struct Spare {
     path: PathBuf,
     file: Arc<dyn File>,
@@ -110,17 +108,17 @@ struct Spare {
 pub struct Opened {
     /// The log, ready to append after its last record.
     pub wal: Wal,
-    /// The bytes given at creation: `etcdserverpb.Metadata`.
+    /// The encoded `etcdserverpb.Metadata` that the WAL was created with.
     pub metadata: Bytes,
     /// The last hard state, or the default when there is none.
     pub hard_state: raftpb::HardState,
-    /// The entries after the snapshot it was opened at, ascending, without a gap.
+    /// The consecutive entries that follow the starting snapshot.
     pub entries: Vec<raftpb::Entry>,
-    /// A torn end that was cut off, to be reported to the operator.
+    /// The repair of a torn end, if one was needed. Report it to the operator.
     pub repaired: Option<Repair>,
 }
 
-/// Whether there is a log, and so an existing member.
+/// Whether `dir` contains a WAL, which means that the member has been initialized.
 pub fn exists(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     Ok(!segment::list(disk, dir)?.is_empty())
 }
@@ -128,7 +126,7 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
 /// The snapshots recorded in the log and covered by its last commit index, in the order they were
 /// written. Needs no lock; a torn end is skipped.
 pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<walpb::Snapshot>, Error> {
-    let names = segment::list(disk, dir).doing("list", dir)?;
+    let names = segment::list(disk, dir).context("list", dir)?;
     segment::check_sequence(&names, dir)?;
     let (mut found, mut state) = (Vec::new(), raftpb::HardState::default());
     replay::walk(dir, &segment::open_to_read(disk, dir, &names)?, |located| {
@@ -143,15 +141,15 @@ pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<walpb::Snapshot>, Er
     Ok(found)
 }
 
-/// The locks of all segments of a log, shared with others that only read.
+/// Shared read locks on all segments of a WAL.
 pub struct ReadLocks {
     _segments: Vec<Segment>,
 }
 
-/// Prevents appends to a log, and the removal of its segments, until the locks are dropped. A
-/// segment that cannot be opened is skipped: its reader gets the error.
+/// Blocks appends to a WAL and the removal of its segments until the locks are dropped. Skips a
+/// segment that cannot be opened, because reading it later reports the error.
 pub fn lock_to_read(disk: &dyn Disk, dir: &Path) -> Result<ReadLocks, Error> {
-    let names = segment::list(disk, dir).doing("list", dir)?;
+    let names = segment::list(disk, dir).context("list", dir)?;
     let mut locked = Vec::new();
     for name in &names {
         let Ok(mut opened) = segment::open_to_read(disk, dir, std::slice::from_ref(name)) else {
@@ -165,22 +163,22 @@ pub fn lock_to_read(disk: &dyn Disk, dir: &Path) -> Result<ReadLocks, Error> {
     Ok(ReadLocks { _segments: locked })
 }
 
-/// The content of a log after the recorded snapshot `at`.
+/// The content of a WAL after a given snapshot.
 pub struct Contents {
-    /// The bytes given at creation: `etcdserverpb.Metadata`.
+    /// The encoded `etcdserverpb.Metadata` that the WAL was created with.
     pub metadata: Bytes,
     /// The last hard state, or the default when there is none.
     pub hard_state: raftpb::HardState,
-    /// The entries, ascending, without a gap.
+    /// The consecutive entries that follow the starting snapshot.
     pub entries: Vec<raftpb::Entry>,
-    /// The offset at which the last segment ends in a partial write, and how that was detected.
+    /// If the last segment ends in a partial write: its path, the offset, and the symptom.
     pub torn: Option<(PathBuf, u64, &'static str)>,
 }
 
-/// Reads what [`Wal::open`] would, needs no lock, and changes nothing: a torn end is skipped.
+/// Reads the same records as [`Wal::open`] without locking or modifying. Ignores a torn end.
 pub fn read(disk: &dyn Disk, dir: &Path, at: &walpb::Snapshot) -> Result<Contents, Error> {
     let (index, term) = (LogIndex(at.index()), Term(at.term()));
-    let names = segment::list(disk, dir).doing("list", dir)?;
+    let names = segment::list(disk, dir).context("list", dir)?;
     let names = segment::needed(names, dir, index)?;
     let segments = segment::open_to_read(disk, dir, &names)?;
     let mut read = Collector::new(at);
@@ -199,47 +197,47 @@ pub fn read(disk: &dyn Disk, dir: &Path, at: &walpb::Snapshot) -> Result<Content
 
 /// Removes the oldest segments until `keep` are left or one is in use, and returns their paths.
 pub fn purge(disk: &dyn Disk, dir: &Path, keep: usize) -> Result<Vec<PathBuf>, Error> {
-    let names = segment::list(disk, dir).doing("list", dir)?;
+    let names = segment::list(disk, dir).context("list", dir)?;
     let mut removed = Vec::new();
     for name in &names[..names.len().saturating_sub(keep)] {
         let path = name.path(dir);
-        let file = disk.open(&path, Open::Write).doing("open", &path)?;
+        let file = disk.open(&path, Open::Write).context("open", &path)?;
         match segment::lock(&*file, &path) {
             Err(Error::Locked { .. }) => break,
             other => other?,
         }
-        disk.remove(&path).doing("remove", &path)?;
+        disk.remove(&path).context("remove", &path)?;
         removed.push(path);
     }
     if !removed.is_empty() {
-        disk.sync_dir(dir).doing("sync", dir)?;
+        disk.sync_dir(dir).context("sync", dir)?;
     }
     Ok(removed)
 }
 
 impl Wal {
-    /// Creates a log in `dir`, which appears completely or not at all: it is made as `<dir>.tmp`.
+    /// Creates a WAL in `dir` atomically, by building it in `<dir>.tmp` and renaming that.
     pub fn create(
         disk: Arc<dyn Disk>,
         dir: &Path,
         metadata: Bytes,
         options: Options,
     ) -> Result<Self, Error> {
-        if exists(&*disk, dir).doing("list", dir)? {
+        if exists(&*disk, dir).context("list", dir)? {
             return Err(Error::Exists { dir: dir.to_owned() });
         }
         check_own(&*disk, dir)?;
         let temporary = temporary_dir(dir);
-        if disk.exists(&temporary).doing("find", &temporary)? {
+        if disk.exists(&temporary).context("check for", &temporary)? {
             check_own(&*disk, &temporary)?;
-            disk.remove_dir_all(&temporary).doing("remove", &temporary)?;
+            disk.remove_dir_all(&temporary).context("remove", &temporary)?;
         }
-        disk.create_dir_all(&temporary).doing("create", &temporary)?;
+        disk.create_dir_all(&temporary).context("create", &temporary)?;
         let name = Name { sequence: 0, first: LogIndex(0) };
         let path = name.path(&temporary);
-        let file = disk.open(&path, Open::Create).doing("create", &path)?;
+        let file = disk.open(&path, Open::Create).context("create", &path)?;
         segment::lock(&*file, &path)?;
-        file.allocate(options.segment_bytes).doing("reserve space for", &path)?;
+        file.allocate(options.segment_bytes).context("reserve space for", &path)?;
         let mut wal = Self {
             disk,
             dir: dir.to_owned(),
@@ -247,7 +245,7 @@ impl Wal {
             metadata,
             state: raftpb::HardState::default(),
             last: LogIndex(0),
-            segments: VecDeque::from([Segment { name, path, file, renewed: None }]),
+            segments: VecDeque::from([Segment { name, path, file, converted: None }]),
             offset: 0,
             encoder: Encoder::new(0),
             unsynced: true,
@@ -266,13 +264,13 @@ impl Wal {
         Ok(wal)
     }
 
-    /// Gives the directory made by [`Self::create`] its name.
+    /// Renames the temporary directory of [`Self::create`] to its final name.
     fn publish_dir(&mut self, temporary: &Path) -> Result<(), Error> {
         let dir = self.dir.clone();
-        if self.disk.exists(&dir).doing("find", &dir)? {
-            self.disk.remove_dir_all(&dir).doing("remove", &dir)?;
+        if self.disk.exists(&dir).context("check for", &dir)? {
+            self.disk.remove_dir_all(&dir).context("remove", &dir)?;
         }
-        self.disk.rename(temporary, &dir).doing("rename to", &dir)?;
+        self.disk.rename(temporary, &dir).context("rename to", &dir)?;
         if let Some(tail) = self.segments.back_mut() {
             tail.path = tail.name.path(&dir);
         }
@@ -282,7 +280,7 @@ impl Wal {
         }
     }
 
-    /// Opens the log of `dir` to read what follows the recorded snapshot `at`, and to append.
+    /// Opens the WAL in `dir` for appends and returns the records after the snapshot `at`.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -292,8 +290,8 @@ impl Wal {
         Locked::read(disk, dir, at)?.open(options)
     }
 
-    /// Syncs what was read. It may be in the page cache only, and the names too, when the process
-    /// before was killed before its sync; raft will take it for stable.
+    /// Syncs the tail segment and its directories. If the previous process was killed before its
+    /// sync, they may exist only in the page cache, yet raft will treat the entries as stable.
     fn settle(&mut self) -> Result<(), Error> {
         self.sync()?;
         let dir = self.dir.clone();
@@ -304,10 +302,10 @@ impl Wal {
         }
     }
 
-    /// Appends entries, then the hard state. Durable after the next [`Self::sync`], or earlier:
-    /// a segment that has reached its size is synced and cut here.
+    /// Appends entries and then the hard state. They are durable after the next [`Self::sync`], or
+    /// earlier if this call fills the segment, which is then synced and cut.
     ///
-    /// An entry replaces the one of its index and all after it. Panics on a gap.
+    /// An entry replaces all entries with the same or a higher index. Panics on an index gap.
     pub fn append(
         &mut self,
         entries: &[raftpb::Entry],
@@ -340,12 +338,12 @@ impl Wal {
         self.encoder.message(Kind::State, &state);
     }
 
-    /// Appends a snapshot record: after the next sync the log can be opened at it.
+    /// Appends a snapshot record. After the next sync, the WAL can be opened at that snapshot.
     pub fn save_snapshot(&mut self, snapshot: &walpb::Snapshot) -> Result<(), Error> {
         self.check()?;
         assert!(
             snapshot.index() == 0 || snapshot.conf_state.is_some(),
-            "a snapshot record without its configuration"
+            "a snapshot record must have a configuration"
         );
         self.encoder.message(Kind::Snapshot, snapshot);
         self.last = self.last.max(LogIndex(snapshot.index()));
@@ -358,7 +356,7 @@ impl Wal {
         if !self.unsynced || !self.options.sync {
             return Ok(());
         }
-        let synced = self.tail().file.sync_data().doing("sync", &self.tail().path);
+        let synced = self.tail().file.sync_data().context("sync", &self.tail().path);
         self.stop_on_failure(synced)?;
         self.unsynced = false;
         Ok(())
@@ -372,7 +370,7 @@ impl Wal {
         Ok(())
     }
 
-    /// The segment with the record of a snapshot at `index`: the last one that begins before it.
+    /// The position of the oldest segment needed from `index` on: the last that starts before it.
     fn segment_of(&self, index: LogIndex) -> usize {
         let beyond = self.segments.iter().position(|segment| segment.name.first >= index);
         if is_on(Mutant::ReleaseTooMuch)
@@ -383,16 +381,16 @@ impl Wal {
         beyond.unwrap_or(self.segments.len()).saturating_sub(1)
     }
 
-    /// Syncs, removes the prepared segment, and releases the locks.
+    /// Syncs, removes the spare segment, and releases the locks.
     pub fn close(mut self) -> Result<(), Error> {
         self.sync()?;
         match self.spare.take() {
-            Some(spare) => self.disk.remove(&spare.path).doing("remove", &spare.path),
+            Some(spare) => self.disk.remove(&spare.path).context("remove", &spare.path),
             None => Ok(()),
         }
     }
 
-    /// The index of the last entry appended, or of a snapshot beyond it.
+    /// The index of the last entry appended, or of a later snapshot.
     pub const fn last_index(&self) -> LogIndex {
         self.last
     }
@@ -420,7 +418,7 @@ impl Wal {
         result
     }
 
-    /// Writes what has been encoded.
+    /// Writes the buffered records to the tail segment without syncing.
     fn flush(&mut self) -> Result<(), Error> {
         self.check()?;
         if self.encoder.frames().is_empty() {
@@ -428,7 +426,7 @@ impl Wal {
         }
         let tail = self.tail();
         let written = tail.file.write_all_at(self.encoder.frames(), self.offset);
-        let written = written.doing("write", &tail.path);
+        let written = written.context("write", &tail.path);
         self.stop_on_failure(written)?;
         self.offset = self.end();
         self.encoder.clear(BUFFER_BYTES_MAX * 2);
@@ -436,7 +434,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Ends the tail at its present length, and continues in a new segment.
+    /// Truncates the tail segment to its used length and continues in a new segment.
     fn cut(&mut self) -> Result<(), Error> {
         self.flush()?;
         let cut = self.cut_to_spare();
@@ -447,7 +445,7 @@ impl Wal {
 
     fn cut_to_spare(&mut self) -> Result<(), Error> {
         let tail = self.tail();
-        tail.file.set_len(self.offset).doing("cut", &tail.path)?;
+        tail.file.set_len(self.offset).context("truncate", &tail.path)?;
         let name = Name { sequence: tail.name.sequence + 1, first: self.last.next() };
         self.unsynced = true;
         self.sync()?;
@@ -465,11 +463,11 @@ impl Wal {
             name,
             path: spare.path.clone(),
             file: spare.file,
-            renewed: None,
+            converted: None,
         });
         self.offset = 0;
         self.sync()?;
-        self.disk.rename(&spare.path, &path).doing("rename to", &path)?;
+        self.disk.rename(&spare.path, &path).context("rename to", &path)?;
         if let Some(tail) = self.segments.back_mut() {
             tail.path = path;
         }
@@ -477,7 +475,7 @@ impl Wal {
         self.sync_dir(&dir)
     }
 
-    /// Prepares the next segment. Without space there is none: the next cut tries again, and
+    /// Preallocates the next segment. A failure is ignored, because the next cut retries and
     /// reports it.
     fn prepare_spare(&mut self) {
         self.spare = self.new_spare().ok();
@@ -485,43 +483,41 @@ impl Wal {
 
     fn new_spare(&mut self) -> Result<Spare, Error> {
         let path = spare_path(&self.dir, self.spares);
-        let file = self.disk.open(&path, Open::Truncate).doing("create", &path)?;
+        let file = self.disk.open(&path, Open::Truncate).context("create", &path)?;
         segment::lock(&*file, &path)?;
         if let Err(error) = file.allocate(self.options.segment_bytes) {
-            // The space reserved for it would only keep a full disk full.
-            self.disk.remove(&path).doing("remove", &path)?;
-            return Err(error).doing("reserve space for", &path);
+            // Remove the file, so that its partial reservation does not keep the disk full.
+            self.disk.remove(&path).context("remove", &path)?;
+            return Err(error).context("reserve space for", &path);
         }
         self.spares += 1;
         Ok(Spare { path, file })
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<(), Error> {
-        if self.options.sync { self.disk.sync_dir(dir).doing("sync", dir) } else { Ok(()) }
+        if self.options.sync { self.disk.sync_dir(dir).context("sync", dir) } else { Ok(()) }
     }
 }
 
-/// Refuses a directory with files that an interrupted creation of a log does not leave: they would
-/// be removed, as etcd does with all that is in `--wal-dir`.
+/// Rejects a directory that holds anything but the leftovers of an interrupted WAL creation.
+/// Creating a WAL would delete those files, as etcd deletes everything in `--wal-dir`.
 pub fn check_own(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
-    match foreign_file(disk, dir).doing("list", dir)? {
+    match foreign_file(disk, dir).context("list", dir)? {
         Some(path) => Err(Error::Foreign { dir: dir.to_owned(), path }),
         None => Ok(()),
     }
 }
 
-/// The directory of a log before it gets its name.
+/// The directory in which a new WAL is built before it is renamed to `dir`.
 pub fn temporary_dir(dir: &Path) -> PathBuf {
-    let mut name = dir.as_os_str().to_owned();
-    name.push(".tmp");
-    PathBuf::from(name)
+    with_suffix(dir, ".tmp")
 }
 
 fn spare_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(segment::SPARES[(number % 2) as usize])
 }
 
-/// An empty state is not written.
+/// Whether a hard state is all zero. Such a state is not written to the WAL.
 fn is_empty(state: &raftpb::HardState) -> bool {
     (state.term(), state.vote(), state.commit()) == (0, 0, 0)
 }

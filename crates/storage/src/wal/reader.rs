@@ -1,17 +1,17 @@
-//! Reads the frames of one segment, and classifies the end.
+//! Reads the frames of one segment and classifies how the segment ends.
 //!
-//! A log may end in three ways: cleanly (zeros to the end of the file), torn by a power loss or a
-//! kill (the sectors of the last, never synced writes came to the disk in part), or damaged. A
-//! torn end is cut off, damage is refused, so the classification decides about data:
+//! A log ends cleanly (zeros up to the end of the file), torn (a crash persisted only some sectors
+//! of the last unsynced writes), or damaged. A torn end is truncated and damage is rejected, so a
+//! wrong classification loses data. Two rules decide:
 //!
-//! * A disk writes full sectors, and a segment is zero before it is written. So where a write is
-//!   torn, the rest of at least one sector is zero from the broken record on, or the file ends.
-//! * A record that is valid again after one bit is flipped back was valid: that is rot. etcd takes
-//!   some of these for a torn end and drops what follows, acknowledged or not.
+//! - A disk writes whole sectors, and a new segment is all zeros. So after a torn write, either the
+//!   file ends early or at least one sector is zero from the broken record onwards.
+//! - A record that becomes valid when one bit is flipped has suffered bit rot. etcd treats some of
+//!   these cases as a torn end and drops all later records, even acknowledged ones.
 //!
-//! *Invariants.* Memory holds a chunk, or one record whose head agrees with its length: neither the
-//! space reserved at the end of a log nor an invalid length is read at once. Where the file system
-//! reports that nothing was written, it is not read at all.
+//! *Invariants.* The buffer holds one chunk, or one record whose header agrees with its length. So
+//! neither the preallocated space nor an invalid length causes a huge read. Ranges that the file
+//! system reports as holes are not read at all.
 
 use std::io;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use base::mutant::{Mutant, is_on};
 
-use super::plain::Renewed;
+use super::etcd2::Converted;
 use super::record::{
     self, HEADER_BYTES_MAX, HEADER_READ_MAX, Head, Kind, LENGTH_BYTES, Malformed, Record,
 };
@@ -27,41 +27,41 @@ use super::segment::Segment;
 use crate::crc::wrong_byte;
 use crate::disk::File;
 
-/// The unit in which a disk writes.
+/// The size of a sector, which a disk writes atomically.
 const SECTOR: u64 = 512;
 
-/// Bytes read at once, if a record needs no more.
+/// The size of a read, unless a single record is larger.
 const CHUNK_BYTES: u64 = 256 * 1024;
 
-/// Written stretches of unused space that are distinguished.
+/// The most holes that are looked up when checking that unused space is zero.
 const STRETCHES_MAX: usize = 64;
 
-/// What unused space is compared with.
+/// A block of zeros to compare unused space with.
 static ZEROS: [u8; 4096] = [0; 4096];
 
 /// A cursor over the frames of a segment.
 pub(super) struct Reader {
     file: Arc<dyn File>,
     len: u64,
-    /// Where the next frame begins: a multiple of 8, `<= len`.
+    /// The offset of the next frame. A multiple of 8, and at most `len`.
     position: u64,
-    /// Bytes of the file from `buffer_start`.
+    /// The buffered part of the file, starting at offset `buffer_start`.
     buffer: Vec<u8>,
     buffer_start: u64,
 }
 
-/// The content at a position.
+/// The result of reading one frame.
 pub(super) enum Frame<'a> {
     /// A valid record.
     Record {
-        /// The offset of its frame.
+        /// The offset of the record's frame in the segment.
         offset: u64,
-        /// Its content.
+        /// The parsed record.
         record: Record<'a>,
     },
     /// A length of zero, or the end of the file.
     End,
-    /// Something else.
+    /// An invalid frame, with the reason why it is invalid.
     Broken(&'static str),
 }
 
@@ -70,28 +70,28 @@ pub(super) enum Frame<'a> {
 pub(super) enum Ending {
     /// Nothing but zeros after the last record.
     Clean,
-    /// A write that came to the disk in part.
+    /// The last write reached the disk only partially.
     Torn(&'static str),
-    /// Anything else.
+    /// The segment is invalid in a way that a torn write cannot explain.
     Damaged(&'static str),
 }
 
 /// The meaning of a length field.
 enum Sizes {
-    /// Zero, or nothing more in the file.
+    /// The length is zero, or the file ends here.
     End,
     /// A record and its padding, both within the file.
     Frame { record: u64, padding: u64 },
-    /// More than the file has: a file cut short.
+    /// The frame extends beyond the end of the file.
     Short(&'static str),
-    /// What etcd never writes.
+    /// The length field has a form that etcd never writes.
     Malformed(&'static str),
 }
 
 impl Reader {
     pub(super) fn new(segment: &Segment) -> io::Result<Self> {
-        let file = match &segment.renewed {
-            Some(bytes) => Arc::new(Renewed(Arc::clone(bytes))) as Arc<dyn File>,
+        let file = match &segment.converted {
+            Some(bytes) => Arc::new(Converted(Arc::clone(bytes))) as Arc<dyn File>,
             None => Arc::clone(&segment.file),
         };
         Ok(Self { len: file.len()?, file, position: 0, buffer: Vec::new(), buffer_start: 0 })
@@ -102,8 +102,8 @@ impl Reader {
         self.position
     }
 
-    /// Reads one frame that continues the chain at `crc`; `None` before the first record of a log,
-    /// which is a checksum that starts the chain. The position moves past valid records only.
+    /// Reads one frame and checks that it continues the checksum chain at `crc`. Pass `None` for
+    /// the first record of a log, which starts the chain. Advances only past valid records.
     pub(super) fn next(&mut self, crc: Option<u32>) -> io::Result<Frame<'_>> {
         let offset = self.position;
         let (record, padding) = match self.sizes(offset)? {
@@ -130,7 +130,11 @@ impl Reader {
         let left = self.len - offset;
         if left < LENGTH_BYTES {
             let zero = self.is_zero(offset, self.len)?;
-            return Ok(if zero { Sizes::End } else { Sizes::Short("the file ends in a length") });
+            return Ok(if zero {
+                Sizes::End
+            } else {
+                Sizes::Short("the file ends inside a length field")
+            });
         }
         let field = self.length_field(offset)?;
         Ok(match record::split_length(field) {
@@ -143,13 +147,13 @@ impl Reader {
         })
     }
 
-    /// The head of the record of `len` bytes at `start`.
+    /// Parses the header of the record of `len` bytes at offset `start`.
     fn head(&mut self, start: u64, len: u64) -> io::Result<Result<Head, Malformed>> {
         let first = self.bytes(start, len.min(HEADER_READ_MAX as u64))?;
         Ok(record::parse_head(first, len))
     }
 
-    /// Bytes of the file; the caller has checked that they are there.
+    /// Reads `count` bytes at `offset`. The caller has checked that they are within the file.
     fn bytes(&mut self, offset: u64, count: u64) -> io::Result<&[u8]> {
         let range = self.fill(offset, count)?;
         Ok(&self.buffer[range])
@@ -172,9 +176,13 @@ impl Reader {
         Ok(start..start + count as usize)
     }
 
-    /// Classifies the end of the last segment, where [`Self::next`] has found no valid record:
-    /// `broken` is its reason, `crc` the chain before.
-    pub(super) fn judge(&mut self, broken: Option<&'static str>, crc: u32) -> io::Result<Ending> {
+    /// Classifies the end of the last segment after [`Self::next`] found no valid record. `broken`
+    /// is the reason that `next` gave, and `crc` is the checksum of the last valid record.
+    pub(super) fn classify(
+        &mut self,
+        broken: Option<&'static str>,
+        crc: u32,
+    ) -> io::Result<Ending> {
         if is_on(Mutant::CutOffDamage)
             && let Some(what) = broken
         {
@@ -185,31 +193,31 @@ impl Reader {
             return Ok(Ending::Damaged("one bit of a length is wrong"));
         }
         match self.sizes(offset)? {
-            Sizes::End => self.judge_zero(offset),
+            Sizes::End => self.classify_zero(offset),
             Sizes::Malformed(what) => Ok(Ending::Damaged(what)),
             Sizes::Short(what) => Ok(Ending::Torn(what)),
             Sizes::Frame { record, .. } => {
-                self.judge_record(offset, record, crc, broken.unwrap_or("not a record"))
+                self.classify_record(offset, record, crc, broken.unwrap_or("not a record"))
             }
         }
     }
 
-    /// A length of zero is the end; what follows it can only be sectors of writes whose first
-    /// sector was lost.
-    fn judge_zero(&mut self, offset: u64) -> io::Result<Ending> {
+    /// Classifies a length field of zero. Data may follow it only if it belongs to a torn write
+    /// whose first sector was lost.
+    fn classify_zero(&mut self, offset: u64) -> io::Result<Ending> {
         if self.is_zero(offset, self.len)? {
             return Ok(Ending::Clean);
         }
         let sector_end = self.sector_end(offset);
         Ok(if self.is_zero(offset, sector_end)? {
-            Ending::Torn("a record is missing before others")
+            Ending::Torn("a record is missing, but later data exists")
         } else {
-            Ending::Damaged("a length of zero with data after it")
+            Ending::Damaged("data follows the end of the records")
         })
     }
 
-    /// A broken record with a sound length.
-    fn judge_record(
+    /// Classifies an invalid record whose length field is well formed.
+    fn classify_record(
         &mut self,
         offset: u64,
         record: u64,
@@ -263,8 +271,8 @@ impl Reader {
         Ok(true)
     }
 
-    /// The parts of `start..end` that may have been written. All are looked up before any is read:
-    /// what a read brings into the page cache, more than it asks for, counts as written.
+    /// The parts of `start..end` that are not holes. All holes are looked up before any read,
+    /// because the kernel's read-ahead makes holes in the page cache look like data.
     fn written(&self, start: u64, end: u64) -> io::Result<Vec<Range<u64>>> {
         let (mut stretches, mut at) = (Vec::new(), start);
         while end - at > CHUNK_BYTES && stretches.len() < STRETCHES_MAX {
@@ -280,7 +288,7 @@ impl Reader {
         Ok(stretches)
     }
 
-    /// Whether the frame at the position is valid with another bit of its length changed.
+    /// Whether flipping one bit of the length field makes the current frame valid.
     fn length_bit_explains(&mut self, crc: u32) -> io::Result<bool> {
         let offset = self.position;
         let left = self.len - offset;
@@ -301,8 +309,8 @@ impl Reader {
         Ok(false)
     }
 
-    /// Whether the record at the position is valid with another bit of it changed. A bit in a
-    /// sector that is all zero does not count: there a lost write explains as much.
+    /// Whether flipping one bit makes the current record valid. A bit in an all-zero sector does
+    /// not count, because a lost write explains that equally well.
     fn record_bit_explains(&mut self, record_bytes: u64, crc: u32) -> io::Result<bool> {
         let start = self.position + LENGTH_BYTES;
         let head_bytes = record_bytes.min(HEADER_READ_MAX as u64);
@@ -338,7 +346,7 @@ impl Reader {
     }
 }
 
-/// The record in `bytes`, if it continues the chain.
+/// Parses the record in `bytes` and checks that it continues the checksum chain at `crc`.
 fn checked(bytes: &[u8], crc: Option<u32>) -> Result<Record<'_>, &'static str> {
     let record = record::parse(bytes)?;
     if is_on(Mutant::SkipChecksum) {

@@ -1,4 +1,4 @@
-//! One record in its frame: bytes in, bytes out, no file.
+//! Encodes and decodes WAL records and their frames, without any I/O.
 //!
 //! ```text
 //!  8 bytes LE   1          1   1..5     1   1..     n     0..7
@@ -8,9 +8,9 @@
 //!  low 56 bits: bytes of the record; top byte: 0, or 0x80 | number of padding zeros
 //! ```
 //!
-//! The checksum is the CRC-32C of the data of all records so far, in all segments: a chain. It
-//! covers the data alone, so everything around the data is parsed strictly, in the one form that
-//! etcd writes: a record whose kind or shape has changed must not pass for another one.
+//! The checksum is a chain: the CRC-32C of the data of all records so far, across segments. It
+//! covers only the data, so the other fields are parsed strictly in the one form that etcd writes.
+//! Otherwise a record with a damaged type could pass for a different record.
 //!
 //! *Contract.* `server/storage/wal/{encoder,decoder}.go` of etcd v3.7.1.
 
@@ -19,37 +19,37 @@ use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 use proto::raftpb;
 
-/// Bytes before a record, holding its length.
+/// The size of the length field that precedes each record.
 pub(super) const LENGTH_BYTES: u64 = 8;
 
-/// Frames begin at multiples of this.
+/// Every frame starts at a multiple of this many bytes.
 pub(super) const ALIGNMENT: u64 = 8;
 
 const TAG_KIND: u8 = 0x08;
 const TAG_CRC: u8 = 0x10;
 const TAG_DATA: u8 = 0x1a;
 
-/// The fields of an entry, in their order: type, term, index, data.
+/// The protobuf tags of an entry's fields, in order: type, term, index and data.
 const ENTRY_TAGS: [u8; 4] = [0x08, 0x10, 0x18, 0x22];
 
-/// Bytes of a record before its data, at most: tag and kind, tag and crc, tag and length.
+/// The maximum size of a record header: the tagged type, checksum and data length.
 pub(super) const HEADER_BYTES_MAX: usize = 2 + 6 + 11;
 
-/// The same when its numbers are written longer than they need be, which is read all the same.
+/// The maximum size of a record header with overlong varints, which the reader accepts.
 pub(super) const HEADER_READ_MAX: usize = 3 * (1 + 10);
 
 /// The kind of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// `etcdserverpb.Metadata`: ids of member and cluster.
+    /// An `etcdserverpb.Metadata` with the member ID and the cluster ID.
     Metadata = 1,
-    /// `raftpb.Entry`.
+    /// A `raftpb.Entry` of the raft log.
     Entry = 2,
-    /// `raftpb.HardState`.
+    /// A `raftpb.HardState`: term, vote and commit index.
     State = 3,
-    /// No data: the checksum with which the segment before ended.
+    /// A record without data that carries the final checksum of the previous segment.
     Crc = 4,
-    /// `walpb.Snapshot`: entries up to its index are not needed any more.
+    /// A `walpb.Snapshot`, which marks the entries up to its index as no longer needed.
     Snapshot = 5,
 }
 
@@ -58,7 +58,7 @@ pub(super) enum Kind {
 pub(super) struct Record<'a> {
     pub(super) kind: Kind,
     pub(super) crc: u32,
-    /// `None` in a record of kind [`Kind::Crc`] only.
+    /// The record's data. Always empty in a record of kind [`Kind::Crc`].
     pub(super) data: &'a [u8],
 }
 
@@ -69,10 +69,10 @@ impl Record<'_> {
     }
 }
 
-/// Why bytes are no record.
+/// The reason why bytes are not a valid record.
 pub(super) type Malformed = &'static str;
 
-/// The sizes of record and padding that a length field announces.
+/// Decodes a length field into the record size and the padding size.
 pub(super) fn split_length(field: u64) -> Result<(u64, u64), Malformed> {
     let (record, top) = (field & ((1 << 56) - 1), field >> 56);
     let padding = record.next_multiple_of(ALIGNMENT) - record;
@@ -86,17 +86,17 @@ pub(super) fn split_length(field: u64) -> Result<(u64, u64), Malformed> {
     Ok((record, padding))
 }
 
-/// The head of a record before its data, which agrees with its length.
+/// A parsed record header that is consistent with the record's length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) kind: Kind,
     pub(super) crc: u32,
-    /// The offset of the data, which fill the rest of the record.
+    /// The offset of the data, which fills the rest of the record.
     pub(super) data_at: usize,
 }
 
-/// Reads the head of a record of `len` bytes from its first [`HEADER_READ_MAX`], or from all of
-/// them: so an invalid length is detected without reading that many bytes.
+/// Parses the header of a record of `len` bytes. Needs only the first [`HEADER_READ_MAX`] bytes, so
+/// an invalid length is detected without reading the entire record.
 pub(super) fn parse_head(bytes: &[u8], len: u64) -> Result<Head, Malformed> {
     let mut rest = bytes;
     let number = field(&mut rest, TAG_KIND)?.ok_or("a record has no type")?;
@@ -114,7 +114,7 @@ pub(super) fn parse_head(bytes: &[u8], len: u64) -> Result<Head, Malformed> {
     let data_at = bytes.len() - rest.len();
     let left = len - data_at as u64;
     if data_bytes.unwrap_or(0) != left {
-        return Err("the data of a record does not fill it");
+        return Err("a record's data length does not match its size");
     }
     if kind == Kind::Crc && left > 0 {
         return Err("a checksum record has data");
@@ -122,7 +122,7 @@ pub(super) fn parse_head(bytes: &[u8], len: u64) -> Result<Head, Malformed> {
     Ok(Head { kind, crc, data_at })
 }
 
-/// Reads a record in etcd's own order of fields, with nothing left over.
+/// Parses a record. The fields must be in etcd's order, with no trailing bytes.
 pub(super) fn parse(bytes: &[u8]) -> Result<Record<'_>, Malformed> {
     let Head { kind, crc, data_at } = parse_head(bytes, bytes.len() as u64)?;
     Ok(Record { kind, crc, data: &bytes[data_at..] })
@@ -133,11 +133,11 @@ fn field(rest: &mut &[u8], tag: u8) -> Result<Option<u64>, Malformed> {
         return Ok(None);
     }
     *rest = &rest[1..];
-    let number = decode_varint(rest).map_err(|_| "a number in a record does not end")?;
+    let number = decode_varint(rest).map_err(|_| "a record has an invalid varint")?;
     Ok(Some(number))
 }
 
-/// An entry whose payload is still where it was read.
+/// A raft entry whose payload is borrowed from the read buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct EntryView<'a> {
     kind: Option<u64>,
@@ -147,7 +147,7 @@ pub(super) struct EntryView<'a> {
 }
 
 impl<'a> EntryView<'a> {
-    /// Reads an entry in etcd's own order of fields. Refuses those that raft never writes.
+    /// Parses an entry whose fields are in etcd's order. Rejects entries that raft never writes.
     pub(super) fn parse(data: &'a [u8]) -> Result<Self, Malformed> {
         let mut rest = data;
         let [kind, term, index, payload] = ENTRY_TAGS;
@@ -157,30 +157,28 @@ impl<'a> EntryView<'a> {
         let payload = match field(&mut rest, payload)? {
             Some(len) if len == rest.len() as u64 => Some(rest),
             None if rest.is_empty() => None,
-            _ => return Err("the payload of an entry does not fill it"),
+            _ => return Err("an entry's payload length does not match its size"),
         };
         let empty = payload.is_none_or(<[u8]>::is_empty);
         match kind.unwrap_or_default() {
-            _ if term.unwrap_or_default() == 0 => Err("an entry without a term"),
-            _ if index.unwrap_or_default() == 0 => Err("an entry without an index"),
+            _ if term.unwrap_or_default() == 0 => Err("an entry has no term"),
+            _ if index.unwrap_or_default() == 0 => Err("an entry has no index"),
             0 => Ok(Self { kind, term, index, payload }),
             1 | 2 if !empty => Ok(Self { kind, term, index, payload }),
-            1 | 2 => Err("a change of configuration without data"),
-            _ => Err("an entry of unknown type"),
+            1 | 2 => Err("a configuration change has no data"),
+            _ => Err("an entry has an unknown type"),
         }
     }
 
-    /// Its index in the log.
     pub(super) fn index(&self) -> LogIndex {
         LogIndex(self.index.unwrap_or_default())
     }
 
-    /// The term in which it was proposed.
     pub(super) fn term(&self) -> Term {
         Term(self.term.unwrap_or_default())
     }
 
-    /// The entry, its payload copied.
+    /// Converts the view to an owned entry by copying its payload.
     pub(super) fn to_entry(self) -> raftpb::Entry {
         raftpb::Entry {
             r#type: self.kind.and_then(|kind| i32::try_from(kind).ok()),
@@ -191,18 +189,18 @@ impl<'a> EntryView<'a> {
     }
 }
 
-/// Builds frames and carries the chain of checksums.
+/// Encodes records into frames and maintains the checksum chain.
 #[derive(Debug)]
 pub(super) struct Encoder {
     crc: u32,
     /// Frames not yet written to the file.
     frames: Vec<u8>,
-    /// The fields of an entry before its payload.
+    /// A reusable buffer for the fields that precede an entry's payload.
     scratch: Vec<u8>,
 }
 
 impl Encoder {
-    /// Continues a chain that stands at `crc`.
+    /// Creates an encoder that continues the checksum chain from `crc`.
     pub(super) const fn new(crc: u32) -> Self {
         Self { crc, frames: Vec::new(), scratch: Vec::new() }
     }
@@ -212,29 +210,29 @@ impl Encoder {
         &self.frames
     }
 
-    /// Drops the frames, which have been written, and memory beyond `keep_bytes`.
+    /// Discards the frames after they have been written, and frees memory beyond `keep_bytes`.
     pub(super) fn clear(&mut self, keep_bytes: usize) {
         self.frames.clear();
         self.frames.shrink_to(keep_bytes);
         self.scratch.shrink_to(keep_bytes);
     }
 
-    /// The head of a segment: the checksum so far.
+    /// Appends the record that starts a segment and carries the current checksum.
     pub(super) fn crc(&mut self) {
         self.frame(Kind::Crc, &[], None);
     }
 
-    /// A record of bytes that are encoded already.
+    /// Appends a record whose data is already encoded.
     pub(super) fn bytes(&mut self, kind: Kind, data: &[u8]) {
         self.frame(kind, &[], Some(data));
     }
 
-    /// A record of a small message.
+    /// Appends a record that holds a small protobuf message.
     pub(super) fn message(&mut self, kind: Kind, message: &impl prost::Message) {
         self.frame(kind, &[], Some(&message.encode_to_vec()));
     }
 
-    /// An entry; its payload is copied once, into the frames. Returns its index.
+    /// Appends an entry record, copying the payload only once, and returns the entry's index.
     pub(super) fn entry(&mut self, entry: &raftpb::Entry) -> LogIndex {
         let mut head = std::mem::take(&mut self.scratch);
         head.clear();
@@ -256,7 +254,7 @@ impl Encoder {
         LogIndex(entry.index())
     }
 
-    /// Appends a frame whose data is `head` and then `body`; `None` leaves the data out.
+    /// Appends a frame whose data is `head` followed by `body`. A `body` of `None` omits the data.
     fn frame(&mut self, kind: Kind, head: &[u8], body: Option<&[u8]>) {
         let data_bytes = (head.len() + body.map_or(0, <[u8]>::len)) as u64;
         self.crc = crc32c::crc32c_append(self.crc, head);
@@ -295,7 +293,7 @@ mod tests {
             .collect()
     }
 
-    /// The head of a log written by etcd 3.7.1, and the checksums after its next records.
+    /// The expected bytes and checksum come from the start of a WAL that etcd 3.7.1 wrote.
     #[test]
     fn the_first_records_are_etcds() {
         let metadata = etcdserverpb::Metadata {
@@ -316,7 +314,7 @@ mod tests {
         assert_eq!(encoder.crc, 0xf28c_6ed1);
     }
 
-    /// Every record of a log that etcd 3.7.1 has written, decoded and encoded again.
+    /// Decoding and re-encoding a WAL that etcd 3.7.1 wrote must reproduce its bytes.
     #[test]
     fn real_records_are_written_the_same() {
         let file = include_bytes!(
@@ -388,7 +386,7 @@ mod tests {
             assert_eq!(EntryView::parse(&bytes).unwrap().to_entry(), entry);
             assert!(EntryView::parse(&[&bytes[..], b"\x08\x01"].concat()).is_err());
         }
-        // What a hard state looks like when it is taken for an entry, among others.
+        // Invalid entries, including a hard state that is misread as an entry.
         for entry in [
             plain(Some(1), 7, 5, None),
             plain(Some(2), 7, 5, Some(b"")),
@@ -434,7 +432,7 @@ mod tests {
         });
     }
 
-    /// The head is parsed alike from the first bytes of a record and from all of them.
+    /// Parsing only the first bytes of a record must give the same result as parsing all of it.
     #[test]
     fn a_head_is_judged_from_the_first_bytes() {
         arbtest::arbtest(|u| {

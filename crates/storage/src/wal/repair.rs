@@ -1,4 +1,4 @@
-//! Cuts a torn end off, after copying it.
+//! Repairs a torn end of the WAL: saves a copy of the segment, then truncates it.
 
 use std::fmt;
 use std::io;
@@ -6,23 +6,23 @@ use std::path::{Path, PathBuf};
 
 use base::mutant::{Mutant, is_on};
 
-use super::error::{Doing, Error};
+use super::error::{Context, Error};
 use super::segment::Segment;
-use crate::disk::{Disk, File, Open, is_full};
+use crate::disk::{Disk, File, Open, is_full, with_suffix};
 
-/// Bytes copied at once.
+/// The chunk size for copying and rewriting a segment.
 const CHUNK_BYTES: u64 = 256 * 1024;
 
-/// A torn end that was cut off.
+/// A report that the torn end of a segment was truncated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repair {
-    /// The segment.
+    /// The repaired segment.
     pub path: PathBuf,
-    /// Its new length: the end of the last valid record.
+    /// The segment's new length, which is the end of its last valid record.
     pub offset: u64,
-    /// A copy of the segment as it was.
+    /// The path of a copy of the segment from before the repair.
     pub copy: PathBuf,
-    /// What was wrong.
+    /// Why the first discarded record was invalid.
     pub reason: &'static str,
 }
 
@@ -39,44 +39,42 @@ impl fmt::Display for Repair {
     }
 }
 
-/// Copies the segment to `<name>.broken`, cuts it at `offset`, and makes both durable.
-pub(super) fn cut_off(
+/// Copies the segment to `<name>.broken`, truncates it at `offset`, and syncs both files.
+pub(super) fn truncate_torn(
     disk: &dyn Disk,
     dir: &Path,
     segment: &Segment,
     offset: u64,
     reason: &'static str,
 ) -> Result<Repair, Error> {
-    let mut name = segment.path.clone().into_os_string();
-    name.push(".broken");
-    let copy = PathBuf::from(name);
-    let target = disk.open(&copy, Open::Truncate).doing("create", &copy)?;
+    let copy = with_suffix(&segment.path, ".broken");
+    let target = disk.open(&copy, Open::Truncate).context("create", &copy)?;
     if let Err(error) = copy_sparse(&*segment.file, &*target) {
-        // Half a copy would only keep a full disk full.
+        // Remove the partial copy, so that it does not keep the disk full.
         if is_full(&error) {
-            disk.remove(&copy).doing("remove", &copy)?;
+            disk.remove(&copy).context("remove", &copy)?;
         }
-        return Err(error).doing("copy the torn log to", &copy);
+        return Err(error).context("copy the torn log to", &copy);
     }
-    target.sync_data().doing("sync", &copy)?;
-    disk.sync_dir(dir).doing("sync", dir)?;
-    segment.file.set_len(offset).doing("cut", &segment.path)?;
-    segment.file.sync_data().doing("sync", &segment.path)?;
+    target.sync_data().context("sync", &copy)?;
+    disk.sync_dir(dir).context("sync", dir)?;
+    segment.file.set_len(offset).context("truncate", &segment.path)?;
+    segment.file.sync_data().context("sync", &segment.path)?;
     Ok(Repair { path: segment.path.clone(), offset, copy, reason })
 }
 
-/// Reserves space up to the size of a segment, which is zero. A full disk does not prevent the
-/// start: writes will report it.
+/// Preallocates the segment to its full size with zeros. A full disk does not prevent startup;
+/// later writes report it.
 pub(super) fn reserve_rest(segment: &Segment, segment_bytes: u64) -> Result<(), Error> {
     match segment.file.allocate(segment_bytes) {
         Err(error) if is_full(&error) => Ok(()),
-        other => other.doing("reserve space for", &segment.path),
+        other => other.context("reserve space for", &segment.path),
     }
 }
 
-/// Writes what was read once more, for the next sync to make durable. When a sync fails, the system
-/// may count what it could not write as written, and still shows it to the process that is started
-/// next: no sync would ever bring that to the disk.
+/// Rewrites the segment up to `end` so that the next sync makes it durable. After a failed sync,
+/// the kernel may mark unwritten pages as clean and still serve them to the next process. No sync
+/// would persist those pages unless they are written again.
 pub(super) fn write_again(segment: &Segment, end: u64) -> Result<(), Error> {
     if is_on(Mutant::TrustCacheOfLog) {
         return Ok(());
@@ -85,11 +83,11 @@ pub(super) fn write_again(segment: &Segment, end: u64) -> Result<(), Error> {
     let mut at = 0;
     while at < end {
         let chunk = &mut buffer[..(end - at).min(CHUNK_BYTES) as usize];
-        segment.file.read_exact_at(chunk, at).doing("read", &segment.path)?;
+        segment.file.read_exact_at(chunk, at).context("read", &segment.path)?;
         match segment.file.write_all_at(chunk, at) {
-            // Only where nothing is written in place; such file systems show what is on the disk.
+            // Only a copy-on-write file system is full here, and its reads reflect the disk.
             Err(error) if is_full(&error) => return Ok(()),
-            other => other.doing("write again", &segment.path)?,
+            other => other.context("rewrite", &segment.path)?,
         }
         at += chunk.len() as u64;
     }

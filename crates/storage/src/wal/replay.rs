@@ -1,13 +1,13 @@
-//! Walks over all records of a log, and turns their data into messages.
+//! Iterates over all records of a WAL and decodes their messages.
 //!
 //! *Invariants.*
-//! 1. Every segment begins with a checksum that continues the chain, then the metadata, which is
-//!    the same in all of them.
+//! 1. Every segment starts with a checksum record that continues the chain, followed by the
+//!    metadata, which is the same in all segments.
 //! 2. Only the last segment may be torn.
 //!
-//! The kind of a record is outside its checksum. So the messages are checked as well: no hard
-//! state passes for an entry, and no entry for a hard state, because raft never writes an entry
-//! of term 0, a change of configuration without data, or a hard state with a vote but no term.
+//! The checksum does not cover a record's type, so the messages are validated too. A hard state and
+//! an entry cannot be confused, because raft never writes an entry of term 0, a configuration
+//! change without data, or a hard state with a vote but no term.
 
 use std::path::Path;
 
@@ -15,18 +15,18 @@ use base::{LogIndex, Term};
 use bytes::Bytes;
 use proto::{Shaped, raftpb, walpb};
 
-use super::error::{Doing, Error};
+use super::error::{Context, Error};
 use super::reader::{Ending, Frame, Reader};
 use super::record::{EntryView, Kind, Record};
 use super::segment::Segment;
 
-/// Where a log ends.
+/// The state at the end of a WAL, which is needed to continue appending.
 pub(super) struct Tail {
-    /// Where in the last segment the next record goes.
+    /// The offset in the last segment at which the next record is written.
     pub(super) offset: u64,
-    /// The chain of checksums there.
+    /// The checksum of the last valid record.
     pub(super) crc: u32,
-    /// Why the end is not clean, if it is not.
+    /// If the last segment is torn, the reason why its last record is invalid.
     pub(super) torn: Option<&'static str>,
     /// The metadata of all segments.
     pub(super) metadata: Bytes,
@@ -40,7 +40,7 @@ pub(super) struct Located<'a> {
     pub(super) record: Record<'a>,
 }
 
-/// Calls `visit` for every record but those that begin a segment.
+/// Calls `visit` for every record except the checksum and metadata records.
 pub(super) fn walk(
     dir: &Path,
     segments: &[Segment],
@@ -61,7 +61,7 @@ pub(super) fn walk(
     }
 }
 
-/// Walks one segment; of the last one, returns where it ends and why it is torn, if it is.
+/// Visits the records of one segment. Returns its end offset and, if it is torn, the reason.
 pub(super) fn walk_segment(
     segment: &Segment,
     last: bool,
@@ -70,10 +70,10 @@ pub(super) fn walk_segment(
     visit: &mut impl FnMut(Located<'_>) -> Result<(), Error>,
 ) -> Result<Option<(u64, Option<&'static str>)>, Error> {
     let path = &segment.path;
-    let mut reader = Reader::new(segment).doing("read", path)?;
+    let mut reader = Reader::new(segment).context("read", path)?;
     let mut count = 0_u64;
     let broken = loop {
-        let (offset, record) = match reader.next(*chain).doing("read", path)? {
+        let (offset, record) = match reader.next(*chain).context("read", path)? {
             Frame::Record { offset, record } => (offset, record),
             Frame::End => break None,
             Frame::Broken(what) => break Some(what),
@@ -86,7 +86,7 @@ pub(super) fn walk_segment(
             _ => true,
         };
         if !expected {
-            return Err(Error::corrupt(path, offset, "the head of a segment is not one"));
+            return Err(Error::corrupt(path, offset, "the segment has an invalid header"));
         }
         match record.kind {
             Kind::Crc => {}
@@ -102,14 +102,14 @@ pub(super) fn walk_segment(
     };
     let offset = reader.position();
     let (Some(crc), 2..) = (*chain, count) else {
-        let what = broken.unwrap_or("a segment without metadata");
+        let what = broken.unwrap_or("the segment has no metadata record");
         return Err(Error::corrupt(path, offset, what));
     };
     let ending = match broken {
-        _ if last => reader.judge(broken, crc).doing("read", path)?,
+        _ if last => reader.classify(broken, crc).context("read", path)?,
         Some(what) => Ending::Damaged(what),
-        None if reader.rest_is_zero().doing("read", path)? => Ending::Clean,
-        None => Ending::Damaged("a length of zero with data after it"),
+        None if reader.rest_is_zero().context("read", path)? => Ending::Clean,
+        None => Ending::Damaged("data follows the end of the records"),
     };
     match ending {
         Ending::Clean => Ok(Some((offset, None))),
@@ -123,7 +123,7 @@ impl<'a> Located<'a> {
         Error::corrupt(self.path, self.offset, what)
     }
 
-    /// The data as a message, which must have no fields that we do not know.
+    /// Decodes the record's data as a protobuf message, rejecting unknown fields.
     fn message<M: Shaped>(&self, name: &str) -> Result<M, Error> {
         let message: M = proto::decode(self.record.data)
             .map_err(|error| self.corrupt(format!("not {name}: {error}")))?;
@@ -134,27 +134,27 @@ impl<'a> Located<'a> {
         }
     }
 
-    /// The data as an entry.
+    /// Decodes the record's data as a raft entry.
     pub(super) fn entry(&self) -> Result<EntryView<'a>, Error> {
         let entry = EntryView::parse(self.record.data).map_err(|what| self.corrupt(what))?;
         self.check_index(entry.index())?;
         Ok(entry)
     }
 
-    /// Another entry must be able to follow.
+    /// Rejects the index `u64::MAX`, because the next entry's index would overflow.
     fn check_index(&self, index: LogIndex) -> Result<(), Error> {
         match index.0 {
-            u64::MAX => Err(self.corrupt("no index is left after this one")),
+            u64::MAX => Err(self.corrupt("the log index is too large")),
             _ => Ok(()),
         }
     }
 
-    /// The data as a hard state that may follow `before`.
+    /// Decodes the record's data as a hard state, whose term must not be below that of `before`.
     pub(super) fn state(&self, before: &raftpb::HardState) -> Result<raftpb::HardState, Error> {
         let state: raftpb::HardState = self.message("a hard state")?;
         if state.term() == 0 || state.term() < before.term() {
             return Err(self.corrupt(format!(
-                "a hard state of term {} after one of term {}",
+                "a hard state has invalid term {} after term {}",
                 state.term(),
                 before.term()
             )));
@@ -162,7 +162,7 @@ impl<'a> Located<'a> {
         Ok(state)
     }
 
-    /// The data as a snapshot record.
+    /// Decodes the record's data as a snapshot record.
     pub(super) fn snapshot(&self) -> Result<walpb::Snapshot, Error> {
         let snapshot: walpb::Snapshot = self.message("a snapshot record")?;
         self.check_index(LogIndex(snapshot.index()))?;
@@ -170,18 +170,18 @@ impl<'a> Located<'a> {
     }
 }
 
-/// Collects what [`super::Wal::open`] returns.
+/// Collects the hard state and entries that [`super::Wal::open`] returns.
 pub(super) struct Collector {
-    /// The start of the log to read: entries up to here are skipped.
+    /// The index and term of the starting snapshot. Entries up to this index are skipped.
     start: (LogIndex, Term),
     pub(super) state: raftpb::HardState,
-    /// Entries after the start, without a gap.
+    /// The consecutive entries that follow the starting snapshot.
     pub(super) entries: Vec<raftpb::Entry>,
     /// The index of the last entry or snapshot record written.
     pub(super) last: LogIndex,
-    /// Whether the start has been recorded.
+    /// Whether the record of the starting snapshot has been seen.
     pub(super) start_found: bool,
-    /// Whether the log had the entry of the start, when that was last checked.
+    /// Whether the latest entry at or below the starting snapshot had its index and term.
     start_is_entry: bool,
 }
 
@@ -209,8 +209,8 @@ impl Collector {
         }
     }
 
-    /// An entry replaces those of its index and after; one at or before the start, all of them.
-    /// (etcd skips the latter, and may give raft overwritten entries after a snapshot.)
+    /// Adds an entry, dropping all entries with the same or a higher index. This also applies to an
+    /// entry at or below the snapshot, which etcd skips and so may give raft overwritten entries.
     fn take_entry(&mut self, located: &Located<'_>) -> Result<(), Error> {
         let entry = located.entry()?;
         self.last = entry.index();
@@ -248,8 +248,8 @@ impl Collector {
         }
         self.start_found = true;
         if !self.start_is_entry {
-            // It came from a leader, and replaced a log that did not lead to it: the entries after
-            // its index belong to that log. (etcd gives them to raft.)
+            // The snapshot came from a leader and replaced a conflicting log, to which the entries
+            // collected so far belong. etcd passes those stale entries to raft.
             self.entries.clear();
         }
         Ok(())

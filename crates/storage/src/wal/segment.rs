@@ -1,4 +1,4 @@
-//! The files of a log: their names, and which of them a reader needs.
+//! WAL segment files: naming, listing, opening and locking them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,20 +6,20 @@ use std::sync::Arc;
 
 use base::LogIndex;
 
-use super::error::{Doing, Error};
-use super::plain;
+use super::error::{Context, Error};
+use super::etcd2;
 use crate::disk::{Disk, File, Lock, Open};
 
-/// The names of a prepared segment. There are two, so that a new one never has the name of the last
-/// one.
+/// The file names for spare segments. They alternate, so that a new spare never has the name of the
+/// previous spare.
 pub(super) const SPARES: [&str; 2] = ["0.tmp", "1.tmp"];
 
 /// The numbers in a segment's name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
-    /// Counts the segments of this log from 0.
+    /// The position of the segment in the WAL, counted from 0.
     pub(super) sequence: u64,
-    /// The first entry that may be in it.
+    /// The index of the first entry that the segment is expected to hold.
     pub(super) first: LogIndex,
 }
 
@@ -30,25 +30,25 @@ impl Name {
 
     fn parse(name: &Path) -> Option<Self> {
         let (sequence, first) = name.to_str()?.strip_suffix(".wal")?.split_once('-')?;
-        // Another segment must be able to follow.
+        // Reject `u64::MAX`, because the next segment's number would overflow.
         let sequence = hex(sequence).filter(|sequence| *sequence < u64::MAX)?;
         Some(Self { sequence, first: LogIndex(hex(first)?) })
     }
 }
 
-/// Sixteen hexadecimal digits, as in every file name of a member.
+/// Parses exactly 16 hexadecimal digits, the form of numbers in WAL and snapshot file names.
 pub(crate) fn hex(digits: &str) -> Option<u64> {
     let plain = digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     if plain { u64::from_str_radix(digits, 16).ok() } else { None }
 }
 
-/// An open segment. While it is locked no purge may remove it.
+/// An open segment. A locked segment cannot be purged.
 pub(super) struct Segment {
     pub(super) name: Name,
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn File>,
-    /// What is to be read in its place, where etcd 2 has written it ([`plain`]).
-    pub(super) renewed: Option<Arc<[u8]>>,
+    /// The converted content to read instead of the file, if etcd 2 wrote the segment ([`etcd2`]).
+    pub(super) converted: Option<Arc<[u8]>>,
 }
 
 /// All segments in a directory, ascending. Other files (`0.tmp`, `*.broken`) are skipped.
@@ -62,9 +62,9 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<Name>> {
     Ok(names)
 }
 
-/// A file that an interrupted creation of a log does not leave in its directory: neither a segment
-/// nor a prepared one. The copy of a torn segment is such a file, too: it proves that there was a
-/// log. A path that is no directory is returned itself.
+/// Finds a file in `dir` that an interrupted WAL creation cannot have left: anything but a segment
+/// or a spare. The copy of a torn segment counts too, because it proves that a WAL existed. If
+/// `dir` is not a directory, returns `dir` itself.
 pub(crate) fn foreign_file(disk: &dyn Disk, dir: &Path) -> io::Result<Option<PathBuf>> {
     if !disk.exists(dir)? {
         return Ok(None);
@@ -78,9 +78,9 @@ pub(crate) fn foreign_file(disk: &dyn Disk, dir: &Path) -> io::Result<Option<Pat
     Ok(names.into_iter().find(|name| !is_own(name)).map(|name| dir.join(name)))
 }
 
-/// The segments that hold everything after `index`, without a gap.
+/// Selects the consecutive segments that hold all entries after `index`.
 pub(super) fn needed(names: Vec<Name>, dir: &Path, index: LogIndex) -> Result<Vec<Name>, Error> {
-    // From the newest: overwritten entries may let a later segment begin at a lower index.
+    // Search from the newest: after an overwrite, a later segment may start at a lower index.
     let Some(start) = names.iter().rposition(|name| name.first <= index) else {
         return Err(Error::NoSegment { dir: dir.to_owned(), index });
     };
@@ -88,7 +88,7 @@ pub(super) fn needed(names: Vec<Name>, dir: &Path, index: LogIndex) -> Result<Ve
     Ok(names[start..].to_vec())
 }
 
-/// Refuses a gap in the numbers.
+/// Fails if the segments' sequence numbers have a gap.
 pub(super) fn check_sequence(names: &[Name], dir: &Path) -> Result<(), Error> {
     for pair in names.windows(2) {
         let expected = pair[0].sequence + 1;
@@ -99,12 +99,12 @@ pub(super) fn check_sequence(names: &[Name], dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Removes the segments that a killed process had prepared.
+/// Removes the spare segments that a killed process left behind.
 pub(super) fn remove_spares(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     for name in SPARES {
         let path = dir.join(name);
-        if disk.exists(&path).doing("find", &path)? {
-            disk.remove(&path).doing("remove", &path)?;
+        if disk.exists(&path).context("check for", &path)? {
+            disk.remove(&path).context("remove", &path)?;
         }
     }
     Ok(())
@@ -116,13 +116,7 @@ pub(super) fn open_to_read(
     dir: &Path,
     names: &[Name],
 ) -> Result<Vec<Segment>, Error> {
-    let open = |name: &Name| {
-        let path = name.path(dir);
-        let file = disk.open(&path, Open::Read).doing("open", &path)?;
-        let renewed = plain::renewed(&*file).doing("read", &path)?;
-        Ok(Segment { name: name.clone(), path, file, renewed })
-    };
-    names.iter().map(open).collect()
+    names.iter().map(|name| open(disk, dir, name, Open::Read)).collect()
 }
 
 /// Opens segments for writing and takes their locks.
@@ -131,28 +125,31 @@ pub(super) fn open_to_write(
     dir: &Path,
     names: &[Name],
 ) -> Result<Vec<Segment>, Error> {
-    let open = |name: &Name| {
-        let path = name.path(dir);
-        let file = disk.open(&path, Open::Write).doing("open", &path)?;
-        lock(&*file, &path)?;
-        let renewed = plain::renewed(&*file).doing("read", &path)?;
-        Ok(Segment { name: name.clone(), path, file, renewed })
-    };
-    names.iter().map(open).collect()
+    names.iter().map(|name| open(disk, dir, name, Open::Write)).collect()
 }
 
-/// Takes etcd's lock of a segment.
+fn open(disk: &dyn Disk, dir: &Path, name: &Name, how: Open) -> Result<Segment, Error> {
+    let path = name.path(dir);
+    let file = disk.open(&path, how).context("open", &path)?;
+    if how == Open::Write {
+        lock(&*file, &path)?;
+    }
+    let converted = etcd2::converted(&*file).context("read", &path)?;
+    Ok(Segment { name: name.clone(), path, file, converted })
+}
+
+/// Takes the same exclusive lock on a segment that etcd takes.
 pub(super) fn lock(file: &dyn File, path: &Path) -> Result<(), Error> {
     take_lock(file, path, Lock::Ofd)
 }
 
-/// Takes it alone, or with others that only read.
+/// Takes an exclusive or shared lock on a segment.
 pub(super) fn take_lock(file: &dyn File, path: &Path, lock: Lock) -> Result<(), Error> {
     match file.try_lock(lock) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             Err(Error::Locked { path: path.to_owned() })
         }
-        other => other.doing("lock", path),
+        other => other.context("lock", path),
     }
 }
 
@@ -186,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_making_of_a_log_leaves_makes_room_for_one() {
+    fn only_leftovers_of_wal_creation_may_be_replaced() {
         let dir = Path::new("/w");
         let found = |names: &[&str]| {
             let disk = SimDisk::new(0);

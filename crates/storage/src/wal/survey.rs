@@ -1,9 +1,9 @@
-//! Reads every segment of a log, and continues after a damaged one.
+//! Reads all segments of a possibly damaged WAL, continuing after each damaged segment.
 //!
-//! *Invariants.* [`salvage`] returns the entries that [`super::Wal::open`] would, had the log begun
-//! where each stretch of them begins: one that was replaced, by another entry or by the snapshot of
-//! a leader, is not among them, unless the record that replaced it is lost. So a commit index
-//! proves nothing about entries before a gap between the two.
+//! *Invariants.* For each stretch (a sequence of records without a gap), [`salvage`] returns the
+//! entries that [`super::Wal::open`] would return if the log started there. An entry replaced by a
+//! later entry or a leader's snapshot is omitted, unless the replacing record is lost. So a commit
+//! index proves nothing about the entries before a gap.
 
 use std::path::{Path, PathBuf};
 
@@ -11,52 +11,52 @@ use base::{LogIndex, Term};
 use bytes::Bytes;
 use proto::{raftpb, walpb};
 
-use super::error::{Doing, Error};
+use super::error::{Context, Error};
 use super::record::{EntryView, Kind};
 use super::replay::walk_segment;
 use super::segment::{self, Name};
 use crate::disk::Disk;
 
-/// The content of one segment.
+/// A summary of one segment.
 #[derive(Debug)]
 pub struct Surveyed {
-    /// The file.
+    /// The path of the segment.
     pub path: PathBuf,
-    /// Its length, reserved space included.
+    /// The file length, including preallocated space.
     pub bytes: u64,
-    /// Valid records, without those that begin the segment.
+    /// The number of valid records, excluding the checksum and metadata records.
     pub records: u64,
-    /// The first entry and the last in it: later ones may replace earlier ones.
+    /// The lowest entry index in the segment, and the index of the entry written last.
     pub entries: Option<(LogIndex, LogIndex)>,
-    /// The offset at which it ends in a partial write, and how that was detected. The next start
-    /// cuts it off.
+    /// If the segment ends in a partial write: the offset and the symptom. The next start truncates
+    /// the segment there.
     pub torn: Option<(u64, &'static str)>,
-    /// The damage with its offset, or why it cannot be read.
+    /// The damage in the segment, or the I/O error that prevented reading it.
     pub damage: Option<Error>,
 }
 
-/// The content of a log.
+/// A summary of all segments of a WAL.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// Its segments, ascending.
+    /// The segments, oldest first.
     pub segments: Vec<Surveyed>,
-    /// The bytes given at creation: `etcdserverpb.Metadata`.
+    /// The encoded `etcdserverpb.Metadata` that the WAL was created with.
     pub metadata: Option<Bytes>,
     /// All snapshots that are recorded, whether committed or not.
     pub snapshots: Vec<walpb::Snapshot>,
     /// The last hard state that can be read.
     pub hard_state: raftpb::HardState,
-    /// Segments that are missing between others.
+    /// One error for each gap in the segments' sequence numbers.
     pub gaps: Vec<Error>,
 }
 
 impl Survey {
-    /// The last entry that was written, if there is one.
+    /// The index of the last entry that was written, if there is one.
     pub fn last_entry(&self) -> Option<LogIndex> {
         self.segments.iter().rev().find_map(|segment| segment.entries).map(|(_, last)| last)
     }
 
-    /// All damage, each in one line with path and offset.
+    /// The errors for all damaged and missing segments.
     pub fn damage(&self) -> impl Iterator<Item = &Error> {
         self.segments.iter().filter_map(|segment| segment.damage.as_ref()).chain(&self.gaps)
     }
@@ -65,36 +65,36 @@ impl Survey {
 /// The readable part of a log that may be damaged.
 #[derive(Debug, Default)]
 pub struct Salvaged {
-    /// The content of its segments.
+    /// A summary of the segments.
     pub survey: Survey,
-    /// The last entry that can be read and was not replaced, whether it is returned or not. There
-    /// is none before the snapshot that a leader sent, until others follow that.
+    /// The index and term of the last readable entry that was not replaced, even if it is not in
+    /// `entries`. A leader's snapshot resets this to `None` until another entry follows.
     pub last: Option<(LogIndex, Term)>,
-    /// The entries from the index on that was asked for, ascending. Where some are missing, lost
-    /// or forgotten after a snapshot, indexes jump.
+    /// The entries from the requested index onwards, in order. Indexes have gaps where entries were
+    /// lost or were discarded after a snapshot.
     pub entries: Vec<raftpb::Entry>,
-    /// What was read without a gap, by the first entry of each, ascending.
+    /// The stretches of entries that were read without a gap, ordered by their first index.
     stretches: Vec<Stretch>,
 }
 
-/// The entries from one on, up to where the next stretch begins.
+/// A sequence of entries read without a gap, from `first` up to the start of the next stretch.
 #[derive(Debug)]
 struct Stretch {
     first: LogIndex,
-    /// The commit index at its end.
+    /// The commit index at the end of the stretch.
     commit: LogIndex,
 }
 
 impl Salvaged {
-    /// Whether the log proves that the entry is committed: no other has replaced it between itself
-    /// and the commit index.
+    /// Whether the log proves that the entry at `index` is committed: a commit index covers it, and
+    /// no lost record in between could have replaced it.
     pub fn agreed(&self, index: LogIndex) -> bool {
         let count = self.stretches.partition_point(|stretch| stretch.first <= index);
         self.stretches[..count].last().is_some_and(|stretch| index <= stretch.commit)
     }
 
-    /// Whether the entry follows the one before it only by its index: the records between the two
-    /// are lost, and may have replaced that one. A leader's entries follow each other in any case.
+    /// Whether records are lost just before the entry at `index` and may have replaced the
+    /// preceding entry. Entries of the same term come from one leader and are never doubtful.
     pub fn is_doubtful(&self, index: LogIndex) -> bool {
         let term = |index| self.entry(index).map(raftpb::Entry::term);
         let before = index.0.checked_sub(1).and_then(|before| term(LogIndex(before)));
@@ -111,15 +111,15 @@ impl Salvaged {
         &rest[..count]
     }
 
-    /// The entry of that index, if it was salvaged.
+    /// The entry at `index`, if it was salvaged.
     pub fn entry(&self, index: LogIndex) -> Option<&raftpb::Entry> {
         let at = self.entries.binary_search_by_key(&index.0, raftpb::Entry::index).ok()?;
         self.entries.get(at)
     }
 }
 
-/// Reads what is readable of the log in `dir`, as [`survey`] does, and returns the entries from
-/// `from` on.
+/// Reads the intact parts of the WAL in `dir`, as [`survey`] does, and also returns the entries
+/// from index `from` onwards.
 pub fn salvage(disk: &dyn Disk, dir: &Path, from: LogIndex) -> Result<Salvaged, Error> {
     let mut gathered = Gathered::default();
     let survey = walk_all(disk, dir, &mut |found| gathered.take(from, &found))?;
@@ -130,8 +130,7 @@ pub fn salvage(disk: &dyn Disk, dir: &Path, from: LogIndex) -> Result<Salvaged, 
 
 /// The part of a record that affects entries.
 enum Found<'a> {
-    /// The next record does not continue the last one: records between them are lost, or it is the
-    /// first.
+    /// The next record is the first record, or the records before it are lost.
     Gap,
     Entry(EntryView<'a>),
     Snapshot(LogIndex, Term),
@@ -139,17 +138,17 @@ enum Found<'a> {
     State(LogIndex),
 }
 
-/// The valid entries of a log, up to where it was read.
+/// The valid entries collected so far while salvaging a WAL.
 #[derive(Default)]
 struct Gathered {
     commit: LogIndex,
     last: Option<(LogIndex, Term)>,
     entries: Vec<raftpb::Entry>,
     stretches: Vec<Stretch>,
-    /// The next entry begins a stretch.
+    /// Whether the next entry starts a new stretch.
     is_gap: bool,
-    /// The entries before the record of a snapshot from a leader. The next record shows whether it
-    /// was installed: a member that is killed in between continues with what it had.
+    /// The entries that preceded a leader's snapshot record. They are restored if the next record
+    /// shows that the member was killed before it installed the snapshot.
     replaced: Option<Replaced>,
 }
 
@@ -169,7 +168,7 @@ impl Gathered {
                 self.settle(|by| index > by);
                 self.stretch(index);
                 self.last = Some((index, entry.term()));
-                // It replaces those of its index and after.
+                // An entry replaces all entries with the same or a higher index.
                 self.entries
                     .truncate(self.entries.partition_point(|entry| entry.index() < index.0));
                 if index >= from {
@@ -187,8 +186,8 @@ impl Gathered {
             }
             Found::Snapshot(index, term) => {
                 self.settle(|_| false);
-                // A member makes snapshots of committed entries only, and a leader sends one only
-                // to a member that lacks its last entry.
+                // This must be a leader's snapshot: a member snapshots only committed entries, and
+                // a leader sends a snapshot only to a member that lacks the snapshot's last entry.
                 if index > self.commit && !self.has(index, term) {
                     let (last, entries) = (self.last.take(), std::mem::take(&mut self.entries));
                     self.replaced = Some(Replaced { by: index, last, entries });
@@ -197,17 +196,17 @@ impl Gathered {
         }
     }
 
-    /// Counts an entry to its stretch.
+    /// Adds the entry at `index` to the current stretch, or starts a new stretch after a gap.
     fn stretch(&mut self, index: LogIndex) {
         let own = if self.is_gap { None } else { self.stretches.pop() };
         let first = own.map_or(index, |own| own.first.min(index));
-        // Those of which an entry leaves nothing.
+        // Drop the stretches that this entry overwrites completely.
         self.stretches.truncate(self.stretches.partition_point(|before| before.first < first));
         self.stretches.push(Stretch { first, commit: self.commit });
         self.is_gap = false;
     }
 
-    /// Decides about a snapshot: the next record may follow it, or it was never installed.
+    /// Restores the entries that a snapshot replaced, unless `follows` shows that it was installed.
     fn settle(&mut self, follows: impl FnOnce(LogIndex) -> bool) {
         if let Some(replaced) = self.replaced.take()
             && !follows(replaced.by)
@@ -223,19 +222,19 @@ impl Gathered {
     }
 }
 
-/// Reads all segments of `dir`, needs no lock, and changes nothing. The chain of checksums starts
-/// again after a segment that is damaged, missing, or cannot be read, or that has lost its end.
+/// Reads all segments in `dir` without locking or modifying them. The checksum chain restarts after
+/// a segment that is damaged, missing, unreadable or truncated.
 pub fn survey(disk: &dyn Disk, dir: &Path) -> Result<Survey, Error> {
     walk_all(disk, dir, &mut |_| {})
 }
 
-/// A walk over all segments.
+/// The state of an iteration over all segments.
 struct Walk<'a> {
     disk: &'a dyn Disk,
     dir: &'a Path,
-    /// The chain of checksums; `None` where it starts again.
+    /// The current checksum, or `None` where the checksum chain restarts.
     chain: Option<u32>,
-    /// The end of the segment before.
+    /// The end offset of the previous segment.
     end: u64,
     on_found: &'a mut dyn FnMut(Found<'_>),
 }
@@ -245,7 +244,7 @@ fn walk_all(
     dir: &Path,
     on_found: &mut dyn FnMut(Found<'_>),
 ) -> Result<Survey, Error> {
-    let names = segment::list(disk, dir).doing("list", dir)?;
+    let names = segment::list(disk, dir).context("list", dir)?;
     let mut survey = Survey::default();
     let mut walk = Walk { disk, dir, chain: None, end: 0, on_found };
     let mut before: Option<&Name> = None;
@@ -271,15 +270,15 @@ impl Survey {
         let mut found = empty(path.clone());
         let mut walked = self.walk(walk, name, last, &mut found);
         if chained && matches!(&walked, Err(Error::Corrupt { offset: 0, .. })) {
-            // It does not continue the one before. If its own beginning is valid, then that one has
-            // lost its end.
+            // The segment does not continue the checksum chain. If it is valid by itself, the
+            // previous segment has lost its last records.
             walk.chain = None;
             let mut again = empty(path);
             let walked_again = self.walk(walk, name, last, &mut again);
             if walked_again.is_ok() || again.records > 0 {
                 (found, walked) = (again, walked_again);
                 if let Some(before) = self.segments.last_mut() {
-                    let what = "records are missing: the next segment does not go on from here";
+                    let what = "records are missing between here and the next segment";
                     before.damage = Some(Error::corrupt(&before.path, end, what));
                 }
             }
@@ -300,7 +299,7 @@ impl Survey {
     ) -> Result<(), Error> {
         let opened = segment::open_to_read(walk.disk, walk.dir, std::slice::from_ref(name))?;
         let Some(file) = opened.first() else { return Ok(()) };
-        found.bytes = file.file.len().doing("measure", &file.path)?;
+        found.bytes = file.file.len().context("get the size of", &file.path)?;
         let Self { metadata, snapshots, hard_state, .. } = self;
         let Walk { chain, on_found, .. } = walk;
         if chain.is_none() {
@@ -363,7 +362,7 @@ mod tests {
             (undamaged.last_entry(), undamaged.metadata),
             (Some(LogIndex(60)), Some(metadata))
         );
-        // The snapshot at 0, and the state again at the head of every segment after the first.
+        // Count the snapshot at index 0, and the hard state repeated in each later segment.
         let records = 1 + 120 + undamaged.segments.len() as u64 - 1;
         assert_eq!(undamaged.segments.iter().map(|one| one.records).sum::<u64>(), records);
         assert_eq!(undamaged.hard_state.commit(), 60);
@@ -377,7 +376,7 @@ mod tests {
         assert!(damage[1].contains("a segment is missing before this one"), "{}", damage[1]);
         assert_eq!(found.last_entry(), Some(LogIndex(60)));
 
-        // All that can be read is returned, and gaps are marked.
+        // Salvaging returns every readable entry, with a gap for the lost entries.
         let salvaged = salvage(&disk, dir, LogIndex(5)).unwrap();
         assert_eq!(salvaged.last, Some((LogIndex(60), Term(2))));
         let indexes: Vec<u64> = salvaged.entries.iter().map(raftpb::Entry::index).collect();
@@ -417,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_index_proves_nothing_of_what_stands_before_a_gap() {
+    fn a_commit_index_proves_nothing_about_entries_before_a_gap() {
         for term in [1, 2] {
             let (disk, dir) = (SimDisk::new(0), Path::new("/wal"));
             let options = Options { segment_bytes: 4096, sync: false };
@@ -426,7 +425,7 @@ mod tests {
                 (from..=to).map(|index| entry_at(term, index)).collect::<Vec<_>>()
             };
             wal.append(&entries(1, 1, 10), Some(&state(1, 10))).unwrap();
-            // Each fills the rest of a segment.
+            // For each term, append until the current segment is full.
             for term in [1, term] {
                 let count = survey(&disk, dir).unwrap().segments.len();
                 while survey(&disk, dir).unwrap().segments.len() == count {
@@ -467,7 +466,7 @@ mod tests {
     /// A term and an index.
     type TermIndex = (u64, u64);
 
-    /// The entries salvaged from an index on of a log that `write` has written, and the last one.
+    /// Salvages a WAL that `write` fills. Returns the entries from `from` on, and the last entry.
     fn written(from: u64, write: impl FnOnce(&mut Wal)) -> (Vec<TermIndex>, Option<TermIndex>) {
         let (disk, dir) = (SimDisk::new(0), Path::new("/wal"));
         let options = Options { segment_bytes: 1 << 20, sync: false };
@@ -483,7 +482,7 @@ mod tests {
     fn entries_that_a_received_snapshot_replaced_are_not_salvaged() {
         let stale: Vec<raftpb::Entry> = (1..=9).map(|index| entry_at(1, index)).collect();
         for from in [1, 8] {
-            // It is beyond the log, or for an index with another entry.
+            // The snapshot is either beyond the log or conflicts with the entry at its index.
             for at in [20, 6] {
                 let (indexes, last) = written(from, |wal| {
                     wal.append(&stale, Some(&state(1, 4))).unwrap();
@@ -491,7 +490,7 @@ mod tests {
                     wal.append(&[], Some(&state(3, at))).unwrap();
                 });
                 assert_eq!((indexes, last), (vec![], None), "from {from} at {at}");
-                // etcd writes what follows before the hard state.
+                // etcd writes the entries after a snapshot before the hard state.
                 let (indexes, last) = written(from, |wal| {
                     wal.append(&stale, Some(&state(1, 4))).unwrap();
                     wal.save_snapshot(&record(3, at)).unwrap();
@@ -508,14 +507,14 @@ mod tests {
         let entries: Vec<raftpb::Entry> = (1..=9).map(|index| entry_at(1, index)).collect();
         let all = |from: u64, to: u64| (from..=to).map(|index| (1, index)).collect::<Vec<_>>();
         for from in [1, 6] {
-            // The member's own, in the middle of what it has.
+            // The member's own snapshot, in the middle of its log.
             let own = written(from, |wal| {
                 wal.append(&entries, Some(&state(1, 7))).unwrap();
                 wal.save_snapshot(&record(1, 5)).unwrap();
                 wal.append(&[], Some(&state(1, 8))).unwrap();
             });
             assert_eq!(own, (all(from, 9), Some((1, 9))), "from {from}");
-            // It was killed before the snapshot counted, and has gone on without it.
+            // The member was killed before it installed the snapshot, and continued without it.
             let killed = written(from, |wal| {
                 wal.append(&entries, Some(&state(1, 7))).unwrap();
                 wal.save_snapshot(&record(1, 12)).unwrap();
@@ -532,7 +531,7 @@ mod tests {
         }
     }
 
-    /// Where the frames of a segment begin.
+    /// The offsets of the frames in a segment.
     fn frames(bytes: &[u8]) -> Vec<usize> {
         let (mut frames, mut at) = (Vec::new(), 0);
         while let Some(length) = bytes.get(at..at + 8) {
@@ -559,13 +558,13 @@ mod tests {
         wal.close().unwrap();
         let undamaged = survey(&disk, dir).unwrap();
         let path = |at: usize| undamaged.segments[at].path.clone();
-        // A segment with a damaged beginning is reported, and no other.
+        // Damage at the start of a segment must not be blamed on the previous segment.
         disk.corrupt(&path(2), 8 + 3, 1).unwrap();
         let found = survey(&disk, dir).unwrap();
         assert!(found.segments[1].damage.is_none() && found.segments[2].damage.is_some());
         disk.corrupt(&path(2), 8 + 3, 1).unwrap();
 
-        // It was copied before its last entry and state were written.
+        // Simulate a segment that was copied before its last entry and hard state were written.
         let bytes = disk.read(&path(1)).unwrap();
         let frames = frames(&bytes);
         let cut = frames[frames.len() - 2];

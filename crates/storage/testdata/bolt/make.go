@@ -1,7 +1,7 @@
 //go:build ignore
 
-// Writes bbolt.db: what bbolt does and Quorate never does itself. Inline buckets, buckets inside
-// buckets, sequences, a freelist in the file.
+// Writes bbolt.db, a test file with the bbolt features that Quorate must be able to read: inline
+// buckets, nested buckets, sequence counters and an on-disk freelist.
 //
 // usage, in a module that requires go.etcd.io/bbolt v1.5.0: go run make.go
 package main

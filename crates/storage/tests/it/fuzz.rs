@@ -1,9 +1,9 @@
-//! Every file of a member, almost right: the log, snapshots, the database. How to run these for
-//! longer, and a failure again: see the crate `fuzz`.
+//! Fuzzes the WAL, snapshot files and the database with almost valid files. The `fuzz` crate
+//! explains how to run longer and how to reproduce a failure.
 //!
-//! *Invariants.* Each property begins with files that the writers of this crate, or etcd, have
-//! made. Checksums are made right again in half of the inputs, so that what stands behind them is
-//! reached too: rot does not do that, but nothing of a file may end the process.
+//! *Invariants.* Each test mutates files that this crate or etcd wrote. Half of the inputs get
+//! corrected checksums, so that the parsers behind the checksums are exercised too. Bit rot never
+//! does that, but no file content may crash the process.
 
 mod bolt;
 mod snap;

@@ -1,4 +1,4 @@
-//! Tests of the crate from outside, in one binary.
+//! The integration tests of this crate, built as one binary.
 
 #![allow(
     clippy::unwrap_used,

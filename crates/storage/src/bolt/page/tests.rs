@@ -1,4 +1,4 @@
-//! What is read from single pages.
+//! Tests for parsing and searching single pages.
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn both_forms_of_the_freelist_are_read() {
     let expected = ids.map(PageId);
     assert_eq!(parse_freelist(&bytes).unwrap(), expected);
 
-    // More than 65534: the first word counts.
+    // A list of more than 65534 pages stores its count in the first word.
     Header { id: 2, flags: FLAG_FREELIST, count: u16::MAX, overflow: 0 }.write(&mut bytes);
     bytes[HEADER..][..8].copy_from_slice(&3u64.to_le_bytes());
     for (at, id) in ids.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! An independent reading of the file: which pages a state reaches, and whether its trees are
-//! well formed, from the raw bytes.
+//! An independent parser of the raw file, which checks that the trees are well formed and finds the
+//! reachable pages.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ struct Audit<'a> {
     bytes: &'a [u8],
     page_size: usize,
     reached: BTreeSet<u64>,
-    /// Depth of the leaves of the tree under way.
+    /// The depth of the leaves in the tree being walked.
     leaves: Option<usize>,
 }
 
@@ -19,7 +19,7 @@ fn number(bytes: &[u8], at: usize, len: usize) -> u64 {
 }
 
 impl Audit<'_> {
-    /// Walks a tree; its keys lie in `low..high`.
+    /// Walks a subtree and checks that its keys lie in `low..high`.
     fn walk(&mut self, id: u64, low: &[u8], high: Option<&[u8]>, depth: usize) {
         let at = id as usize * self.page_size;
         let page = &self.bytes[at..];
@@ -84,7 +84,7 @@ pub(super) fn audit(disk: &SimDisk, database: &Database) {
     audit.walk(meta.root.0, b"", None, 0);
     assert_eq!(view.in_use_bytes(), audit.reached.len() as u64 * page_size as u64);
 
-    // Free, retired and reached pages are all pages, once each.
+    // Every page must be exactly one of free, retired and reachable.
     let mut seen = audit.reached;
     let mut free = 0;
     for (start, pages) in database.free.runs() {
@@ -100,6 +100,6 @@ pub(super) fn audit(disk: &SimDisk, database: &Database) {
         }
     }
     let leaked: Vec<u64> = (0..meta.high_water).filter(|page| !seen.contains(page)).collect();
-    assert_eq!(leaked, [0; 0], "pages that nobody knows");
+    assert_eq!(leaked, [0; 0], "leaked pages");
     assert_eq!(seen.len() as u64, meta.high_water);
 }

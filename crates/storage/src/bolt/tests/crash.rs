@@ -1,4 +1,4 @@
-//! Power losses at every operation of the disk.
+//! Simulates a power loss at every disk operation.
 
 use base::Rng;
 
@@ -9,7 +9,7 @@ use crate::disk::Image;
 
 const ROUNDS: u64 = 25;
 
-/// Runs a history until the disk stops. Returns what was durable then, and what was under way.
+/// Commits until the disk crashes. Returns the last durable state and the state being committed.
 fn run(disk: &SimDisk, seed: u64) -> (Model, Model) {
     let mut rng = Rng::new(seed);
     let mut durable = Model::new();
@@ -43,14 +43,14 @@ fn run(disk: &SimDisk, seed: u64) -> (Model, Model) {
     (durable.clone(), durable)
 }
 
-/// Opens what a power loss left; returns the content, or nothing when no file was durable yet.
+/// Opens a crash image and returns its rows, which are empty if no file was durable yet.
 fn recover(image: &Image) -> Result<Model, Error> {
     let disk = SimDisk::from_image(image, 1).unwrap();
     check_metas(image);
     let mut database = open(&disk, 4096)?;
     audit(&disk, &database);
     let found = dump(&database.view())?;
-    // It goes on from there.
+    // The recovered database must accept new commits.
     let mut expected = found.clone();
     for seed in 0..3 {
         let batch = random_batch(&mut Rng::new(seed), &mut expected, 10);
@@ -61,7 +61,7 @@ fn recover(image: &Image) -> Result<Model, Error> {
     Ok(found)
 }
 
-/// Whichever meta page is used, the file must not end before the state in it.
+/// Checks that the file is long enough for the states of both meta pages.
 fn check_metas(image: &Image) {
     let Some(file) = image.files.get(Path::new(DB)) else { return };
     for slot in 0..2 {
@@ -91,7 +91,7 @@ fn a_power_loss_at_any_operation_leaves_the_last_commit_or_the_one_under_way() {
             assert!(found == durable || found == under_way, "operation {operation}, {seed}");
             in_flight += u64::from(found != durable);
         }
-        // A killed process leaves what it wrote.
+        // A killed process loses no writes, because the kernel still has them.
         let found = recover(&disk.live_image()).unwrap();
         assert!(found == durable || found == under_way, "operation {operation}, killed");
         in_flight
@@ -100,7 +100,7 @@ fn a_power_loss_at_any_operation_leaves_the_last_commit_or_the_one_under_way() {
 }
 
 #[test]
-fn what_is_seen_after_a_kill_is_durable_before_the_next_commit_writes() {
+fn the_state_opened_after_a_kill_is_synced_before_the_next_commit() {
     let mut unsynced = 0;
     for (kill, loss) in (0..6).flat_map(|kill| (0..6).map(move |loss| (kill, loss))) {
         let disk = SimDisk::new(kill);
@@ -111,13 +111,13 @@ fn what_is_seen_after_a_kill_is_durable_before_the_next_commit_writes() {
             let batch = random_batch(&mut rng, &mut model, 60);
             database.commit(batch).unwrap();
         }
-        // The process is killed in a commit; the machine goes on.
+        // Kill the process during a commit, without a power loss.
         let mut after = model.clone();
         disk.crash_at(disk.operations() + kill);
         let killed = database.commit(random_batch(&mut rng, &mut after, 60)).is_err();
         drop(database);
         disk.restart();
-        // The next one loses its power.
+        // The restarted process then suffers a power loss.
         disk.crash_at(disk.operations() + loss);
         let possible = match open(&disk, 4096) {
             Err(_) => vec![model, after],
@@ -191,7 +191,7 @@ fn a_full_disk_loses_nothing_and_blocks_nothing_later() {
 }
 
 #[test]
-fn what_fits_a_disk_that_is_nearly_full_is_written() {
+fn a_commit_that_fits_a_nearly_full_disk_succeeds() {
     for by_quota in [false, true] {
         let disk = SimDisk::new(1);
         let mut database = open(&disk, 4096).unwrap();
@@ -200,7 +200,7 @@ fn what_fits_a_disk_that_is_nearly_full_is_written() {
             fill.put(b"rows", format!("fill{number:04}").into(), vec![1; 4000].into());
         }
         database.commit(fill).unwrap();
-        // The file would grow by more than there is.
+        // The usual growth step would exceed the free space.
         disk.set_capacity(Some(disk.used() + (200 << 10)));
         disk.refuse_by_quota(by_quota);
         let large = |name: &'static str, kib: usize| {
@@ -208,7 +208,8 @@ fn what_fits_a_disk_that_is_nearly_full_is_written() {
             batch.put(b"rows", name.into(), vec![1; kib << 10].into());
             batch
         };
-        // Far from each other: large neighbours share a run of pages, which is written anew.
+        // Use distant keys, because adjacent large rows share pages and would be rewritten
+        // together.
         let mut spare = disk.used() - database.view().size_bytes();
         for (name, kib) in [("fill0100b", 64), ("fill0500b", 24)] {
             database.commit(large(name, (spare as usize >> 10) + kib)).unwrap();
@@ -224,9 +225,9 @@ fn what_fits_a_disk_that_is_nearly_full_is_written() {
     }
 }
 
-/// The system counts as written what it could not write, and shows it to the next process.
+/// After a failed sync, the kernel marks pages as clean and still serves them to the next process.
 #[test]
-fn what_a_start_shows_after_a_failed_sync_is_durable() {
+fn the_state_opened_after_a_failed_sync_is_durable() {
     for (seed, syncs) in (0..40).map(|seed| (seed, seed % 2)) {
         let disk = SimDisk::new(seed);
         let mut database = open(&disk, 4096).unwrap();

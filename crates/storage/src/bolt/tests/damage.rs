@@ -1,4 +1,4 @@
-//! Damaged files.
+//! Tests with damaged database files.
 
 use base::Rng;
 
@@ -17,7 +17,7 @@ fn sample() -> (SimDisk, Model) {
     (disk, model)
 }
 
-/// The result of opening a damaged file: an error with path and offset, or the right content.
+/// Opens a damaged file and expects either the correct rows or an error with path and offset.
 fn check(disk: &SimDisk, model: &Model, what: &str) -> Option<Error> {
     let result = open(disk, 4096).and_then(|database| dump(&database.view()));
     match result {
@@ -47,10 +47,10 @@ fn a_flipped_bit_in_a_page_header_never_gives_wrong_data() {
     for id in reached {
         let offset = id * 4096;
         if bytes[offset as usize..][..8] != id.to_le_bytes() {
-            continue; // The rest of a large page.
+            continue; // An overflow page has no header.
         }
         for bit in 0..16 * 8 {
-            // All bits of the first pages, some of the others.
+            // Flip every header bit in the first pages, and a sample of the bits in later pages.
             if id > 12 && bit % 11 != id % 11 {
                 continue;
             }
@@ -60,7 +60,7 @@ fn a_flipped_bit_in_a_page_header_never_gives_wrong_data() {
             if let Some(error) = check(&disk, &model, &format!("page {id}, bit {bit}")) {
                 refused += 1;
                 let Error::Corrupt { offset: found, .. } = error else { panic!("{error}") };
-                // Wrong overflow shows at the page that is claimed twice.
+                // A wrong overflow count is reported at the page that is claimed twice.
                 assert!(bit >= 96 || found / 4096 == id, "page {id}, bit {bit}: {error}");
             }
         }
@@ -97,7 +97,7 @@ fn random_damage_never_panics() {
     for _ in 0..300 {
         let broken = SimDisk::from_image(&disk.live_image(), 1).unwrap();
         for _ in 0..1 + rng.below(8) {
-            // Elements stand near the beginning of a page.
+            // Aim at the element table, which is near the start of a page.
             let at = rng.below(len / 4096) * 4096 + rng.below(400);
             broken.corrupt(DB.as_ref(), at, (1 + rng.below(255)) as u8).unwrap();
         }
@@ -116,14 +116,14 @@ fn a_file_that_is_cut_short_is_refused() {
         cut.open(DB.as_ref(), Open::Write).unwrap().set_len(len).unwrap();
         check(&cut, &model, &format!("cut to {len}")).unwrap();
     }
-    // An empty file is what a creation that was killed leaves: a new database.
+    // A killed creation can leave an empty file, which opens as a new database.
     let empty = SimDisk::from_image(&disk.live_image(), 1).unwrap();
     empty.open(DB.as_ref(), Open::Write).unwrap().set_len(0).unwrap();
     assert!(dump(&open(&empty, 4096).unwrap().view()).unwrap().is_empty());
 }
 
 #[test]
-fn what_the_disk_cannot_read_is_damage() {
+fn an_unreadable_sector_is_reported_as_damage() {
     let (disk, _) = sample();
     let options = Options { cache_bytes: 0, ..options(4096) };
     let mut database = Database::open(&disk, Path::new(DB), options).unwrap();

@@ -1,9 +1,9 @@
-//! The database against a map, against power losses and against damage.
+//! Database tests: comparison with an in-memory model, power losses, and damaged files.
 
 mod audit;
+mod bbolt;
 mod crash;
 mod damage;
-mod foreign;
 mod model;
 mod shrink;
 mod sums;
@@ -21,7 +21,7 @@ use crate::disk::{Disk, SimDisk};
 const DB: &str = "/db";
 const SUMS: &str = "/sums";
 
-/// Buckets of rows.
+/// The expected content of the database: the rows of each bucket.
 type Model = BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 fn options(page_size: u32) -> Options {
@@ -58,7 +58,7 @@ fn key(rng: &mut Rng, bucket: u64) -> Vec<u8> {
     let number = rng.below(2_000);
     match bucket {
         0 => revision(number),
-        // So long that a branch page holds one or two.
+        // Keys so long that a branch page holds only one or two.
         1 => {
             let mut key = number.to_be_bytes().to_vec();
             key.resize(8 + (number as usize * 37) % 3_000, b'k');
@@ -68,7 +68,7 @@ fn key(rng: &mut Rng, bucket: u64) -> Vec<u8> {
     }
 }
 
-/// One random batch, and what it does to the model.
+/// Builds a random batch and applies the same changes to `model`.
 fn random_batch(rng: &mut Rng, model: &mut Model, size: u64) -> Batch {
     let mut batch = Batch::default();
     if rng.one_in(15) {
@@ -110,7 +110,7 @@ fn random_batch(rng: &mut Rng, model: &mut Model, size: u64) -> Batch {
                 }
             }
             _ => {
-                // Much of what is there, or all of it.
+                // Delete many or all of the existing rows.
                 let skip = rng.below(rows.len() as u64 + 1) as usize;
                 let take = if rng.one_in(3) { rows.len() } else { count as usize * 4 };
                 let every = 1 + rng.below(3) as usize;
@@ -126,7 +126,7 @@ fn random_batch(rng: &mut Rng, model: &mut Model, size: u64) -> Batch {
     batch
 }
 
-/// Everything that a view shows.
+/// Reads all buckets and rows of a view.
 fn dump(view: &View) -> Result<Model, Error> {
     let mut model = Model::new();
     for bucket in view.buckets()? {

@@ -1,4 +1,4 @@
-//! Random histories.
+//! Compares random sequences of commits with an in-memory model.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use base::Rng;
 use super::audit::audit;
 use super::*;
 
-/// A database and what it should hold.
+/// A database and its expected content.
 struct History {
     disk: SimDisk,
     database: Database,
@@ -77,7 +77,7 @@ impl History {
         for (view, model) in self.held.drain(..) {
             assert!(dump(&view).unwrap() == model, "an old view changed");
         }
-        // The lock of the old one goes first.
+        // Drop the old handle first to release its file lock.
         self.database = {
             let disk = SimDisk::new(2);
             let _ = std::mem::replace(&mut self.database, open(&disk, 4096).unwrap());
@@ -108,7 +108,7 @@ fn random_histories_equal_a_map() {
     .budget_ms(1_500);
 }
 
-/// Branches that hold two of them have nine pages each and more.
+/// A branch with two maximum-length keys spans nine pages or more.
 #[test]
 fn keys_as_long_as_the_format_allows_separate_pages() {
     for page_size in [4096, 65536] {
@@ -122,7 +122,7 @@ fn keys_as_long_as_the_format_allows_separate_pages() {
                 let number = rng.below(60);
                 let mut key = number.to_be_bytes().to_vec();
                 key.resize([32_768, 32_767, 20_000, 9][number as usize % 4], b'k');
-                // Grows for a while, and shrinks again.
+                // Deletes become more likely with each round, so the tree grows and then shrinks.
                 if rng.below(60) < round {
                     rows.remove(&key);
                     batch.delete(b"long", key.into());
@@ -158,9 +158,9 @@ fn appended_revisions_fill_their_pages() {
     }
     audit(&history.disk, &history.database);
     let view = history.database.view();
-    // A page takes 14 rows of 16 + 17 + 256 bytes; branches and the top tree are the rest.
+    // A page holds 14 rows of 16 + 17 + 256 bytes. Allow 2 % for branches and the top tree.
     assert!(view.in_use_bytes() < rows / 14 * 4096 * 102 / 100, "{}", view.in_use_bytes());
-    // Half of an old commit's path is all that a commit drops, so the file stays near that.
+    // A commit frees only pages on the rightmost path, so the file has few free pages.
     assert!(view.size_bytes() < view.in_use_bytes() * 102 / 100);
 
     let all: Vec<_> = view.scan(b"key", b"").map(|row| row.unwrap().0).collect();
@@ -264,7 +264,7 @@ fn one_view_pins_no_more_than_its_own_pages() {
         history.database.commit(batch(value)).unwrap();
         audit(&history.disk, &history.database);
     }
-    // The old state, the newest and the one under way.
+    // The file holds at most three states: the pinned, the newest and the uncommitted.
     assert!(history.database.view().size_bytes() < size * 3 + size / 4);
     let mut rows = BTreeMap::new();
     for row in old.scan(b"key", b"") {
@@ -299,7 +299,7 @@ fn readers_beside_the_writer_see_one_state_each() {
     const COMMITS: u64 = 150;
     let disk = SimDisk::new(1);
     let mut options = options(4096);
-    // So small that readers and writer contend for the file and the cache alike.
+    // A tiny cache makes the readers and the writer contend for both the file and the cache.
     options.cache_bytes = 16 * 10 * 4096;
     let mut database = Database::open(&disk, DB.as_ref(), options).unwrap();
     let batch = |commit: u64| {

@@ -1,4 +1,4 @@
-//! Files that are shrunk after their rows are removed.
+//! Tests for shrinking the file after rows have been deleted.
 
 use base::Rng;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ fn length(disk: &SimDisk) -> u64 {
     disk.open(DB.as_ref(), Open::Read).unwrap().len().unwrap()
 }
 
-/// Rows of which so many in a thousand remain: what a compaction leaves.
+/// Builds a database and deletes all but `remaining` of every 1,000 rows, like a compaction.
 fn thinned(rows: u64, remaining: u64) -> (SimDisk, Database) {
     let disk = SimDisk::new(1);
     let mut database = open(&disk, 4096).unwrap();
@@ -30,7 +30,7 @@ fn thinned(rows: u64, remaining: u64) -> (SimDisk, Database) {
     (disk, database)
 }
 
-/// Shrinks to the end; how many commits it took.
+/// Runs a shrink to completion and returns the number of slices.
 fn shrink(disk: &SimDisk, database: &mut Database) -> usize {
     database.view().ask_to_shrink();
     let mut slices = 0;
@@ -44,7 +44,7 @@ fn shrink(disk: &SimDisk, database: &mut Database) -> usize {
 }
 
 #[test]
-fn a_thinned_file_ends_after_what_it_holds() {
+fn a_sparse_file_shrinks_to_its_live_pages() {
     let (disk, mut database) = thinned(60_000, 300);
     let (before, expected) = (length(&disk), dump(&database.view()).unwrap());
     let slices = shrink(&disk, &mut database);
@@ -54,7 +54,7 @@ fn a_thinned_file_ends_after_what_it_holds() {
     assert!(before > 15 << 20);
     assert!(length(&disk) <= view.in_use_bytes() + 64 * 4096, "{} bytes", length(&disk));
     assert_eq!(length(&disk), view.size_bytes());
-    // Nothing is left to do.
+    // A further call has nothing to shrink.
     assert!(!database.shrink().unwrap());
     drop((database, view));
     assert!(dump(&open(&disk, 4096).unwrap().view()).unwrap() == expected);
@@ -67,7 +67,7 @@ fn views_and_images_outlive_the_end_of_the_file() {
     let expected = dump(&old).unwrap();
     let before = length(&disk);
     shrink(&disk, &mut database);
-    // An image is read to the end of what was the file.
+    // The old view's image must remain readable up to the old end of the file.
     let image = old.image();
     let mut offset = 0;
     while offset < image.len() {
@@ -106,7 +106,7 @@ fn commits_go_on_while_a_file_shrinks() {
     assert!(dump(&database.view()).unwrap() == model);
 }
 
-/// One large deletion, and then small commits.
+/// One large deletion followed by small commits must trigger an automatic shrink.
 #[test]
 fn a_file_that_is_mostly_free_shrinks_by_itself() {
     let disk = SimDisk::new(1);
@@ -130,7 +130,7 @@ fn a_file_that_is_mostly_free_shrinks_by_itself() {
     assert!(length(&disk) * 4 < before, "{} of {before}", length(&disk));
 }
 
-/// Values of very different sizes come and go; what there is of them stays the same.
+/// Overwrites values of very different sizes while the total amount of data stays constant.
 #[test]
 fn the_size_settles_under_a_mix_of_small_and_large_values() {
     let disk = SimDisk::new(1);
@@ -170,10 +170,10 @@ fn a_new_database_is_small() {
     }
     let view = database.commit(batch).unwrap();
     audit(&disk, &database);
-    // Two meta pages, and one with all of it.
+    // Two meta pages, plus one leaf that holds all buckets inline.
     assert_eq!(view.in_use_bytes(), 3 * 4096);
     assert!(view.size_bytes() <= 5 * 4096, "{}", view.size_bytes());
-    // A bucket that grows gets pages, and loses them again.
+    // A growing bucket gets its own pages, and becomes inline again when it shrinks.
     let put = |len: usize| {
         let mut batch = Batch::default();
         batch.put(b"c", "row".into(), vec![2; len].into());

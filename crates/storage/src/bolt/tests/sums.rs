@@ -1,4 +1,4 @@
-//! Checksums of pages: what they find, and when they are not used.
+//! Tests for page checksums: which damage they detect, and when stored checksums are ignored.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use super::super::sums::sum;
 use super::*;
 use crate::disk::Open;
 
-/// A database with values of their own pages, closed.
+/// Builds and closes a database whose values are too large for an inline bucket.
 fn sample() -> (SimDisk, Model) {
     let disk = SimDisk::new(1);
     let mut database = open(&disk, 4096).unwrap();
@@ -30,7 +30,7 @@ fn copy(disk: &SimDisk) -> SimDisk {
     SimDisk::from_image(&disk.live_image(), 1).unwrap()
 }
 
-/// Where a value lies, in the middle of the database.
+/// The file offset of a live value in the middle of the database.
 fn value_at(disk: &SimDisk) -> u64 {
     let bytes = disk.read(DB.as_ref()).unwrap();
     let database = open(disk, 4096).unwrap();
@@ -46,7 +46,7 @@ fn value_at(disk: &SimDisk) -> u64 {
 fn assert_found(error: &Error, at: u64) {
     let (offset, page) = (at / 4096 * 4096, at / 4096);
     let expected =
-        format!("/db: damaged at byte {offset}: the checksum of page {page} does not fit; ");
+        format!("/db: damaged at byte {offset}: the checksum of page {page} does not match; ");
     assert!(error.to_string().starts_with(&expected), "{error}");
 }
 
@@ -54,11 +54,11 @@ fn assert_found(error: &Error, at: u64) {
 fn a_flipped_bit_in_a_value_is_found_by_every_reader() {
     let (disk, model) = sample();
     let at = value_at(&disk);
-    // By the next process.
+    // Opening the database detects the damage.
     let broken = copy(&disk);
     broken.corrupt(DB.as_ref(), at, 4).unwrap();
     assert_found(&open(&broken, 4096).unwrap_err(), at);
-    // By a reader, who has not cached it; by a copy that is sent; by the scrub.
+    // An uncached read, a snapshot image and a scrub also detect the damage.
     let options = Options { cache_bytes: 0, ..options(4096) };
     let shared = Arc::new(disk.clone()) as Arc<dyn Disk>;
     let open = || Database::open_with_sums(&shared, Path::new(DB), SUMS.into(), options).unwrap();
@@ -119,8 +119,8 @@ fn a_flipped_bit_in_any_page_is_found_or_harmless() {
 
 #[test]
 fn a_file_of_bbolt_is_protected_before_its_first_commit() {
-    let disk = foreign::foreign();
-    // Without its newest meta page the file shows the state before.
+    let disk = bbolt::bbolt();
+    // With its newest meta page damaged, the file falls back to the previous state.
     let older = copy(&disk);
     let mut database = open(&disk, 4096).unwrap();
     older.corrupt(DB.as_ref(), database.slot * 4096 + 20, 1).unwrap();
@@ -180,7 +180,7 @@ fn the_sums_of_earlier_releases_are_used() {
     let broken = copy(&disk);
     broken.corrupt(DB.as_ref(), root + 999, 8).unwrap();
     assert_found(&value_of(&broken).unwrap_err(), root);
-    // Another database with an equal meta page is still told from a damaged one.
+    // A different database with an identical meta page must not be reported as damaged.
     let replaced = copy(&disk);
     overwrite(&replaced, DB, &one_row("index 9, term 3", false).read(DB.as_ref()).unwrap());
     assert_eq!(value_of(&replaced).unwrap(), "index 9, term 3");
@@ -191,7 +191,7 @@ fn the_sums_of_earlier_releases_are_used() {
 }
 
 #[test]
-fn a_scrub_comes_to_every_page_and_goes_on_while_commits_change_them() {
+fn a_scrub_reaches_every_page_despite_concurrent_commits() {
     let (disk, _) = sample();
     let mut database = open(&disk, 4096).unwrap();
     let mut batch = rows(&[]);
@@ -213,16 +213,16 @@ fn a_scrub_comes_to_every_page_and_goes_on_while_commits_change_them() {
 }
 
 #[test]
-fn what_another_program_wrote_is_not_refused() {
+fn commits_by_another_program_are_accepted() {
     let (disk, _) = sample();
     let at = value_at(&disk);
-    // One that knows nothing of the sums commits, and something is lost later.
+    // A writer without checksums commits, which makes the stored checksums stale.
     let mut database = Database::open(&disk, Path::new(DB), options(4096)).unwrap();
     database.commit(rows(&[("other", "row")])).unwrap();
     let expected = dump(&database.view()).unwrap();
     drop(database);
     assert!(dump(&open(&disk, 4096).unwrap().view()).unwrap() == expected);
-    // Its pages are taken as they are; from the next commit on, they have sums again.
+    // The pages are trusted as they are, and get checksums again with the next commit.
     disk.corrupt(DB.as_ref(), at, 4).unwrap();
     let mut database = open(&disk, 4096).unwrap();
     database.commit(rows(&[("one", "more")])).unwrap();
@@ -251,7 +251,7 @@ fn a_copy_of_an_earlier_state_has_the_sums_of_that_state_or_none() {
 }
 
 #[test]
-fn a_damaged_file_of_sums_refuses_nothing() {
+fn a_damaged_checksum_file_is_ignored() {
     let (disk, model) = sample();
     let len = disk.read(SUMS.as_ref()).unwrap().len() as u64;
     let mut rng = Rng::new(1);
@@ -289,7 +289,7 @@ fn a_killed_process_leaves_the_sums_of_its_last_state() {
 }
 
 #[test]
-fn the_file_of_sums_is_bounded_and_a_full_disk_ends_it_alone() {
+fn the_checksum_file_is_bounded_and_optional_on_a_full_disk() {
     let (disk, _) = sample();
     let mut database = open(&disk, 4096).unwrap();
     let growth_max = 1 << 16;

@@ -1,4 +1,4 @@
-//! What a test lets go wrong, but for the end of the process: no room, errors, lies, damage.
+//! Fault injection other than crashes: a full disk, I/O errors, ignored syncs and damaged data.
 
 use std::io;
 use std::path::Path;
@@ -8,32 +8,32 @@ use nix::errno::Errno;
 use super::SimDisk;
 
 impl SimDisk {
-    /// Lets growing writes fail with `ENOSPC` when the lengths of all files would exceed this.
+    /// Makes writes fail with `ENOSPC` when the total length of all files would exceed `bytes`.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.0.lock().capacity_bytes = bytes;
     }
 
-    /// Whether the capacity is that of the user (`EDQUOT`), not of the disk.
+    /// Selects whether exceeding the capacity fails with `EDQUOT` instead of `ENOSPC`.
     pub fn refuse_by_quota(&self, is_quota: bool) {
         self.0.lock().full = if is_quota { Errno::EDQUOT } else { Errno::ENOSPC };
     }
 
-    /// What [`Self::set_capacity`] has set.
+    /// The capacity that was set with [`Self::set_capacity`].
     pub fn capacity(&self) -> Option<u64> {
         self.0.lock().capacity_bytes
     }
 
-    /// The lengths of all files that are there, together.
+    /// The total length of all files.
     pub fn used(&self) -> u64 {
         self.0.lock().used()
     }
 
-    /// Lets one sync fail with `EIO`, after `successes` that succeed.
+    /// Makes one sync fail with `EIO` after `successes` successful syncs.
     pub fn fail_sync_after(&self, successes: u64) {
         self.0.lock().syncs_until_failure = Some(successes);
     }
 
-    /// Lets one write fail with `EIO` after some of its pages, after `successes` that succeed.
+    /// Makes one write fail halfway with `EIO` after `successes` successful writes.
     pub fn fail_write_after(&self, successes: u64) {
         self.0.lock().writes_until_failure = Some(successes);
     }
@@ -48,9 +48,9 @@ impl SimDisk {
         self.0.lock().sync_failed
     }
 
-    /// From now on a sync succeeds and makes nothing durable: to prove that a crash test can fail.
+    /// Makes later syncs succeed without persisting anything, to prove that a crash test can fail.
     pub fn lie_about_syncs(&self) {
-        self.0.lock().sync_is_a_lie = true;
+        self.0.lock().ignores_syncs = true;
     }
 
     /// Flips one bit in about one of `reads` reads.
@@ -58,12 +58,12 @@ impl SimDisk {
         self.0.lock().flip_one_read_in = Some(reads);
     }
 
-    /// How many bytes were read at once, at most.
+    /// The size of the largest single read so far.
     pub fn largest_read(&self) -> usize {
         self.0.lock().largest_read
     }
 
-    /// Changes the bits of `mask` in the byte at `offset` of a file, for good.
+    /// Permanently XORs the byte at `offset` of a file with `mask`.
     pub fn corrupt(&self, path: &Path, offset: u64, mask: u8) -> io::Result<()> {
         let mut state = self.0.lock();
         let inode = state.find(path)?;
@@ -73,7 +73,7 @@ impl SimDisk {
         Ok(())
     }
 
-    /// From now on the sector with the byte at `offset` of a file cannot be read: `EIO`.
+    /// Makes every read that covers the byte at `offset` of a file fail with `EIO`.
     pub fn lose(&self, path: &Path, offset: u64) -> io::Result<()> {
         let mut state = self.0.lock();
         let inode = state.find(path)?;

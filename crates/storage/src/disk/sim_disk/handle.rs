@@ -1,4 +1,4 @@
-//! A file of the disk that somebody has opened.
+//! An open file on the simulated disk.
 
 use std::io;
 use std::ops::Range;
@@ -23,7 +23,7 @@ impl Handle {
             return Err(Errno::EBADF.into());
         }
         let mut state = self.disk.0.lock();
-        state.act()?;
+        state.count_operation()?;
         change(&mut state, self.inode)
     }
 }
@@ -87,7 +87,7 @@ impl File for Handle {
             }
             Ok(false) => Ok(()),
             Err(error) => {
-                // A stopped disk has not even tried.
+                // A crashed disk never started the sync, so the unsynced writes stay pending.
                 if !stopped {
                     file.forget(&mut Rng::new(seed));
                 }
@@ -97,7 +97,7 @@ impl File for Handle {
     }
 
     fn try_lock(&self, lock: Lock) -> io::Result<()> {
-        // This disk never has two readers at a time.
+        // Treat shared locks as exclusive: simulations never have two concurrent readers.
         let lock = match lock {
             Lock::FlockShared => Lock::Flock,
             Lock::OfdShared => Lock::Ofd,

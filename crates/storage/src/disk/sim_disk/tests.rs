@@ -1,4 +1,4 @@
-//! What the simulated disk preserves and what it loses.
+//! Tests for which data the simulated disk preserves and which it loses.
 
 use super::*;
 
@@ -30,7 +30,7 @@ fn images_keep_what_is_synced_and_tear_the_rest() {
         let bytes = image.files[&path("a")].to_vec();
         assert!(bytes[..1024].iter().all(|byte| *byte == 1));
         for sector in bytes.chunks(512).skip(2) {
-            assert!(sector.iter().all(|byte| *byte == sector[0]), "a sector is whole");
+            assert!(sector.iter().all(|byte| *byte == sector[0]), "a sector is never torn");
         }
         match bytes {
             _ if bytes == [[1; 1024].as_slice(), &[2; 1536]].concat() => intact += 1,
@@ -74,7 +74,7 @@ fn a_crash_stops_everything_and_an_image_starts_again() {
 }
 
 #[test]
-fn what_a_failed_sync_lost_is_durable_when_it_is_written_again() {
+fn data_lost_by_a_failed_sync_is_durable_once_rewritten() {
     let lost = (0..20).filter(|seed| {
         let disk = SimDisk::new(*seed);
         let file = disk.open(Path::new("/a"), Open::Create).unwrap();

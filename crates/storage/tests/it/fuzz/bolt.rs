@@ -1,4 +1,4 @@
-//! The database: pages of all kinds changed, of files that we and bbolt have written.
+//! Fuzzes the database by mutating all kinds of pages in files written by Quorate and by bbolt.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,9 +12,9 @@ use storage::disk::{Blob, Image, SimDisk};
 const DB: &str = "/db";
 const PAGE: usize = 4096;
 const HEADER: usize = 16;
-/// Nesting of buckets that is read.
+/// The deepest bucket nesting that the test reads.
 const DEPTH_MAX: usize = 4;
-/// Where a meta page has its checksum, which covers what is between the header and it.
+/// The offset of a meta page's checksum, which covers the bytes between the header and itself.
 const CHECKSUM: usize = HEADER + 56;
 
 fn open(disk: &SimDisk) -> std::result::Result<Database, Error> {
@@ -29,7 +29,7 @@ fn disk_of(bytes: &[u8]) -> SimDisk {
     SimDisk::from_image(&image, 0).unwrap()
 }
 
-/// A file of ours: branches, leaves, a page with overflow, free pages in between.
+/// Builds a database with branches, leaves, overflow pages and free pages.
 fn ours() -> Vec<u8> {
     let disk = SimDisk::new(0);
     let mut database = open(&disk).unwrap();
@@ -55,12 +55,12 @@ fn ours() -> Vec<u8> {
     disk.read(Path::new(DB)).unwrap()
 }
 
-/// bbolt's: inline and nested buckets, a freelist.
+/// Returns a database written by bbolt, with inline buckets, nested buckets and a freelist.
 fn foreign() -> Vec<u8> {
     include_bytes!("../../../testdata/bolt/bbolt.db").to_vec()
 }
 
-/// One line with path, offset and advice.
+/// Checks that an error is one line with the path, the offset and the recovery advice.
 fn check_error(error: &Error) {
     let text = error.to_string();
     let rest = text.strip_prefix("/db: damaged at byte ").unwrap_or_else(|| panic!("{text}"));
@@ -68,16 +68,16 @@ fn check_error(error: &Error) {
     assert!(offset.parse::<u64>().is_ok() && text.ends_with(REMEDY) && !text.contains('\n'));
 }
 
-/// What a scan of everything shows.
+/// The result of scanning all buckets.
 #[derive(PartialEq)]
 struct Rows {
     /// Depth, bucket, key and value, in the order of the scan.
     all: Vec<(usize, Bytes, Bytes, Bytes)>,
-    /// The keys of every bucket ascend: no page is in the range of another one.
+    /// Whether the keys of every bucket ascend, so that no two pages overlap in key range.
     ascend: bool,
 }
 
-/// Reads everything: all buckets, and those inside them.
+/// Reads the rows of the bucket at `path` and of all buckets nested in it.
 fn read(view: &View, path: &mut Vec<Bytes>, rows: &mut Rows) -> std::result::Result<(), Error> {
     let borrowed: Vec<&[u8]> = path.iter().map(|name| &name[..]).collect();
     let mut last = Bytes::new();
@@ -122,7 +122,7 @@ fn batch(u: &mut Unstructured<'_>, buckets: &[Bytes]) -> Result<Batch> {
     Ok(batch)
 }
 
-/// Opens a file, reads all of it and writes to it: each step goes well, or ends with an error.
+/// Opens a file, reads all rows and commits to it. Each step must succeed or return an error.
 fn exercise(u: &mut Unstructured<'_>, bytes: &[u8]) -> Result<Verdict> {
     let disk = disk_of(bytes);
     let step = |result: std::result::Result<(), Error>| match result {
@@ -141,8 +141,7 @@ fn exercise(u: &mut Unstructured<'_>, bytes: &[u8]) -> Result<Verdict> {
     if step(read(&view, &mut Vec::new(), &mut rows)) == Verdict::Refused {
         return Ok(Verdict::Refused);
     }
-    // A row that a scan of a top bucket shows is found by its key, unless another page is in
-    // between.
+    // A lookup must agree with the scan, although a misplaced page may hide the key from it.
     let buckets = view.buckets().unwrap_or_default();
     let mut lookups: BTreeMap<_, _> = buckets.iter().map(|b| (b.clone(), view.lookup(b))).collect();
     for (depth, bucket, key, value) in rows.all.iter().filter(|_| rows.ascend) {
@@ -174,7 +173,7 @@ fn seal(bytes: &mut [u8], slot: usize) {
     meta[CHECKSUM..].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// Writes a number over a field of a header or of an element.
+/// Overwrites a field of a page header or an element with a number.
 fn change_field(u: &mut Unstructured<'_>, bytes: &mut [u8]) -> Result<()> {
     let pages = bytes.len() / PAGE;
     let page = u.choose_index(pages)? * PAGE;
@@ -183,7 +182,7 @@ fn change_field(u: &mut Unstructured<'_>, bytes: &mut [u8]) -> Result<()> {
     } else {
         HEADER + 4 * u.int_in_range(0..=80)?
     };
-    // Numbers of pages and small lengths are those that lead on.
+    // Prefer page numbers and small lengths, which pass more checks and reach deeper code.
     let number = if u.ratio(3, 4)? { u.int_in_range(0..=pages as u64 + 1)? } else { int(u)? };
     let width = *u.choose(&[1, 2, 4, 8])?;
     bytes[page + field..page + field + width].copy_from_slice(&number.to_le_bytes()[..width]);
@@ -213,7 +212,7 @@ fn damaged_databases_are_refused_or_served() {
                     bytes[at] ^= 1 << u.int_in_range(0..=7)?;
                 }
                 _ => {
-                    // One page's bytes, which may grow or shrink and shift what follows.
+                    // Mutate one page. Its length may change, which shifts the following pages.
                     let page = u.choose_index(bytes.len() / PAGE)? * PAGE;
                     let mut inside = bytes[page..page + PAGE].to_vec();
                     mutate(u, &mut inside)?;
@@ -236,7 +235,7 @@ fn damaged_databases_are_refused_or_served() {
     });
 }
 
-/// A file whose only bucket holds one bucket inside the other in one page with its overflow.
+/// Builds a file with `levels` nested inline buckets in a single page with overflow.
 fn nested_inline(levels: usize) -> Vec<u8> {
     let element = |flags: u32, key: usize, value: usize| {
         let words = [flags, 16, key as u32, value as u32];
@@ -249,7 +248,7 @@ fn nested_inline(levels: usize) -> Vec<u8> {
         header.extend(overflow.to_le_bytes());
         header
     };
-    // From the outside in: a page is all that is before its value, and the value.
+    // Each level consists of a page header, one element, a key and a bucket header.
     let level = leaf(0, 1, 0).len() + element(1, 1, 0).len() + 1 + 16;
     let mut inner = leaf(0, 0, 0).len();
     let mut lengths = vec![inner];
@@ -282,17 +281,17 @@ fn nested_inline(levels: usize) -> Vec<u8> {
     bytes
 }
 
-/// bbolt has none inside each other; each level would take stack, and be read once more.
+/// bbolt never nests inline buckets. Without a limit, deep nesting would overflow the stack.
 #[test]
 fn inline_buckets_inside_each_other_take_no_stack() {
     let database = open(&disk_of(&nested_inline(3))).unwrap();
     assert_eq!(database.view().buckets_nested(&[b"k", b"k"]).unwrap(), ["k"]);
     let error = open(&disk_of(&nested_inline(40_000))).map(drop).unwrap_err();
     check_error(&error);
-    assert!(error.to_string().contains("inline buckets inside each other"), "{error}");
+    assert!(error.to_string().contains("inline buckets are nested too deeply"), "{error}");
 }
 
-/// The number of a commit comes from the file.
+/// A txid read from the file must not overflow when it is incremented.
 #[test]
 fn a_database_at_the_last_commit_is_refused() {
     for last in [u64::MAX, u64::MAX - 1] {

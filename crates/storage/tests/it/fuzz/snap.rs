@@ -1,4 +1,4 @@
-//! Snapshot files: a file that is not one is renamed, whatever is in it.
+//! Fuzzes snapshot files. An invalid file must be renamed, whatever it contains.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ fn recorded() -> Vec<walpb::Snapshot> {
     [10, 20].map(record).to_vec()
 }
 
-/// Two snapshots, the newer one of these bytes.
+/// Creates two snapshot files and overwrites the newer file with `newer`.
 fn files(newer: &[u8]) -> (SimDisk, Snapshots) {
     let disk = SimDisk::new(0);
     disk.create_dir_all(Path::new(DIR)).unwrap();
@@ -41,7 +41,7 @@ fn enveloped(data: Vec<u8>) -> Vec<u8> {
     snappb::Snapshot { crc, data: Some(Bytes::from(data)) }.encode_to_vec()
 }
 
-/// Loads the newest one: a damaged one is renamed once, and the older one taken.
+/// Loads the newest snapshot. A damaged file must be renamed once and the older file used.
 fn load(newer: &[u8]) -> (Verdict, raftpb::Snapshot) {
     let (disk, files) = files(newer);
     let loaded = files.load_newest(&recorded()).unwrap();
@@ -67,7 +67,7 @@ fn damaged_snapshot_files_are_put_aside() {
     assert_eq!(load(&complete).0, Verdict::Taken);
     fuzz("snap", |u| {
         if u.arbitrary()? {
-            // What stands behind the checksum.
+            // Mutate the inner message and give it a valid checksum.
             let mut inner = inner.clone();
             mutate(u, &mut inner)?;
             return Ok(load(&enveloped(inner)).0);
@@ -82,12 +82,12 @@ fn damaged_snapshot_files_are_put_aside() {
     });
 }
 
-/// A file of nothing but `{` is groups in groups to a decoder of protobuf.
+/// A protobuf decoder reads a file of `{` bytes as deeply nested groups.
 #[test]
 fn groups_take_no_stack() {
     assert_eq!(load(&vec![b'{'; 4 << 20]).0, Verdict::Refused);
     assert_eq!(load(&enveloped(vec![b'{'; 4 << 20])).0, Verdict::Refused);
-    // In the metadata, and in the configuration there.
+    // Also nest groups inside the metadata and inside its configuration.
     let inside = |field: u8, body: Vec<u8>| {
         let mut bytes = vec![field << 3 | 2];
         prost::encoding::encode_varint(body.len() as u64, &mut bytes);

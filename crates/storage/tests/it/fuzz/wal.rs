@@ -1,5 +1,5 @@
-//! Segments of the log: bytes changed as rot and power losses do, and records changed with their
-//! chain of checksums made right again.
+//! Fuzzes WAL segments: mutates raw bytes, as bit rot and power losses do, and mutates records
+//! while keeping the checksum chain valid.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ fn beginning() -> walpb::Snapshot {
     walpb::Snapshot { index: Some(0), term: Some(0), conf_state: None }
 }
 
-/// A log of a few segments as it was written, and what was appended to it.
+/// The files of a valid WAL with several segments, and the entries that it contains.
 struct Sample {
     files: Vec<(PathBuf, Vec<u8>)>,
     entries: Vec<raftpb::Entry>,
@@ -58,7 +58,7 @@ fn sample() -> Sample {
     let mut wal = Wal::create(shared, dir, Bytes::from_static(b"\x08\x01"), OPTIONS).unwrap();
     let mut entries = Vec::new();
     for index in 1..=24 {
-        // Payloads without, with some and with many zeros.
+        // Some payloads are all zeros, and the others contain none.
         let more = entry(1 + index / 9, index, &vec![(index % 3) as u8; index as usize * 17 % 400]);
         let hard_state = state(more.term(), index - 1);
         wal.append(std::slice::from_ref(&more), Some(&hard_state)).unwrap();
@@ -72,7 +72,7 @@ fn sample() -> Sample {
     let paths = disk.list(dir).unwrap().into_iter().map(|name| dir.join(name));
     let mut files: Vec<_> = paths.map(|path| (path.clone(), disk.read(&path).unwrap())).collect();
     assert!(files.len() > 2);
-    // Of what is reserved at the end, a little is enough.
+    // Keep only a little of the preallocated space at the end.
     let tail = &mut files.last_mut().unwrap().1;
     let end = tail.iter().rposition(|byte| *byte != 0).unwrap();
     tail.truncate(end + 900);
@@ -86,7 +86,7 @@ fn disk_of(files: &[(PathBuf, Vec<u8>)]) -> SimDisk {
     SimDisk::from_image(&image, 0).unwrap()
 }
 
-/// One line with path, offset and advice.
+/// Checks that an error is one line with the path, the offset and the recovery advice.
 fn check_error(error: &Error) {
     let text = error.to_string();
     assert!(text.starts_with(DIR) && text.ends_with(REMEDY) && !text.contains('\n'), "{text}");
@@ -95,12 +95,12 @@ fn check_error(error: &Error) {
     }
 }
 
-/// Opens a log; one that was opened can be appended to, and read again.
+/// Opens the WAL at the snapshot `at`.
 fn open(disk: &SimDisk, at: &walpb::Snapshot) -> std::result::Result<Opened, Error> {
     Wal::open(Arc::new(disk.clone()), Path::new(DIR), at, OPTIONS)
 }
 
-fn go_on(disk: &SimDisk, at: &walpb::Snapshot) -> Option<Vec<raftpb::Entry>> {
+fn open_and_append(disk: &SimDisk, at: &walpb::Snapshot) -> Option<Vec<raftpb::Entry>> {
     let Opened { mut wal, entries, hard_state, .. } = match open(disk, at) {
         Ok(opened) => opened,
         Err(error) => {
@@ -114,7 +114,7 @@ fn go_on(disk: &SimDisk, at: &walpb::Snapshot) -> Option<Vec<raftpb::Entry>> {
     let mut expected = entries.clone();
     let last = wal.last_index().0;
     let more = entry(hard_state.term().max(1), last + 1, &[7; 40]);
-    // Behind a snapshot record beyond the last entry nothing can follow.
+    // An entry cannot be appended if a snapshot record lies beyond the last entry.
     if at.index() + entries.len() as u64 == last && last + 1 < u64::MAX {
         wal.append(std::slice::from_ref(&more), None).unwrap();
         expected.push(more);
@@ -122,11 +122,11 @@ fn go_on(disk: &SimDisk, at: &walpb::Snapshot) -> Option<Vec<raftpb::Entry>> {
     wal.close().unwrap();
     let again = open(disk, at).unwrap();
     assert_eq!((&again.entries, again.hard_state), (&expected, hard_state));
-    assert_eq!(again.repaired, None, "mended once");
+    assert_eq!(again.repaired, None, "one repair is enough");
     Some(entries)
 }
 
-/// How much damage is found by looking at all segments, which changes nothing.
+/// Surveys all segments, checks that nothing was modified, and returns the number of errors.
 fn look(disk: &SimDisk) -> usize {
     let before = disk.live_image();
     let survey = wal::survey(disk, Path::new(DIR)).unwrap();
@@ -136,12 +136,12 @@ fn look(disk: &SimDisk) -> usize {
 }
 
 #[test]
-fn damaged_segments_are_refused_or_a_beginning() {
+fn damaged_segments_are_rejected_or_yield_a_prefix() {
     let sample = sample();
     fuzz("wal, bytes", |u| {
         let mut files = sample.files.clone();
         for _ in 0..u.int_in_range(1..=2)? {
-            // Rather the last one: damage to the others is rarely harmless.
+            // Prefer the last segment, because damage to the others is almost always rejected.
             let at = if u.arbitrary()? { files.len() - 1 } else { u.choose_index(files.len())? };
             mutate(u, &mut files[at].1)?;
         }
@@ -155,10 +155,10 @@ fn damaged_segments_are_refused_or_a_beginning() {
         }
         let damage = look(&disk);
         let read = wal::read(&disk, Path::new(DIR), &beginning()).map(|contents| contents.entries);
-        let found = go_on(&disk, &beginning());
+        let found = open_and_append(&disk, &beginning());
         if let Some(found) = &found {
             assert_eq!(damage, 0, "a log that can be opened");
-            assert_eq!(read.as_ref().ok(), Some(found), "who only reads");
+            assert_eq!(read.as_ref().ok(), Some(found), "`wal::read` agrees with `Wal::open`");
             assert!(sample.entries.starts_with(found), "{} entries, invented", found.len());
         }
         Ok(Verdict::of(&found.ok_or(())))
@@ -190,7 +190,7 @@ fn records_of(mut bytes: &[u8]) -> Vec<Record> {
     records
 }
 
-/// Frames with the checksums that they should have.
+/// Encodes records into frames with a valid checksum chain.
 fn frames(records: &[Record], crc: &mut u32, bytes: &mut Vec<u8>) {
     for (kind, data) in records {
         *crc = crc32c::crc32c_append(*crc, data.as_deref().unwrap_or_default());
@@ -210,7 +210,7 @@ fn frames(records: &[Record], crc: &mut u32, bytes: &mut Vec<u8>) {
     }
 }
 
-/// Another record of a known type, its numbers close to those of the log or far off.
+/// Generates a record of a known type whose term and index are either plausible or extreme.
 fn new_record(u: &mut Unstructured<'_>) -> Result<Record> {
     let number = |u: &mut Unstructured<'_>| {
         if u.ratio(3, 4)? { u.int_in_range(0..=30) } else { int(u) }
@@ -253,10 +253,10 @@ fn change(u: &mut Unstructured<'_>, records: &mut Vec<Record>) -> Result<()> {
 }
 
 #[test]
-fn strange_records_are_refused_or_a_log() {
+fn mutated_records_are_rejected_or_form_a_valid_log() {
     let sample = sample();
     let segments: Vec<_> = sample.files.iter().map(|(_, bytes)| records_of(bytes)).collect();
-    // What is written again without a change is what was there.
+    // Re-encoding the unchanged records must reproduce the original bytes.
     let mut crc = 0;
     for ((_, before), records) in sample.files.iter().zip(&segments) {
         let mut after = Vec::new();
@@ -292,15 +292,15 @@ fn strange_records_are_refused_or_a_log() {
         }
         look(&disk);
         let read = wal::read(&disk, Path::new(DIR), &at).map(|contents| contents.entries);
-        let found = go_on(&disk, &at);
+        let found = open_and_append(&disk, &at);
         if found.is_some() {
-            assert_eq!(read.ok(), found, "who only reads");
+            assert_eq!(read.ok(), found, "`wal::read` agrees with `Wal::open`");
         }
         Ok(Verdict::of(&found.ok_or(())))
     });
 }
 
-/// Opens the log made of these records after its head.
+/// Opens a WAL that consists of a segment header followed by `records`.
 fn opened(records: &[Record], at: &walpb::Snapshot) -> std::result::Result<Opened, Error> {
     let (mut bytes, mut crc) = (Vec::new(), 0);
     let head = [(CRC, None), (METADATA, Some(b"\x08\x01".to_vec()))];
@@ -316,22 +316,25 @@ fn refusal(records: &[Record], at: &walpb::Snapshot) -> String {
 }
 
 #[test]
-fn the_end_of_the_numbers_is_refused() {
+fn the_maximum_log_index_is_rejected() {
     let last = snapshot(u64::MAX, 1);
     let records = [
         (SNAPSHOT, Some(last.encode_to_vec())),
         (STATE, Some(state(1, u64::MAX).encode_to_vec())),
         (ENTRY, Some(entry(1, u64::MAX, b"").encode_to_vec())),
     ];
-    assert!(refusal(&records[..1], &last).contains("no index is left"), "a snapshot at the end");
-    assert!(refusal(&records, &last).contains("no index is left"));
+    assert!(
+        refusal(&records[..1], &last).contains("the log index is too large"),
+        "a snapshot at the end"
+    );
+    assert!(refusal(&records, &last).contains("the log index is too large"));
     let at = snapshot(u64::MAX - 1, 1);
     let records = [(SNAPSHOT, Some(at.encode_to_vec())), records[2].clone()];
-    assert!(refusal(&records, &at).contains("no index is left"), "an entry at the end");
+    assert!(refusal(&records, &at).contains("the log index is too large"), "an entry at the end");
 }
 
 #[test]
-fn numbers_of_segments_end_somewhere() {
+fn the_maximum_segment_number_is_rejected() {
     let names = [(u64::MAX, 0), (0, 1)].map(|(sequence, first): (u64, u64)| {
         Path::new(DIR).join(format!("{sequence:016x}-{first:016x}.wal"))
     });

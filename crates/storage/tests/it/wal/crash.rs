@@ -1,5 +1,5 @@
-//! Power losses between any two operations on the disk: what was synced is there, nothing is there
-//! that was not written, and the log can be appended to.
+//! Simulates a power loss between any two disk operations. Synced records must survive, no
+//! unwritten record may appear, and the WAL must accept appends afterwards.
 
 use base::Rng;
 use proto::{raftpb, walpb};
@@ -8,12 +8,12 @@ use storage::wal::{self, Opened, Wal};
 
 use super::{beginning, create, dir, new_disk, open, random_entry, snapshot, state};
 
-/// What a workload has appended, record by record, until the disk stopped.
+/// The records that a workload appended before the disk crashed.
 #[derive(Default)]
 struct History {
     created: bool,
     records: Vec<Record>,
-    /// How many of them a sync that returned has covered.
+    /// The number of records that a completed sync has made durable.
     synced: usize,
     now: Content,
 }
@@ -24,7 +24,7 @@ enum Record {
     Snapshot(walpb::Snapshot),
 }
 
-/// What a log holds after some records.
+/// The expected content of a WAL after a sequence of records.
 #[derive(Debug, Default, Clone, PartialEq)]
 struct Content {
     entries: Vec<raftpb::Entry>,
@@ -72,7 +72,7 @@ impl History {
         Ok(())
     }
 
-    /// One random step; the error of a stopped disk ends the workload.
+    /// Performs one random operation. An error from the crashed disk ends the workload.
     fn step(&mut self, rng: &mut Rng, wal: &mut Wal) -> Result<(), wal::Error> {
         let (commit, last) = (self.now.state.commit(), self.now.entries.len() as u64);
         match rng.below(10) {
@@ -86,7 +86,7 @@ impl History {
                     (first..end).map(|index| random_entry(rng, term, index, 900)).collect();
                 let state = state(term, 1, commit + rng.below(end - commit));
                 self.append(wal, &batch, state)?;
-                // Most of the time a sync follows, as raft has it.
+                // As in raft, most appends are followed by a sync.
                 if rng.one_in(4) { Ok(()) } else { self.sync(wal) }
             }
             7 if commit > self.now.start().index() => {
@@ -105,8 +105,8 @@ impl History {
         }
     }
 
-    /// Which of the contents that the log may have is found on the disk: one that some of the
-    /// records lead to, and all that are synced.
+    /// Opens the WAL and checks that it equals a prefix of the records that includes all synced
+    /// records. Returns the WAL, its content and the length of the prefix.
     fn explain(&self, disk: &SimDisk) -> Result<(Opened, Content, usize), String> {
         let snapshots = wal::snapshots(disk, dir()).map_err(|error| error.to_string())?;
         let at = snapshots.last().cloned().unwrap_or_else(beginning);
@@ -136,7 +136,7 @@ impl History {
 
 const STEPS: usize = 14;
 
-/// Runs a workload until it ends or the disk stops.
+/// Runs a workload until it finishes or the disk crashes.
 fn workload(disk: &SimDisk, seed: u64) -> History {
     let (mut rng, mut history) = (Rng::new(seed), History::default());
     let run = |history: &mut History, rng: &mut Rng| -> Result<(), wal::Error> {
@@ -145,7 +145,7 @@ fn workload(disk: &SimDisk, seed: u64) -> History {
         for step in 0..STEPS {
             history.step(rng, &mut wal)?;
             if step == STEPS / 2 {
-                // The process is killed and starts again: what it reads counts as stable.
+                // Kill and restart the process. Whatever it reads from now on must be durable.
                 drop(wal);
                 let (opened, content, number) = match history.explain(disk) {
                     Ok(found) => found,
@@ -166,7 +166,7 @@ fn workload(disk: &SimDisk, seed: u64) -> History {
     }
 }
 
-/// Opens what a power loss left; returns what is wrong with it.
+/// Opens a crash image and returns an error if the WAL in it is wrong.
 fn judge(image: &Image, history: &History, rng: &mut Rng) -> Result<(), String> {
     let disk = SimDisk::from_image(image, 1).unwrap();
     if !wal::exists(&disk, dir()).map_err(|error| error.to_string())? {
@@ -176,7 +176,7 @@ fn judge(image: &Image, history: &History, rng: &mut Rng) -> Result<(), String> 
         return create(&disk).map(drop).map_err(|error| format!("cannot be made: {error}"));
     }
     let (mut opened, content, _) = history.explain(&disk)?;
-    // The chain goes on: append, lose the power, open again.
+    // The recovered WAL must stay usable: append, lose power, and open it again.
     let more = random_entry(rng, 99, content.entries.len() as u64 + 1, 3000);
     let state = state(99, 1, content.state.commit());
     opened.wal.append(std::slice::from_ref(&more), Some(&state)).map_err(|e| e.to_string())?;
@@ -228,7 +228,7 @@ fn no_power_loss_loses_what_was_synced() {
     assert!(judged > seeds * 200, "only {judged} images");
 }
 
-/// Loses the power again while the log is being opened, at every operation of that.
+/// Simulates a second power loss at every disk operation of opening the WAL.
 fn crash_while_opening(image: &Image, history: &History, rng: &mut Rng) -> u64 {
     for operation in 0.. {
         let disk = SimDisk::from_image(image, 1).unwrap();

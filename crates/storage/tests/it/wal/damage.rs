@@ -1,5 +1,5 @@
-//! Changed bytes: rot is refused with an error that has the offset, a torn end is cut off and
-//! reported, and no other data is ever returned than what was appended.
+//! Tests with damaged WAL segments. Bit rot must be rejected with its offset, a torn end must be
+//! truncated and reported, and only data that was appended may ever be returned.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ use super::{beginning, create, dir, entry, new_disk, open, random_entry, snapsho
 /// The index of the last entry of a sample.
 const LAST: u64 = 17;
 
-/// A closed log of several segments, whose last record is small, and its entries and states.
+/// A closed WAL with several segments, and the entries and hard states that it contains.
 struct Sample {
     image: Image,
     entries: Vec<raftpb::Entry>,
@@ -29,7 +29,7 @@ fn sample(last: &[u8]) -> Sample {
     for index in 1..=LAST {
         let more = match index {
             LAST => entry(2, index, last),
-            // Zeros over more than a sector: what a lost write would look like too.
+            // More than a sector of zeros, which looks like a lost write.
             5 | 10 | 15 => entry(1, index, &[0; 1100]),
             7 => raftpb::Entry { data: None, ..entry(1, index, b"") },
             _ => random_entry(&mut rng, 1, index, 350),
@@ -67,7 +67,7 @@ impl Sample {
         opened.entries == self.entries && Some(&opened.hard_state) == self.states.last()
     }
 
-    /// Whether the log is what was appended up to some record.
+    /// Whether the opened WAL is a prefix of the appended records.
     fn is_prefix(&self, opened: &Opened) -> bool {
         let none = raftpb::HardState::default();
         self.entries.starts_with(&opened.entries)
@@ -75,7 +75,7 @@ impl Sample {
     }
 }
 
-/// The error has a segment, and an offset within it.
+/// Whether the error is one line with a segment's path, an offset and the recovery advice.
 fn names_file_and_offset(error: &wal::Error) -> bool {
     let text = error.to_string();
     text.starts_with("/data/member/wal/00000000")
@@ -84,12 +84,12 @@ fn names_file_and_offset(error: &wal::Error) -> bool {
         && !text.contains('\n')
 }
 
-/// Not every bit, to be fast, but every position of a bit within a byte.
+/// Flip only every seventh bit, which is faster and still covers every position within a byte.
 const EVERY_BIT: usize = 7;
 
 #[test]
 fn a_flipped_bit_is_refused_or_harmless() {
-    // The last record fits in its sector, or reaches over the end of it.
+    // Test a last record that fits in its sector, and one that crosses a sector boundary.
     for (last, segments) in [(b"last".as_slice(), 9), (&[7; 700], 1)] {
         let sample = sample(last);
         let (mut refused, mut harmless) = (0, 0);
@@ -113,7 +113,7 @@ fn a_flipped_bit_is_refused_or_harmless() {
                 }
             }
         }
-        // Harmless are bits of padding, and of the space reserved at the end.
+        // Flips in padding and in the preallocated space are harmless.
         assert!(refused > 8_000 / EVERY_BIT && harmless > 100 / EVERY_BIT, "{refused} {harmless}");
     }
 }
@@ -143,7 +143,7 @@ fn every_cut_of_the_tail_is_repaired_or_refused() {
             }
         }
     }
-    // Refused are those that end in the head of the segment, which is synced before it is named.
+    // Only a cut inside the segment header is rejected: it is synced before the file is renamed.
     assert!(repaired > 500 && (16..100).contains(&refused), "{repaired} {refused}");
     for (path, len) in &segments[..segments.len() - 1] {
         for cut in 0..*len {
@@ -189,7 +189,7 @@ fn a_flipped_bit_is_refused_where_etcd_would_cut_off() {
     let disk = new_disk();
     let mut wal = create(&disk).unwrap();
     let path = wal.tail_path().to_owned();
-    // Zero sectors in a record: etcd takes it for torn, and drops it with all that follows.
+    // etcd treats a damaged record with zero sectors as torn, and drops it and all later records.
     wal.append(&[entry(1, 1, &[0; 1100])], Some(&state(1, 1, 1))).unwrap();
     wal.append(&[entry(1, 2, b"acknowledged")], Some(&state(1, 1, 2))).unwrap();
     wal.close().unwrap();
@@ -205,7 +205,7 @@ fn a_flipped_bit_is_refused_where_etcd_would_cut_off() {
         refusal(zeros as u64 + 20),
         format!(": damaged at byte 64: one bit of a record is wrong; {REMEDY}"),
     );
-    // A length beyond the end of the file, which a torn end has too.
+    // The flip makes the length exceed the file, which also happens with a torn end.
     assert_eq!(
         refusal(64 + 2),
         format!(": damaged at byte 64: one bit of a length is wrong; {REMEDY}"),
@@ -231,7 +231,7 @@ fn overwrite(u: &mut Unstructured<'_>, sample: &Sample) -> Result<()> {
     if let Ok(opened) = open(&disk, &beginning()) {
         assert!(sample.is_prefix(&opened), "invented");
         let short = !sample.is_complete(&opened);
-        // Zeros over the full end of a log are indistinguishable from its end.
+        // Zeros that overwrite all of the last records look like a clean end of the log.
         let shortened = opened.entries.len() < LAST as usize && opened.repaired.is_none();
         assert!(!shortened || disk.list(dir()).unwrap().len() >= 3 && short);
     }
@@ -270,7 +270,7 @@ fn a_gap_and_strange_records_are_refused() {
     assert!(
         error.to_string().contains("a segment is missing before this one, number 0000000000000001")
     );
-    // Opened at a snapshot whose entries follow later than they should.
+    // Entry 6 follows entry 1, which is a gap unless the WAL is opened at snapshot 5.
     let mut wal = create(&disk).unwrap();
     wal.append(&[entry(1, 1, b"a")], Some(&state(1, 1, 1))).unwrap();
     wal.save_snapshot(&snapshot(5, 1)).unwrap();
@@ -285,7 +285,7 @@ fn a_gap_and_strange_records_are_refused() {
         ),
     );
     assert_eq!(open(&disk, &snapshot(5, 1)).unwrap().entries, [entry(1, 6, b"b")]);
-    // A term that the snapshot does not have.
+    // Opening at the snapshot's index with the wrong term must fail.
     let error = open(&disk, &snapshot(5, 2)).map(|_| ()).unwrap_err();
     assert!(
         error
@@ -295,13 +295,13 @@ fn a_gap_and_strange_records_are_refused() {
     );
 }
 
-/// A record of many sectors that was never synced may come to the disk without one of them,
-/// wherever that is. Before a record that was acknowledged nothing of the kind is a torn end.
+/// An unsynced record that spans many sectors may lose any one of them in a crash. A lost sector
+/// before an acknowledged record is damage, not a torn end.
 #[test]
 fn a_lost_sector_within_the_last_record_is_a_torn_end_and_elsewhere_damage() {
     const SECTOR: u64 = 512;
     let mut sample = sample(&[7; 20_000]);
-    // Such a record fills its segment: as it was before the next one was begun.
+    // The large record filled its segment. Remove the next segment, as if the cut never happened.
     let next = sample.segments().pop().unwrap().0;
     sample.image.files.remove(&next);
     let segments = sample.segments();
@@ -312,7 +312,7 @@ fn a_lost_sector_within_the_last_record_is_a_torn_end_and_elsewhere_damage() {
         image.files.get_mut(path).unwrap().write(&[0; SECTOR as usize], sector * SECTOR);
         open(&SimDisk::from_image(&image, 0).unwrap(), &beginning())
     };
-    // Those that the record fills.
+    // The sectors that lie entirely within the last record.
     let (first, last) = (len / SECTOR - 37, len / SECTOR - 1);
     for sector in first..last {
         let opened = lose(tail, sector).unwrap_or_else(|error| panic!("sector {sector}: {error}"));
@@ -322,7 +322,7 @@ fn a_lost_sector_within_the_last_record_is_a_torn_end_and_elsewhere_damage() {
     let mut refused = 0;
     for sector in 1..len / SECTOR {
         match lose(path, sector) {
-            // It was zero before.
+            // The sector was already zero, so nothing changed.
             Ok(opened) => assert!(opened.entries == sample.entries && opened.repaired.is_none()),
             Err(error) => {
                 assert!(names_file_and_offset(&error), "sector {sector}: {error}");

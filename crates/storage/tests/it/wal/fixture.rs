@@ -1,4 +1,4 @@
-//! A directory written by real etcd: read, appended to, and read again.
+//! Reads and appends to a data directory that real etcd wrote.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ fn open(disk: &SimDisk, dir: &DataDir, at: &proto::walpb::Snapshot) -> Opened {
     Wal::open(Arc::new(disk.clone()), dir.wal(), at, options).unwrap()
 }
 
-/// The key of a put; nothing else of the entry is worth printing.
+/// Summarizes an entry as its term, index, operation and key.
 fn describe(entry: &raftpb::Entry) -> String {
     let data = entry.data.clone().unwrap_or_default();
     let kind = entry.r#type.unwrap_or_default();
@@ -104,5 +104,5 @@ fn the_log_of_real_etcd_goes_on() {
     let again = open(&disk, &dir, &beginning());
     assert_eq!(again.entries.len(), 20);
     assert_eq!(again.hard_state, state(3, 1, 20));
-    assert_eq!(disk.list(dir.wal()).unwrap().len(), 2, "the segment is whole again, and a spare");
+    assert_eq!(disk.list(dir.wal()).unwrap().len(), 2, "one segment and one spare");
 }

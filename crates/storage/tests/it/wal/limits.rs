@@ -1,4 +1,4 @@
-//! The disk at its limits: full, failing, or not to be waited for.
+//! Tests the WAL on a full or failing disk, without syncs, and its limits on I/O and memory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ fn a_full_disk_stops_the_log_and_loses_nothing() {
         disk.set_capacity(Some(capacity));
         let synced = fill(&mut wal, 1);
         drop(wal);
-        // Still full: it opens, or reports that the copy of a torn end has no room.
+        // On the full disk, the WAL either opens or reports no space for the torn segment's copy.
         match open(&disk, &beginning()) {
             Ok(opened) => assert!(opened.entries.len() as u64 >= synced, "at {capacity}"),
             Err(error) => assert!(error.is_no_space(), "{error}"),
@@ -91,7 +91,7 @@ fn a_full_disk_stops_the_log_and_loses_nothing() {
     }
 }
 
-/// A log of one segment of full size with a few records at its head, and where they end.
+/// Builds a full-size segment with a few records. Returns its disk, path and used length.
 fn mostly_empty() -> (SimDisk, std::path::PathBuf, u64) {
     let disk = new_disk();
     let options = Options { segment_bytes: wal::SEGMENT_BYTES, sync: true };
@@ -125,7 +125,7 @@ fn a_log_opens_where_no_space_is_left() {
     }
 }
 
-/// A killed process leaves the segment that it had prepared, and all free space in it.
+/// A killed process leaves its spare segment behind, which may occupy all the free space.
 #[test]
 fn a_torn_log_opens_on_a_full_disk_beside_its_spare_segment() {
     for by_quota in [false, true] {
@@ -143,7 +143,7 @@ fn a_torn_log_opens_on_a_full_disk_beside_its_spare_segment() {
     }
 }
 
-/// Then nothing is left behind that takes more of it.
+/// A failed repair must leave no partial copy that uses up more space.
 #[test]
 fn a_torn_log_without_room_for_its_copy_stays_as_it_is() {
     let (disk, path, end) = mostly_empty();
@@ -158,7 +158,7 @@ fn a_torn_log_without_room_for_its_copy_stays_as_it_is() {
     assert!(open_log(&disk).unwrap().repaired.is_some());
 }
 
-/// Memory that reading a log may take: far less than a segment.
+/// The largest read allowed while opening a WAL, which is far smaller than a segment.
 const READ_MAX: usize = 256 << 10;
 
 #[test]
@@ -170,24 +170,28 @@ fn the_space_reserved_at_the_end_is_not_held_in_memory() {
     assert!(disk.largest_read() <= READ_MAX, "{} bytes at once", disk.largest_read());
 }
 
-/// However far from the last record: what follows it decides, as where the file is small.
+/// Stray bytes after the last record are detected no matter how far behind it they are.
 #[test]
 fn bytes_far_behind_the_end_are_seen() {
     for (far, torn) in [(0, false), (300, false), (512, true), (700_000, true), (60_000_000, true)]
     {
         let (disk, path, end) = mostly_empty();
-        // The first byte that is not of the last record's sector, where `far` leaves the sector.
+        // A stray byte in a later sector means a torn end; one in the same sector means damage.
         let at = if torn { end / 512 * 512 + far } else { end + 8 + far % (504 - end % 512) };
         disk.corrupt(&path, at, 0x11).unwrap();
         let opened = open_log(&disk);
         match opened {
             Ok(opened) => {
                 let reason = opened.repaired.map(|repair| (repair.offset, repair.reason));
-                assert_eq!(reason, Some((end, "a record is missing before others")), "at {at}");
+                assert_eq!(
+                    reason,
+                    Some((end, "a record is missing, but later data exists")),
+                    "at {at}"
+                );
                 assert!(torn && opened.entries.len() == 20);
             }
             Err(error) => {
-                let text = format!("damaged at byte {end}: a length of zero with data after it");
+                let text = format!("damaged at byte {end}: data follows the end of the records");
                 assert!(!torn && error.to_string().contains(&text), "at {at}: {error}");
             }
         }
@@ -195,11 +199,11 @@ fn bytes_far_behind_the_end_are_seen() {
     }
 }
 
-/// A length that asks for most of the segment is detected by the head of its record.
+/// A bogus length that covers most of the segment is detected from the record header alone.
 #[test]
-fn a_length_that_means_nothing_is_not_read() {
+fn a_bogus_record_length_causes_no_large_read() {
     let (disk, path, end) = mostly_empty();
-    // 32 MiB, a multiple of 8: well formed, and within the file.
+    // Set the length to 32 MiB, which is well formed and within the file.
     disk.corrupt(&path, end + 3, 0x02).unwrap();
     disk.corrupt(&path, end + 9, 0x77).unwrap();
     let repair = open_log(&disk).unwrap().repaired.unwrap();
@@ -232,10 +236,10 @@ fn segment(sequence: u64, first: u64) -> std::path::PathBuf {
 }
 
 #[test]
-fn what_a_killed_process_wrote_is_durable_once_it_is_read() {
+fn unsynced_records_of_a_killed_process_are_synced_at_open() {
     let disk = new_disk();
     let mut wal = create(&disk).unwrap();
-    // Cut, so that everything but the last entry is synced; then written without a sync.
+    // The first append cuts the segment and so is synced. The second append is not synced.
     wal.append(&[entry(1, 1, &[1; 3000])], Some(&state(1, 1, 1))).unwrap();
     wal.append(&[entry(1, 2, &[2; 1000])], Some(&state(1, 1, 1))).unwrap();
     let killed = kill_with_writes(disk, wal);
@@ -249,7 +253,7 @@ fn what_a_killed_process_wrote_is_durable_once_it_is_read() {
     }
 }
 
-/// Lets the log write its buffer and fail at the sync, as a kill between the two would have it.
+/// Simulates a kill after the WAL has written its buffer but before it has synced.
 fn kill_with_writes(disk: SimDisk, mut wal: Wal) -> SimDisk {
     disk.crash_at(disk.operations() + 1);
     assert!(wal.sync().is_err() && disk.crashed());

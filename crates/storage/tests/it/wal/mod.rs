@@ -1,4 +1,4 @@
-//! The complete log: against a model, through power losses, under damage, beside etcd's own.
+//! WAL tests: comparison with a model, power losses, damage, and files written by etcd.
 
 mod crash;
 mod damage;
@@ -18,7 +18,7 @@ use storage::wal::{self, Opened, Options, Wal};
 
 const DIR: &str = "/data/member/wal";
 const METADATA: &[u8] = b"\x08\x01\x10\x02";
-/// Small, so that a few records cut it.
+/// Uses tiny segments, so that a few records fill a segment.
 const OPTIONS: Options = Options { segment_bytes: 2000, sync: true };
 
 fn dir() -> &'static Path {
@@ -51,7 +51,7 @@ fn entry(term: u64, index: u64, data: &[u8]) -> raftpb::Entry {
     }
 }
 
-/// An entry of the term with a payload of up to `max` bytes, some of which are zeros.
+/// Builds an entry with a payload of up to `max` bytes. One in four payloads is all zeros.
 fn random_entry(rng: &mut Rng, term: u64, index: u64, max: u64) -> raftpb::Entry {
     let mut data = vec![0; rng.below(max + 1) as usize];
     if !rng.one_in(4) {

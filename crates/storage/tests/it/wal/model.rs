@@ -1,4 +1,4 @@
-//! The log against a vector of entries: random appends, overwrites, snapshots and re-openings.
+//! Compares the WAL with a vector of entries under random appends, snapshots and reopenings.
 
 use arbtest::arbitrary::{Result, Unstructured};
 use base::LogIndex;
@@ -9,7 +9,7 @@ use storage::wal::{self, Wal};
 
 use super::{METADATA, beginning, create, dir, entry, new_disk, open, snapshot, state};
 
-/// What the log must give back.
+/// The content that the WAL must return.
 struct Model {
     /// All entries since the beginning; the one at position `i` has index `i + 1`.
     entries: Vec<raftpb::Entry>,
@@ -87,7 +87,7 @@ fn run(u: &mut Unstructured<'_>) -> Result<()> {
     wal.release_to(LogIndex(newest.index())).unwrap();
     wal::purge(&disk, dir(), 0).unwrap();
     drop(wal);
-    // What the newest snapshot needs is still there.
+    // Purging must keep the segments that the newest snapshot needs.
     drop(check(&model, &disk, &newest));
     Ok(())
 }
@@ -109,7 +109,7 @@ fn a_log_is_locked_once_and_made_once() {
     );
     assert!(wal::exists(&disk, dir()).unwrap());
     let exists = create(&disk).map(|_| ()).unwrap_err();
-    assert_eq!(exists.to_string(), "/data/member/wal: holds a log already");
+    assert_eq!(exists.to_string(), "/data/member/wal: the directory already contains a log");
     wal.close().unwrap();
     drop(open(&disk, &beginning()).unwrap());
     let missing = open(&disk, &snapshot(3, 1)).map(|_| ()).unwrap_err();

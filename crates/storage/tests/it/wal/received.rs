@@ -1,10 +1,10 @@
-//! Snapshots that a leader sent: their records follow a log that need not lead to them.
+//! Tests for snapshots received from a leader, which may conflict with the existing log.
 
 use proto::raftpb;
 
 use super::{beginning, create, entry, new_disk, open, snapshot, state};
 
-/// Entries that were in the log when the snapshot came, that snapshot, and what followed it.
+/// Writes `before`, the snapshot `at` and `after`, and expects `found` when reopening at `at`.
 fn check(before: &[(u64, u64)], at: (u64, u64), after: &[(u64, u64)], found: &[(u64, u64)]) {
     let entries = |positions: &[(u64, u64)]| -> Vec<raftpb::Entry> {
         positions.iter().map(|&(index, term)| entry(term, index, b"value")).collect()
@@ -19,7 +19,7 @@ fn check(before: &[(u64, u64)], at: (u64, u64), after: &[(u64, u64)], found: &[(
     wal.close().unwrap();
     let opened = open(&disk, &snapshot(at.0, at.1)).unwrap();
     assert_eq!(opened.entries, entries(found), "{before:?} {at:?} {after:?}");
-    // And it can be appended to.
+    // The reopened WAL must accept appends.
     let next = found.last().map_or(at.0, |last| last.0) + 1;
     let mut wal = opened.wal;
     wal.append(&entries(&[(next, 9)]), None).unwrap();
@@ -29,23 +29,23 @@ fn check(before: &[(u64, u64)], at: (u64, u64), after: &[(u64, u64)], found: &[(
 
 #[test]
 fn a_snapshot_replaces_a_log_that_does_not_lead_to_it() {
-    // The log ends before it.
+    // The log ends before the snapshot.
     check(&[(1, 1), (2, 1)], (10, 3), &[], &[]);
     check(&[(1, 1), (2, 1)], (10, 3), &[(11, 3)], &[(11, 3)]);
-    // The log goes beyond it, with entries that another leader has overwritten.
+    // The log extends beyond the snapshot, with entries that another leader has overwritten.
     check(&[(1, 1), (2, 1), (3, 1), (4, 1)], (2, 3), &[], &[]);
     check(&[(1, 1), (2, 1), (3, 4), (4, 4)], (2, 3), &[(3, 5)], &[(3, 5)]);
-    // The log has the entry it stands for: nothing is lost.
+    // The log contains the snapshot's entry, so the later entries are kept.
     check(&[(1, 1), (2, 1), (3, 1)], (2, 1), &[], &[(3, 1)]);
     check(&[(1, 1), (2, 1), (3, 1)], (2, 1), &[(3, 2)], &[(3, 2)]);
 }
 
 #[test]
-fn a_record_that_nothing_commits_is_passed_over() {
+fn an_uncommitted_snapshot_record_is_ignored() {
     let disk = new_disk();
     let mut wal = create(&disk).unwrap();
     wal.append(&[entry(1, 1, b"a"), entry(1, 2, b"b")], Some(&state(1, 1, 2))).unwrap();
-    // The process is killed before the hard state with the snapshot's index.
+    // The process is killed before it writes a hard state that commits the snapshot.
     wal.save_snapshot(&snapshot(10, 3)).unwrap();
     wal.sync().unwrap();
     wal.close().unwrap();
@@ -57,7 +57,7 @@ fn a_record_that_nothing_commits_is_passed_over() {
     wal.append(&more, Some(&state(3, 1, 12))).unwrap();
     wal.sync().unwrap();
     wal.close().unwrap();
-    // The log has grown to it by itself.
+    // The commit index has now passed the old snapshot record, which makes the record usable.
     let at = storage::wal::snapshots(&disk, dir).unwrap().pop().unwrap();
     assert_eq!(at.index(), 10);
     assert_eq!(open(&disk, &at).unwrap().entries.len(), 2);

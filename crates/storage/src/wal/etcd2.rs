@@ -1,11 +1,10 @@
-//! Segments of etcd 2, whose frames follow each other without padding, and those that an etcd 3 has
-//! appended to.
+//! Converts etcd 2 segments, whose frames have no padding, even if etcd 3 has appended to them.
 //!
 //! *Invariants.*
-//! 1. The records are unchanged, and so is the chain of checksums: it covers their data alone.
-//! 2. A segment is taken for one of etcd 2 only when all of it is valid; otherwise it is read as
-//!    any other, and refused.
-//! 3. The file is replaced when the log is opened for appends.
+//! 1. Conversion changes no record, so the checksum chain, which covers only data, stays valid.
+//! 2. A segment is converted only if all its records are valid. Otherwise it is read in the current
+//!    format and rejected.
+//! 3. The file on disk is replaced only when the WAL is opened for appends.
 //!
 //! *Contract.* `wal/{encoder,decoder}.go` of etcd v2.3, and how those of v3.7 read what that wrote.
 
@@ -14,42 +13,42 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::error::{Doing, Error};
+use super::error::{Context, Error};
 use super::record::{self, ALIGNMENT, Kind, LENGTH_BYTES};
 use super::segment::{self, SPARES, Segment};
 use crate::disk::{Disk, File, Lock, Open};
 
-/// Frames that are checked: one of them has a length that needs padding today.
-const LOOKED_AT_MAX: usize = 64;
+/// How many frames are examined to detect the etcd 2 format. At least one should need padding.
+const PROBED_FRAMES_MAX: usize = 64;
 
-/// The longest segment that is read at once. etcd 2 began another one after 64 MiB.
+/// The largest segment that is converted in memory. etcd 2 started a new segment after 64 MiB.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
-/// The sizes of record and padding, in either form.
+/// Decodes a length field of either format into the record size and the padding size.
 fn split_length(field: u64) -> (u64, u64) {
     let (record, top) = (field & ((1 << 56) - 1), field >> 56);
     (record, if top & 0x80 == 0 { 0 } else { top & 7 })
 }
 
-/// The same segment with the frames of today, if it has those of etcd 2.
-pub(super) fn renewed(file: &dyn File) -> io::Result<Option<Arc<[u8]>>> {
+/// Converts a segment to the current frame format. Returns `None` unless it is a valid etcd 2 one.
+pub(super) fn converted(file: &dyn File) -> io::Result<Option<Arc<[u8]>>> {
     let len = file.len()?;
-    if len > SEGMENT_BYTES_MAX || !is_plain(file, len)? {
+    if len > SEGMENT_BYTES_MAX || !is_unpadded(file, len)? {
         return Ok(None);
     }
     let mut bytes = vec![0; len as usize];
     file.read_exact_at(&mut bytes, 0)?;
-    Ok(renew(&bytes).map(Arc::from))
+    Ok(convert(&bytes).map(Arc::from))
 }
 
-/// Such a segment, as a file to read.
-pub(super) struct Renewed(pub(super) Arc<[u8]>);
+/// A converted segment, exposed as a read-only in-memory file.
+pub(super) struct Converted(pub(super) Arc<[u8]>);
 
 fn read_only<T>() -> io::Result<T> {
     Err(io::ErrorKind::ReadOnlyFilesystem.into())
 }
 
-impl File for Renewed {
+impl File for Converted {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.len() as u64)
     }
@@ -86,10 +85,10 @@ impl File for Renewed {
     }
 }
 
-/// Whether a record that needs padding has none.
-fn is_plain(file: &dyn File, len: u64) -> io::Result<bool> {
+/// Whether the segment has the etcd 2 format: an early record needs padding but has none.
+fn is_unpadded(file: &dyn File, len: u64) -> io::Result<bool> {
     let mut offset = 0;
-    for _ in 0..LOOKED_AT_MAX {
+    for _ in 0..PROBED_FRAMES_MAX {
         if len.saturating_sub(offset) < LENGTH_BYTES {
             break;
         }
@@ -107,9 +106,9 @@ fn is_plain(file: &dyn File, len: u64) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Puts every record into a frame of today; `None` unless all are valid.
-fn renew(bytes: &[u8]) -> Option<Vec<u8>> {
-    let (mut rest, mut crc, mut renewed) = (bytes, None, Vec::with_capacity(bytes.len()));
+/// Rewrites every record with a padded frame. Returns `None` if any record is invalid.
+fn convert(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (mut rest, mut crc, mut converted) = (bytes, None, Vec::with_capacity(bytes.len()));
     while let Some((field, behind)) = rest.split_first_chunk::<8>() {
         let (record, padding) = split_length(u64::from_le_bytes(*field));
         if record == 0 {
@@ -127,24 +126,24 @@ fn renew(bytes: &[u8]) -> Option<Vec<u8>> {
         crc = Some(parsed.crc);
         let wanted = record.next_multiple_of(ALIGNMENT) - record;
         let top = if wanted == 0 { 0 } else { 0x80 | wanted };
-        renewed.extend_from_slice(&(record | top << 56).to_le_bytes());
-        renewed.extend_from_slice(data);
-        renewed.resize(renewed.len() + wanted as usize, 0);
+        converted.extend_from_slice(&(record | top << 56).to_le_bytes());
+        converted.extend_from_slice(data);
+        converted.resize(converted.len() + wanted as usize, 0);
         rest = behind.get(padding as usize..)?;
     }
-    rest.iter().all(|byte| *byte == 0).then_some(renewed)
+    rest.iter().all(|byte| *byte == 0).then_some(converted)
 }
 
-/// Replaces the file of a segment by the converted frames, in one step.
+/// Atomically replaces the file of an etcd 2 segment with its converted content.
 pub(super) fn replace(disk: &dyn Disk, dir: &Path, segment: &mut Segment) -> Result<(), Error> {
-    let Some(bytes) = segment.renewed.take() else { return Ok(()) };
+    let Some(bytes) = segment.converted.take() else { return Ok(()) };
     let path = dir.join(SPARES[0]);
-    let file = disk.open(&path, Open::Truncate).doing("create", &path)?;
+    let file = disk.open(&path, Open::Truncate).context("create", &path)?;
     segment::lock(&*file, &path)?;
-    file.write_all_at(&bytes, 0).doing("write", &path)?;
-    file.sync_data().doing("sync", &path)?;
-    disk.rename(&path, &segment.path).doing("rename", &path)?;
-    disk.sync_dir(dir).doing("sync", dir)?;
+    file.write_all_at(&bytes, 0).context("write", &path)?;
+    file.sync_data().context("sync", &path)?;
+    disk.rename(&path, &segment.path).context("rename", &path)?;
+    disk.sync_dir(dir).context("sync", dir)?;
     segment.file = file;
     Ok(())
 }
@@ -156,62 +155,66 @@ mod tests {
     use super::super::record::Encoder;
     use super::*;
 
-    /// The records of a segment, in frames with and without padding.
+    /// Encodes the same records twice: without padding (etcd 2) and with padding.
     fn segments() -> (Vec<u8>, Vec<u8>) {
         let mut encoder = Encoder::new(0);
         encoder.crc();
         for len in 1..40 {
             encoder.bytes(Kind::Metadata, &vec![7; len]);
         }
-        let today = encoder.frames().to_vec();
-        let (mut plain, mut rest) = (Vec::new(), &today[..]);
+        let padded = encoder.frames().to_vec();
+        let (mut unpadded, mut rest) = (Vec::new(), &padded[..]);
         while let Some((field, behind)) = rest.split_first_chunk::<8>() {
             let (record, padding) = split_length(u64::from_le_bytes(*field));
-            plain.extend_from_slice(&record.to_le_bytes());
-            plain.extend_from_slice(&behind[..record as usize]);
+            unpadded.extend_from_slice(&record.to_le_bytes());
+            unpadded.extend_from_slice(&behind[..record as usize]);
             rest = &behind[(record + padding) as usize..];
         }
-        (plain, today)
+        (unpadded, padded)
     }
 
     #[test]
     fn frames_get_their_padding_and_records_stay() {
-        let (plain, today) = segments();
-        assert!(plain.len() < today.len());
-        assert_eq!(renew(&plain).as_deref(), Some(&today[..]));
-        // An etcd 3 continues the same segment.
-        assert_eq!(renew(&today).as_deref(), Some(&today[..]));
-        let reserved = [&plain[..], &[0; 100]].concat();
-        assert_eq!(renew(&reserved).as_deref(), Some(&today[..]));
+        let (unpadded, padded) = segments();
+        assert!(unpadded.len() < padded.len());
+        assert_eq!(convert(&unpadded).as_deref(), Some(&padded[..]));
+        // Padded frames must be accepted too, because etcd 3 appends to the same segment.
+        assert_eq!(convert(&padded).as_deref(), Some(&padded[..]));
+        let reserved = [&unpadded[..], &[0; 100]].concat();
+        assert_eq!(convert(&reserved).as_deref(), Some(&padded[..]));
     }
 
     #[test]
     fn damaged_segments_are_not_converted() {
-        let (plain, today) = segments();
-        assert_eq!(renew(&plain[..plain.len() - 1]), None);
-        for at in 0..plain.len() {
-            let mut damaged = plain.clone();
+        let (unpadded, padded) = segments();
+        assert_eq!(convert(&unpadded[..unpadded.len() - 1]), None);
+        for at in 0..unpadded.len() {
+            let mut damaged = unpadded.clone();
             damaged[at] ^= 0x10;
-            // Some bits of a length are unused.
-            if let Some(renewed) = renew(&damaged) {
-                assert!(renewed == today, "byte {at}");
+            // Flipping an unused bit of a length field is harmless.
+            if let Some(converted) = convert(&damaged) {
+                assert!(converted == padded, "byte {at}");
             }
         }
     }
 
     #[test]
     fn almost_valid_segments_are_converted_or_left() {
-        let (plain, _) = segments();
+        let (unpadded, _) = segments();
         fuzz("a segment of etcd 2", |u| {
-            let mut bytes = plain.clone();
+            let mut bytes = unpadded.clone();
             if u.ratio(3, 4)? {
                 mutate(u, &mut bytes)?;
             }
-            let renewed = renew(&bytes);
-            if let Some(renewed) = &renewed {
-                assert_eq!(renew(renewed).as_ref(), Some(renewed), "it is one of today");
+            let converted = convert(&bytes);
+            if let Some(converted) = &converted {
+                assert_eq!(
+                    convert(converted).as_ref(),
+                    Some(converted),
+                    "conversion is idempotent"
+                );
             }
-            Ok(if renewed.is_some() { Verdict::Taken } else { Verdict::Refused })
+            Ok(if converted.is_some() { Verdict::Taken } else { Verdict::Refused })
         });
     }
 }

@@ -1,11 +1,11 @@
-//! A file that bbolt wrote (`testdata/bolt/make.go`): inline and nested buckets, sequences, a
-//! freelist.
+//! Tests with a file that bbolt wrote (`testdata/bolt/make.go`). It has inline buckets, nested
+//! buckets, sequence counters and a freelist.
 
 use super::audit::audit;
 use super::*;
 use crate::disk::{Disk, Open};
 
-pub(super) fn foreign() -> SimDisk {
+pub(super) fn bbolt() -> SimDisk {
     let disk = SimDisk::new(1);
     let file = disk.open(DB.as_ref(), Open::Create).unwrap();
     file.write_all_at(include_bytes!("../../../testdata/bolt/bbolt.db"), 0).unwrap();
@@ -30,7 +30,7 @@ fn check_nested(view: &View) {
 
 #[test]
 fn files_of_bbolt_are_read_and_preserved() {
-    let disk = foreign();
+    let disk = bbolt();
     let mut database = open(&disk, 4096).unwrap();
     let view = database.view();
     assert_eq!(view.buckets().unwrap(), ["empty", "inline", "large", "outer"]);
@@ -44,7 +44,7 @@ fn files_of_bbolt_are_read_and_preserved() {
     check_nested(&view);
     drop(view);
 
-    // An inline bucket gets pages of its own, a nested one stays what it is.
+    // Write to inline buckets and next to a nested bucket, which must stay intact.
     let mut batch = Batch::default();
     batch.put(b"inline", "c".into(), "3".into());
     batch.put(b"empty", "first".into(), "row".into());
@@ -76,10 +76,10 @@ fn files_of_bbolt_are_read_and_preserved() {
 
 #[test]
 fn a_freelist_that_lists_a_page_in_use_is_refused() {
-    let disk = foreign();
+    let disk = bbolt();
     let meta = *open(&disk, 4096).unwrap().view().meta();
     let freelist = meta.freelist.unwrap().offset(4096);
-    // Its first entry becomes the root.
+    // Change the first freelist entry to the root page.
     let bytes = disk.read(DB.as_ref()).unwrap();
     let first = bytes[freelist as usize + 16];
     disk.corrupt(DB.as_ref(), freelist + 16, first ^ meta.root.0 as u8).unwrap();
