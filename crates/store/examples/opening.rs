@@ -1,8 +1,7 @@
-//! How fast a database with many keys is opened, as at the start of a member. Prints time, CPU time
-//! and memory.
+//! Measures how fast a member opens a database with many keys. Prints time, CPU time and memory.
 //!
-//! `opening PATH` opens the database; `opening PATH KEYS` makes it first: random keys of 16 to 40
-//! bytes with values of up to 32, one put each.
+//! `opening PATH` opens the database. `opening PATH KEYS` first creates it, with one put each for
+//! random keys of 16 to 40 bytes and values of up to 32 bytes.
 
 use std::error::Error;
 use std::io::Write;
@@ -16,7 +15,7 @@ use storage::disk::Real;
 use store::mvcc::Parts;
 use store::{RevKey, Store, StoreOptions, schema};
 
-/// Rows that are committed at once.
+/// The number of rows per commit.
 const BATCH: i64 = 10_000;
 
 fn create(path: &Path, keys: i64) -> Result<(), Box<dyn Error>> {
@@ -48,7 +47,7 @@ fn cpu() -> Result<f64, Box<dyn Error>> {
     Ok(ticks.iter().sum::<f64>() / 100.0)
 }
 
-/// A line of this process's status, in MiB.
+/// Reads a memory figure from `/proc/self/status`, in MiB.
 fn memory(name: &str) -> Result<u64, Box<dyn Error>> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find(|line| line.starts_with(name)).ok_or("no such line")?;

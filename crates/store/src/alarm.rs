@@ -13,7 +13,7 @@ use crate::backend::{Memtable, Tables};
 use crate::error::Damage;
 use crate::schema;
 
-/// The active alarms. Types are plain numbers: etcd stores ones it does not know.
+/// The active alarms. Alarm types are plain numbers, because etcd also stores unknown types.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Alarms {
     raised: BTreeSet<(MemberId, i32)>,
@@ -24,10 +24,10 @@ fn message((member, alarm): (MemberId, i32)) -> AlarmMember {
 }
 
 impl Alarms {
-    /// Reads the bucket.
+    /// Loads the alarms from the `alarm` bucket.
     pub(crate) fn load(tables: &Tables) -> Result<Self, Damage> {
         let mut raised = BTreeSet::new();
-        for (key, _) in tables.plain_rows(schema::ALARM)? {
+        for (key, _) in tables.bucket_rows(schema::ALARM)? {
             let alarm: AlarmMember = proto::decode(key.clone())
                 .map_err(|error| Damage::row(schema::ALARM, &key, error.to_string()))?;
             raised.insert((MemberId(alarm.member_id), alarm.alarm));
@@ -45,7 +45,7 @@ impl Alarms {
         self.raised.contains(&(member, alarm as i32))
     }
 
-    /// The alarms of one type, or all for `NONE` (0).
+    /// Lists the alarms of one type, or all alarms if `alarm` is `NONE` (0).
     pub fn list(&self, alarm: i32) -> Vec<AlarmMember> {
         let all = alarm == AlarmType::None as i32;
         self.raised.iter().filter(|raised| all || raised.1 == alarm).map(|&a| message(a)).collect()

@@ -1,17 +1,18 @@
-//! Applies entries of the log.
+//! Applies committed log entries to the store.
 //!
 //! ```text
-//!  entry ─► new? ─► root's? > Corrupt > Capped > rights > Quota > the state itself
-//!             └ no: nothing is left to do (alarms)            (answers NoSpace, applies)
+//!  entry ─► new? ─► root only? ─► CORRUPT? ─► NOSPACE? ─► permitted? ─► apply the request
 //! ```
 //!
-//! *Invariants.*
-//! 1. Entries come without a gap; one at or below the consistent index changes nothing.
-//! 2. The applied index advances with every entry, also when its request is refused.
-//! 3. An alarm takes effect with the entry after the one that raised it.
+//! A request that exceeds this member's quota is still applied, but is answered with `NoSpace`.
 //!
-//! *Absent.* Reads that were put into the log: they have no caller. The rights of callers:
-//! [`crate::auth`].
+//! *Invariants.*
+//! 1. Entries arrive without gaps. An entry at or below the consistent index changes nothing.
+//! 2. The applied index advances with every entry, even if its request is rejected.
+//! 3. An alarm takes effect with the entry after the entry that raised it.
+//!
+//! *Absent.* Executing reads found in the log, because no client waits for them. Permission checks,
+//! which are in [`crate::auth`].
 //!
 //! *Contract.* `server/etcdserver/apply` and `apply` of `server/etcdserver/server.go` of etcd
 //! v3.7.
@@ -38,7 +39,6 @@ use proto::raftpb::{ConfChange, Entry, EntryType};
 
 use crate::auth::AuthAnswer;
 use crate::error::{ApplyError, ConfChangeError, Fatal};
-use crate::lease::LeaseError;
 use crate::legacy;
 use crate::membership::{Downgrade, InvalidEntry, Member};
 use crate::mvcc::deferred::{DeferredRows, Deferring};
@@ -52,84 +52,84 @@ use crate::store::{FIRST_STORED_VERSION, Store};
 use crate::v2;
 use crate::version::Version;
 
-/// The version in a request that changes nothing in any etcd, whose tests have it. Here it marks
-/// directories that may hold requests of ours.
+/// The version string in a `DowngradeVersionTest` request, which etcd treats as a no-op. Quorate
+/// uses it to mark a data directory that may hold native (Quorate-only) requests.
 pub const NATIVE_MARK: &str = "3.6.0+quorate-native";
 
 /// The result of applying an entry.
 #[derive(Debug)]
 pub struct Applied {
-    /// Its index.
+    /// The index of the entry.
     pub index: LogIndex,
-    /// Its term.
+    /// The term of the entry.
     pub term: Term,
-    /// The request; `None` for a leader's empty entry.
+    /// The ID of the entry's request. `None` for a new leader's empty entry.
     pub request: Option<RequestId>,
-    /// The response.
+    /// The response to the request, or the reason why it was rejected.
     pub result: Result<Response, ApplyError>,
-    /// The result of a conf change. `None` for other entries, and when the entry was in the state
-    /// already: then raft's configuration has it too.
+    /// The result of a conf change. `None` for other entries, and for a replayed conf change, which
+    /// raft's configuration already includes.
     pub conf_change: Option<ConfChanged>,
-    /// The response is due when the compaction has removed its rows and they are committed.
+    /// Whether the response must wait until the compaction's removals are committed to disk.
     pub physical_compaction: bool,
-    /// The request did not fit the quota: this member is to raise NOSPACE for itself.
+    /// Whether the request exceeded the quota, so that this member must raise its `NOSPACE` alarm.
     pub raise_no_space: bool,
-    /// The cluster's version was lowered: a snapshot is to be written to disk.
+    /// Whether a snapshot must be written to disk now, such as after a cluster version downgrade.
     pub force_snapshot: bool,
-    /// The entry is a leader's first in its term.
+    /// Whether this is the empty entry with which a leader starts its term.
     pub is_empty: bool,
-    /// The entry was in the state already.
+    /// Whether the entry was skipped because the state already contains it.
     pub replayed: bool,
-    /// The kind of the request, when it was applied.
+    /// The kind of the request, if a request was applied.
     pub operation: Option<Operation>,
-    /// What it has done to the keys.
+    /// The numbers of key operations that the request performed.
     pub counts: Counts,
 }
 
 /// The result of a conf change.
 #[derive(Debug)]
 pub struct ConfChanged {
-    /// What to give to raft: the change, or one of no member when it was refused.
+    /// The change to pass to raft. A rejected change has member ID 0, which raft ignores.
     pub change: ConfChange,
-    /// Why it was refused.
+    /// Why the change was rejected, if it was.
     pub refused: Option<ConfChangeError>,
-    /// All members after it.
+    /// All members of the cluster after the change.
     pub members: Vec<Member>,
 }
 
-/// A response. Of the header, only the revision is filled in.
+/// The response to an applied request. Only the revision is set in its header.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Response {
-    /// To a put.
+    /// The response to a put.
     Put(PutResponse),
-    /// To a range.
+    /// The response to a range request.
     Range(RangeResponse),
-    /// To a delete.
+    /// The response to a delete request.
     DeleteRange(DeleteRangeResponse),
-    /// To a transaction.
+    /// The response to a transaction.
     Txn(TxnResponse),
-    /// To a delete or a transaction, without the rows that are read when it is sent.
+    /// The response to a delete or a transaction, whose rows are read only when it is sent.
     Deferred(Box<(Self, DeferredRows)>),
-    /// To a compaction.
+    /// The response to a compaction request.
     Compaction(CompactionResponse),
-    /// To a lease's grant.
+    /// The response to a lease grant.
     LeaseGrant(LeaseGrantResponse),
-    /// To a lease's revocation.
+    /// The response to a lease revocation.
     LeaseRevoke(LeaseRevokeResponse),
-    /// To checkpoints of leases.
+    /// The acknowledgement of lease checkpoints.
     LeaseCheckpoint,
-    /// To an alarm request.
+    /// The response to an alarm request.
     Alarm(AlarmResponse),
-    /// To a request about users and roles.
+    /// The response to a login or to a change of users and roles.
     Auth(AuthAnswer),
-    /// To a request of the v2 API.
+    /// The response to a v2 API request.
     V2(v2::Outcome),
-    /// Of entries without a response.
+    /// The result of an entry that has no response.
     Empty,
 }
 
 impl Response {
-    /// The kind of its request, for errors.
+    /// Names the kind of request that was answered, for use in error messages.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Put(_) => "put",
@@ -151,7 +151,7 @@ impl Response {
 
 type Outcome = Result<Result<Response, ApplyError>, Fatal>;
 
-/// Separates a request's own error from those that stop the process.
+/// Separates errors that reject a request from errors that must stop the process.
 fn outcome<T>(
     index: LogIndex,
     result: Result<T, TxnError>,
@@ -165,7 +165,7 @@ fn outcome<T>(
 }
 
 impl Store {
-    /// Applies the next entry. An error stops the process: the state is undefined then.
+    /// Applies the next entry. After an error the state is undefined and the process must stop.
     pub fn apply(&mut self, entry: &Entry, now: Moment) -> Result<Applied, Fatal> {
         let (index, term) = (LogIndex(entry.index()), Term(entry.term()));
         let mut applied = Applied {
@@ -188,7 +188,7 @@ impl Store {
             _ => None,
         };
         let legacy = legacy.transpose().map_err(|what| fatal(index, what))?;
-        // etcd 3.7 panics where such an entry follows the last snapshot.
+        // etcd 3.7 panics on a v2 entry after the last snapshot, so cover it with a new snapshot.
         applied.force_snapshot = legacy.is_some();
         if applied.replayed {
             return Ok(applied);
@@ -205,7 +205,7 @@ impl Store {
             Ok(EntryType::EntryConfChange) => self.apply_conf_change(data, &mut applied)?,
             Ok(EntryType::EntryConfChangeV2) | Err(_) => {
                 let number = entry.r#type.unwrap_or_default();
-                return Err(fatal(index, format!("entry type {number} is not in use by etcd")));
+                return Err(fatal(index, format!("unsupported entry type {number}")));
             }
         }
         applied.counts = std::mem::take(&mut self.counts);
@@ -213,19 +213,16 @@ impl Store {
         Ok(applied)
     }
 
-    /// Refuses an entry that cannot be applied here, whatever the state is. A member checks the
-    /// committed entries with this before it opens its log for writing, so that a directory that
-    /// needs etcd stays unchanged. `database` has the entries up to there already.
+    /// Rejects an entry that Quorate cannot apply in any state. A member checks its committed
+    /// entries with this before it opens the WAL for writing, so that a data directory that only
+    /// etcd can serve stays unchanged.
     pub fn check(entry: &Entry) -> Result<(), Fatal> {
         let index = LogIndex(entry.index());
         let data = entry.data.clone().unwrap_or_default();
         if entry.r#type() != EntryType::EntryNormal || data.is_empty() {
             return Ok(());
         }
-        if let Some(translated) = legacy::translated(&data) {
-            return translated.map(|_| ()).map_err(|what| fatal(index, what));
-        }
-        Ok(())
+        legacy::translated(&data).transpose().map(drop).map_err(|what| fatal(index, what))
     }
 
     fn apply_conf_change(&mut self, data: Bytes, applied: &mut Applied) -> Result<(), Fatal> {
@@ -239,9 +236,7 @@ impl Store {
             .change(&change, self.options.learners_max, table)
             .map_err(|InvalidEntry(what)| fatal(index, what))?;
         if result.is_ok() {
-            let row = serde_json::to_vec(&membership.conf_state())
-                .map_err(|error| fatal(index, error.to_string()))?;
-            table.put(schema::META, schema::name(schema::CONF_STATE), Bytes::from(row));
+            membership.store_conf_state(table);
         } else {
             change.node_id = Some(MemberId::NONE.0);
         }
@@ -261,7 +256,7 @@ impl Store {
         let request: InternalRaftRequest =
             proto::decode(data).map_err(|error| fatal(index, format!("not a request: {error}")))?;
         applied.request = Some(match (request.id, &request.header) {
-            (0, None) => return Err(fatal(index, "request without an id".into())),
+            (0, None) => return Err(fatal(index, "the request has no ID".into())),
             (0, Some(header)) => RequestId(header.id),
             (id, _) => RequestId(id),
         });
@@ -275,8 +270,8 @@ impl Store {
             Ok(()) => {
                 let fits = self.fits_quota(&request);
                 match self.apply_request(&request, applied, now)? {
-                    // Applied all the same: the quota is this member's, the state is that of all
-                    // members.
+                    // The request was applied anyway: the quota is local to this member, but the
+                    // state must be the same on all members.
                     Ok(_) if !fits => Err(ApplyError::NoSpace),
                     result => result,
                 }
@@ -286,7 +281,8 @@ impl Store {
         Ok(())
     }
 
-    /// Requests that no alarm stops. `None` for others.
+    /// Applies a cluster metadata request, which alarms never block. Returns `None` for other
+    /// kinds.
     fn apply_cluster(
         &mut self,
         request: &InternalRaftRequest,
@@ -306,7 +302,7 @@ impl Store {
         let test = request.downgrade_version_test.as_ref()?;
         if test.ver == NATIVE_MARK {
             self.make_native();
-            // The caller waits until the removal is on disk.
+            // Force a commit, because the proposer waits until the mark is on disk.
             applied.force_snapshot = true;
         }
         Some(Ok(()))
@@ -348,7 +344,7 @@ impl Store {
         self.shared.membership.write().set_downgrade(downgrade, &self.tables.active);
     }
 
-    /// Why a request is refused, whatever it asks for.
+    /// Checks the root requirement, the alarms and the permissions, in etcd's order.
     fn refusal(&self, request: &InternalRaftRequest) -> Result<(), ApplyError> {
         self.check_root(request)?;
         self.refused_by_alarm(request).map_or(Ok(()), Err)?;
@@ -397,7 +393,7 @@ impl Store {
         now: Moment,
     ) -> Outcome {
         let index = applied.index;
-        if request.range.is_some() || asks_auth(request) {
+        if request.range.is_some() || reads_auth(request) {
             return Ok(Ok(Response::Empty));
         }
         if let Some(result) = self.change_auth(request, index, now) {
@@ -433,21 +429,21 @@ impl Store {
             return Ok(Ok(Response::LeaseCheckpoint));
         }
         if let Some(request) = &request.v2 {
-            // Its proposer has checked that.
+            // The proposer has checked that the cluster may use native requests.
             self.make_native();
             let outcome = self.shared.v2.apply(request, &self.tables.active);
             return Ok(Ok(Response::V2(outcome)));
         }
-        Err(fatal(index, "empty request, or one that etcd 3.7 does not know".into()))
+        Err(fatal(index, "the request is empty or unknown to etcd 3.7".into()))
     }
 
-    /// Whether a caller may wait here for the response.
+    /// Whether a client may be waiting on this member for the response to `request`.
     fn has_caller(&self, request: Option<RequestId>) -> bool {
         let is_own = |id| RequestIds::may_be_of(id, self.options.member);
         !self.options.omits_foreign_ranges || request.is_some_and(is_own)
     }
 
-    /// Runs one transaction and publishes what it changed.
+    /// Runs one write transaction and publishes its changes.
     pub(crate) fn write<T>(
         &mut self,
         run: impl FnOnce(&mut Writer<'_>) -> Result<T, TxnError>,
@@ -461,7 +457,7 @@ impl Store {
         Ok(answer)
     }
 
-    /// Runs a transaction that may return many rows.
+    /// Runs a write transaction whose response may contain many rows, deferring them if enabled.
     fn write_with_rows(
         &mut self,
         run: impl FnOnce(&mut Writer<'_>) -> Result<Response, TxnError>,
@@ -525,7 +521,7 @@ impl Store {
             for key in &keys {
                 writer.delete_attached(key);
             }
-            // A notified caller must find the lease gone.
+            // Remove the lease before watchers see the deletes, so that they find it gone.
             shared.lessor.remove(id);
             Ok(())
         })?;
@@ -533,7 +529,7 @@ impl Store {
         Ok(LeaseRevokeResponse { header: self.header() })
     }
 
-    /// The keys that go with a lease, in the order in which every member deletes them.
+    /// The keys attached to a lease, in the order in which every member deletes them.
     fn keys_of(&self, id: LeaseId) -> Option<Vec<Bytes>> {
         let mut keys = self.shared.lessor.keys(id)?;
         if is_on(Mutant::RevokeInAnyOrder) && self.options.member.0 % 2 == 1 {
@@ -579,21 +575,11 @@ impl Store {
         };
         let has_alarm = alarms.has(self.options.member, AlarmType::Nospace);
         if has_alarm != had_alarm {
-            let ran_short = self.shared.ran_short.swap(false, Ordering::Relaxed);
+            let quota_exceeded = self.shared.quota_exceeded.swap(false, Ordering::Relaxed);
             *self.shared.quota_alarm.write() =
-                (has_alarm && ran_short).then(|| self.view.revision());
+                (has_alarm && quota_exceeded).then(|| self.view.revision());
         }
         Ok(Response::Alarm(AlarmResponse { header: None, alarms: listed }))
-    }
-}
-
-impl From<LeaseError> for ApplyError {
-    fn from(error: LeaseError) -> Self {
-        match error {
-            LeaseError::NotFound => Self::LeaseNotFound,
-            LeaseError::Exists => Self::LeaseExists,
-            LeaseError::TtlTooLarge => Self::TtlTooLarge,
-        }
     }
 }
 
@@ -601,8 +587,8 @@ fn fatal(index: LogIndex, what: String) -> Fatal {
     Fatal::Entry { index, what }
 }
 
-/// Whether it reads users or roles: etcd puts such reads into its log, too.
-const fn asks_auth(request: &InternalRaftRequest) -> bool {
+/// Whether the request only reads auth state. etcd puts such reads into its log too.
+const fn reads_auth(request: &InternalRaftRequest) -> bool {
     request.auth_status.is_some()
         || request.auth_user_get.is_some()
         || request.auth_user_list.is_some()
@@ -610,7 +596,7 @@ const fn asks_auth(request: &InternalRaftRequest) -> bool {
         || request.auth_role_list.is_some()
 }
 
-/// Bounds the nesting of a transaction before the recursive decoder sees it.
+/// Limits the nesting depth of a transaction before the recursive decoder parses it.
 fn check_nesting(data: &[u8]) -> Result<(), String> {
     const TXN: u64 = 6;
     bodies(data, TXN).try_for_each(|txn| {

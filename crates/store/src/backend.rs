@@ -1,4 +1,4 @@
-//! What readers read from: rows that are applied and not yet committed, over a view of the
+//! The data that reads use: memtables with applied but uncommitted rows, layered over a view of the
 //! database.
 //!
 //! ```text
@@ -8,11 +8,11 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A row of `key` is in exactly one of the three, ascending from the database to the active
-//!    table: merging them is concatenation.
-//! 2. A row is never changed or removed in a table. What a compaction removes goes when the
-//!    table's batch is committed, and is hidden until then by those who count every row (hashes).
-//! 3. One frozen table at most.
+//! 1. A row of bucket `key` is in exactly one of the three layers. Revisions ascend from the
+//!    database to the active table, so merging the layers is concatenation.
+//! 2. A memtable never changes or removes a row of bucket `key`. Compacted rows disappear when the
+//!    table is committed; until then, code that visits every row (hashing) must skip them.
+//! 3. There is at most one frozen table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -22,47 +22,48 @@ use base::Revision;
 use bytes::{Bytes, BytesMut};
 use storage::bolt;
 
+use crate::error::Damage;
 use crate::mvcc::RevKey;
 use crate::mvcc::revision::{PUT_LEN, TOMBSTONE_LEN};
 use crate::schema;
 use crate::sync::{AtomicI64, AtomicU64, AtomicUsize, Mutex, Ordering, RwLock};
 
-/// What a row takes on a page beside its key and its value.
+/// The space that a row takes in a database page besides its key and value.
 const ELEMENT_BYTES: usize = 16;
 
-/// So many removals are as much work for a commit as one other change: they stand side by side, and
-/// full pages go at once.
+/// This many removals cost a commit about as much as one other change, because removed rows are
+/// adjacent and entire pages are dropped at once.
 const REMOVALS_PER_CHANGE: usize = 8;
 
-/// Rows that one look into a table copies out under its lock.
+/// The most rows that a scan copies out of a memtable while holding its lock.
 const COPY_MAX: usize = 256;
 
-/// A change of a bucket other than `key`: a value, or `None` for a removal.
-type Plain = BTreeMap<(&'static [u8], Bytes), Option<Bytes>>;
+/// The changes to buckets other than `key`, by bucket and row key. `None` deletes the row.
+type OtherBuckets = BTreeMap<(&'static [u8], Bytes), Option<Bytes>>;
 
-/// One stored change.
+/// A row of bucket `key`, which records one put or delete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Row {
-    /// Its name.
+    /// The revision of the change, which is the row's key in the database.
     pub(crate) at: RevKey,
-    /// It deletes its key.
+    /// Whether the change is a delete.
     pub(crate) tombstone: bool,
     /// The encoded `mvccpb.KeyValue`.
     pub(crate) bytes: Bytes,
 }
 
-/// Rows applied since the last freeze.
+/// The changes that were applied since the last freeze and are not yet in the database.
 #[derive(Debug)]
 pub(crate) struct Memtable {
     rows: RwLock<Vec<Row>>,
     removed: Mutex<Vec<(RevKey, bool)>>,
-    plain: Mutex<Plain>,
-    /// The first row's revision, or the maximum while there is none.
+    other_buckets: Mutex<OtherBuckets>,
+    /// The revision of the first row, or `i64::MAX` while there is no row.
     first: AtomicI64,
     changes: AtomicUsize,
     removals: AtomicUsize,
     bytes: AtomicUsize,
-    /// What its rows will take in the database, about. Removals only count when they are there.
+    /// The approximate database space that the new rows will take. Removals are not subtracted.
     row_bytes: AtomicU64,
 }
 
@@ -71,7 +72,7 @@ impl Default for Memtable {
         Self {
             rows: RwLock::default(),
             removed: Mutex::default(),
-            plain: Mutex::default(),
+            other_buckets: Mutex::default(),
             first: AtomicI64::new(i64::MAX),
             changes: AtomicUsize::new(0),
             removals: AtomicUsize::new(0),
@@ -94,31 +95,33 @@ impl Memtable {
         rows.push(row);
     }
 
-    /// Removes a row of bucket `key`, wherever it is, at the next commit.
+    /// Schedules a row of bucket `key` for removal by the next commit, whichever layer holds it.
     pub(crate) fn remove(&self, at: RevKey, tombstone: bool) {
         self.bytes.fetch_add(size_of::<(RevKey, bool)>(), Ordering::Relaxed);
         self.removals.fetch_add(1, Ordering::Relaxed);
         self.removed.lock().push((at, tombstone));
     }
 
-    /// Sets a row of another bucket.
+    /// Sets a row in a bucket other than `key`.
     pub(crate) fn put(&self, bucket: &'static [u8], key: Bytes, value: Bytes) {
         let bytes = key.len() + value.len();
         self.count(bytes);
-        if self.plain.lock().insert((bucket, key), Some(value)).is_none() {
+        if self.other_buckets.lock().insert((bucket, key), Some(value)).is_none() {
             self.count_row(bytes);
         }
     }
 
-    /// Removes a row of another bucket.
+    /// Deletes a row from a bucket other than `key`.
     pub(crate) fn delete(&self, bucket: &'static [u8], key: Bytes) {
         self.count(key.len());
-        self.plain.lock().insert((bucket, key), None);
+        self.other_buckets.lock().insert((bucket, key), None);
     }
 
-    /// Copies its rows of buckets other than `key` into another table.
-    pub(crate) fn copy_plain(&self, bucket: &'static [u8], other: &Self) {
-        for ((_, key), value) in self.plain.lock().iter().filter(|((of, _), _)| *of == bucket) {
+    /// Copies this table's changes to `bucket`, which must not be `key`, into `other`.
+    pub(crate) fn copy_bucket(&self, bucket: &'static [u8], other: &Self) {
+        for ((_, key), value) in
+            self.other_buckets.lock().iter().filter(|((of, _), _)| *of == bucket)
+        {
             match value {
                 Some(value) => other.put(bucket, key.clone(), value.clone()),
                 None => other.delete(bucket, key.clone()),
@@ -126,7 +129,7 @@ impl Memtable {
         }
     }
 
-    /// How many changes the table holds, as work for a commit.
+    /// The number of changes, with removals weighted by how little they cost a commit.
     pub(crate) fn len(&self) -> usize {
         let removals = self.removals.load(Ordering::Relaxed);
         self.changes.load(Ordering::Relaxed) + removals.div_ceil(REMOVALS_PER_CHANGE)
@@ -141,7 +144,7 @@ impl Memtable {
         self.row_bytes.fetch_add((ELEMENT_BYTES + bytes) as u64, Ordering::Relaxed);
     }
 
-    /// The memory that its rows take.
+    /// The memory used by the table's changes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -159,28 +162,28 @@ impl Memtable {
         Some(rows[position].bytes.clone())
     }
 
-    /// Up to `max` rows from `from` on.
+    /// Copies up to `max` rows, starting at revision `from`.
     fn rows_from(&self, from: RevKey, max: usize) -> Vec<Row> {
         let rows = self.rows.read();
         let start = rows.partition_point(|row| row.at < from);
         rows[start..].iter().take(max).cloned().collect()
     }
 
-    /// Frees the rows, with pauses.
+    /// Frees the table's memory in small steps, calling `pause` between them.
     pub(crate) fn free(self, pause: fn()) {
         let mut rows = std::mem::take(&mut *self.rows.write());
         while !rows.is_empty() {
             rows.truncate(rows.len().saturating_sub(bolt::STEP));
             pause();
         }
-        let mut plain = std::mem::take(&mut *self.plain.lock());
-        while !plain.is_empty() {
-            (0..bolt::STEP).for_each(|_| drop(plain.pop_first()));
+        let mut other_buckets = std::mem::take(&mut *self.other_buckets.lock());
+        while !other_buckets.is_empty() {
+            (0..bolt::STEP).for_each(|_| drop(other_buckets.pop_first()));
             pause();
         }
     }
 
-    /// The table as a batch for the database, made with pauses.
+    /// Adds the table's changes to a database batch, calling `pause` regularly.
     pub(crate) fn to_batch(&self, batch: &mut bolt::Batch, pause: fn()) {
         let mut handled = 0;
         let mut step = || {
@@ -191,14 +194,14 @@ impl Memtable {
         };
         let rows = self.rows.read();
         let removed = self.removed.lock();
-        // One allocation for all keys; each is a slice of it.
+        // Allocate one buffer for all row keys and hand out slices of it.
         let mut keys = BytesMut::with_capacity((rows.len() + removed.len()) * TOMBSTONE_LEN);
         let mut encode = |at: RevKey, tombstone: bool| {
             keys.extend_from_slice(at.encode(tombstone).as_ref());
             keys.split_to(if tombstone { TOMBSTONE_LEN } else { PUT_LEN }).freeze()
         };
-        // Ascending as far as may be (that is cheap), but a row that is appended and removed
-        // within the table must end removed.
+        // Add changes in key order where possible, which is cheapest for the batch. But removals of
+        // this table's own rows must come last, so that they override the puts.
         let first = rows.first().map_or(RevKey::default(), |row| row.at);
         for &(at, tombstone) in removed.iter().filter(|(at, _)| *at < first) {
             batch.delete(schema::KEY, encode(at, tombstone));
@@ -212,13 +215,13 @@ impl Memtable {
             batch.delete(schema::KEY, encode(at, tombstone));
             step();
         }
-        // Others look into it meanwhile: the lock is not held while they run.
+        // Copy in chunks, so that the lock is not held during `pause` and readers are not blocked.
         let mut from = Bound::Unbounded;
         loop {
-            let plain = self.plain.lock();
-            let some = plain.range((from, Bound::Unbounded)).take(bolt::STEP);
+            let other_buckets = self.other_buckets.lock();
+            let some = other_buckets.range((from, Bound::Unbounded)).take(bolt::STEP);
             let some: Vec<_> = some.map(|(name, value)| (name.clone(), value.clone())).collect();
-            drop(plain);
+            drop(other_buckets);
             let Some((last, _)) = some.last() else { return };
             from = Bound::Excluded(last.clone());
             for ((bucket, key), value) in some {
@@ -232,26 +235,26 @@ impl Memtable {
     }
 }
 
-/// The three parts that a row can be in. Cheap to replace, shared by all views of one commit.
+/// The three layers that can hold a row. Cheap to replace, and shared by all views of a commit.
 pub(crate) struct Tables {
-    /// Appended to by the writer.
+    /// The memtable that the writer appends to.
     pub(crate) active: Arc<Memtable>,
-    /// Being committed.
+    /// The memtable that is being committed.
     pub(crate) frozen: Option<Arc<Memtable>>,
-    /// What is on disk.
+    /// The committed state of the database.
     pub(crate) database: bolt::View,
 }
 
 impl Tables {
-    /// Bytes of the database that hold data, and of rows that are to be written to it.
+    /// The bytes in use in the database, plus the estimated size of the uncommitted rows.
     pub(crate) fn used_bytes(&self) -> u64 {
         let tables = [self.frozen.as_ref(), Some(&self.active)].into_iter().flatten();
         let rows: u64 = tables.map(|table| table.row_bytes.load(Ordering::Relaxed)).sum();
         self.database.in_use_bytes() + rows
     }
 
-    /// Tables with all rows of bucket `key` up to `revision`. If these are all in the database, the
-    /// result does not keep the memtables alive.
+    /// Returns tables that hold all rows of bucket `key` up to `revision`. If all these rows are in
+    /// the database, the result does not keep the memtables alive.
     pub(crate) fn up_to(self: &Arc<Self>, revision: Revision) -> Arc<Self> {
         let mut tables = [self.frozen.as_ref(), Some(&self.active)].into_iter().flatten();
         if tables.any(|table| table.may_hold(RevKey::first_of(revision))) {
@@ -261,14 +264,14 @@ impl Tables {
     }
 
     /// The value of a row in a bucket other than `key`.
-    pub(crate) fn plain(
+    pub(crate) fn get(
         &self,
         bucket: &'static [u8],
         key: &[u8],
     ) -> Result<Option<Bytes>, bolt::Error> {
         let name = (bucket, Bytes::copy_from_slice(key));
         for table in [Some(&self.active), self.frozen.as_ref()].into_iter().flatten() {
-            if let Some(value) = table.plain.lock().get(&name) {
+            if let Some(value) = table.other_buckets.lock().get(&name) {
                 return Ok(value.clone());
             }
         }
@@ -276,13 +279,14 @@ impl Tables {
     }
 
     /// All rows of a bucket other than `key`, ascending.
-    pub(crate) fn plain_rows(
+    pub(crate) fn bucket_rows(
         &self,
         bucket: &'static [u8],
     ) -> Result<BTreeMap<Bytes, Bytes>, bolt::Error> {
         let mut rows = self.database.scan(bucket, &[]).collect::<Result<BTreeMap<_, _>, _>>()?;
         for table in [self.frozen.as_ref(), Some(&self.active)].into_iter().flatten() {
-            for ((_, key), value) in table.plain.lock().iter().filter(|((of, _), _)| *of == bucket)
+            for ((_, key), value) in
+                table.other_buckets.lock().iter().filter(|((of, _), _)| *of == bucket)
             {
                 match value {
                     Some(value) => rows.insert(key.clone(), value.clone()),
@@ -293,18 +297,18 @@ impl Tables {
         Ok(rows)
     }
 
-    /// Single rows of bucket `key`.
+    /// Creates a reader for point lookups in bucket `key`.
     pub(crate) fn reader(&self) -> Reader<'_> {
         Reader { tables: self, database: self.database.lookup(schema::KEY), coming: Vec::new() }
     }
 
-    /// All rows of bucket `key` from `from` up to the revision `upto`, ascending.
+    /// Scans bucket `key` in revision order, from `from` up to and including revision `upto`.
     pub(crate) fn scan(&self, from: RevKey, upto: Revision) -> Scan<'_> {
         let database = self.database.scan(schema::KEY, from.encode(false).as_ref());
         Scan { tables: self, from, upto, database: Some(database), copied: Vec::new().into_iter() }
     }
 
-    /// The rows that compactions have removed and no commit has taken out yet.
+    /// The rows that compactions have removed but that no commit has deleted yet.
     pub(crate) fn removed(&self) -> BTreeSet<RevKey> {
         let tables = [self.frozen.as_ref(), Some(&self.active)];
         tables.into_iter().flatten().flat_map(|table| removed_of(table)).collect()
@@ -315,27 +319,27 @@ fn removed_of(table: &Memtable) -> Vec<RevKey> {
     table.removed.lock().iter().map(|&(at, _)| at).collect()
 }
 
-/// Reads rows one by one; remembers where it was in the database.
+/// Looks up rows of bucket `key` by revision, remembering its position in the database.
 pub(crate) struct Reader<'a> {
     tables: &'a Tables,
     database: bolt::Lookup,
-    /// The puts that it will be asked for, the next one last.
+    /// The puts that will be looked up next, in reverse order.
     coming: Vec<RevKey>,
 }
 
 impl Reader<'_> {
-    /// Says which puts are read next: those that lie together in the file take one read.
+    /// Announces the puts to be read next, so that rows adjacent in the file share one read.
     pub(crate) fn expect(&mut self, puts: impl DoubleEndedIterator<Item = RevKey>) {
         self.coming.clear();
         self.coming.extend(puts.rev());
     }
 
-    /// The put named `at`.
+    /// Returns the row of the put at revision `at`.
     pub(crate) fn row(&mut self, at: RevKey) -> Result<Option<Bytes>, bolt::Error> {
         self.change(at, false)
     }
 
-    /// The put or the delete named `at`.
+    /// Returns the row of the put, or with `tombstone` of the delete, at revision `at`.
     #[inline]
     pub(crate) fn change(
         &mut self,
@@ -363,19 +367,8 @@ pub(crate) struct Scan<'a> {
     copied: std::vec::IntoIter<Row>,
 }
 
-/// A scan cannot go on.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ScanError {
-    /// The database cannot be read.
-    #[error(transparent)]
-    Database(#[from] bolt::Error),
-    /// A row key is not a revision.
-    #[error("bucket key holds a row that is not named by a revision: {0:?}")]
-    Name(Bytes),
-}
-
 impl Iterator for Scan<'_> {
-    type Item = Result<Row, ScanError>;
+    type Item = Result<Row, Damage>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let row = self.next_row()?;
@@ -391,13 +384,13 @@ impl Iterator for Scan<'_> {
 }
 
 impl Scan<'_> {
-    fn next_row(&mut self) -> Option<Result<Row, ScanError>> {
+    fn next_row(&mut self) -> Option<Result<Row, Damage>> {
         if let Some(database) = &mut self.database {
             match database.next() {
                 Some(Ok((key, bytes))) => {
                     return Some(match RevKey::decode(&key) {
                         Some((at, tombstone)) => Ok(Row { at, tombstone, bytes }),
-                        None => Err(ScanError::Name(key)),
+                        None => Err(Damage::RowName(key)),
                     });
                 }
                 Some(Err(error)) => return Some(Err(error.into())),

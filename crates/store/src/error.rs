@@ -1,166 +1,165 @@
-//! Errors, by who must act.
+//! The errors of the store, grouped by who has to handle them.
 
 use base::{LogIndex, Revision};
 use bytes::Bytes;
 use storage::bolt;
 use thiserror::Error;
 
-use crate::backend::ScanError;
 use crate::mvcc::RevKey;
 use crate::schema;
 
-/// A deterministic outcome of a request: part of the replicated state, without an I/O cause.
+/// The deterministic rejection of a request. Every member gets the same one; I/O never causes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ApplyError {
-    /// `ignore_value` or `ignore_lease` on a key that does not exist.
+    /// A put uses `ignore_value` or `ignore_lease` on a key that does not exist.
     #[error("key not found")]
     KeyNotFound,
-    /// A lease that does not exist.
+    /// The lease does not exist.
     #[error("requested lease not found")]
     LeaseNotFound,
-    /// A grant of a lease that exists.
+    /// A lease with the requested ID already exists.
     #[error("lease already exists")]
     LeaseExists,
-    /// A grant of a lease that would live too long.
+    /// The requested TTL exceeds the maximum.
     #[error("too large lease TTL")]
     TtlTooLarge,
-    /// A revision below the newest compaction.
+    /// The requested revision has been compacted.
     #[error("required revision has been compacted")]
     Compacted,
-    /// A revision that is not written yet.
+    /// The requested revision has not been written yet.
     #[error("required revision is a future revision")]
     FutureRevision,
-    /// An alarm, or the quota of this member, forbids what takes space.
+    /// A `NOSPACE` alarm or this member's quota forbids a request that needs space.
     #[error("database space exceeded")]
     NoSpace,
     /// A `CORRUPT` alarm is active.
     #[error("corrupt cluster")]
     Corrupt,
-    /// An alarm action that etcd does not know (and crashes on).
+    /// The alarm action is unknown. etcd crashes on such a request.
     #[error("unknown alarm action")]
     InvalidAlarmAction,
-    /// Authentication is to be enabled, and there is no user root.
+    /// Authentication cannot be enabled because the root user does not exist.
     #[error("auth: root user does not exist")]
     RootUserNotExist,
-    /// The same, and root has not the role root.
+    /// Authentication cannot be enabled because the root user lacks the root role.
     #[error("auth: root user does not have root role")]
     RootRoleNotExist,
-    /// A user with this name is there.
+    /// A user with this name already exists.
     #[error("auth: user already exists")]
     UserExists,
-    /// A request without a user, or a user without a name to be added.
+    /// The request has no authenticated user, or tries to add a user with an empty name.
     #[error("auth: user name is empty")]
     UserEmpty,
     /// No user has this name.
     #[error("auth: user not found")]
     UserNotFound,
-    /// A role with this name is there.
+    /// A role with this name already exists.
     #[error("auth: role already exists")]
     RoleExists,
     /// No role has this name.
     #[error("auth: role not found")]
     RoleNotFound,
-    /// A role without a name is to be added.
+    /// The request tries to add a role with an empty name.
     #[error("auth: role name is empty")]
     RoleEmpty,
-    /// A wrong name or password.
+    /// The user name or the password is wrong.
     #[error("auth: authentication failed, invalid user ID or password")]
     AuthFailed,
-    /// A permission is to be granted, and none is given.
+    /// A request to grant a permission does not contain a permission.
     #[error("auth: permission not given")]
     PermissionNotGiven,
-    /// The user may not do this.
+    /// The user lacks a permission that the request needs.
     #[error("auth: permission denied")]
     PermissionDenied,
-    /// The user does not have the role that is to be taken away.
+    /// The user does not have the role that the request revokes.
     #[error("auth: role is not granted to the user")]
     RoleNotGranted,
-    /// The role does not have the permission that is to be taken away.
+    /// The role does not have the permission that the request revokes.
     #[error("auth: permission is not granted to the role")]
     PermissionNotGranted,
-    /// Authentication is off.
+    /// Authentication is not enabled.
     #[error("auth: authentication is not enabled")]
     AuthNotEnabled,
     /// Users and roles have changed since the caller was authenticated.
     #[error("auth: revision in header is old")]
     AuthOldRevision,
-    /// What would lock all users out, or an interval that is none.
+    /// The request would lock out the root user, or grants a permission for an invalid range.
     #[error("auth: invalid auth management")]
     InvalidAuthManagement,
-    /// A password of a user who has none, or a stored one that cannot be read.
+    /// The user has no password, or the password in the request cannot be decoded or hashed.
     #[error("auth: authentication failed, password was given for no password user")]
     NoPasswordUser,
 }
 
-/// Why a conf change had no effect.
+/// The reason why a conf change was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ConfChangeError {
-    /// The member was removed once.
+    /// The member ID belongs to a removed member and cannot be reused.
     #[error("membership: ID removed")]
     IdRemoved,
-    /// The member is there.
+    /// A member with this ID already exists.
     #[error("membership: ID exists")]
     IdExists,
-    /// The member is not there.
+    /// No member has this ID.
     #[error("membership: ID not found")]
     IdNotFound,
     /// Another member has one of the peer URLs.
     #[error("membership: peerURL exists")]
     PeerUrlExists,
-    /// The member to promote has a vote.
+    /// The member to promote is already a voter.
     #[error("membership: can only promote a learner member")]
     NotLearner,
     /// There would be more learners than this member allows.
     #[error("membership: too many learner members in cluster")]
     TooManyLearners,
-    /// No voter would be left.
+    /// The change would remove the last voter.
     #[error("membership: the last voter cannot be removed")]
     LastVoter,
 }
 
-/// A read cannot be answered.
+/// The reason why a read failed.
 #[derive(Debug, Error)]
 pub enum ReadError {
-    /// The revision lies below the newest compaction.
+    /// The requested revision has been compacted.
     #[error("required revision has been compacted")]
     Compacted,
-    /// The revision is not written yet.
+    /// The requested revision has not been written yet.
     #[error("required revision is a future revision")]
     FutureRevision,
-    /// The database cannot be read, or lacks what the index refers to: stop the process.
+    /// The database is unreadable or lacks a row that the index refers to. The process must stop.
     #[error(transparent)]
     Damaged(#[from] Damage),
 }
 
-/// The database cannot be read or contradicts itself.
+/// The database is unreadable or inconsistent.
 #[derive(Debug, Error)]
 pub enum Damage {
-    /// Reading failed.
+    /// Reading the database file failed.
     #[error(transparent)]
     Database(#[from] bolt::Error),
     /// A row key in bucket `key` is not a revision.
     #[error("bucket key holds a row that is not named by a revision: {0:?}")]
     RowName(Bytes),
-    /// The index refers to a row that is not there.
-    #[error("bucket key lacks row {0}, which the index names")]
+    /// The index refers to a row that does not exist.
+    #[error("bucket key: row {0} is in the index but missing from the database")]
     RowMissing(RevKey),
-    /// A row is not a key-value message.
+    /// A row of bucket `key` is not a valid `mvccpb.KeyValue`.
     #[error("bucket key, row {0}: not a key-value message")]
     RowMalformed(RevKey),
-    /// A row differs from what a put or a delete at its revision writes.
+    /// A row's content is impossible for a put or a delete at the row's revision.
     #[error("bucket key, row {0}: the row is not of this revision, or has no key")]
     RowContradicts(RevKey),
-    /// A row has the name of the one before it, or is out of order.
-    #[error("bucket key, row {0}: the row does not come after the one before it")]
+    /// A row's revision is not greater than the previous row's revision.
+    #[error("bucket key, row {0}: the revision is duplicated or out of order")]
     RowOrder(RevKey),
-    /// Another row cannot be read.
+    /// A row in another bucket cannot be decoded.
     #[error("bucket {bucket}, row {}: {what}", row.escape_ascii())]
     Row {
-        /// The bucket.
+        /// The name of the bucket.
         bucket: String,
         /// The row's key.
         row: Bytes,
-        /// What is wrong.
+        /// Why the row is invalid.
         what: String,
     },
 }
@@ -174,12 +173,12 @@ impl Damage {
         }
     }
 
-    /// Whether the data is wrong, as opposed to an error of the system.
+    /// Whether the stored data is damaged, as opposed to an I/O error.
     pub const fn is_in_data(&self) -> bool {
         !matches!(self, Self::Database(error) if !error.is_corrupt())
     }
 
-    /// The same with the file and the offset in it, where the row is still there.
+    /// Adds the file name and the byte offset of the damaged row, if the row can be found.
     pub(crate) fn located(self, database: &bolt::View) -> Self {
         let located =
             |bucket: &[u8], row: &[u8]| database.damaged_row(bucket, row, self.to_string());
@@ -201,23 +200,8 @@ impl Damage {
     }
 }
 
-impl From<ScanError> for Damage {
-    fn from(error: ScanError) -> Self {
-        match error {
-            ScanError::Database(error) => Self::Database(error),
-            ScanError::Name(name) => Self::RowName(name),
-        }
-    }
-}
-
 impl From<bolt::Error> for ReadError {
     fn from(error: bolt::Error) -> Self {
-        Self::Damaged(error.into())
-    }
-}
-
-impl From<ScanError> for ReadError {
-    fn from(error: ScanError) -> Self {
         Self::Damaged(error.into())
     }
 }
@@ -228,33 +212,33 @@ impl From<crate::mvcc::index::Compacted> for ReadError {
     }
 }
 
-/// Applying cannot go on: log the error and stop the process. One line.
+/// An error after which no entry can be applied. Log its one-line text and stop the process.
 #[derive(Debug, Error)]
 pub enum Fatal {
     /// An entry of the log cannot be applied.
     #[error("log entry {index}: {what}")]
     Entry {
-        /// Its position.
+        /// The index of the entry.
         index: LogIndex,
-        /// What is wrong with it.
+        /// Why the entry cannot be applied.
         what: String,
     },
-    /// The database cannot be read or contradicts itself.
+    /// The database is unreadable or inconsistent.
     #[error("database: {0}")]
     Damaged(#[from] Damage),
-    /// A read that applying needs failed in a way that validation should have caught.
+    /// A read failed while an entry was being applied, although the request had been validated.
     #[error("log entry {index}: {source}")]
     Read {
-        /// The entry.
+        /// The index of the entry.
         index: LogIndex,
-        /// What failed.
+        /// The error of the read.
         source: ReadError,
     },
 }
 
 impl Fatal {
-    /// Whether the database does not hold what was written to it: another member's may take its
-    /// place. An error of the system is none.
+    /// Whether the database is damaged, so that a copy from another member could replace it. An I/O
+    /// error does not count as damage.
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Damaged(damage) | Self::Read { source: ReadError::Damaged(damage), .. } => {
@@ -265,47 +249,41 @@ impl Fatal {
     }
 }
 
-/// The database cannot be served. One line.
+/// The reason why a database cannot be opened or installed, in one line.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// The cluster, or the rows, are of a version that is not understood.
+    /// The database's cluster version or storage version is newer than this server supports.
     #[error("{what} version {found} in the database is higher than this server's {own}")]
     Version {
-        /// Which version.
+        /// Which version is too new: "cluster" or "storage".
         what: &'static str,
         /// The version in the database.
         found: String,
         /// The version of the server.
         own: String,
     },
-    /// A database that was to replace a newer state.
+    /// A received database is older than the state that it would replace.
     #[error(
         "the received database (entry {entry}, revision {revision}) is older than this member's \
          state (entry {own_entry}, revision {own_revision})"
     )]
     Backwards {
-        /// The last entry it has.
+        /// The last entry in the received database.
         entry: LogIndex,
-        /// Its newest revision.
+        /// The newest revision in the received database.
         revision: Revision,
-        /// The last entry that is applied.
+        /// The last entry that this member has applied.
         own_entry: LogIndex,
-        /// The newest revision here.
+        /// The newest revision on this member.
         own_revision: Revision,
     },
-    /// The database cannot be read or contradicts itself.
+    /// The database is unreadable or inconsistent.
     #[error("database: {0}")]
     Damaged(#[from] Damage),
 }
 
 impl From<bolt::Error> for OpenError {
     fn from(error: bolt::Error) -> Self {
-        Self::Damaged(error.into())
-    }
-}
-
-impl From<ScanError> for OpenError {
-    fn from(error: ScanError) -> Self {
         Self::Damaged(error.into())
     }
 }

@@ -1,4 +1,4 @@
-//! The ids of a new cluster and the first entries of its log, which every member computes alike.
+//! The IDs and first log entries of a new cluster, which every member computes identically.
 //!
 //! *Contract.* `server/etcdserver/api/membership/{member,cluster}.go` and `bootstrap.go` of etcd
 //! v3.7.
@@ -13,8 +13,8 @@ use crate::Member;
 /// The term of the entries that a new cluster begins with.
 pub const FIRST_TERM: Term = Term(1);
 
-/// The id of a member of a new cluster: the first eight bytes of SHA-1 over its sorted peer URLs
-/// and the cluster's token.
+/// Computes the ID of an initial member: the first eight bytes of the SHA-1 of its sorted peer URLs
+/// and the cluster token.
 pub fn member_id(peer_urls: &[String], token: &str) -> MemberId {
     let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
     urls.sort_unstable();
@@ -26,7 +26,7 @@ pub fn member_id(peer_urls: &[String], token: &str) -> MemberId {
     MemberId(first_eight(hash))
 }
 
-/// The id of a cluster: the same over the ids of its first members, ascending.
+/// Computes the cluster ID: the first eight bytes of the SHA-1 of the sorted initial member IDs.
 pub fn cluster_id(members: &[MemberId]) -> ClusterId {
     let mut members = members.to_vec();
     members.sort_unstable();
@@ -37,7 +37,7 @@ pub fn cluster_id(members: &[MemberId]) -> ClusterId {
     ClusterId(first_eight(hash))
 }
 
-/// The first entries in the log of every initial member: one change for each member, in order.
+/// Builds the entries that start every initial member's log: one conf change per member.
 pub fn first_entries(members: &[Member]) -> Vec<Entry> {
     let entry = |(at, member): (usize, &Member)| {
         let change = ConfChange {

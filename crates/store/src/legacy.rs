@@ -1,12 +1,11 @@
-//! Requests of the v2 API in the log of an etcd before 3.6.
+//! Handles v2 API requests in the log of etcd before 3.6.
 //!
-//! Such an etcd published its name and client URLs, and the version of its cluster, by writes to
-//! keys of its own in the v2 store. etcd 3.7 cannot read them any more and panics where one is left
-//! to be applied; here they have their old effect, and a snapshot is made after them, so that the
-//! directory can be given to 3.7 at once.
+//! Those versions published member names, client URLs and the cluster version by writing to
+//! internal keys of the v2 store. etcd 3.7 panics if it has to apply such an entry. Quorate applies
+//! it and then takes a snapshot, so that etcd 3.7 can take over the directory at once.
 //!
-//! *Absent.* Keys of users: a write to them that another member sends is refused, lest it be lost.
-//! Those in the log at a start are migrated before that (`v2::Old`).
+//! *Absent.* Writes to v2 user keys. One sent by another member is rejected, so that it is not
+//! silently lost. Writes that are in the log at startup are migrated first (`v2::Old`).
 //!
 //! *Contract.* `v2ToV3Request` in `server/etcdserver/apply_v2.go` of etcd v3.6.
 
@@ -21,19 +20,19 @@ use crate::mvcc::row::bodies;
 use crate::v2::clean;
 use crate::version::Version;
 
-/// Tags of a request's first two fields, of which the second is in no request of v3.
+/// The protobuf tags of a v2 request's first two fields. No v3 request has the second tag.
 const ID: u8 = 1 << 3;
 const METHOD: u8 = (2 << 3) | 2;
 
-/// The field of `InternalRaftRequest` that has requests of the v2 API in a log of ours.
+/// The field of `InternalRaftRequest` in which Quorate logs its own v2 API requests.
 const V2: u64 = 10_000;
 
-/// Fields of `InternalRaftRequest` that change the v2 store in 3.5: the cluster's version, and a
-/// member's attributes.
+/// The fields of `InternalRaftRequest` that also change the v2 store in etcd 3.5: the cluster
+/// version and a member's attributes.
 const CLUSTER_VERSION_SET: u64 = 1300;
 const CLUSTER_MEMBER_ATTR_SET: u64 = 1301;
 
-/// The longest number in protobuf.
+/// The maximum length of a protobuf varint.
 const VARINT_BYTES_MAX: usize = 10;
 
 const VERSION_PATH: &[u8] = b"/0/version";
@@ -47,18 +46,17 @@ struct MemberAttributes {
     client_urls: Option<Vec<String>>,
 }
 
-/// The equivalent request of v3; `None` for all other entries.
+/// Translates a v2 request to the equivalent v3 request. Returns `None` for other entries.
 pub(crate) fn translated(data: &Bytes) -> Option<Result<InternalRaftRequest, String>> {
     is_legacy(data).then(|| translate(data.clone()))
 }
 
-/// The request itself; `None` for all others.
+/// Decodes a v2 request. Returns `None` for other entries.
 pub(crate) fn request(data: &Bytes) -> Option<Result<Request, String>> {
     is_legacy(data).then(|| read(data.clone()))
 }
 
-/// The request in these data if it sets the attributes of a member or the version of the cluster,
-/// in the form of either API.
+/// Decodes a v2 or v3 request that sets member attributes or the cluster version, as a v3 request.
 pub(crate) fn cluster_request(data: &Bytes) -> Option<InternalRaftRequest> {
     if let Some(request) = translated(data) {
         return request.ok();
@@ -66,7 +64,7 @@ pub(crate) fn cluster_request(data: &Bytes) -> Option<InternalRaftRequest> {
     is_cluster_request(data).then(|| proto::decode(data.clone()).ok()).flatten()
 }
 
-/// Whether a request of v3 sets the attributes of a member or the version of the cluster.
+/// Whether a v3 request sets member attributes or the cluster version.
 pub(crate) fn is_cluster_request(data: &[u8]) -> bool {
     let fields = [CLUSTER_VERSION_SET, CLUSTER_MEMBER_ATTR_SET];
     fields.iter().any(|field| bodies(data, *field).next().is_some())
@@ -77,7 +75,7 @@ pub fn is_legacy_entry(entry: &Entry) -> bool {
     entry.r#type() == EntryType::EntryNormal && is_legacy(entry.data())
 }
 
-/// Whether an entry changes keys of users: no etcd after 3.5 applies it, and no member of ours.
+/// Whether an entry changes v2 user keys. Neither Quorate nor etcd after 3.5 applies such entries.
 pub fn is_of_users(entry: &Entry) -> bool {
     let data = entry.data.clone().unwrap_or_default();
     let request = match entry.r#type() {
@@ -90,7 +88,7 @@ pub fn is_of_users(entry: &Entry) -> bool {
     })
 }
 
-/// Whether an entry is a native request, which no etcd knows.
+/// Whether an entry holds a native request, which only Quorate understands.
 pub fn is_native(entry: &Entry) -> bool {
     entry.r#type() == EntryType::EntryNormal && bodies(entry.data(), V2).next().is_some()
 }
@@ -111,7 +109,7 @@ fn is_legacy(data: &[u8]) -> bool {
     rest.first() == Some(&METHOD)
 }
 
-/// Only its id, where nothing is to be done. The error is a line for the operator.
+/// Translates a v2 request. A no-op keeps only its ID. The error is a message for the operator.
 fn translate(data: Bytes) -> Result<InternalRaftRequest, String> {
     let request = read(data)?;
     let (method, path) = (request.method(), request.path());
@@ -123,8 +121,10 @@ fn translate(data: Bytes) -> Result<InternalRaftRequest, String> {
             same.cluster_version_set = Some(ClusterVersionSetRequest { ver });
         }
         "PUT" if member_of(path).is_some() => {
-            let attributes: MemberAttributes = serde_json::from_slice(request.val())
-                .map_err(|error| format!("attributes in {}: {error}", path.escape_ascii()))?;
+            let attributes: MemberAttributes =
+                serde_json::from_slice(request.val()).map_err(|error| {
+                    format!("invalid attributes in {}: {error}", path.escape_ascii())
+                })?;
             same.cluster_member_attr_set = Some(ClusterMemberAttrSetRequest {
                 member_id: member_of(path).unwrap_or(MemberId::NONE).0,
                 member_attributes: Some(Attributes {
@@ -133,12 +133,12 @@ fn translate(data: Bytes) -> Result<InternalRaftRequest, String> {
                 }),
             });
         }
-        // Leaders had keys expire; reads were put into the log.
+        // SYNC made keys expire and the others are logged reads. None has an effect here.
         "SYNC" | "GET" | "QGET" => {}
         _ => {
             return Err(format!(
-                "{} \"{}\" by the v2 API, whose keys cannot be served: remove them with \
-                 the etcd that wrote them, or keep that etcd",
+                "{} \"{}\" by the v2 API cannot be applied; remove the v2 keys with \
+                 the etcd version that wrote them, or keep using that version",
                 method.escape_debug(),
                 path.escape_ascii()
             ));
@@ -147,16 +147,16 @@ fn translate(data: Bytes) -> Result<InternalRaftRequest, String> {
     Ok(same)
 }
 
-/// The version that a cluster continues with: from 2.3, only 3.0 could follow.
+/// Raises a cluster version below 3.0 to 3.0, the only version that could follow 2.3.
 pub(crate) fn at_least_3(version: Version) -> Version {
     let first = Version::new(3, 0);
     if version.pair() < first.pair() { first } else { version }
 }
 
-/// The member that `/0/members/ID/attributes` is about.
+/// Extracts the member ID from a v2 path of the form `/0/members/ID/attributes`.
 pub(crate) fn member_of(path: &[u8]) -> Option<MemberId> {
     let id = path.strip_prefix(b"/0/members/")?.strip_suffix(b"/attributes")?;
-    u64::from_str_radix(std::str::from_utf8(id).ok()?, 16).ok().map(MemberId)
+    crate::schema::read_member(id)
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@
 //!                 └─► Shared: views, leases, watchers, members, alarms ─► readers
 //! ```
 //!
-//! *Invariants.* The same entries on the same state give the same rows, byte for byte, on every
-//! member, ours or etcd's. Time is an argument; there is no randomness, no thread, no I/O beside
-//! reads through a database view.
+//! *Invariants.* The same entries applied to the same state produce the same rows, byte for byte,
+//! on every Quorate and etcd member. The current time is passed in as an argument. The crate uses
+//! no randomness, no threads, and no I/O except reads through a database view.
 
 pub mod alarm;
 pub mod apply;

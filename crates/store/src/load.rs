@@ -1,4 +1,4 @@
-//! Reads what a database holds into memory: the index, leases, members, alarms.
+//! Loads the in-memory state from a database: the key index, leases, members and alarms.
 //!
 //! *Contract.* `restore` of `server/storage/mvcc/kvstore.go` of etcd v3.7.
 
@@ -20,14 +20,15 @@ use crate::membership::{Membership, read_version};
 use crate::mvcc::{Core, View};
 use crate::restore::{Join, Restored, in_turn, restore};
 use crate::schema;
+use crate::store::Store;
 use crate::sync::RwLock;
 use crate::v2::V2;
 use crate::version::Version;
 
-/// The highest index or term of an entry that is read: others can follow, and no log gets there.
+/// The highest valid index or term. No real log reaches it, and it leaves headroom for increments.
 const COUNT_MAX: u64 = 1 << 62;
 
-/// Everything that a store begins with.
+/// The state loaded from a database, from which a store is built.
 pub(crate) struct Loaded {
     pub(crate) core: Arc<Core>,
     pub(crate) tables: Arc<Tables>,
@@ -36,9 +37,9 @@ pub(crate) struct Loaded {
     pub(crate) alarms: Alarms,
     pub(crate) auth: Auth,
     leases: Vec<leasepb::Lease>,
-    /// Which keys are attached to a lease.
+    /// The lease of each key that has one.
     leased: BTreeMap<Box<[u8]>, LeaseId>,
-    /// The last entry, and its term.
+    /// The index and term of the last applied entry.
     pub(crate) applied: (LogIndex, Term),
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
@@ -47,7 +48,7 @@ pub(crate) struct Loaded {
     pub(crate) v2: V2,
 }
 
-/// What the rows of keys and compactions yield.
+/// The key index and revisions, rebuilt from bucket `key` and the compaction rows.
 struct History {
     core: Arc<Core>,
     leased: BTreeMap<Box<[u8]>, LeaseId>,
@@ -70,15 +71,15 @@ impl History {
     }
 }
 
-/// The keys and their history in a database, whatever else it has: for tools that only read.
+/// Loads only the keys and their history from a database. Meant for read-only tools.
 pub fn history(view: bolt::View) -> Result<View, Damage> {
-    let tables = Arc::new(over(&view));
+    let tables = Arc::new(tables_of(&view));
     let read = History::read(&tables, in_turn).map_err(|damage| damage.located(&view))?;
     Ok(View::new(read.core, tables, read.revision, read.compacted, read.swept))
 }
 
 impl Loaded {
-    /// Reads all of it; refuses what a server of that version (major, minor) cannot serve.
+    /// Loads the entire state. Rejects a database that is newer than `server_version`.
     pub(crate) fn read(
         view: bolt::View,
         server_version: (u64, u64),
@@ -100,9 +101,9 @@ impl Loaded {
         let applied = read_applied(&tables)?;
         let History { core, leased, revision, compacted, swept } = History::read(&tables, join)?;
         core.index.write().build_timelines(join);
-        let there = tables.database.buckets()?;
-        let is_missing = |bucket: &&[u8]| !there.iter().any(|there| there == bucket);
-        if tables.plain(schema::AUTH, schema::AUTH_REVISION)?.is_none() {
+        let existing = tables.database.buckets()?;
+        let is_missing = |bucket: &&[u8]| !existing.iter().any(|existing| existing == bucket);
+        if tables.get(schema::AUTH, schema::AUTH_REVISION)?.is_none() {
             let name = schema::name(schema::AUTH_REVISION);
             tables.active.put(schema::AUTH, name, schema::number(1));
         }
@@ -128,7 +129,7 @@ impl Loaded {
         })
     }
 
-    /// Gives the leases, and the keys attached to them, to a lessor that has none.
+    /// Adds the loaded leases and their attached keys to an empty lessor.
     pub(crate) fn fill(&self, lessor: &Lessor, now: Moment) {
         lessor.restore(self.leases.clone(), now);
         if is_on(Mutant::StartForgetsKeysOfLeases) {
@@ -139,29 +140,28 @@ impl Loaded {
         }
     }
 
-    /// The first state for readers.
+    /// Creates the initial view of the loaded keys.
     pub(crate) fn first_view(&self) -> View {
         let (core, tables) = (Arc::clone(&self.core), Arc::clone(&self.tables));
         View::new(core, tables, self.revision, self.compacted, self.swept)
     }
 }
 
-/// The last entry that a database has; 0 for none.
-pub(crate) fn consistent_index(view: &bolt::View) -> Result<LogIndex, OpenError> {
-    Ok(read_applied(&over(view))?.0)
+impl Store {
+    /// Reads a database's last applied index (0 if it has none) without opening a store.
+    pub fn consistent_index(view: &bolt::View) -> Result<LogIndex, OpenError> {
+        Ok(read_applied(&tables_of(view))?.0)
+    }
+
+    /// Checks that this server version can serve a received database, and returns the database's
+    /// last applied index. Reads only a few rows.
+    pub fn inspect(view: &bolt::View, server_version: (u64, u64)) -> Result<LogIndex, OpenError> {
+        read_versions(&tables_of(view), server_version)?;
+        Self::consistent_index(view)
+    }
 }
 
-/// The same, after a check of a few rows that a server of that version can serve them.
-pub(crate) fn inspect(
-    view: &bolt::View,
-    server_version: (u64, u64),
-) -> Result<LogIndex, OpenError> {
-    let tables = over(view);
-    read_versions(&tables, server_version)?;
-    Ok(read_applied(&tables)?.0)
-}
-
-fn over(view: &bolt::View) -> Tables {
+fn tables_of(view: &bolt::View) -> Tables {
     Tables { active: Arc::default(), frozen: None, database: view.clone() }
 }
 
@@ -194,11 +194,11 @@ fn refuse_newer(
 }
 
 fn read_applied(tables: &Tables) -> Result<(LogIndex, Term), Damage> {
-    let read = |name: &'static [u8]| match tables.plain(schema::META, name)? {
+    let read = |name: &'static [u8]| match tables.get(schema::META, name)? {
         Some(row) => match schema::read_number(&row) {
-            None => Err(Damage::row(schema::META, name, "not eight bytes")),
+            None => Err(Damage::row(schema::META, name, "the value is not an 8-byte number")),
             Some(number) if number > COUNT_MAX => {
-                Err(Damage::row(schema::META, name, "more than can be counted"))
+                Err(Damage::row(schema::META, name, "the number is too large"))
             }
             Some(number) => Ok(number),
         },
@@ -208,13 +208,13 @@ fn read_applied(tables: &Tables) -> Result<(LogIndex, Term), Damage> {
 }
 
 fn read_compaction(tables: &Tables, name: &'static [u8]) -> Result<Option<Revision>, Damage> {
-    let Some(row) = tables.plain(schema::META, name)? else { return Ok(None) };
+    let Some(row) = tables.get(schema::META, name)? else { return Ok(None) };
     let at = schema::read_compaction(&row);
     at.map(Some).ok_or_else(|| Damage::row(schema::META, name, "not a revision"))
 }
 
 fn read_leases(tables: &Tables) -> Result<Vec<leasepb::Lease>, Damage> {
-    let rows = tables.plain_rows(schema::LEASE)?;
+    let rows = tables.bucket_rows(schema::LEASE)?;
     let read = |(key, row): (Bytes, Bytes)| {
         proto::decode(row).map_err(|error| Damage::row(schema::LEASE, &key, error.to_string()))
     };

@@ -1,9 +1,9 @@
-//! The members of the cluster, its version, and the conf changes that alter them.
+//! The cluster's members and version, and the conf changes that modify them.
 //!
 //! *Invariants.*
-//! 1. An id that was removed does not come back.
-//! 2. A peer URL belongs to one member.
-//! 3. A conf change that validation refuses changes nothing here and nothing in raft.
+//! 1. The ID of a removed member is never reused.
+//! 2. A peer URL belongs to only one member.
+//! 3. A conf change that fails validation changes neither this state nor raft's configuration.
 //!
 //! *Contract.* `server/etcdserver/api/membership` and `applyConfChange` of
 //! `server/etcdserver/server.go` of etcd v3.7.
@@ -28,27 +28,27 @@ use crate::version::Version;
 /// applies a change, so a cluster of such a version must use the same limit everywhere.
 const ONE_LEARNER: RangeInclusive<(u64, u64)> = (3, 4)..=(3, 5);
 
-/// A member, as stored, as `GET /members` shows it and as conf changes carry it.
+/// A member, in the form used by the database, by `GET /members` and by conf changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Member {
-    /// Its id, which never changes.
+    /// The member's ID, which never changes.
     #[serde(deserialize_with = "read_id")]
     pub id: MemberId,
-    /// Its peer URLs.
+    /// The URLs at which other members reach this member.
     #[serde(rename = "peerURLs", default, deserialize_with = "or_default")]
     pub peer_urls: Vec<String>,
-    /// It has no vote.
+    /// Whether the member is a non-voting learner.
     #[serde(rename = "isLearner", default, deserialize_with = "or_default")]
     pub is_learner: bool,
-    /// Empty until it has started.
+    /// The member's name. Empty until the member has started.
     #[serde(default, deserialize_with = "or_default")]
     pub name: String,
-    /// Where clients reach it; empty until it has published them.
+    /// The URLs at which clients reach the member. Empty until the member has published them.
     #[serde(rename = "clientURLs", default, deserialize_with = "or_default")]
     pub client_urls: Vec<String>,
 }
 
-/// The fields in the context of a conf change beside the member.
+/// The JSON context of a conf change: a member, and whether the change promotes it.
 #[derive(Debug, Default, Deserialize)]
 struct Context {
     #[serde(flatten)]
@@ -61,7 +61,7 @@ fn read_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MemberId, D::Er
     u64::deserialize(deserializer).map(MemberId)
 }
 
-/// Go writes `null` for a list that was never made.
+/// Deserializes `null` as the default value, because Go writes `null` for a nil slice.
 fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
@@ -69,7 +69,7 @@ fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
 }
 
 impl Member {
-    /// JSON, byte for byte as etcd writes it.
+    /// Encodes the member as JSON, byte for byte as etcd does.
     pub fn to_json(&self) -> String {
         let mut json = format!(r#"{{"id":{},"peerURLs":"#, self.id.0);
         write_list(&mut json, &self.peer_urls);
@@ -88,12 +88,12 @@ impl Member {
         json
     }
 
-    /// Reads etcd's JSON.
+    /// Decodes a member from etcd's JSON.
     pub fn from_json(json: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(json)
     }
 
-    /// Whether it has ever started.
+    /// Whether the member has ever started.
     pub fn is_started(&self) -> bool {
         !self.name.is_empty()
     }
@@ -111,13 +111,13 @@ fn write_list(json: &mut String, list: &[String]) {
     json.push(']');
 }
 
-/// The downgrade under way.
+/// The state of a cluster downgrade.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Downgrade {
-    /// The version to go down to; empty when none is under way.
+    /// The version to downgrade to. Empty if no downgrade is in progress.
     #[serde(rename = "target-version", default)]
     pub target_version: String,
-    /// One is under way.
+    /// Whether a downgrade is in progress.
     #[serde(default)]
     pub enabled: bool,
 }
@@ -131,25 +131,25 @@ pub struct Membership {
     downgrade: Option<Downgrade>,
 }
 
-/// An attribute or conf change entry that no member can apply: stop.
+/// An attribute update or conf change that no member can apply. The process must stop.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct InvalidEntry(pub(crate) String);
 
 impl Membership {
-    /// Reads the buckets.
+    /// Loads the `members`, `members_removed` and `cluster` buckets.
     pub(crate) fn load(tables: &Tables) -> Result<Self, Damage> {
         let mut membership = Self::default();
-        for (key, row) in tables.plain_rows(schema::MEMBERS)? {
+        for (key, row) in tables.bucket_rows(schema::MEMBERS)? {
             let id = read_key(schema::MEMBERS, &key)?;
             let member = Member::from_json(&row)
                 .map_err(|error| Damage::row(schema::MEMBERS, &key, error.to_string()))?;
             membership.members.insert(id, member);
         }
-        for key in tables.plain_rows(schema::MEMBERS_REMOVED)?.into_keys() {
+        for key in tables.bucket_rows(schema::MEMBERS_REMOVED)?.into_keys() {
             membership.removed.insert(read_key(schema::MEMBERS_REMOVED, &key)?);
         }
         membership.version = read_version(tables, schema::CLUSTER, schema::CLUSTER_VERSION)?;
-        if let Some(row) = tables.plain(schema::CLUSTER, schema::DOWNGRADE)? {
+        if let Some(row) = tables.get(schema::CLUSTER, schema::DOWNGRADE)? {
             let downgrade = serde_json::from_slice(&row).map_err(|error| {
                 Damage::row(schema::CLUSTER, schema::DOWNGRADE, error.to_string())
             })?;
@@ -158,7 +158,7 @@ impl Membership {
         Ok(membership)
     }
 
-    /// A membership from another source than rows.
+    /// Builds a membership from a source other than the database, such as a v2 store.
     pub(crate) fn from_parts(
         members: BTreeMap<MemberId, Member>,
         removed: impl IntoIterator<Item = MemberId>,
@@ -167,7 +167,7 @@ impl Membership {
         Self { members, removed: removed.into_iter().collect(), version, downgrade: None }
     }
 
-    /// Writes the rows of members.
+    /// Writes the rows of all current and removed members.
     pub(crate) fn store(&self, table: &Memtable) {
         self.members.values().for_each(|member| save(member, table));
         for id in &self.removed {
@@ -176,8 +176,8 @@ impl Membership {
         }
     }
 
-    /// Applies the effect of an entry on the members and the version, without a database. An entry
-    /// that is refused or invalid has no effect.
+    /// Applies an entry's effect on the members and the cluster version, without a database. A
+    /// rejected or invalid entry has no effect.
     pub fn replay(&mut self, entry: &Entry, learners_max: usize) {
         let data = entry.data.clone().unwrap_or_default();
         if entry.r#type() == EntryType::EntryConfChange {
@@ -198,11 +198,12 @@ impl Membership {
         }
     }
 
-    /// Takes over the members of `actual`, and writes the rows that differ. Returns whether any do.
+    /// Replaces the members with those of `actual`, updates the rows, and returns whether any
+    /// differ.
     pub(crate) fn correct(&mut self, actual: &Self, table: &Memtable) -> bool {
         let mut members = actual.members.clone();
         for member in members.values_mut().filter(|member| member.client_urls.is_empty()) {
-            // A snapshot lacks the name of a founding member that has not published itself.
+            // A v2 snapshot lacks the name of an initial member that has not published it yet.
             if let Some(known) = self.members.get(&member.id) {
                 member.name.clone_from(&known.name);
                 member.client_urls.clone_from(&known.client_urls);
@@ -222,43 +223,49 @@ impl Membership {
         true
     }
 
-    /// All members, by id.
+    /// All members, ordered by ID.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.values()
     }
 
-    /// One member.
+    /// The member with the given ID.
     pub fn member(&self, id: MemberId) -> Option<&Member> {
         self.members.get(&id)
     }
 
-    /// The ids that must not come back.
+    /// The IDs of removed members, which must never be reused.
     pub fn removed(&self) -> impl Iterator<Item = MemberId> {
         self.removed.iter().copied()
     }
 
-    /// Whether an id must not come back.
+    /// Whether `id` belongs to a removed member.
     pub fn is_removed(&self, id: MemberId) -> bool {
         self.removed.contains(&id)
     }
 
-    /// The lowest version of all members, once they have agreed on it.
+    /// The cluster version (the lowest version of all members), once it has been decided.
     pub fn version(&self) -> Option<&Version> {
         self.version.as_ref()
     }
 
-    /// The downgrade under way; not enabled when there was never one.
+    /// The downgrade state. Disabled if the cluster was never downgraded.
     pub fn downgrade(&self) -> Downgrade {
         self.downgrade.clone().unwrap_or_default()
     }
 
-    /// Voters and learners.
+    /// The IDs of the voters and of the learners.
     pub fn conf_state(&self) -> ConfStateRow {
         let ids = |learner: bool| {
             let members = self.members.values().filter(move |member| member.is_learner == learner);
             members.map(|member| member.id.0).collect()
         };
         ConfStateRow { voters: ids(false), learners: ids(true), auto_leave: false }
+    }
+
+    /// Writes the `confState` row for the current voters and learners.
+    pub(crate) fn store_conf_state(&self, table: &Memtable) {
+        let row = serde_json::to_vec(&self.conf_state()).expect("member IDs are valid JSON");
+        table.put(schema::META, schema::name(schema::CONF_STATE), row.into());
     }
 
     pub(crate) fn set_version(&mut self, version: Version, table: &Memtable) {
@@ -290,11 +297,11 @@ impl Membership {
                 Ok(())
             }
             None if self.removed.contains(&id) => Ok(()),
-            None => Err(InvalidEntry(format!("attributes of member {id}, which is unknown"))),
+            None => Err(InvalidEntry(format!("cannot set the attributes of unknown member {id}"))),
         }
     }
 
-    /// The same members without a version of the cluster.
+    /// Returns the same membership without a cluster version.
     pub fn without_version(self) -> Self {
         Self { version: None, ..self }
     }
@@ -307,7 +314,7 @@ impl Membership {
         table: &Memtable,
     ) -> Result<Result<(), ConfChangeError>, InvalidEntry> {
         let id = MemberId(change.node_id());
-        // An absent type is the first of the enumeration; an unknown one is not.
+        // A missing type defaults to the first enum value, but an unknown type is an error.
         let number = change.r#type.unwrap_or_default();
         let Ok(kind) = ConfChangeType::try_from(number) else {
             return Err(InvalidEntry(format!("conf change of unknown type {number}")));
@@ -337,8 +344,8 @@ impl Membership {
                 if !self.members.contains_key(&id) {
                     return Ok(Err(ConfChangeError::IdNotFound));
                 }
-                // Every etcd crashes on this; it is proposed only where the strict check is off, or
-                // when two removals cross.
+                // etcd crashes when the last voter is removed. This is proposed only if the strict
+                // reconfiguration check is off, or if two removals race.
                 if self.members.values().all(|member| member.is_learner || member.id == id) {
                     return Ok(Err(ConfChangeError::LastVoter));
                 }
@@ -405,14 +412,14 @@ fn save(member: &Member, table: &Memtable) {
 
 fn read_context<T: for<'de> Deserialize<'de>>(change: &ConfChange) -> Result<T, InvalidEntry> {
     serde_json::from_slice(change.context())
-        .map_err(|error| InvalidEntry(format!("context of a conf change: {error}")))
+        .map_err(|error| InvalidEntry(format!("invalid context in a conf change: {error}")))
 }
 
 fn same_id(entry: MemberId, context: MemberId) -> Result<(), InvalidEntry> {
     if entry == context {
         return Ok(());
     }
-    Err(InvalidEntry(format!("conf change of member {entry} with the context of {context}")))
+    Err(InvalidEntry(format!("the conf change for member {entry} describes member {context}")))
 }
 
 fn read_key(bucket: &[u8], key: &[u8]) -> Result<MemberId, Damage> {
@@ -425,7 +432,7 @@ pub(crate) fn read_version(
     bucket: &'static [u8],
     name: &'static [u8],
 ) -> Result<Option<Version>, Damage> {
-    let Some(row) = tables.plain(bucket, name)? else { return Ok(None) };
+    let Some(row) = tables.get(bucket, name)? else { return Ok(None) };
     let version = std::str::from_utf8(&row).ok().and_then(Version::parse);
     version.map(Some).ok_or_else(|| Damage::row(bucket, name, "not a version"))
 }

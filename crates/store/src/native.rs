@@ -1,6 +1,6 @@
-//! Directories that etcd must not open, because they have what only Quorate knows.
+//! Marks a data directory as native, so that etcd refuses to open data that only Quorate knows.
 //!
-//! *Invariants.* The mark and what it is for become durable together.
+//! *Invariants.* The mark and the data that requires it become durable in the same commit.
 
 use base::{LogIndex, Term};
 
@@ -12,8 +12,8 @@ use crate::v2::{Old, V2};
 use crate::version::Version;
 
 impl Store {
-    /// From the next commit on no etcd opens this directory: requests may come that it does not
-    /// know.
+    /// Marks the directory as native from the next commit on, so that it may hold requests that
+    /// etcd does not know.
     pub(crate) fn make_native(&mut self) {
         if self.mark_native() {
             let members = self.shared.membership.read().members().count();
@@ -21,7 +21,7 @@ impl Store {
         }
     }
 
-    /// False if it is marked already.
+    /// Sets the native storage version. Returns false if it is already set.
     fn mark_native(&mut self) -> bool {
         let cluster = self.shared.membership.read().version().cloned();
         let mut storage = self.shared.storage_version.write();
@@ -29,7 +29,7 @@ impl Store {
             return false;
         }
         let (major, minor) = self.options.server_version;
-        // The version that a member has which gets this state in a snapshot.
+        // Derive the version as a member that receives this state in a snapshot would.
         let version = storage.take().or(cluster);
         let version = version.unwrap_or_else(|| Version::new(major, minor)).native();
         let name = schema::name(schema::STORAGE_VERSION);
@@ -39,16 +39,16 @@ impl Store {
         true
     }
 
-    /// Continues with the v2 store of an older etcd, which is as of the last entry applied.
+    /// Imports the v2 store of an older etcd, which must be as of the last applied entry.
     pub fn import(&mut self, old: Old) {
-        assert!(old.upto() == self.applied.0, "the v2 store is of another entry");
+        assert!(old.upto() == self.applied.0, "the v2 store must be at the last applied entry");
         self.mark_native();
         let v2 = old.settle(self.table());
         self.shared.v2.replace(v2);
     }
 
-    /// From the next commit on etcd opens the directory: the v2 API's keys are gone, and the
-    /// storage has the version of the cluster. The log must have no request that only we know.
+    /// Removes the v2 keys and the native mark, so that etcd can open the directory after the next
+    /// commit. The log must not contain native requests.
     pub fn leave_native(&mut self) {
         *self.shared.storage_version.write() = None;
         self.table().delete(schema::META, schema::name(schema::STORAGE_VERSION));
@@ -58,17 +58,15 @@ impl Store {
         self.shared.v2.replace(V2::default());
     }
 
-    /// Begins with the members in the v2 store of an etcd before 3.0, which has no database.
+    /// Initializes an empty store with the members from etcd before 3.0, which has no database.
     pub fn found(&mut self, old: &Old, term: Term) -> Result<(), Fatal> {
-        assert!(self.applied.0 == LogIndex(0), "there is a state already");
+        assert!(self.applied.0 == LogIndex(0), "the store must be empty");
         let mut membership = old.membership().clone();
         membership.store(self.table());
         if let Some(version) = membership.version().cloned() {
             membership.set_version(at_least_3(version), self.table());
         }
-        let row = serde_json::to_vec(&membership.conf_state())
-            .map_err(|error| Fatal::Entry { index: old.upto(), what: error.to_string() })?;
-        self.table().put(schema::META, schema::name(schema::CONF_STATE), row.into());
+        membership.store_conf_state(self.table());
         *self.shared.membership.write() = membership;
         self.applied = (old.upto(), term);
         Ok(())

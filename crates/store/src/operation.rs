@@ -1,4 +1,4 @@
-//! Kinds of requests, and their operations on keys, as etcd counts them.
+//! The kinds of requests, and the counts of their key operations, for etcd-compatible metrics.
 //!
 //! *Contract.* `getRequestType` of `server/etcdserver/v3_server.go` and
 //! `server/storage/mvcc/metrics_txn.go` of etcd v3.7.
@@ -7,22 +7,22 @@ use proto::etcdserverpb::InternalRaftRequest;
 
 macro_rules! operations {
     ($($(#[$doc:meta])* $name:ident = $field:ident,)+) => {
-        /// The kind of a request in the log, by etcd's name.
+        /// The kind of a request in the log, named as in etcd.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Operation {
             $($(#[$doc])* $name,)+
         }
 
         impl Operation {
-            /// Every kind, in the order of their numbers.
+            /// All kinds, ordered by their discriminants.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
-            /// etcd's name of it.
+            /// The name that etcd uses for this kind of request.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)+ }
             }
 
-            /// The kind of a request; `None` for those that are not applied here.
+            /// The kind of a request, or `None` for a request that the store does not execute.
             pub fn of(request: &InternalRaftRequest) -> Option<Self> {
                 $(if request.$field.is_some() {
                     return Some(Self::$name);
@@ -34,83 +34,83 @@ macro_rules! operations {
 }
 
 operations! {
-    /// A put.
+    /// Puts a key.
     Put = put,
-    /// A transaction that writes.
+    /// Executes a transaction that may write.
     Txn = txn,
-    /// A range.
+    /// Reads a range of keys.
     Range = range,
-    /// A delete.
+    /// Deletes a range of keys.
     DeleteRange = delete_range,
-    /// A compaction.
+    /// Compacts the history.
     Compaction = compaction,
-    /// A lease's grant.
+    /// Grants a lease.
     LeaseGrant = lease_grant,
-    /// A lease's revocation, by a client or because it has expired.
+    /// Revokes a lease, on a client's request or because it has expired.
     LeaseRevoke = lease_revoke,
-    /// Remaining times of leases.
+    /// Records the remaining TTLs of leases.
     LeaseCheckpoint = lease_checkpoint,
-    /// An alarm is raised, taken back or asked for.
+    /// Raises, clears or lists alarms.
     Alarm = alarm,
-    /// A user logs in.
+    /// Logs a user in.
     Authenticate = authenticate,
-    /// Authentication is enabled.
+    /// Enables authentication.
     AuthEnable = auth_enable,
-    /// Authentication is disabled.
+    /// Disables authentication.
     AuthDisable = auth_disable,
-    /// A user is added.
+    /// Adds a user.
     AuthUserAdd = auth_user_add,
-    /// A user is deleted.
+    /// Deletes a user.
     AuthUserDelete = auth_user_delete,
-    /// A user gets another password.
+    /// Changes a user's password.
     AuthUserChangePassword = auth_user_change_password,
-    /// A user gets a role.
+    /// Grants a role to a user.
     AuthUserGrantRole = auth_user_grant_role,
-    /// A user loses a role.
+    /// Revokes a role from a user.
     AuthUserRevokeRole = auth_user_revoke_role,
-    /// A role is added.
+    /// Adds a role.
     AuthRoleAdd = auth_role_add,
-    /// A role gets a permission.
+    /// Grants a permission to a role.
     AuthRoleGrantPermission = auth_role_grant_permission,
-    /// A role loses a permission.
+    /// Revokes a permission from a role.
     AuthRoleRevokePermission = auth_role_revoke_permission,
-    /// A role is deleted.
+    /// Deletes a role.
     AuthRoleDelete = auth_role_delete,
-    /// All users are asked for.
+    /// Lists all users.
     AuthUserList = auth_user_list,
-    /// All roles are asked for.
+    /// Lists all roles.
     AuthRoleList = auth_role_list,
-    /// A member's name and addresses.
+    /// Publishes a member's name and client URLs.
     ClusterMemberAttrSet = cluster_member_attr_set,
-    /// The cluster's version.
+    /// Sets the cluster version.
     ClusterVersionSet = cluster_version_set,
-    /// A downgrade begins or ends.
+    /// Starts or ends a downgrade.
     DowngradeInfoSet = downgrade_info_set,
-    /// An empty request, or the mark of a directory that no etcd opens.
+    /// Does nothing, or marks the data directory as native (Quorate-only).
     DowngradeVersionTest = downgrade_version_test,
-    /// A request of the v2 API.
+    /// Executes a v2 API request.
     V2 = v2,
 }
 
-/// The operations of a request on keys. A read of a key's previous state is a range, and so is a
-/// comparison.
+/// The key operations that a request performed. Reading a key's previous version counts as a range,
+/// and so does a compare.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Intervals read.
+    /// The number of ranges read.
     pub ranges: u64,
-    /// Keys written.
+    /// The number of keys put.
     pub puts: u64,
-    /// Bytes of their keys and values.
+    /// The total size of the keys and values that were put.
     pub put_bytes: u64,
-    /// Intervals deleted.
+    /// The number of ranges deleted.
     pub deletes: u64,
-    /// Passes over the keys with more than one of these. A transaction that writes is two: the
-    /// checks and the operations.
+    /// The number of passes with more than one operation. A write transaction makes two passes: one
+    /// for its checks and one for its operations.
     pub txns: u64,
 }
 
 impl Counts {
-    /// Adds one pass.
+    /// Adds the counts of one pass.
     pub(crate) fn add(&mut self, pass: Self) {
         self.ranges += pass.ranges;
         self.puts += pass.puts;

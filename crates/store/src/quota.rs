@@ -1,19 +1,19 @@
-//! The cost of requests against the space quota.
+//! Estimates what requests cost against the space quota.
 //!
-//! What counts is the space in use: the pages of the database that hold data, and the rows that are
-//! to be written to it. etcd counts the length of its file, which never shrinks until a
-//! defragmentation; so members of a mixed cluster raise the alarm at different times.
+//! The quota applies to the space in use: database pages that hold data, plus uncommitted rows.
+//! etcd instead counts its file length, which shrinks only on defragmentation. So the members of a
+//! mixed cluster raise the alarm at different times.
 //!
-//! *Invariants.* The quota is this member's own: it decides responses, never data.
+//! *Invariants.* The quota is local to this member. It affects responses, never the stored data.
 //!
-//! *Contract.* `server/storage/quota.go` of etcd v3.7, but for what is counted.
+//! *Contract.* `server/storage/quota.go` of etcd v3.7, except for how used space is measured.
 
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, Request as V2Request, RequestOp, TxnRequest};
 
 /// An estimate of the space that a lease takes.
 pub const LEASE_COST: u64 = 64;
-/// An estimate of the space of a key beside its bytes and its value's.
+/// An estimate of the space that a put takes besides its key and value.
 const KEY_COST: u64 = 256;
 
 /// The cost of a put.
@@ -21,7 +21,7 @@ pub fn put_cost(request: &PutRequest) -> u64 {
     KEY_COST + request.key.len() as u64 + request.value.len() as u64
 }
 
-/// The cost of a request of the v2 API. It is stored in the history, too.
+/// The cost of a v2 API request. Key and value count twice, because the history stores them too.
 pub fn v2_cost(request: &V2Request) -> u64 {
     match request.method() {
         "PUT" | "POST" => KEY_COST + 2 * (request.path().len() + request.val().len()) as u64,
@@ -29,7 +29,7 @@ pub fn v2_cost(request: &V2Request) -> u64 {
     }
 }
 
-/// The cost of a transaction: that of the larger branch, whichever will be taken.
+/// The cost of a transaction, which is the cost of its more expensive branch.
 pub fn txn_cost(request: &TxnRequest) -> u64 {
     let branch = |ops: &[RequestOp]| ops.iter().map(op_cost).sum::<u64>();
     branch(&request.success).max(branch(&request.failure))
@@ -43,8 +43,8 @@ fn op_cost(op: &RequestOp) -> u64 {
     }
 }
 
-/// Whether something of this cost fits when `used_bytes` are in use. What costs nothing always
-/// fits; no quota has no end.
+/// Whether a request of this cost fits the quota when `used_bytes` are in use. A cost of 0 always
+/// fits, and a quota of `None` is unlimited.
 pub fn fits(quota_bytes: Option<u64>, used_bytes: u64, cost: u64) -> bool {
     cost == 0 || quota_bytes.is_none_or(|quota| used_bytes.saturating_add(cost) < quota)
 }
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_txn_costs_its_dearer_branch() {
+    fn a_txn_costs_its_more_expensive_branch() {
         let put = |size: usize| RequestOp {
             request: Some(Request::RequestPut(PutRequest {
                 key: "k".into(),

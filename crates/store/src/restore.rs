@@ -5,9 +5,9 @@
 //!                      the next run  ─► ..                                      at the same time
 //! ```
 //!
-//! *Invariants.* The result does not depend on whether the two happen at the same time.
+//! *Invariants.* The result is the same whether or not reading and merging run in parallel.
 //!
-//! *Absent.* Threads: the caller has them, see [`Join`].
+//! *Absent.* Threads. The caller supplies them through [`Join`].
 //!
 //! *Contract.* `restore` of `server/storage/mvcc/kvstore.go` of etcd v3.7.
 
@@ -23,35 +23,35 @@ use crate::mvcc::run::{Change, Row, Run};
 use crate::mvcc::{Parts, RevKey};
 use crate::schema;
 
-/// Does both, the second on the thread that calls it; at the same time, or one after the other:
-/// that changes nothing but the time it takes.
+/// Runs two closures, in parallel or in sequence, and returns when both have finished. The second
+/// closure always runs on the calling thread.
 pub type Join = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
 
-/// Does one after the other.
+/// A [`Join`] that runs the two closures in sequence.
 pub fn in_turn(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
     one();
     other();
 }
 
-/// A run may take this part of the memory of the index that it is merged into. Two exist at a time,
-/// so that a start needs a third more memory than the complete index at most; smaller ones would
-/// change each chunk more often.
+/// A run may use up to `1 / RUN_PART` of the index's current memory. Two runs exist at a time, and
+/// startup needs at most a third more memory than the finished index. Smaller runs would update
+/// each chunk more often.
 const RUN_PART: usize = 3;
-/// But a run always has this much.
+/// The lower bound on the size limit of a run.
 const RUN_BYTES_MIN: usize = if cfg!(test) { 2 << 10 } else { 4 << 20 };
-/// And never more than this.
+/// The upper bound on the size limit of a run.
 const RUN_BYTES_MAX: usize = 256 << 20;
 
-/// What the rows of bucket `key` yield.
+/// The state rebuilt from the rows of bucket `key`.
 pub(crate) struct Restored {
     pub(crate) index: Index,
     /// The newest revision.
     pub(crate) last: Revision,
-    /// Which keys are attached to a lease.
+    /// The lease of each key that has one.
     pub(crate) leased: BTreeMap<Box<[u8]>, LeaseId>,
 }
 
-/// Reads all rows.
+/// Rebuilds the index from all rows of bucket `key`.
 pub(crate) fn restore(database: &bolt::View, join: Join) -> Result<Restored, Damage> {
     let first = RevKey::first_of(Revision(1));
     let mut rows =
@@ -85,16 +85,16 @@ fn merge(index: &mut Index, run: &mut Run, leased: &mut BTreeMap<Box<[u8]>, Leas
     run.clear();
 }
 
-/// The rows of bucket `key`, checked.
+/// A scan of bucket `key` that validates each row.
 struct Rows {
     scan: bolt::Scan,
-    /// The name of the last one.
+    /// The revision of the last row that was read.
     last: Option<RevKey>,
 }
 
 impl Rows {
-    /// Adds the next rows to a run, until it takes `bytes_max`, and sorts it. Adds none at the
-    /// end.
+    /// Fills a run with the next rows, up to `bytes_max`, and sorts it. Adds no rows at the end of
+    /// the bucket.
     fn read(&mut self, run: &mut Run, bytes_max: usize) -> Result<(), Damage> {
         while run.bytes() < bytes_max
             && let Some((name, row)) = self.scan.next_row()?
@@ -102,12 +102,12 @@ impl Rows {
             let Some((at, tombstone)) = RevKey::decode(name) else {
                 return Err(Damage::RowName(Bytes::copy_from_slice(name)));
             };
-            // Two pages may be in each other's way, and a put and a delete may have the same name.
+            // Detect misplaced pages, and a put and a delete with the same revision.
             if self.last.replace(at) >= Some(at) {
                 return Err(Damage::RowOrder(at));
             }
             let parts = Parts::read(row).ok_or(Damage::RowMalformed(at))?;
-            if !parts.may_stand_at(at.main, tombstone) {
+            if !parts.is_valid_at(at.main, tombstone) {
                 return Err(Damage::RowContradicts(at));
             }
             let Parts { create, version, lease, .. } = parts;
@@ -135,7 +135,7 @@ mod tests {
     use crate::mvcc::index::{End, visit};
     use crate::sync::RwLock;
 
-    /// Many runs of rows: puts with and without a lease, and deletes.
+    /// Builds a database with enough rows for many runs: puts with and without leases, and deletes.
     fn database(keys: u64, rows: i64) -> Database {
         let (mut rng, mut batch) = (Rng::new(1), Batch::default());
         for main in 2..rows + 2 {

@@ -1,6 +1,6 @@
-//! The buckets of the database, their fixed rows and how those are encoded.
+//! The database's buckets, their fixed rows, and how those rows are encoded.
 //!
-//! *Contract.* `server/storage/schema` of etcd v3.7, and what a member of it leaves on disk.
+//! *Contract.* `server/storage/schema` of etcd v3.7, and the files that etcd actually writes.
 
 use base::{LeaseId, LogIndex, MemberId, Revision, Term};
 use bytes::Bytes;
@@ -8,92 +8,92 @@ use serde::{Deserialize, Serialize};
 
 use crate::mvcc::RevKey;
 
-/// Stored changes by revision.
+/// The bucket with all puts and deletes, keyed by revision.
 pub const KEY: &[u8] = b"key";
-/// Single rows about the database itself.
+/// The bucket with metadata about the database itself.
 pub const META: &[u8] = b"meta";
-/// Leases by id.
+/// The bucket with the leases, keyed by ID.
 pub const LEASE: &[u8] = b"lease";
-/// The active alarms.
+/// The bucket with the active alarms.
 pub const ALARM: &[u8] = b"alarm";
-/// The cluster's version and downgrade.
+/// The bucket with the cluster version and the downgrade state.
 pub const CLUSTER: &[u8] = b"cluster";
-/// Members by id.
+/// The bucket with the members, keyed by ID.
 pub const MEMBERS: &[u8] = b"members";
-/// Ids that must not come back.
+/// The bucket with the IDs of removed members.
 pub const MEMBERS_REMOVED: &[u8] = b"members_removed";
-/// The state of authentication.
+/// The bucket with the auth revision and whether authentication is enabled.
 pub const AUTH: &[u8] = b"auth";
-/// Users by name.
+/// The bucket with the users, keyed by name.
 pub const AUTH_USERS: &[u8] = b"authUsers";
-/// Roles by name.
+/// The bucket with the roles, keyed by name.
 pub const AUTH_ROLES: &[u8] = b"authRoles";
 
-/// Every bucket, in the order of names: the order in which `Maintenance.Hash` reads.
+/// All of etcd's buckets, sorted by name, which is the order that `Maintenance.Hash` uses.
 pub const BUCKETS: [&[u8]; 10] =
     [ALARM, AUTH, AUTH_ROLES, AUTH_USERS, CLUSTER, KEY, LEASE, MEMBERS, MEMBERS_REMOVED, META];
 
-/// The tree of the v2 API, in a directory that no etcd opens: nodes by path, events by index.
+/// The Quorate-only bucket for the v2 API, with nodes keyed by path and events keyed by index.
 pub const V2: &[u8] = b"v2";
-/// `v2`: the index of the last change.
+/// The row in `v2` with the index of the last change.
 pub const V2_INDEX: &[u8] = b"index";
-/// `v2`: what the rows of events begin with.
+/// The key prefix of the event rows in `v2`.
 const V2_EVENT: &[u8] = b"event";
 
-/// `meta`: the last log index that the database contains.
+/// The row in `meta` with the index of the last log entry that the database contains.
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
-/// `meta`: the term of that entry.
+/// The row in `meta` with the term of the last log entry that the database contains.
 pub const TERM: &[u8] = b"term";
-/// `meta`: voters and learners.
+/// The row in `meta` with the IDs of the voters and learners.
 pub const CONF_STATE: &[u8] = b"confState";
-/// `meta`: the version whose layout the rows have.
+/// The row in `meta` with the version of the storage format.
 pub const STORAGE_VERSION: &[u8] = b"storageVersion";
-/// `meta`: the newest compaction that was asked for.
+/// The row in `meta` with the revision of the newest requested compaction.
 pub const SCHEDULED_COMPACT: &[u8] = b"scheduledCompactRev";
-/// `meta`: the newest compaction that has removed its rows.
+/// The row in `meta` with the revision of the newest finished compaction.
 pub const FINISHED_COMPACT: &[u8] = b"finishedCompactRev";
-/// `cluster`: the lowest version of all members.
+/// The row in `cluster` with the cluster version, which is the lowest version of all members.
 pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
-/// `cluster`: the downgrade under way.
+/// The row in `cluster` with the downgrade state.
 pub const DOWNGRADE: &[u8] = b"downgrade";
-/// `auth`: one byte, 1 when on.
+/// The row in `auth` with one byte that is 1 if authentication is enabled.
 pub const AUTH_ENABLED: &[u8] = b"authEnabled";
-/// `auth`: counts changes of users and roles.
+/// The row in `auth` with the auth revision, which counts changes of users and roles.
 pub const AUTH_REVISION: &[u8] = b"authRevision";
-/// `members_removed`: the value of every row.
+/// The value of every row in `members_removed`.
 pub const REMOVED: &[u8] = b"removed";
 
-/// A row key that needs no allocation.
+/// Wraps a fixed row key without allocating.
 pub const fn name(name: &'static [u8]) -> Bytes {
     Bytes::from_static(name)
 }
 
-/// The value of a counter row.
+/// Encodes the value of a counter row.
 pub fn number(value: u64) -> Bytes {
     Bytes::copy_from_slice(&value.to_be_bytes())
 }
 
-/// Reads a counter row.
+/// Decodes the value of a counter row.
 pub fn read_number(row: &[u8]) -> Option<u64> {
     row.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// The rows of the last applied entry.
+/// Encodes the two `meta` rows that record the last applied entry.
 pub fn applied(index: LogIndex, term: Term) -> [(Bytes, Bytes); 2] {
     [(name(CONSISTENT_INDEX), number(index.0)), (name(TERM), number(term.0))]
 }
 
-/// The key of an event of the v2 API.
+/// The row key of a v2 event.
 pub fn v2_event(index: u64) -> Bytes {
     [V2_EVENT, &index.to_be_bytes()].concat().into()
 }
 
-/// The value of a compaction row.
+/// Encodes the value of a compaction row.
 pub fn compaction(at: Revision) -> Bytes {
     Bytes::copy_from_slice(RevKey::first_of(at).encode(false).as_ref())
 }
 
-/// Reads a compaction row.
+/// Decodes the value of a compaction row.
 pub fn read_compaction(row: &[u8]) -> Option<Revision> {
     RevKey::decode(row).map(|(at, _)| at.main)
 }
@@ -117,10 +117,10 @@ pub fn read_member(key: &[u8]) -> Option<MemberId> {
 /// The `confState` row: JSON as etcd's raft library writes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfStateRow {
-    /// Members with a vote, ascending.
+    /// The IDs of the voting members in ascending order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub voters: Vec<u64>,
-    /// Members without one, ascending.
+    /// The IDs of the learners in ascending order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub learners: Vec<u64>,
     /// Always false: joint configurations are never proposed.

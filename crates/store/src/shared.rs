@@ -1,9 +1,9 @@
-//! The state that readers share with the one writer.
+//! The state that the single writer shares with readers.
 //!
 //! *Invariants.*
-//! 1. Nothing here blocks the writer for longer than a copy of something small.
-//! 2. All of it may be replaced by another state (an installed snapshot): a reader that needs two
-//!    consistent values takes one view.
+//! 1. A reader blocks the writer only for as long as it takes to copy a small value.
+//! 2. Installing a snapshot may replace all of this state at any time. A reader that needs two
+//!    consistent values must read both from one view.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::v2::V2;
 use crate::version::Version;
 use crate::watch::Hub;
 
-/// The value for a quota that is off.
+/// The value of `quota_bytes` when the quota is disabled.
 pub(crate) const NO_QUOTA: u64 = u64::MAX;
 
-/// The state of a store, for readers.
+/// The handle through which readers access a store's state.
 pub struct Shared {
     pub(crate) view: RwLock<Arc<View>>,
     pub(crate) lessor: Lessor,
@@ -36,36 +36,36 @@ pub struct Shared {
     pub(crate) tokens: Tokens,
     pub(crate) storage_version: RwLock<Option<Version>>,
     pub(crate) v2: Arc<V2>,
-    /// [`NO_QUOTA`] when it is off.
+    /// The space quota, or [`NO_QUOTA`] if it is disabled.
     pub(crate) quota_bytes: AtomicU64,
-    /// Whether something did not fit the quota, or the state was loaded with a `NOSPACE` alarm.
-    pub(crate) ran_short: AtomicBool,
-    /// The revision at which this member's quota raised its alarm, while that is active.
+    /// Whether a request has exceeded the quota since this member's `NOSPACE` alarm last changed.
+    pub(crate) quota_exceeded: AtomicBool,
+    /// The revision at which this member's quota raised its `NOSPACE` alarm, if that is active.
     pub(crate) quota_alarm: RwLock<Option<Revision>>,
 }
 
 impl Shared {
-    /// The newest view: every entry that has been applied is in it.
+    /// The newest view, which includes every applied entry.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.read())
     }
 
-    /// Leases.
+    /// The lessor, which manages all leases.
     pub fn lessor(&self) -> &Lessor {
         &self.lessor
     }
 
-    /// The hub of the watchers.
+    /// The hub, which distributes events to watchers.
     pub fn hub(&self) -> &Hub {
         &self.hub
     }
 
-    /// The members, by id.
+    /// All members, ordered by ID.
     pub fn members(&self) -> Vec<Member> {
         self.membership.read().members().cloned().collect()
     }
 
-    /// One member.
+    /// The member with the given ID.
     pub fn member(&self, id: MemberId) -> Option<Member> {
         self.membership.read().member(id).cloned()
     }
@@ -80,7 +80,7 @@ impl Shared {
         self.membership.read().is_removed(id)
     }
 
-    /// Voters and learners.
+    /// The IDs of the voters and of the learners.
     pub fn conf_state(&self) -> ConfStateRow {
         self.membership.read().conf_state()
     }
@@ -105,28 +105,28 @@ impl Shared {
         &self.tokens
     }
 
-    /// The version of the cluster, once decided.
+    /// The cluster version, once it has been decided.
     pub fn cluster_version(&self) -> Option<String> {
         self.membership.read().version().map(Version::to_string)
     }
 
-    /// The version whose layout the database has, once decided.
+    /// The version of the database's storage format, once it has been decided.
     pub fn storage_version(&self) -> Option<String> {
         self.storage_version.read().as_ref().map(Version::to_string)
     }
 
-    /// The keys of the v2 API.
+    /// The store of the v2 API.
     pub fn v2(&self) -> &Arc<V2> {
         &self.v2
     }
 
-    /// Lets reads of the v2 API see the index that its first write will continue from.
+    /// Makes v2 reads report the index from which the first v2 write will continue.
     pub fn preview_v2_index(&self) {
         let members = self.membership.read().members().count();
         self.v2.preview_index(members);
     }
 
-    /// Whether no etcd would open this member's directory, as it is on disk now.
+    /// Whether the committed database is marked as native, so that etcd refuses to open it.
     pub fn is_native(&self) -> bool {
         let stored = self.view().database().get(schema::META, schema::STORAGE_VERSION);
         let stored = stored.ok().flatten();
@@ -134,7 +134,7 @@ impl Shared {
         stored.and_then(Version::parse).is_some_and(|version| version.is_native())
     }
 
-    /// The downgrade under way.
+    /// The state of the cluster's downgrade.
     pub fn downgrade(&self) -> Downgrade {
         self.membership.read().downgrade()
     }
@@ -149,23 +149,23 @@ impl Shared {
         self.quota_bytes.store(bytes.unwrap_or(NO_QUOTA), Ordering::Relaxed);
     }
 
-    /// Whether something of this cost (see [`crate::quota`]) fits the quota.
+    /// Whether a request of this cost (see [`crate::quota`]) fits the quota.
     pub fn fits_quota(&self, cost: u64) -> bool {
         let stored_bytes = self.view.read().used_bytes();
         self.fits(stored_bytes, cost)
     }
 
     pub(crate) fn fits(&self, stored_bytes: u64, cost: u64) -> bool {
-        // The first check spares most writes the lock of the v2 tree.
+        // Try the cheap check first, so that most writes do not need the v2 store's lock.
         let fits = quota::fits(self.quota(), stored_bytes, cost)
             || quota::fits(self.quota(), self.without_v2_history(stored_bytes), cost);
         if !fits {
-            self.ran_short.store(true, Ordering::Relaxed);
+            self.quota_exceeded.store(true, Ordering::Relaxed);
         }
         fits
     }
 
-    /// Whether `member` has a `NOSPACE` alarm, whoever raised it.
+    /// Whether `member` has a `NOSPACE` alarm, raised either by its quota or by a client.
     pub fn has_space_alarm(&self, member: MemberId) -> bool {
         self.alarms.read().has(member, AlarmType::Nospace)
     }
@@ -176,13 +176,13 @@ impl Shared {
         *self.quota_alarm.read()
     }
 
-    /// What counts against the quota: [`Self::db_size_in_use`], and what is on its way there.
+    /// The space that counts against the quota: [`Self::db_size_in_use`] plus uncommitted rows.
     pub fn used_bytes(&self) -> u64 {
         let stored_bytes = self.view.read().used_bytes();
         self.without_v2_history(stored_bytes)
     }
 
-    /// The v2 history does not count: no request can remove it, and only new writes replace it.
+    /// Subtracts the v2 event history, which is exempt because no request can free its space.
     fn without_v2_history(&self, stored_bytes: u64) -> u64 {
         stored_bytes.saturating_sub(self.v2.history_bytes())
     }
@@ -192,7 +192,7 @@ impl Shared {
         self.view.read().database().size_bytes()
     }
 
-    /// The bytes of it that hold data.
+    /// The bytes of the database file that hold data.
     pub fn db_size_in_use(&self) -> u64 {
         self.view.read().database().in_use_bytes()
     }
@@ -207,7 +207,7 @@ impl Shared {
         self.view.read().core().hashes.all()
     }
 
-    /// How much the index holds.
+    /// The size of the key index.
     pub fn index_size(&self) -> IndexSize {
         self.view.read().core().index.read().size()
     }

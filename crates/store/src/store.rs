@@ -1,5 +1,5 @@
-//! The writer's half of the store: opening a database, freezing what is applied for its commit,
-//! publishing views, and removing what compactions drop.
+//! The writer's side of the store: opens a database, freezes applied changes for a commit,
+//! publishes views, and removes compacted rows.
 //!
 //! ```text
 //!  apply(entry) ─► active table ─ freeze() ─► frozen table ─► batch ─► (committed elsewhere)
@@ -8,11 +8,11 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A batch carries the index and term of the last entry whose changes it holds.
-//! 2. `frozen <= applied`; one frozen table at most.
+//! 1. A batch records the index and term of the last entry whose changes it contains.
+//! 2. `frozen <= applied`, and there is at most one frozen table.
 //! 3. `swept <= compacted <= revision`.
 //!
-//! *Absent.* Writing to disk: the batch goes to the owner of the database.
+//! *Absent.* Writing to disk. The owner of the database commits the batch.
 //!
 //! *Contract.* `applySnapshot` of `server/etcdserver/server.go` of etcd v3.7.
 
@@ -28,7 +28,7 @@ use crate::auth::{AuthState, Tokens};
 use crate::backend::{Memtable, Tables};
 use crate::error::{Fatal, OpenError};
 use crate::lease::Lessor;
-use crate::load::{self, Loaded};
+use crate::load::Loaded;
 use crate::membership::Membership;
 use crate::mvcc::compact::{Compaction, Swept};
 use crate::mvcc::{Change, Core, View};
@@ -43,30 +43,30 @@ use crate::watch::Hub;
 /// The parameters of a store.
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
-    /// The member whose store it is.
+    /// The ID of the member that owns the store.
     pub member: MemberId,
-    /// The space quota at first ([`Shared::set_quota`]); `None` for none.
+    /// The initial space quota (see [`Shared::set_quota`]). `None` disables the quota.
     pub quota_bytes: Option<u64>,
-    /// The shortest lease, in seconds.
+    /// The minimum lease TTL in seconds.
     pub min_lease_ttl: i64,
-    /// Rows that one slice of a compaction looks at.
+    /// The number of rows that one slice of a compaction examines.
     pub compaction_batch: usize,
-    /// Learners that this member lets the cluster have.
+    /// The most learners that this member allows in the cluster.
     pub learners_max: usize,
-    /// Major and minor of the version this server announces.
+    /// The major and minor etcd version that this server announces.
     pub server_version: (u64, u64),
-    /// How long a simple token lives after its last use.
+    /// How long a simple token stays valid after its last use.
     pub token_ttl: Duration,
-    /// Whether transactions that another member proposed leave out what their ranges find: no
-    /// caller waits for it here.
+    /// Whether to skip the ranges in transactions that other members proposed, because no client on
+    /// this member waits for their results.
     pub omits_foreign_ranges: bool,
     /// Whether a write that returns many rows is answered with [`crate::Response::Deferred`].
     pub defers_long_rows: bool,
-    /// Whether the v2 API is served: then the keys that an older etcd has for it are migrated.
+    /// Whether the v2 API is served. If so, the v2 keys of an older etcd are migrated.
     pub serves_v2: bool,
-    /// Whether such keys are deleted if the API is not served. Otherwise they prevent the start.
+    /// Whether old v2 keys are deleted if the v2 API is not served. Otherwise they block startup.
     pub drops_v2: bool,
-    /// Reads a database and builds the index of its keys, at the same time where there are threads.
+    /// How reading the database and building the key index are run: in parallel or in sequence.
     pub join: Join,
 }
 
@@ -97,21 +97,21 @@ pub struct Frozen {
     /// Buckets to remove.
     obsolete_buckets: Vec<&'static [u8]>,
     table: Arc<Memtable>,
-    /// The rows with index and term of the last entry.
+    /// The `meta` rows with the index and term of the last entry.
     applied: Option<[(Bytes, Bytes); 2]>,
-    /// The last entry whose changes it holds: the log must have synced it, and a hard state that
-    /// commits it, before the commit starts.
+    /// The last entry whose changes are included. Before the commit starts, the WAL must have
+    /// synced this entry and a hard state that commits it.
     pub upto: LogIndex,
 }
 
 impl Frozen {
-    /// For [`bolt::Database::commit`].
+    /// Builds the batch to pass to [`bolt::Database::commit`].
     pub fn batch(&self) -> bolt::Batch {
         self.batch_in_steps(|| ())
     }
 
-    /// The same for the commit worker: it takes time for each change, which must not delay the
-    /// apply worker. `pause` is called again and again, so that others can run.
+    /// Like [`Self::batch`], but calls `pause` regularly so that other threads can run. The work is
+    /// proportional to the changes, so the commit worker does it instead of the apply worker.
     pub fn batch_in_steps(&self, pause: fn()) -> bolt::Batch {
         let mut batch = bolt::Batch::default();
         for bucket in &self.buckets {
@@ -127,7 +127,7 @@ impl Frozen {
         batch
     }
 
-    /// Frees the changes, which takes time for each, too, unless somebody still reads them.
+    /// Frees the changes in small steps with pauses, unless a reader still holds them.
     pub fn free_in_steps(self, pause: fn()) {
         if let Some(table) = Arc::into_inner(self.table) {
             table.free(pause);
@@ -142,22 +142,22 @@ pub struct Store {
     core: Arc<Core>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) view: Arc<View>,
-    /// The last entry that has changed the state, and its term.
+    /// The index and term of the last applied entry.
     pub(crate) applied: (LogIndex, Term),
-    /// The operations of the entry under way.
+    /// The operation counts of the entry that is being applied.
     pub(crate) counts: Counts,
-    /// The result of the last slice of a removal.
+    /// The result of the last compaction slice.
     last_slice: Swept,
     frozen: LogIndex,
-    /// Buckets that the next commit is to create.
+    /// The buckets that the next commit creates.
     pub(crate) missing_buckets: Vec<&'static [u8]>,
-    /// Buckets that the next commit is to remove.
+    /// The buckets that the next commit removes.
     pub(crate) obsolete_buckets: Vec<&'static [u8]>,
     pub(crate) compacted: Revision,
     swept: Revision,
     removing: Option<Compaction>,
-    /// Asked for while another is removing. A later one replaces it: it removes no less, and
-    /// neither's hash would be remembered.
+    /// A compaction requested while another is in progress. A later request replaces it, because
+    /// that removes at least the same rows and neither one's hash would be cached.
     waiting: Option<Revision>,
 }
 
@@ -168,7 +168,7 @@ impl std::fmt::Debug for Store {
 }
 
 impl Store {
-    /// Reads the state of a database; an empty one gets its first rows with the next commit.
+    /// Loads the state of a database. An empty database gets its initial rows with the next commit.
     pub fn open(view: bolt::View, options: StoreOptions, now: Moment) -> Result<Self, OpenError> {
         let loaded = Loaded::read(view, options.server_version, options.join)?;
         let first = Arc::new(loaded.first_view());
@@ -185,7 +185,7 @@ impl Store {
             storage_version: RwLock::new(loaded.storage_version),
             v2: Arc::new(loaded.v2),
             quota_bytes: AtomicU64::new(options.quota_bytes.unwrap_or(NO_QUOTA)),
-            ran_short: AtomicBool::new(false),
+            quota_exceeded: AtomicBool::new(false),
             quota_alarm: RwLock::new(None),
         });
         let mut store = Self {
@@ -212,9 +212,9 @@ impl Store {
         Ok(store)
     }
 
-    /// Replaces this state by that of another database, received from a leader: readers that share
-    /// this store see it from now on. Watchers continue from its history. Views taken before stay
-    /// as they are. When the other database cannot be served nothing changes.
+    /// Replaces the state with that of a database received from the leader. Readers see the new
+    /// state from now on, watchers continue from its history, and existing views are unaffected. If
+    /// the database cannot be served, nothing changes.
     pub fn replace(&mut self, view: bolt::View, now: Moment) -> Result<(), OpenError> {
         let loaded = Loaded::read(view, self.options.server_version, self.options.join)?;
         let first = Arc::new(loaded.first_view());
@@ -249,17 +249,11 @@ impl Store {
         Ok(())
     }
 
-    /// Gives the members to an empty state that stands in for a damaged one until
-    /// [`Store::replace`]. No row is written.
+    /// Sets the members of an empty store that stands in for a damaged database until
+    /// [`Store::replace`] is called. Writes no rows.
     pub fn assume_members(&mut self, members: Membership) {
-        assert!(self.applied.0 == LogIndex(0), "there is a state already");
+        assert!(self.applied.0 == LogIndex(0), "the store must be empty");
         *self.shared.membership.write() = members;
-    }
-
-    /// Whether [`Store::replace`] would accept a database received from a leader, and the last
-    /// entry it has. Reads a few rows only.
-    pub fn inspect(view: &bolt::View, server_version: (u64, u64)) -> Result<LogIndex, OpenError> {
-        load::inspect(view, server_version)
     }
 
     /// Replaces the members with those that an etcd before 3.6 has in its v2 store at the same
@@ -268,8 +262,7 @@ impl Store {
         let table = &self.tables.active;
         let mut membership = self.shared.membership.write();
         if actual.members().next().is_some() && membership.correct(actual, table) {
-            let row = serde_json::to_vec(&membership.conf_state()).expect("numbers are valid JSON");
-            table.put(schema::META, schema::name(schema::CONF_STATE), row.into());
+            membership.store_conf_state(table);
         }
     }
 
@@ -281,12 +274,7 @@ impl Store {
         }
     }
 
-    /// The last entry that a database has, without opening a store on it; 0 for none.
-    pub fn consistent_index(view: &bolt::View) -> Result<LogIndex, OpenError> {
-        load::consistent_index(view)
-    }
-
-    /// The last entry that is in the state, and its term.
+    /// The index and term of the last applied entry.
     pub fn applied(&self) -> (LogIndex, Term) {
         self.applied
     }
@@ -296,27 +284,22 @@ impl Store {
         Arc::clone(&self.shared)
     }
 
-    /// How many changes wait to be frozen.
+    /// The number of changes that are waiting to be frozen.
     pub fn changes_pending(&self) -> usize {
         let rows = self.tables.active.len();
         let has_more = self.applied.0 > self.frozen || !self.missing_buckets.is_empty();
         rows.max(usize::from(has_more))
     }
 
-    /// The memory that changes not yet committed take.
+    /// The memory used by uncommitted changes.
     pub fn bytes_pending(&self) -> usize {
         self.tables.active.bytes() + self.tables.frozen.as_ref().map_or(0, |table| table.bytes())
     }
 
-    /// Whether a frozen table waits for its commit.
-    pub fn is_committing(&self) -> bool {
-        self.tables.frozen.is_some()
-    }
-
-    /// Closes the active table and hands it out to be committed. `None` when nothing is pending
-    /// or the table before is not committed yet.
+    /// Freezes the active table and returns it to be committed. Returns `None` if nothing is
+    /// pending or the previous table has not been committed yet.
     pub fn freeze(&mut self) -> Option<Frozen> {
-        if self.is_committing() || self.changes_pending() == 0 {
+        if self.tables.frozen.is_some() || self.changes_pending() == 0 {
             return None;
         }
         let buckets = std::mem::take(&mut self.missing_buckets);
@@ -331,13 +314,13 @@ impl Store {
         Some(Frozen { buckets, obsolete_buckets, table, applied, upto: index })
     }
 
-    /// The last entry whose changes a commit now has.
+    /// The index that the next commit records as its consistent index.
     fn covered(&self) -> LogIndex {
         if is_on(Mutant::IndexLagsBehind) { self.frozen } else { self.applied.0 }
     }
 
-    /// `view` is the database now, and has the frozen table, if there is one. Without one its rows
-    /// are those of the view before: only their pages are others.
+    /// Switches to `view` after a commit and drops the frozen table, which `view` contains. If no
+    /// table was frozen, `view` has the same rows as before, only in different pages.
     pub fn committed(&mut self, view: bolt::View) {
         if is_on(Mutant::CommitInTwoSteps) {
             let (active, database) =
@@ -355,7 +338,7 @@ impl Store {
 
     /// Publishes the state at `revision`.
     pub(crate) fn publish(&mut self, revision: Revision) {
-        assert!(revision >= self.view.revision(), "revisions do not go back");
+        assert!(revision >= self.view.revision(), "revisions must not decrease");
         let (core, tables) = (Arc::clone(&self.core), Arc::clone(&self.tables));
         self.view = Arc::new(View::new(core, tables, revision, self.compacted, self.swept));
         *self.shared.view.write() = Arc::clone(&self.view);
@@ -370,7 +353,7 @@ impl Store {
         self.shared.hub.publish(&self.view, changes);
     }
 
-    /// Notes a compaction, which the caller has checked; its rows go in later slices.
+    /// Starts a compaction that the caller has validated. Later slices remove its rows.
     pub(crate) fn begin_compaction(&mut self, at: Revision) {
         if is_on(Mutant::MarkBeforeView) {
             self.core.index.write().set_compacted(at);
@@ -383,12 +366,12 @@ impl Store {
             self.removing = Some(Compaction::new(at, previous, previous == self.swept));
         }
         self.publish(self.view.revision());
-        // After the view that has it: a reader that is refused because of the mark looks for that
-        // view.
+        // Mark the index only after publishing the view: a reader that the mark rejects retries
+        // with the newest view, which must already have the compaction.
         self.core.index.write().set_compacted(at);
     }
 
-    /// Lets the next process go on with a compaction that this one does not finish.
+    /// Records the compaction in the database, so that it is resumed after a restart.
     fn store_compaction(&self, at: Revision) {
         if is_on(Mutant::ForgetCompaction) {
             return;
@@ -402,19 +385,19 @@ impl Store {
         self.removing.is_some()
     }
 
-    /// The newest compaction that has removed its rows. An answer to a physical compaction at or
-    /// below it is due once what is pending now has been committed.
+    /// The newest compaction that has removed its rows. A physical compaction at or below it can be
+    /// answered once the currently pending changes are committed.
     pub fn swept(&self) -> Revision {
         self.swept
     }
 
-    /// The result of the last slice of a removal.
+    /// The result of the last compaction slice.
     pub fn last_slice(&self) -> Swept {
         self.last_slice
     }
 
-    /// Does one bounded slice of the removal that compactions left to do. False when nothing is
-    /// left; what was removed is on disk after the next commit.
+    /// Runs one bounded slice of the pending compaction, and returns whether work remains. The
+    /// removals reach the disk with the next commit.
     pub fn compact_slice(&mut self) -> Result<bool, Fatal> {
         let Some(compaction) = &mut self.removing else { return Ok(false) };
         let batch = self.options.compaction_batch.max(1);
@@ -434,36 +417,32 @@ impl Store {
         Ok(self.removing.is_some())
     }
 
-    /// Updates the storage version to that of the cluster.
+    /// Updates the storage version to match the cluster version.
     pub(crate) fn follow_cluster_version(&mut self) {
         let cluster = self.shared.membership.read().version().map(Version::pair);
         let Some((major, minor)) = cluster else { return };
         let mut storage = self.shared.storage_version.write();
         let name = schema::name(schema::STORAGE_VERSION);
-        if storage.as_ref().is_some_and(Version::is_native) {
-            let version = Version::new(major, minor).native();
-            if storage.as_ref().map(Version::pair) != Some(version.pair()) {
-                self.tables.active.put(schema::META, name, version.to_string().into());
-                *storage = Some(version);
-            }
-        } else if (major, minor) < FIRST_STORED_VERSION {
+        let is_native = storage.as_ref().is_some_and(Version::is_native);
+        if !is_native && (major, minor) < FIRST_STORED_VERSION {
             if storage.take().is_some() {
                 self.tables.active.delete(schema::META, name);
             }
-        } else if storage.as_ref().map(Version::pair) != Some((major, minor)) {
-            let version = Version::new(major, minor);
+            return;
+        }
+        let version = Version::new(major, minor);
+        let version = if is_native { version.native() } else { version };
+        if storage.as_ref().map(Version::pair) != Some(version.pair()) {
             self.tables.active.put(schema::META, name, version.to_string().into());
             *storage = Some(version);
         }
     }
-}
 
-/// Below it, databases have no version.
-pub(crate) const FIRST_STORED_VERSION: (u64, u64) = (3, 6);
-
-/// The active table, for the writer.
-impl Store {
+    /// The active memtable, to which the writer adds its changes.
     pub(crate) fn table(&self) -> &Memtable {
         &self.tables.active
     }
 }
+
+/// The first etcd version that records a storage version in the database.
+pub(crate) const FIRST_STORED_VERSION: (u64, u64) = (3, 6);

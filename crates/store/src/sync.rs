@@ -1,9 +1,9 @@
-//! Locks and atomics that two threads share, so that tests can schedule them.
+//! The locks and atomics that threads share, in a form that tests can schedule.
 //!
-//! *Invariants.* Without the feature `interleave`, which nothing that is delivered has, these are
-//! `parking_lot`'s locks and the standard library's atomics, and [`gap`] is nothing.
+//! *Invariants.* Release builds never have the feature `interleave`. Without it, these are
+//! `parking_lot`'s locks and the standard atomics, and [`gap`] does nothing.
 //!
-//! *Absent.* The tests: `tests/interleave`. With the feature on, nothing here works outside them.
+//! *Absent.* The tests, which are in `tests/interleave`. With the feature, only they can run.
 
 use base::mutant::{Mutant, is_on};
 
@@ -20,8 +20,8 @@ pub(crate) use {
     shuttle::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering},
 };
 
-/// Releases a lock between two steps that belong together, and takes it again: several deliberate
-/// bugs do this.
+/// If `mutant` is enabled, releases and retakes a lock between two steps that must be atomic.
+/// Several deliberate bugs use this.
 #[inline(always)]
 pub(crate) fn gap<'a, T>(
     mutant: Mutant,
@@ -41,7 +41,7 @@ mod scheduled {
 
     use shuttle::sync::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 
-    /// As `parking_lot`'s, which knows no poison.
+    /// A `shuttle` mutex with `parking_lot`'s interface, which ignores poisoning.
     #[derive(Debug, Default)]
     pub(crate) struct Mutex<T>(shuttle::sync::Mutex<T>);
 
@@ -55,7 +55,7 @@ mod scheduled {
         }
     }
 
-    /// As `parking_lot`'s.
+    /// A `shuttle` read-write lock with `parking_lot`'s interface.
     #[derive(Debug, Default)]
     pub(crate) struct RwLock<T>(shuttle::sync::RwLock<T>);
 

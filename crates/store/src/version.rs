@@ -1,16 +1,16 @@
-//! Versions of cluster, storage and server, of which only major and minor are compared.
+//! Cluster, storage and server versions. Only their major and minor numbers are compared.
 
 use std::fmt;
 
-/// No etcd opens a directory of another major version than its own; each refuses it with an error.
+/// The major storage version of a native directory. etcd refuses any major version but its own.
 const NATIVE_MAJOR: u64 = 4;
 
-/// A version as etcd writes it: three numbers, and whatever follows a `-` or `+`.
+/// A version in etcd's form: three numbers and an optional suffix that starts with `-` or `+`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
-    /// The first number.
+    /// The major version.
     pub major: u64,
-    /// The second.
+    /// The minor version.
     pub minor: u64,
     text: String,
 }
@@ -21,7 +21,7 @@ impl Version {
         Self { major, minor, text: format!("{major}.{minor}.0") }
     }
 
-    /// Reads a version; `None` when it is not three numbers with dots between.
+    /// Parses a version. Returns `None` unless it starts with three numbers separated by dots.
     pub fn parse(text: &str) -> Option<Self> {
         let numbers = text.split(['-', '+']).next()?;
         let mut numbers = numbers.split('.').map(|number| {
@@ -32,23 +32,23 @@ impl Version {
         numbers.next().is_none().then(|| Self { major, minor, text: text.to_owned() })
     }
 
-    /// Major and minor, by which versions are compared.
+    /// The major and minor numbers, by which versions are compared.
     pub fn pair(&self) -> (u64, u64) {
         (self.major, self.minor)
     }
 
-    /// The version of a directory whose layout is that of `self`, and that has native requests.
+    /// The storage version of a native (Quorate-only) directory with the same layout as `self`.
     pub fn native(&self) -> Self {
         Self::new(NATIVE_MAJOR, self.minor)
     }
 
-    /// Whether a server of that version may misunderstand rows of this one.
+    /// Whether this storage version is too new for a server of version `server`.
     pub fn is_above(&self, server: (u64, u64)) -> bool {
         let own = if self.is_native() { (NATIVE_MAJOR, server.1) } else { server };
         self.pair() > own
     }
 
-    /// Whether a directory of this version has what no etcd knows.
+    /// Whether this storage version marks a native directory, which only Quorate can open.
     pub fn is_native(&self) -> bool {
         self.major == NATIVE_MAJOR
     }

@@ -1,4 +1,4 @@
-//! Authorization of entries of the log, and the entries that change users and roles.
+//! Authorizes log entries, and applies the entries that change users and roles.
 
 use base::{LogIndex, Moment};
 use proto::etcdserverpb::InternalRaftRequest;
@@ -18,7 +18,7 @@ fn author(request: &InternalRaftRequest) -> Identity<'_> {
 }
 
 impl Store {
-    /// Refuses requests that only root may make.
+    /// Rejects a request that requires the root role if its author lacks that role.
     pub(crate) fn check_root(&self, request: &InternalRaftRequest) -> Result<(), ApplyError> {
         if !need::is_for_root(request) {
             return Ok(());
@@ -27,7 +27,7 @@ impl Store {
         self.shared.auth.read(|auth| auth.judge(author(request), Need::Root, lessor))
     }
 
-    /// Refuses a change of keys or leases that its author may not make.
+    /// Rejects a change of keys or leases for which its author lacks permission.
     pub(crate) fn check_rights(&self, request: &InternalRaftRequest) -> Result<(), ApplyError> {
         if !self.shared.auth.is_enabled() {
             return Ok(());
@@ -38,7 +38,7 @@ impl Store {
             .read(|auth| need::entry(request, &mut |need| auth.judge(author, need, lessor)))
     }
 
-    /// Changes users and roles, or logs a user in; `None` when the request is about neither.
+    /// Applies a login or a change of users and roles. Returns `None` for other requests.
     pub(crate) fn change_auth(
         &mut self,
         request: &InternalRaftRequest,
@@ -57,8 +57,8 @@ impl Store {
             return None;
         }
         let changed = shared.auth.write(|auth| Change { auth, table, index }.run(request))?;
-        Some(changed.map(|fate| {
-            match fate {
+        Some(changed.map(|effect| {
+            match effect {
                 TokenEffect::Valid => {}
                 TokenEffect::RevokeUser(user) => shared.tokens.forget(user),
                 TokenEffect::RevokeAll => shared.tokens.clear(),

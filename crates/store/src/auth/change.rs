@@ -1,7 +1,7 @@
-//! Changes of users, roles and whether authentication is on.
+//! Applies changes to users and roles, and enables or disables authentication.
 //!
-//! *Invariants.* Each change that has an effect increments the revision, but for enabling; rows are
-//! etcd's, byte for byte.
+//! *Invariants.* Every effective change increments the auth revision, except enabling
+//! authentication. The stored rows are byte for byte the same as etcd's.
 
 use std::sync::OnceLock;
 
@@ -24,32 +24,32 @@ use crate::schema;
 /// The result of a request about users and roles.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuthAnswer {
-    /// It is done.
+    /// The change was applied.
     Done,
     /// A user has logged in.
     LoggedIn {
-        /// The user.
+        /// The name of the user.
         user: String,
-        /// Its token, unless tokens are signed.
+        /// The user's simple token. Unused if the server issues signed tokens.
         token: String,
-        /// The revision of users and roles then.
+        /// The auth revision at the time of the login.
         revision: u64,
     },
 }
 
 /// The effect of a change on existing tokens.
 pub(super) enum TokenEffect<'a> {
-    /// They stay valid.
+    /// All tokens stay valid.
     Valid,
-    /// Those of this user become invalid.
+    /// The tokens of this user become invalid.
     RevokeUser(&'a str),
-    /// All become invalid.
+    /// All tokens become invalid.
     RevokeAll,
 }
 
 type Changed<'a> = Result<TokenEffect<'a>, ApplyError>;
 
-/// One change under way.
+/// The context for applying one log entry that changes auth state.
 pub(super) struct Change<'a> {
     pub(super) auth: &'a mut Auth,
     pub(super) table: &'a Memtable,
@@ -57,7 +57,7 @@ pub(super) struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// Applies a request; `None` when it is not about users and roles.
+    /// Applies an auth change. Returns `None` for any other request.
     pub(super) fn run<'r>(&mut self, request: &'r InternalRaftRequest) -> Option<Changed<'r>> {
         Some(if request.auth_enable.is_some() {
             self.enable()
@@ -90,7 +90,7 @@ impl Change<'_> {
         self.table.put(schema::AUTH, schema::name(name), value);
     }
 
-    fn count(&mut self) {
+    fn bump_revision(&mut self) {
         if is_on(Mutant::LeaveRevisionOfRights) {
             return;
         }
@@ -104,7 +104,7 @@ impl Change<'_> {
         self.auth.users.insert(row.name.clone(), User::new(row));
     }
 
-    /// Stores a role; the permissions of its users are merged again when they are needed.
+    /// Stores a role and clears the users' cached permissions, which are rebuilt on demand.
     fn put_role(&mut self, row: authpb::Role) {
         self.table.put(schema::AUTH_ROLES, row.name.clone(), Bytes::from(row.encode_to_vec()));
         for user in self.auth.users.values_mut() {
@@ -129,13 +129,13 @@ impl Change<'_> {
     fn disable<'r>(&mut self) -> Changed<'r> {
         if self.auth.is_enabled {
             self.save(schema::AUTH_ENABLED, Bytes::from_static(&[0]));
-            self.count();
+            self.bump_revision();
             self.auth.is_enabled = false;
         }
         Ok(TokenEffect::RevokeAll)
     }
 
-    /// The password to store. It is in clear only from members before etcd 3.5.
+    /// Returns the password hash to store. Only etcd before 3.5 logs passwords in clear text.
     fn hashed(&self, name: &str, clear: &str, hashed: &str) -> Result<Bytes, ApplyError> {
         if !clear.is_empty() && hashed.is_empty() {
             return password::hash_old(clear, name, self.index).ok_or(ApplyError::NoPasswordUser);
@@ -159,7 +159,7 @@ impl Change<'_> {
         let name = Bytes::copy_from_slice(name.as_bytes());
         let options = Some(options);
         self.put_user(authpb::User { name, password, options, roles: Vec::new() });
-        self.count();
+        self.bump_revision();
         Ok(TokenEffect::Valid)
     }
 
@@ -170,11 +170,11 @@ impl Change<'_> {
         let removed = self.auth.users.remove_entry(name.as_bytes());
         let (key, _) = removed.ok_or(ApplyError::UserNotFound)?;
         self.table.delete(schema::AUTH_USERS, key);
-        self.count();
+        self.bump_revision();
         Ok(TokenEffect::RevokeUser(name))
     }
 
-    /// The row of a user, to be changed.
+    /// Returns a copy of a user's row for modification.
     fn user(&self, name: &str) -> Result<authpb::User, ApplyError> {
         self.auth.user(name).map(|user| user.row.clone()).ok_or(ApplyError::UserNotFound)
     }
@@ -187,7 +187,7 @@ impl Change<'_> {
             _ => self.hashed(name, password, hashed_password)?,
         };
         self.put_user(user);
-        self.count();
+        self.bump_revision();
         Ok(TokenEffect::RevokeUser(name))
     }
 
@@ -200,7 +200,7 @@ impl Change<'_> {
         if let Err(position) = user.roles.binary_search_by(has) {
             user.roles.insert(position, role.to_owned());
             self.put_user(user);
-            self.count();
+            self.bump_revision();
         }
         Ok(TokenEffect::Valid)
     }
@@ -216,7 +216,7 @@ impl Change<'_> {
             return Err(ApplyError::RoleNotGranted);
         }
         self.put_user(user);
-        self.count();
+        self.bump_revision();
         Ok(TokenEffect::Valid)
     }
 
@@ -229,7 +229,7 @@ impl Change<'_> {
         }
         let name = Bytes::copy_from_slice(name.as_bytes());
         self.put_role(authpb::Role { name, key_permission: Vec::new() });
-        self.count();
+        self.bump_revision();
         Ok(TokenEffect::Valid)
     }
 
@@ -247,7 +247,7 @@ impl Change<'_> {
             user.roles.retain(|has| has != name);
             self.put_user(user);
         }
-        self.count();
+        self.bump_revision();
         Ok(TokenEffect::Valid)
     }
 
@@ -269,15 +269,15 @@ impl Change<'_> {
             Some(has) if has.key == *key && has.range_end == *range_end => {
                 has.perm_type = *perm_type
             }
-            // Behind those that begin at the same key. etcd sorts again, which gives the same but
-            // for a role of 13 to 49 permissions (docs/decisions/031).
+            // Insert after the permissions with the same key. etcd re-sorts the list, which gives
+            // the same order except for roles with 13 to 49 permissions (docs/decisions/031).
             _ => {
                 let position = permissions.partition_point(|has| has.key <= *key);
                 permissions.insert(position, permission.clone());
             }
         }
         self.put_role(role);
-        self.count();
+        self.bump_revision();
         Ok(TokenEffect::Valid)
     }
 
@@ -290,14 +290,14 @@ impl Change<'_> {
             return Err(ApplyError::PermissionNotGranted);
         }
         self.put_role(role);
-        self.count();
+        self.bump_revision();
         Ok(TokenEffect::Valid)
     }
 }
 
 impl Auth {
-    /// Gives a user whose password was checked by the proposer a token. It contains the index of
-    /// the entry before this one, as etcd's does.
+    /// Issues a token for a user whose password the proposer has checked. As in etcd, the token
+    /// contains the index of the preceding log entry.
     pub(super) fn log_in(
         &self,
         request: &InternalAuthenticateRequest,

@@ -1,7 +1,8 @@
-//! The permissions of one user for keys: those of all its roles, merged.
+//! A user's key permissions, merged from all of the user's roles.
 //!
-//! *Invariants.* A check costs the logarithm of the number of ranges. Requests for an interval that
-//! ends before it begins are checked by etcd's tree ([`super::tree`]): the answer depends on it.
+//! *Invariants.* A check takes time logarithmic in the number of ranges. An inverted range (end
+//! before start) is checked with [`super::tree`], because etcd's answer depends on its tree's
+//! shape.
 
 use bytes::Bytes;
 use proto::authpb::Permission;
@@ -11,7 +12,7 @@ use super::need::Right;
 use super::ranges::{Ranges, is_open};
 use super::tree::Tree;
 
-/// The rights of a user to keys.
+/// The key ranges that a user may read and write.
 #[derive(Debug, Default)]
 pub(super) struct Grants {
     read: Granted,
@@ -21,7 +22,7 @@ pub(super) struct Grants {
 #[derive(Debug, Default)]
 struct Granted {
     ranges: Ranges,
-    /// In their original order, for [`Tree`].
+    /// The unmerged ranges in their original order, for building a [`Tree`].
     intervals: Vec<(Bytes, Bytes)>,
 }
 
@@ -45,7 +46,7 @@ impl Grants {
         grants
     }
 
-    /// Whether they include this right to a key, or to all of an interval.
+    /// Whether the user has `right` for a single key, or for every key of a range.
     pub(super) fn allow(&self, right: Right, key: &[u8], range_end: &[u8]) -> bool {
         let granted = match right {
             Right::Read => &self.read,
@@ -63,7 +64,7 @@ impl Grants {
     }
 }
 
-/// The first key, and the one after the last; that is empty for an interval without an end.
+/// Converts a permission to a half-open range. An empty end means that the range is unbounded.
 fn interval(permission: &Permission) -> (Bytes, Bytes) {
     let Permission { key, range_end, .. } = permission;
     let end = match &range_end[..] {

@@ -1,4 +1,4 @@
-//! Users, roles and permissions: replicated state, and the only check of rights.
+//! Users, roles and permissions: their replicated state, and all permission checks.
 //!
 //! ```text
 //!  entries ─► change ─► rows, Auth ◄─ judge ─┬─ apply, by the user in the entry
@@ -7,11 +7,11 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. Whether an entry is refused follows from the entries before it, bit for bit as in etcd:
-//!    members that decide differently diverge for ever.
-//! 2. The permissions of a user are merged from its roles at the first check after a change.
+//! 1. Whether an entry is rejected depends only on the preceding entries and exactly matches etcd's
+//!    decision. Members that decided differently would diverge permanently.
+//! 2. A user's permissions are merged from the user's roles at the first check after a change.
 //!
-//! *Absent.* Passwords in clear, but for entries of etcd 3.4. Tokens that are signed (`server`).
+//! *Absent.* Clear-text passwords, except in entries from etcd 3.4. Signed tokens (see `server`).
 //!
 //! *Contract.* `server/auth/store.go` and `server/etcdserver/apply/auth.go` of etcd v3.7.
 
@@ -43,7 +43,7 @@ use grants::Grants;
 pub use need::{Need, Right};
 pub use tokens::Tokens;
 
-/// The user who cannot be deleted, and the role that may do everything.
+/// The name of the user that cannot be deleted, and of the role that has every permission.
 pub const ROOT: &str = "root";
 
 /// The caller of a request.
@@ -51,11 +51,11 @@ pub const ROOT: &str = "root";
 pub struct Identity<'a> {
     /// The user's name.
     pub user: &'a str,
-    /// The revision of users and roles when the caller was authenticated; 0 without one.
+    /// The auth revision at which the caller was authenticated, or 0 for an anonymous caller.
     pub revision: u64,
 }
 
-/// A user and its permissions.
+/// A user and the cache of the user's merged permissions.
 struct User {
     row: authpb::User,
     grants: OnceLock<Grants>,
@@ -67,7 +67,7 @@ impl User {
     }
 
     fn has_role(&self, role: &str) -> bool {
-        // Roles are sorted, and etcd searches them by bisection.
+        // Roles are sorted. Use a binary search, as etcd does.
         self.row.roles.binary_search_by(|has| has.as_str().cmp(role)).is_ok()
     }
 
@@ -76,33 +76,37 @@ impl User {
     }
 }
 
-/// The state of authentication.
+/// The replicated auth state: users, roles, and whether authentication is enabled.
 pub struct Auth {
     is_enabled: bool,
     revision: u64,
-    /// By name, as in the database.
+    /// The users by name, in the same order as in the database.
     users: BTreeMap<Bytes, User>,
     roles: BTreeMap<Bytes, authpb::Role>,
 }
 
 impl Auth {
-    /// Reads the three buckets.
+    /// Loads the state from the `auth`, `authUsers` and `authRoles` buckets.
     pub(crate) fn load(tables: &Tables) -> Result<Self, Damage> {
-        let enabled = tables.plain(schema::AUTH, schema::AUTH_ENABLED)?;
-        let revision = match tables.plain(schema::AUTH, schema::AUTH_REVISION)? {
+        let enabled = tables.get(schema::AUTH, schema::AUTH_ENABLED)?;
+        let revision = match tables.get(schema::AUTH, schema::AUTH_REVISION)? {
             None => 1,
             Some(row) => schema::read_number(&row).ok_or_else(|| {
-                Damage::row(schema::AUTH, schema::AUTH_REVISION, "not eight bytes")
+                Damage::row(
+                    schema::AUTH,
+                    schema::AUTH_REVISION,
+                    "the value is not an 8-byte number",
+                )
             })?,
         };
         let mut users = BTreeMap::new();
-        for (name, row) in tables.plain_rows(schema::AUTH_USERS)? {
+        for (name, row) in tables.bucket_rows(schema::AUTH_USERS)? {
             let user = proto::decode::<authpb::User>(row)
                 .map_err(|error| Damage::row(schema::AUTH_USERS, &name, error.to_string()))?;
             users.insert(name, User::new(user));
         }
         let mut roles = BTreeMap::new();
-        for (name, row) in tables.plain_rows(schema::AUTH_ROLES)? {
+        for (name, row) in tables.bucket_rows(schema::AUTH_ROLES)? {
             let role = proto::decode::<authpb::Role>(row)
                 .map_err(|error| Damage::row(schema::AUTH_ROLES, &name, error.to_string()))?;
             roles.insert(name, role);
@@ -116,7 +120,7 @@ impl Auth {
         self.is_enabled
     }
 
-    /// The revision of users and roles.
+    /// The auth revision, which increases with every change of users and roles.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -125,7 +129,7 @@ impl Auth {
         self.users.get(name.as_bytes())
     }
 
-    /// The stored password of a user and the revision at which it was read.
+    /// Returns a user's password hash and the current auth revision.
     pub fn password(&self, name: &str) -> Result<(Bytes, u64), ApplyError> {
         if !self.is_enabled {
             return Err(ApplyError::AuthNotEnabled);
@@ -173,7 +177,7 @@ impl Auth {
         Ok(found.key_permission.clone())
     }
 
-    /// Whether this is allowed; the order of the checks is etcd's.
+    /// Checks that the caller `who` meets `need`. The checks run in the same order as in etcd.
     pub fn judge(
         &self,
         who: Identity<'_>,
@@ -215,8 +219,8 @@ impl Auth {
         if user.is_root() { Ok(()) } else { Err(ApplyError::PermissionDenied) }
     }
 
-    /// Whether a token that this user got in the `earlier` state is still valid. Applying the
-    /// entries in between would have revoked it otherwise.
+    /// Whether the tokens that a user obtained in the `earlier` state are still valid. They are not
+    /// if the entries between the two states would have revoked them.
     pub(crate) fn keeps_tokens(&self, earlier: &Self, name: &str) -> bool {
         let password = |auth: &Self| auth.user(name).map(|user| user.row.password.clone());
         self.is_enabled && password(self).is_some() && password(self) == password(earlier)
@@ -247,7 +251,7 @@ impl Auth {
         Err(ApplyError::PermissionDenied)
     }
 
-    /// Rights to all keys that are attached to a lease.
+    /// Checks that the caller has `right` for every key attached to a lease.
     fn judge_leased(
         &self,
         who: Identity<'_>,
@@ -266,7 +270,7 @@ impl Auth {
         user.grants.get_or_init(|| Grants::merge(self.granted(user)))
     }
 
-    /// Every permission of a user's roles, in the order in which etcd goes through them.
+    /// The permissions of all of a user's roles, in the order in which etcd iterates over them.
     fn granted<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a Permission> {
         let roles = user.row.roles.iter().filter_map(|role| self.roles.get(role.as_bytes()));
         roles.flat_map(|role| &role.key_permission)
@@ -277,11 +281,11 @@ fn text(name: &Bytes) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
 
-/// The newest state, for readers on all threads.
+/// The current auth state, shared with readers on all threads.
 pub struct AuthState {
     auth: RwLock<Auth>,
-    // Not those of `sync`: every entry reads them, and the tests with a scheduler would spend their
-    // time here.
+    // These are std atomics, not `crate::sync` ones. Every entry reads them, so the interleaving
+    // tests would otherwise spend most of their time here.
     is_enabled: AtomicBool,
     changes: AtomicU64,
 }
@@ -297,17 +301,17 @@ impl AuthState {
         self.is_enabled.load(Ordering::Acquire)
     }
 
-    /// Counts the changes that may affect a decision: at another count, a caller is checked again.
+    /// The number of auth changes so far. When it changes, callers must be authorized again.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// Reads the present state.
+    /// Calls `look` with the current state under a read lock.
     pub fn read<T>(&self, look: impl FnOnce(&Auth) -> T) -> T {
         look(&self.auth.read())
     }
 
-    /// Changes the state; readers wait meanwhile.
+    /// Changes the state under the write lock, which blocks readers.
     pub(crate) fn write<T>(&self, change: impl FnOnce(&mut Auth) -> T) -> T {
         let mut auth = self.auth.write();
         let changed = change(&mut auth);

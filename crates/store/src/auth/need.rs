@@ -1,8 +1,8 @@
-//! The rights that a request needs, found by one complete walk over it: both branches of a
-//! transaction, compares, nested transactions, previous values, keys of leases.
+//! Lists the permissions that a request needs. The traversal covers both branches of a transaction,
+//! compares, nested transactions, previous values, and the keys attached to leases.
 //!
-//! *Invariants.* The walk over requests in the log needs exactly the rights that etcd asks for:
-//! they decide whether an entry has an effect.
+//! *Invariants.* Requests in the log need exactly the permissions that etcd requires, because these
+//! decide whether an entry has an effect.
 
 use base::LeaseId;
 use base::mutant::{Mutant, is_on};
@@ -13,45 +13,45 @@ use proto::etcdserverpb::{
 
 use crate::error::ApplyError;
 
-/// To keys.
+/// A kind of access to keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
-    /// To see them.
+    /// Permission to read keys.
     Read,
-    /// To change them.
+    /// Permission to put and delete keys.
     Write,
 }
 
-/// One right that a caller needs.
+/// One requirement that the caller of a request must meet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// None; the caller may be unknown.
+    /// No requirement: even an anonymous caller is allowed.
     Nothing,
-    /// To be a known user.
+    /// The caller must be authenticated.
     User,
-    /// To have the role root.
+    /// The caller must have the root role.
     Root,
-    /// A right to a key, or to an interval of keys.
+    /// The caller needs access to a key or a key range, given as `key` and `range_end`.
     Keys(Right, &'a [u8], &'a [u8]),
-    /// A right to all keys that are attached to a lease.
+    /// The caller needs access to every key that is attached to a lease.
     Leased(Right, LeaseId),
-    /// To see the keys of all leases.
+    /// The caller must be able to read the keys of all leases.
     AllLeased,
-    /// To be this user.
+    /// The caller must be this user or have the root role.
     Itself(&'a str),
-    /// To have this role.
+    /// The caller must have this role or the root role.
     Role(&'a str),
 }
 
-/// Is called with each need in turn; the first refusal ends the walk.
+/// A callback that checks each requirement in turn. The first error ends the traversal.
 pub type Judge<'j> = dyn FnMut(Need<'_>) -> Result<(), ApplyError> + 'j;
 
-/// What a range needs.
+/// Checks the permission that a range request needs.
 pub fn range(request: &RangeRequest, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
     judge(Need::Keys(Right::Read, &request.key, &request.range_end))
 }
 
-/// The rights for a put. The keys of its lease would go with it when the lease ends.
+/// Checks the permissions for a put, including write access to the other keys of its lease.
 pub fn put(request: &PutRequest, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
     judge(Need::Keys(Right::Write, &request.key, &[]))?;
     judge(Need::Leased(Right::Write, LeaseId(request.lease)))?;
@@ -61,7 +61,7 @@ pub fn put(request: &PutRequest, judge: &mut Judge<'_>) -> Result<(), ApplyError
     Ok(())
 }
 
-/// What a delete needs.
+/// Checks the permissions that a delete request needs.
 pub fn delete(request: &DeleteRangeRequest, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
     judge(Need::Keys(Right::Write, &request.key, &request.range_end))?;
     if request.prev_kv {
@@ -75,7 +75,7 @@ fn both_branches(request: &TxnRequest) -> impl Iterator<Item = &RequestOp> {
     request.success.iter().chain(request.failure.iter().skip(skipped))
 }
 
-/// What a transaction needs, whichever way it takes.
+/// Checks the permissions for a transaction's compares and for both of its branches.
 pub fn txn(request: &TxnRequest, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
     for compare in &request.compare {
         judge(Need::Keys(Right::Read, &compare.key, &compare.range_end))?;
@@ -92,8 +92,8 @@ pub fn txn(request: &TxnRequest, judge: &mut Judge<'_>) -> Result<(), ApplyError
     Ok(())
 }
 
-/// The rights for an entry of the log when it is applied. Other requests are checked before they
-/// are proposed.
+/// Checks the permissions for a log entry at apply time. Other kinds of requests are checked only
+/// before they are proposed.
 pub(crate) fn entry(
     request: &InternalRaftRequest,
     judge: &mut Judge<'_>,
@@ -111,8 +111,8 @@ pub(crate) fn entry(
     }
 }
 
-/// Whether an entry changes users, roles or authentication, or lists them: then only root may make
-/// it, whatever alarms are active.
+/// Whether a request changes auth state or lists users or roles. Such a request requires the root
+/// role, regardless of active alarms.
 pub(crate) fn is_for_root(request: &InternalRaftRequest) -> bool {
     request.auth_enable.is_some()
         || request.auth_disable.is_some()

@@ -1,4 +1,4 @@
-//! Passwords as they are stored: bcrypt, in the form that Go's library reads.
+//! Password hashing with bcrypt, in the format that Go's bcrypt library reads.
 
 use base::LogIndex;
 use base64::Engine as _;
@@ -6,19 +6,19 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use sha1::{Digest as _, Sha1};
 
-/// The lowest cost of a hash.
+/// The lowest bcrypt cost.
 pub const COST_MIN: u32 = 4;
-/// The highest one: as much work as two to the power of it.
+/// The highest bcrypt cost. The work of hashing is proportional to 2^cost.
 pub const COST_MAX: u32 = 31;
-/// The cost when another one is asked for.
+/// The bcrypt cost that is used when the configured cost is out of range.
 pub const COST_DEFAULT: u32 = 10;
 
-/// Bytes that bcrypt reads. Go refuses to hash more.
+/// The most password bytes that bcrypt uses. Go refuses to hash a longer password.
 pub const BYTES_MAX: usize = 72;
 
 const SALT_BYTES: usize = 16;
 
-/// Base64 as Go's decoder takes it.
+/// A base64 engine that accepts the same input as Go's decoder.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::STANDARD,
     GeneralPurposeConfig::new()
@@ -26,7 +26,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireCanonical),
 );
 
-/// What is stored of a password; `None` when it is too long, or the cost is none.
+/// Hashes a password. Returns `None` if the password is too long or the cost is invalid.
 pub fn hash(password: &str, cost: u32, salt: [u8; SALT_BYTES]) -> Option<Bytes> {
     if password.len() > BYTES_MAX {
         return None;
@@ -35,25 +35,25 @@ pub fn hash(password: &str, cost: u32, salt: [u8; SALT_BYTES]) -> Option<Bytes> 
     Some(parts.format_for_version(bcrypt::Version::TwoA).into_bytes().into())
 }
 
-/// Whether a password is the stored one. Of a longer one, only the bytes that bcrypt reads count.
+/// Whether a password matches a stored hash. Bytes beyond bcrypt's limit are ignored.
 pub fn verify(password: &str, stored: &[u8]) -> bool {
     let Ok(stored) = std::str::from_utf8(stored) else { return false };
     bcrypt::verify(password, stored).unwrap_or(false)
 }
 
-/// The form of a hash in the log.
+/// Encodes a password hash as base64, the form used in log entries.
 pub fn encode(hashed: &[u8]) -> String {
     BASE64.encode(hashed)
 }
 
-/// Reads it. Line ends are skipped, as in Go.
+/// Decodes a password hash from a log entry. Line breaks are skipped, as in Go.
 pub(super) fn decode(text: &str) -> Option<Bytes> {
     let text: Vec<u8> = text.bytes().filter(|byte| !b"\r\n".contains(byte)).collect();
     BASE64.decode(text).ok().map(Bytes::from)
 }
 
-/// Hashes a password that is in clear in the log, as members of etcd before 3.5 wrote it. Each of
-/// those took a salt of its own; here it follows from the entry.
+/// Hashes a clear-text password that etcd before 3.5 wrote to the log. Each etcd member picked a
+/// random salt; here the salt is derived from the entry, so that applying is deterministic.
 pub(super) fn hash_old(password: &str, user: &str, index: LogIndex) -> Option<Bytes> {
     let digest = Sha1::new().chain_update(index.0.to_be_bytes()).chain_update(user).finalize();
     let salt = digest[..SALT_BYTES].try_into().ok()?;
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_travels_is_gos_base64() {
+    fn hashes_are_decoded_like_go_base64() {
         assert_eq!(decode(&encode(b"$2a$")), Some("$2a$".into()));
         assert_eq!(decode("JDJh\r\nJA=="), Some("$2a$".into()));
         assert_eq!(decode(""), Some(Bytes::new()));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_entry_gives_the_same_everywhere() {
+    fn clear_text_passwords_hash_deterministically() {
         let hashed = hash_old("secret", "u", LogIndex(7)).unwrap();
         assert_eq!(hashed, hash_old("secret", "u", LogIndex(7)).unwrap());
         assert!(verify("secret", &hashed));

@@ -1,23 +1,23 @@
-//! Intervals of keys that do not touch, sorted.
+//! A sorted set of disjoint key ranges.
 
 use bytes::Bytes;
 
-/// Whether the end of an interval stands for none: all keys from the first one on.
+/// Whether `range_end` is the special value that means "all keys from the start key onwards".
 pub(super) fn is_open(range_end: &[u8]) -> bool {
     range_end == [0]
 }
 
-/// Whether a key lies before an end; an empty one is after everything.
+/// Whether `key` is below the range end `end`. An empty `end` is unbounded.
 pub(super) fn is_before(key: &[u8], end: &[u8]) -> bool {
     end.is_empty() || key < end
 }
 
-/// First keys and ends, ascending; neither overlapping nor adjacent.
+/// Half-open key ranges in ascending order, no two of which overlap or touch.
 #[derive(Debug, Default)]
 pub(super) struct Ranges(Vec<(Bytes, Bytes)>);
 
 impl Ranges {
-    /// Merges what overlaps or is adjacent; an interval that ends before it begins holds nothing.
+    /// Merges overlapping and adjacent ranges, and drops empty and inverted ranges.
     pub(super) fn merge(mut intervals: Vec<(Bytes, Bytes)>) -> Self {
         intervals.retain(|(first, end)| is_before(first, end));
         intervals.sort_unstable();
@@ -35,18 +35,18 @@ impl Ranges {
         Self(merged)
     }
 
-    /// The interval that begins last at or before a key.
+    /// The last range that starts at or before `key`.
     fn before(&self, key: &[u8]) -> Option<&(Bytes, Bytes)> {
         let after = self.0.partition_point(|(first, _)| first[..] <= *key);
         self.0[..after].last()
     }
 
-    /// Whether a key is in one of them.
+    /// Whether `key` lies in one of the ranges.
     pub(super) fn holds(&self, key: &[u8]) -> bool {
         !key.is_empty() && self.before(key).is_some_and(|(_, end)| is_before(key, end))
     }
 
-    /// Whether all of an interval is in one of them.
+    /// Whether the range `key..end` lies entirely within one of the ranges.
     pub(super) fn covers(&self, key: &[u8], end: &[u8]) -> bool {
         let reaches = |last: &Bytes| last.is_empty() || (!end.is_empty() && end <= &last[..]);
         !key.is_empty()
@@ -60,7 +60,7 @@ mod tests {
 
     use super::*;
 
-    /// Keys of one letter, and between any two of them.
+    /// Whether any of the unmerged ranges contains the one-letter key `key`.
     fn has(intervals: &[(Bytes, Bytes)], key: u8) -> bool {
         intervals.iter().any(|(first, end)| first[0] <= key && is_before(&[key], end))
     }

@@ -1,7 +1,7 @@
-//! Simple tokens: each names a user for a while, and is known to every member.
+//! Simple tokens: each identifies a user until it expires, and every member knows it.
 //!
-//! *Invariants.* 1. A token lives from its last use on. 2. [`TOKENS_MAX`] live at most: the least
-//! recently used are dropped for new ones.
+//! *Invariants.* A token's TTL restarts whenever it is used. At most [`TOKENS_MAX`] tokens exist;
+//! the least recently used tokens are dropped to make room for new ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use base::Moment;
 
 use crate::sync::{AtomicU64, Ordering, RwLock};
 
-/// Tokens at once; each login makes one.
+/// The most tokens that can exist at once. Each login creates one.
 pub(super) const TOKENS_MAX: usize = 1 << 20;
 
-/// How often those are removed that have expired.
+/// The minimum time between two sweeps that remove expired tokens.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Token {
     user: Arc<str>,
-    /// In nanoseconds: changed while others read.
+    /// The time of the last use in nanoseconds. Atomic, because it is updated under a read lock.
     used: AtomicU64,
 }
 
@@ -29,7 +29,7 @@ struct All {
     swept: Moment,
 }
 
-/// The tokens of a member.
+/// The simple tokens that a member knows.
 pub struct Tokens {
     ttl: Duration,
     all: RwLock<All>,
@@ -44,7 +44,7 @@ impl Tokens {
         now.since(Moment::from_nanos(token.used.load(Ordering::Relaxed))) < self.ttl
     }
 
-    /// The user of a token, whose lifetime begins again.
+    /// Returns the user of a valid token and restarts the token's TTL.
     pub fn user(&self, token: &str, now: Moment) -> Option<Arc<str>> {
         let all = self.all.read();
         let found = all.tokens.get(token).filter(|token| self.is_alive(token, now))?;
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_lives_from_its_last_use_on() {
+    fn using_a_token_restarts_its_ttl() {
         let tokens = Tokens::new(Duration::from_secs(5));
         let at = |seconds| Moment::from_nanos(0) + Duration::from_secs(seconds);
         tokens.assign("a.1", "ann", at(0));

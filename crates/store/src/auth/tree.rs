@@ -1,46 +1,45 @@
-//! The decision of etcd about an interval that ends before it begins.
+//! Reproduces etcd's permission check for an inverted range, whose end is before its start.
 //!
-//! Such an interval holds no key, so there is no right answer; etcd's one depends on the shape of
-//! the tree in which it stores permissions, a red-black tree whose nodes know the last end below
-//! them (Cormen, chapters 13 and 14). Whether a transaction with such a delete has an effect
-//! depends on it, so this member must decide the same.
+//! Such a range holds no key, so no answer is right. etcd's answer depends on the shape of its
+//! interval tree: a red-black tree whose nodes store the greatest end in their subtree (Cormen,
+//! chapters 13 and 14). The answer decides whether a transaction with such a delete is applied, so
+//! Quorate must give the same answer.
 //!
-//! *Absent.* Everything that is asked often: [`super::ranges`].
+//! *Absent.* Checks of ordinary ranges, which use [`super::ranges`].
 
 use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-/// The index that stands for no node.
+/// The node index that represents a missing node.
 const NONE: usize = 0;
 
 #[derive(Debug, Clone, Default)]
 struct Node {
     first: Bytes,
     end: Bytes,
-    /// The last end in the tree below, its own included.
+    /// The greatest range end in this node's subtree, including the node itself.
     last: Bytes,
     parent: usize,
-    /// Left and right.
+    /// The left and the right child.
     children: [usize; 2],
     is_red: bool,
 }
 
-/// An interval tree that has grown by one permission after the other.
+/// An interval tree, built by inserting permissions in the same order as etcd.
 #[derive(Debug)]
 pub(super) struct Tree {
     nodes: Vec<Node>,
     root: usize,
 }
 
-/// The order of keys in which the empty one comes last.
+/// Compares keys, treating the empty key as greater than all others.
 fn order(one: &[u8], other: &[u8]) -> Ordering {
     one.is_empty().cmp(&other.is_empty()).then_with(|| one.cmp(other))
 }
 
-/// The position of an interval relative to another one, as etcd decides it: `Equal` when they
-/// overlap.
-fn beside(one: (&[u8], &[u8]), other: (&[u8], &[u8])) -> Ordering {
+/// Compares two ranges as etcd does. Overlapping ranges are `Equal`.
+fn compare_ranges(one: (&[u8], &[u8]), other: (&[u8], &[u8])) -> Ordering {
     if order(one.0, other.0).is_lt() && order(one.1, other.0).is_le() {
         Ordering::Less
     } else if order(one.0, other.1).is_ge() {
@@ -74,13 +73,13 @@ impl Tree {
             self.root = new;
         } else {
             self.nodes[parent].children[side] = new;
-            self.note_last(parent);
+            self.update_max_end(parent);
         }
         self.recolor(new);
     }
 
-    /// Sets the last end of a node and of those above it.
-    fn note_last(&mut self, mut at: usize) {
+    /// Recomputes the greatest range end of a node and of its ancestors.
+    fn update_max_end(&mut self, mut at: usize) {
         while at != NONE {
             let node = &self.nodes[at];
             let below = node.children.iter().filter(|child| **child != NONE);
@@ -91,7 +90,7 @@ impl Tree {
         }
     }
 
-    /// Restores the colors after a red node came in.
+    /// Restores the red-black invariants after a red node was inserted.
     fn recolor(&mut self, mut at: usize) {
         while self.nodes[self.nodes[at].parent].is_red {
             let parent = self.nodes[at].parent;
@@ -118,7 +117,7 @@ impl Tree {
         self.nodes[root].is_red = false;
     }
 
-    /// Rotates a node down to that side; its child on the other side replaces it.
+    /// Rotates node `at` down to `side`. Its child on the other side takes its place.
     fn rotate(&mut self, at: usize, side: usize) {
         let child = self.nodes[at].children[1 - side];
         let inner = self.nodes[child].children[side];
@@ -136,10 +135,10 @@ impl Tree {
         }
         self.nodes[child].children[side] = at;
         self.nodes[at].parent = child;
-        self.note_last(at);
+        self.update_max_end(at);
     }
 
-    /// Whether etcd finds the interval covered.
+    /// Whether etcd would consider the range `key..end` covered by the tree's ranges.
     pub(super) fn contains(&self, key: &[u8], end: &[u8]) -> bool {
         let mut found = Vec::new();
         self.visit(self.root, (key, end), &mut found);
@@ -154,9 +153,9 @@ impl Tree {
         order(last, end).is_ge() && order(first, key).is_le()
     }
 
-    /// Gathers the nodes that etcd's walk meets, in order. What lies beside the interval is left
-    /// out with all below it when the bounds below allow it. For an interval that ends before it
-    /// begins they sometimes do so too early: that is the answer's dependence on the shape.
+    /// Collects, in order, the nodes that etcd's search visits. The search skips a subtree whose
+    /// bounds do not overlap the range. For an inverted range it sometimes skips too much, which is
+    /// why the answer depends on the tree's shape.
     fn visit<'a>(
         &'a self,
         at: usize,
@@ -168,10 +167,10 @@ impl Tree {
         }
         let node = &self.nodes[at];
         let [left, right] = node.children;
-        match beside(asked, (&node.first, &node.end)) {
+        match compare_ranges(asked, (&node.first, &node.end)) {
             Ordering::Less => self.visit(left, asked, found),
             Ordering::Greater => {
-                if beside((&node.first, &node.last), asked).is_eq() {
+                if compare_ranges((&node.first, &node.last), asked).is_eq() {
                     self.visit(left, asked, found);
                     self.visit(right, asked, found);
                 }

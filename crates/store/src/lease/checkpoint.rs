@@ -1,19 +1,19 @@
-//! Checkpoints: log entries with the seconds that remain of a lease, for the next leader.
+//! Lease checkpoints: log entries that pass a lease's remaining seconds on to the next leader.
 //!
 //! ```text
 //!  time passes ─► checkpoint n > 0 ─► the next leader starts the lease with n seconds
 //!  renewal ─────► checkpoint 0 ─────► answer; the next leader starts it with its full TTL
 //! ```
 //!
-//! A checkpoint is a duration and not a deadline, so time without a leader never counts, and every
-//! member derives the same time from the log or from its database. Leaders write checkpoints only
-//! under the feature gate `LeaseCheckpoint`.
+//! A checkpoint is a duration, not a deadline. So time without a leader never counts, and every
+//! member derives the same value from the log or its database. Leaders write checkpoints only if
+//! the feature gate `LeaseCheckpoint` is on.
 //!
 //! *Invariants.*
-//! 1. A renewal is answered only when its lease has no checkpoint, applied or proposed.
-//! 2. At most one entry of checkpoints is in flight, so they are applied in the order in which
+//! 1. A renewal is answered only when its lease has no applied or proposed checkpoint.
+//! 2. At most one checkpoint entry is in flight, so checkpoints are applied in the order in which
 //!    they were decided.
-//! 3. Negative times, which earlier builds of Quorate wrote, have no effect.
+//! 3. Negative values, which earlier builds of Quorate wrote, are ignored.
 
 use std::time::Duration;
 
@@ -22,12 +22,12 @@ use base::{LeaseId, Moment};
 use proto::leasepb;
 
 use super::state::{Lease, State};
-use super::{CHECKPOINT_INTERVAL_MAX, Checkpoints, Lessor, WAITERS_PER_LEASE_MAX};
+use super::{CHECKPOINT_INTERVAL_MAX, Checkpoints, Lessor};
 
 /// A lease that is not renewed gets about this many checkpoints, unless it is very short or long.
 const CHECKPOINTS_PER_TTL: u32 = 10;
 
-/// Checkpoints count in seconds, so more frequent ones would say nothing new.
+/// Checkpoints have a resolution of one second, so a shorter interval would be useless.
 const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 impl Lease {
@@ -37,8 +37,8 @@ impl Lease {
             .clamp(CHECKPOINT_INTERVAL_MIN, CHECKPOINT_INTERVAL_MAX)
     }
 
-    /// When a renewed lease needs its first checkpoint. Clients renew after a third of the TTL,
-    /// and those that do so cause no log entry.
+    /// When the first checkpoint after a renewal is due. Clients normally renew after a third of
+    /// the TTL, so they cause no checkpoints.
     pub(super) fn first_checkpoint_after(&self, renewed: Moment) -> Moment {
         renewed + (self.granted() / 2).min(CHECKPOINT_INTERVAL_MAX)
     }
@@ -51,12 +51,12 @@ impl Lease {
 }
 
 impl Lessor {
-    /// The checkpoints to propose now, at most `max`: ids and remaining seconds. Those that clear
-    /// a checkpoint are returned again until they are applied.
+    /// Returns up to `max` checkpoints to propose now, as lease IDs and remaining seconds. A
+    /// checkpoint of 0, which clears a lease's checkpoint, is returned again until it is applied.
     pub fn due_checkpoints(&self, now: Moment, max: usize) -> Vec<(LeaseId, i64)> {
         let mut state = self.state.lock();
         let mut due: Vec<_> = state.to_clear.iter().take(max).map(|id| (*id, 0)).collect();
-        // Each lease that is looked at counts, because renewals wait for this lock.
+        // Bound the leases examined, not those returned, because renewals wait for this lock.
         for _ in due.len()..max {
             let first = state.checkpoint_queue.first().filter(|(at, _)| *at <= now);
             let Some(&(_, id)) = first else { break };
@@ -72,7 +72,7 @@ impl Lessor {
             || state.checkpoint_queue.first().is_some_and(|(at, _)| *at <= now)
     }
 
-    /// Applies a checkpoint. Returns the row to store, if it changes.
+    /// Applies a checkpoint and returns the lease's row if it has changed.
     pub fn apply_checkpoint(&self, id: LeaseId, seconds: i64) -> Option<leasepb::Lease> {
         let mut state = self.state.lock();
         let is_awaited = seconds == 0 && state.to_clear.remove(&id);
@@ -88,9 +88,9 @@ impl Lessor {
         row
     }
 
-    /// Calls back once a renewal can be answered, at once when it need not wait, or once this
-    /// member is no longer primary: the caller asks again. Returns false, and does not call back,
-    /// if too many wait already.
+    /// Calls `waiter` when the lease's checkpoint has been cleared (immediately if there is nothing
+    /// to clear) or this member stops leading. The caller then retries the renewal. Returns false,
+    /// and never calls `waiter`, if too many callers are waiting.
     pub fn when_cleared(&self, id: LeaseId, waiter: impl FnOnce() + Send + 'static) -> bool {
         let mut state = self.state.lock();
         if !state.to_clear.contains(&id) {
@@ -98,17 +98,12 @@ impl Lessor {
             waiter();
             return true;
         }
-        let waiting = state.waiting.entry(id).or_default();
-        let has_room = waiting.len() < WAITERS_PER_LEASE_MAX;
-        if has_room {
-            waiting.push(Box::new(waiter));
-        }
-        has_room
+        state.add_waiter(id, Box::new(waiter))
     }
 }
 
 impl State {
-    /// Plans the first checkpoint of a lease whose time starts now.
+    /// Schedules the first checkpoint of a lease whose TTL starts now.
     pub(super) fn start_checkpoints(&mut self, id: LeaseId, now: Moment) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         lease.renewed = None;
@@ -117,7 +112,7 @@ impl State {
         self.queue_checkpoint(id, is_on.then_some(due));
     }
 
-    /// Moves a lease in the queue of checkpoints, or removes it from there.
+    /// Sets when a lease's next checkpoint is due, or cancels it if `due` is `None`.
     pub(super) fn queue_checkpoint(&mut self, id: LeaseId, due: Option<Moment>) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         if let Some(before) = std::mem::replace(&mut lease.checkpoint_due, due) {
@@ -128,7 +123,7 @@ impl State {
         }
     }
 
-    /// Plans the next checkpoint of a lease that is due, and returns the seconds to propose now.
+    /// Reschedules a lease that is due, and returns its remaining seconds if it needs a checkpoint.
     fn take_checkpoint(&mut self, id: LeaseId, now: Moment) -> Option<i64> {
         let lease = self.leases.get_mut(&id)?;
         let first = lease.renewed.map(|renewed| lease.first_checkpoint_after(renewed));

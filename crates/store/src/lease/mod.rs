@@ -7,12 +7,12 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. Which leases exist and what is attached to them follows from the log alone; when a lease
-//!    expires does not, and decides nothing but what the leader proposes.
-//! 2. A key is attached to one lease at most, and to one that exists.
-//! 3. Only a primary (the leader) has expiries; elsewhere a lease lasts forever.
+//! 1. The log alone determines which leases exist and which keys are attached to them. Expiry times
+//!    are local, and only decide which revocations the leader proposes.
+//! 2. A key is attached to at most one lease, and only to a lease that exists.
+//! 3. Only the primary (the leader) tracks expiry. On other members a lease never expires.
 //!
-//! *Absent.* Rows in the database (the caller writes them), clocks, proposals.
+//! *Absent.* Writing database rows (the caller does that), clocks and proposals.
 //!
 //! *Contract.* `server/lease/lessor.go` of etcd v3.7.
 
@@ -28,89 +28,76 @@ use bytes::Bytes;
 use proto::leasepb;
 use thiserror::Error;
 
+use crate::error::ApplyError;
 use crate::sync::{Mutex, gap};
 use state::{Lease, State};
 
-/// How long an expired lease is left alone after it was handed out to be revoked: the time that
-/// etcd, with its default election timeout, gives a request (`ReqTimeout`).
+/// How long to wait before the revocation of an expired lease is retried. This is etcd's request
+/// timeout (`ReqTimeout`) with the default election timeout.
 pub const EXPIRED_RETRY: Duration = Duration::from_secs(7);
 
-/// Callers that may wait for one lease.
+/// The most callers that may wait for one lease.
 pub const WAITERS_PER_LEASE_MAX: usize = 10_000;
 
-/// Leases that one look may find in the queue before their time, because they were renewed: it
-/// holds the lock that renewals need.
-const LOOKS_MAX: usize = 1_000;
+/// The most queue entries that one expiry check examines. Renewed leases come up early, and the
+/// check holds the lock that renewals need.
+const EXPIRY_CHECKS_MAX: usize = 1_000;
 
-/// The longest time between two checkpoints of a lease, while checkpoints are on; etcd's interval.
+/// The longest time between two checkpoints of a lease. This is etcd's checkpoint interval.
 const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
-/// The remaining time of a lease that does not expire here.
+/// The remaining TTL that a member reports for a lease while it is not the leader.
 pub const REMAINING_FOREVER: i64 = i64::MAX;
-
-/// Why a lease cannot be granted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum LeaseError {
-    /// The id means "no lease".
-    #[error("lease not found")]
-    NotFound,
-    /// The id is in use.
-    #[error("lease already exists")]
-    Exists,
-    /// It would live longer than is allowed.
-    #[error("too large lease TTL")]
-    TtlTooLarge,
-}
 
 /// Why a lease cannot be renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum RenewError {
-    /// It does not exist.
+    /// The lease does not exist.
     #[error("lease not found")]
     NotFound,
-    /// Only the leader renews.
+    /// This member is not the leader, and only the leader renews leases.
     #[error("not a primary lessor")]
     NotPrimary,
-    /// It has expired, and its revocation is under way (see [`Lessor::when_removed`]).
+    /// The lease has expired and is being revoked (see [`Lessor::when_removed`]).
     #[error("the lease has expired")]
     Expiring,
-    /// The log must clear its checkpoint first (see [`Lessor::when_cleared`]).
+    /// A log entry must clear the lease's checkpoint first (see [`Lessor::when_cleared`]).
     #[error("the lease has a checkpoint")]
     Checkpointed {
-        /// No other renewal waits for that, so the node has to be notified.
+        /// Whether no other checkpoint awaits clearing, so that the node must be woken.
         is_first: bool,
     },
 }
 
-/// The state of a lease.
+/// The TTL and the keys of a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeToLive {
-    /// Seconds granted.
+    /// The granted TTL in seconds.
     pub granted: i64,
-    /// Full seconds left; negative when it has expired, [`REMAINING_FOREVER`] off the leader.
+    /// The whole seconds left. Negative after expiry, and [`REMAINING_FOREVER`] on a follower.
     pub remaining: i64,
     /// The attached keys, ascending.
     pub keys: Vec<Bytes>,
 }
 
-/// Leases that are due.
+/// The expired leases that one check has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Expired {
-    /// To be revoked, first expired first.
+    /// The leases to revoke, in the order in which they expired.
     pub leases: Vec<LeaseId>,
-    /// More are due now.
+    /// Whether more leases are already due, so that the caller should check again.
     pub has_more: bool,
 }
 
 /// Whether the remaining time of leases is checkpointed in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Checkpoints {
-    /// It is not: a new leader restarts every lease.
+    /// No checkpoints: a new leader restarts every lease with its full TTL.
     #[default]
     Off,
-    /// It is, and a cluster of at least 3.6 stores it in the database.
+    /// Checkpoints are logged, and stored in the database if the cluster version is at least 3.6.
     On,
-    /// It is, and every cluster stores it.
+    /// Checkpoints are logged, and stored in the database at any cluster version.
     Persisted,
 }
 
@@ -121,23 +108,22 @@ pub struct Lessor {
 }
 
 impl Lessor {
-    /// No leases yet. A lease shorter than the minimum is extended to it.
+    /// Creates an empty lessor. A requested TTL below `min_ttl_seconds` is raised to that minimum.
     pub fn new(min_ttl_seconds: i64) -> Self {
         Self { min_ttl_seconds, state: Mutex::default() }
     }
 
-    /// Sets whether the remaining time of leases is checkpointed. To be called before leases are
-    /// added.
+    /// Sets whether remaining TTLs are checkpointed. Call this before adding leases.
     pub fn set_checkpoints(&self, checkpoints: Checkpoints) {
         self.state.lock().checkpoints = checkpoints;
     }
 
-    /// Whether the database stores checkpoints whatever the cluster's version.
+    /// Whether checkpoints are stored in the database regardless of the cluster version.
     pub fn keeps_checkpoints(&self) -> bool {
         self.state.lock().checkpoints == Checkpoints::Persisted
     }
 
-    /// Reads the leases of a database.
+    /// Adds the leases that were loaded from a database.
     pub fn restore(&self, rows: Vec<leasepb::Lease>, now: Moment) {
         let mut state = self.state.lock();
         for row in rows {
@@ -148,22 +134,22 @@ impl Lessor {
         }
     }
 
-    /// Creates a lease, and returns the row to store.
+    /// Creates a lease and returns its database row. ID 0 means "no lease" and is rejected.
     pub fn grant(
         &self,
         id: LeaseId,
         ttl_seconds: i64,
         now: Moment,
-    ) -> Result<leasepb::Lease, LeaseError> {
+    ) -> Result<leasepb::Lease, ApplyError> {
         if id.0 == 0 {
-            return Err(LeaseError::NotFound);
+            return Err(ApplyError::LeaseNotFound);
         }
         if ttl_seconds > LEASE_TTL_MAX_SECONDS {
-            return Err(LeaseError::TtlTooLarge);
+            return Err(ApplyError::TtlTooLarge);
         }
         let mut state = self.state.lock();
         if state.is_taken(id) {
-            return Err(LeaseError::Exists);
+            return Err(ApplyError::LeaseExists);
         }
         let granted = ttl_seconds.max(self.min_ttl_seconds);
         state.insert(id, Lease::new(granted, 0), now);
@@ -181,7 +167,7 @@ impl Lessor {
         self.state.lock().leases.contains_key(&id)
     }
 
-    /// Removes a lease and detaches its keys. Notifies the callers that wait for that.
+    /// Removes a lease, detaches its keys, and wakes the callers that wait for its removal.
     pub fn remove(&self, id: LeaseId) -> bool {
         let waiters = {
             let mut state = self.state.lock();
@@ -202,7 +188,7 @@ impl Lessor {
         true
     }
 
-    /// Removes all leases, before those of another state are read.
+    /// Removes all leases, before the leases of an installed snapshot are loaded.
     pub(crate) fn clear(&self) {
         if is_on(Mutant::InstallKeepsLeases) {
             return;
@@ -212,8 +198,8 @@ impl Lessor {
         }
     }
 
-    /// Attaches a key to a lease, and detaches it from any other one. Nothing happens when there
-    /// is no such lease.
+    /// Attaches a key to a lease and detaches it from its previous lease. Does nothing if the lease
+    /// does not exist.
     pub fn attach(&self, id: LeaseId, key: Bytes) {
         let mut state = self.state.lock();
         let state = &mut *state;
@@ -221,7 +207,7 @@ impl Lessor {
         if lease.keys.contains(&key) {
             return;
         }
-        // Copied: the key may be a slice of a request with a large value.
+        // Copy the key, because it may be a slice that keeps a large request alive.
         let key = Bytes::copy_from_slice(&key);
         lease.keys.insert(key.clone());
         if let Some(old) = state.attached.insert(key.clone(), id)
@@ -245,20 +231,20 @@ impl Lessor {
         self.state.lock().attached.get(key).copied()
     }
 
-    /// Restarts the lease's time and returns it in seconds.
+    /// Restarts the lease's TTL and returns the TTL in seconds.
     pub fn renew(&self, id: LeaseId, now: Moment) -> Result<i64, RenewError> {
         let mut state = self.state.lock();
         if !state.is_primary {
             return Err(RenewError::NotPrimary);
         }
         let lease = state.leases.get(&id).ok_or(RenewError::NotFound)?;
-        // The clock may have been read before the lease was handed out.
+        // `now` may have been read before the lease was reported as expired, so check the flag.
         let is_expired = lease.is_expired && !is_on(Mutant::RenewWhileRevoked);
         if lease.expiry.is_some_and(|expiry| expiry <= now) || is_expired {
             return Err(RenewError::Expiring);
         }
         let (granted, has_checkpoint) = (lease.granted, lease.has_checkpoint());
-        // The time restarts at once, so that the lease cannot expire while the renewal waits.
+        // Restart the TTL right away, so that the lease cannot expire while the renewal waits.
         if !is_on(Mutant::RenewWithoutTime) {
             state.restart(id, now);
         }
@@ -270,9 +256,9 @@ impl Lessor {
         Ok(granted)
     }
 
-    /// Calls back once the lease is gone, at once when it is not there, or once this member is no
-    /// longer primary: the caller asks again. False when too many wait already: then there is no
-    /// call.
+    /// Calls `waiter` when the lease has been removed (immediately if it does not exist) or this
+    /// member stops leading. The caller then retries. Returns false, and never calls `waiter`, if
+    /// too many callers are waiting.
     pub fn when_removed(&self, id: LeaseId, waiter: impl FnOnce() + Send + 'static) -> bool {
         let state = self.state.lock();
         if !state.is_primary || !state.leases.contains_key(&id) {
@@ -280,13 +266,7 @@ impl Lessor {
             waiter();
             return true;
         }
-        let mut state = gap(Mutant::WaitInTwoSteps, &self.state, state);
-        let waiting = state.waiting.entry(id).or_default();
-        let has_room = waiting.len() < WAITERS_PER_LEASE_MAX;
-        if has_room {
-            waiting.push(Box::new(waiter));
-        }
-        has_room
+        gap(Mutant::WaitInTwoSteps, &self.state, state).add_waiter(id, Box::new(waiter))
     }
 
     /// The remaining time of a lease, and its keys.
@@ -301,7 +281,7 @@ impl Lessor {
         Some(TimeToLive { granted: lease.granted, remaining, keys })
     }
 
-    /// All leases: the one that expires first comes first, on a primary; by id elsewhere.
+    /// The IDs of all leases, ordered by expiry on the leader and by ID on other members.
     pub fn leases(&self) -> Vec<LeaseId> {
         let state = self.state.lock();
         if state.is_primary {
@@ -313,22 +293,22 @@ impl Lessor {
         state.leases.keys().copied().collect()
     }
 
-    /// How many leases there are.
+    /// The number of leases.
     pub fn len(&self) -> usize {
         self.state.lock().leases.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no leases.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The member leads now: every lease starts with its TTL or its checkpoint, and `extend` more.
+    /// Starts expiry on a new leader. Each lease gets its TTL or its checkpoint, plus `extend`.
     pub fn promote(&self, now: Moment, extend: Duration) {
         self.state.lock().promote(now, extend);
     }
 
-    /// The member does not lead any more: nothing expires here.
+    /// Stops expiry when this member loses leadership.
     pub fn demote(&self) {
         let waiting = {
             let mut state = self.state.lock();
@@ -344,28 +324,28 @@ impl Lessor {
             }
             waiting
         };
-        // Another member may renew the leases whose removal they wait for.
+        // Wake all waiters, because the new leader may renew the leases that they wait for.
         for waiter in waiting.into_values().flatten() {
             waiter();
         }
     }
 
-    /// Whether the member leads.
+    /// Whether this member is the leader and therefore expires leases.
     pub fn is_primary(&self) -> bool {
         self.state.lock().is_primary
     }
 
-    /// Leases to revoke, `max` at most. Each is handed out again when it is still there after
-    /// [`EXPIRED_RETRY`].
+    /// Returns up to `max` expired leases to revoke. A lease that still exists after
+    /// [`EXPIRED_RETRY`] is returned again.
     pub fn expired(&self, now: Moment, max: usize) -> Expired {
         let ahead = Duration::from_secs(u64::from(is_on(Mutant::ExpireEarly)));
         let now = now + ahead;
         let mut state = self.state.lock();
         let mut leases = Vec::new();
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..EXPIRY_CHECKS_MAX {
             let due = state.queue.first().filter(|(due, _)| *due <= now).copied();
             let Some((_, id)) = due.filter(|_| leases.len() < max) else { break };
-            if state.look(id, now) {
+            if state.check_expiry(id, now) {
                 leases.push(id);
             }
         }

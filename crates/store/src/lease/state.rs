@@ -1,10 +1,10 @@
-//! The leases themselves, and the queue of what is due.
+//! The lessor's state: the leases and their expiry queue.
 //!
 //! *Invariants.*
-//! 1. Every lease with an expiry is in the queue once, and not later than at its expiry; one that
-//!    was handed out to be revoked is there at its next retry.
-//! 2. A renewal moves a lease in the queue only when it would come too late: what comes early is
-//!    put back, once for many renewals.
+//! 1. Every lease with an expiry is in the queue once, no later than its expiry. A lease that was
+//!    reported as expired is queued for its next retry instead.
+//! 2. A renewal moves a lease in the queue only if it would otherwise come up too late. A lease
+//!    that comes up early is requeued then, so many renewals share one queue update.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,27 +14,27 @@ use base::{LeaseId, Moment};
 use bytes::Bytes;
 use proto::leasepb;
 
-use super::{Checkpoints, EXPIRED_RETRY};
+use super::{Checkpoints, EXPIRED_RETRY, WAITERS_PER_LEASE_MAX};
 
-/// Expired leases that one second is meant to revoke. (etcd revokes a thousand.)
+/// The target rate for revoking expired leases. etcd's rate is 1,000 per second.
 const REVOKES_PER_SECOND: u32 = 10_000;
 
 #[derive(Debug)]
 pub(super) struct Lease {
     pub(super) granted: i64,
-    /// Seconds of its checkpoint; 0 for none.
+    /// The remaining seconds recorded by the last checkpoint, or 0 if there is none.
     pub(super) remaining: i64,
-    /// `None` is forever.
+    /// When the lease expires. `None` on a member that is not the leader.
     pub(super) expiry: Option<Moment>,
-    /// Its position in the queue.
+    /// The time under which the lease is in the expiry queue.
     pub(super) due: Option<Moment>,
-    /// It was handed out to be revoked.
+    /// Whether the lease has been reported as expired, to be revoked.
     pub(super) is_expired: bool,
-    /// When this primary last renewed it.
+    /// When this leader last renewed the lease.
     pub(super) renewed: Option<Moment>,
-    /// This primary has proposed a checkpoint that it has not cleared since.
+    /// Whether this leader has proposed a checkpoint that has not been cleared since.
     pub(super) is_checkpoint_proposed: bool,
-    /// Its position in the queue of checkpoints.
+    /// The time under which the lease is in the checkpoint queue.
     pub(super) checkpoint_due: Option<Moment>,
     pub(super) keys: BTreeSet<Bytes>,
 }
@@ -63,7 +63,7 @@ impl Lease {
         Duration::from_secs(self.granted.unsigned_abs())
     }
 
-    /// When it expires on a member that leads from now on.
+    /// The lease's expiry on a member that becomes the leader at `now`.
     fn begin(&self, now: Moment, extend: Duration) -> Moment {
         if is_on(Mutant::PromoteWithoutTime) {
             return now;
@@ -92,12 +92,22 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Whether no other lease may have that id.
+    /// Whether a lease with this ID exists.
     pub(super) fn is_taken(&self, id: LeaseId) -> bool {
         self.leases.contains_key(&id) && !is_on(Mutant::GrantOverLease)
     }
 
-    /// Moves a lease to a position in the queue.
+    /// Adds a waiter for a lease. Returns false if too many callers are already waiting.
+    pub(super) fn add_waiter(&mut self, id: LeaseId, waiter: Waiter) -> bool {
+        let waiting = self.waiting.entry(id).or_default();
+        let has_room = waiting.len() < WAITERS_PER_LEASE_MAX;
+        if has_room {
+            waiting.push(waiter);
+        }
+        has_room
+    }
+
+    /// Moves a lease to time `due` in the expiry queue, or dequeues it if `due` is `None`.
     pub(super) fn place(&mut self, id: LeaseId, due: Option<Moment>) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         if let Some(before) = std::mem::replace(&mut lease.due, due) {
@@ -108,7 +118,7 @@ impl State {
         }
     }
 
-    /// Gives a lease an expiry, and its position in the queue.
+    /// Sets a lease's expiry and queues the lease for that time.
     pub(super) fn schedule(&mut self, id: LeaseId, expiry: Option<Moment>) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         (lease.expiry, lease.is_expired) = (expiry, false);
@@ -123,7 +133,7 @@ impl State {
         self.start_checkpoints(id, now);
     }
 
-    /// Restarts the time of a lease.
+    /// Restarts a lease with its full TTL.
     pub(super) fn restart(&mut self, id: LeaseId, now: Moment) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         let expiry = now + lease.granted();
@@ -133,8 +143,8 @@ impl State {
         }
     }
 
-    /// Looks after the lease that is due first. True when it has expired, and is to be revoked.
-    pub(super) fn look(&mut self, id: LeaseId, now: Moment) -> bool {
+    /// Requeues a lease that has come up in the expiry queue. Returns true if it has expired.
+    pub(super) fn check_expiry(&mut self, id: LeaseId, now: Moment) -> bool {
         let Some(lease) = self.leases.get_mut(&id) else { return false };
         let Some(expiry) = lease.expiry else { return false };
         if expiry <= now {
@@ -146,7 +156,7 @@ impl State {
         false
     }
 
-    /// Begins to watch over all leases.
+    /// Gives every lease an expiry when this member becomes the leader.
     pub(super) fn promote(&mut self, now: Moment, extend: Duration) {
         self.is_primary = true;
         let expiries: Vec<_> =
@@ -158,10 +168,10 @@ impl State {
         self.spread(now);
     }
 
-    /// Puts expiries off where more leases would expire in a second than can be revoked in it.
+    /// Delays expiries where more leases would expire per second than can be revoked.
     fn spread(&mut self, now: Moment) {
         const SECOND: Duration = Duration::from_secs(1);
-        // Fewer than can be revoked, so that those piled up leave room for others.
+        // Stay below the revocation rate, so that the backlog leaves room for other leases.
         const TARGET: u32 = 3 * REVOKES_PER_SECOND / 4;
         if self.leases.len() < REVOKES_PER_SECOND as usize {
             return;
@@ -181,7 +191,7 @@ impl State {
             if expires <= TARGET {
                 continue;
             }
-            // A lease that lies later in the window is put off the less.
+            // The later a lease already expires within the window, the less delay it needs.
             let share = SECOND * expires / TARGET;
             let delay = share.saturating_sub(remaining - window);
             next = window + delay;

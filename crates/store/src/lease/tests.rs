@@ -1,4 +1,4 @@
-//! Scripts of commands to a lessor, and what needs exact moments or many leases.
+//! Lessor tests: golden scripts, and cases that need exact times or many leases.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -47,7 +47,7 @@ impl goldenscript::Runner for Runner {
                 lessor.when_removed(lease, move || notified.lock().push(id));
             }
             "remove" => writeln!(out, "{}", lessor.remove(lease))?,
-            "told" => writeln!(out, "{:?}", std::mem::take(&mut *self.notified.lock()))?,
+            "notified" => writeln!(out, "{:?}", std::mem::take(&mut *self.notified.lock()))?,
             "renew" => writeln!(out, "{:?}", lessor.renew(lease, self.now))?,
             "apply" => writeln!(out, "{:?}", lessor.apply_checkpoint(lease, number()?))?,
             "checkpoints" => lessor.set_checkpoints(match id {
@@ -69,7 +69,7 @@ impl goldenscript::Runner for Runner {
 }
 
 #[test]
-fn a_lease_that_is_being_revoked_is_not_renewed_by_an_older_look_at_the_clock() {
+fn an_expired_lease_is_not_renewed_with_a_stale_time() {
     let lessor = Lessor::new(2);
     let now = Moment::default();
     lessor.promote(now, Duration::ZERO);
@@ -94,7 +94,7 @@ fn leases_that_would_expire_together_are_spread() {
     for id in 1..=30_000 {
         *at.entry(left(id)).or_default() += 1;
     }
-    // 7500 keep their time, as many follow in each second.
+    // 7,500 leases keep their expiry, and about as many expire in each following second.
     assert_eq!(at, BTreeMap::from([(10, 7500), (11, 7499), (12, 7500), (13, 7500), (14, 1)]));
 }
 

@@ -1,9 +1,8 @@
-//! Some neighbouring keys of the index, in two blocks of memory.
+//! A chunk of the key index: consecutive keys, stored in two allocations.
 //!
 //! *Invariants.*
-//! 1. `slots` are in the order of keys; `keys` holds the bytes of each, and, between an insertion
-//!    and the next split or compaction, of no others.
-//! 2. `totals` are those of all slots.
+//! 1. `slots` is in key order. `keys` holds the bytes of exactly the keys in `slots`.
+//! 2. `totals` summarizes all slots.
 
 use base::Revision;
 
@@ -13,21 +12,21 @@ use super::merge::{Added, Merger};
 use super::row::shared_prefix;
 use super::run::{Sorted, head_of};
 
-/// Keys of a chunk before it is split.
+/// The most keys in a chunk. A full chunk is split.
 const CHUNK_MAX: usize = 128;
-/// Bytes of keys in a chunk before it is split, if it holds more than one.
+/// A chunk is also split when its keys exceed this many bytes, unless it has only one key.
 const CHUNK_KEY_BYTES_MAX: usize = 1 << 20;
-/// Two neighbours that hold no more than this together are merged by a compaction.
+/// A compaction merges two adjacent chunks that together hold at most this many keys.
 const CHUNK_MERGE: usize = CHUNK_MAX / 2;
-/// Slots by which a chunk grows.
+/// The number of slots by which a chunk's capacity grows.
 const CHUNK_STEP: usize = 8;
-/// Memory for keys that are merged in has a multiple of this length: an allocator finds few lengths
-/// faster than many.
+/// A bulk merge rounds key buffers up to a multiple of this size, because allocators are faster
+/// with few distinct sizes.
 const KEYS_STEP: usize = 256;
-/// What a key takes beside its bytes and any further revisions.
+/// The memory per key, excluding the key's bytes and any additional revisions.
 pub(super) const SLOT_BYTES: usize = size_of::<Slot>();
 
-/// A key's place in its chunk, and its revisions.
+/// The position of a key's bytes in its chunk, and the key's revisions.
 #[derive(Debug)]
 pub(super) struct Slot {
     start: u32,
@@ -35,41 +34,41 @@ pub(super) struct Slot {
     pub(super) index: KeyIndex,
 }
 
-/// What is known of some keys without a look at each.
+/// A summary of a set of keys, which answers some queries without visiting each key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Totals {
-    /// Keys that exist.
+    /// The number of keys that currently exist.
     pub(super) live: usize,
-    /// The newest change of any key, a delete included.
+    /// The revision of the newest put or delete of any key.
     newest: Revision,
-    /// The newest one that created or deleted a key.
-    turned: Revision,
+    /// The revision at which a key was last created or deleted.
+    last_lifecycle_change: Revision,
 }
 
 impl Totals {
     pub(super) const NONE: Self =
-        Self { live: 0, newest: Revision::NEVER, turned: Revision::NEVER };
+        Self { live: 0, newest: Revision::NEVER, last_lifecycle_change: Revision::NEVER };
 
     fn of(index: &KeyIndex) -> Self {
         let newest = index.newest().map_or(Revision::NEVER, |newest| newest.main);
-        let turned = index.turned().unwrap_or(Revision::NEVER);
-        Self { live: usize::from(index.is_alive()), newest, turned }
+        let last_lifecycle_change = index.last_lifecycle_change().unwrap_or(Revision::NEVER);
+        Self { live: usize::from(index.is_alive()), newest, last_lifecycle_change }
     }
 
     pub(super) fn newest(self) -> Revision {
         self.newest
     }
 
-    /// How many of the keys exist at `at`, if none was created or deleted since.
+    /// The number of keys that exist at revision `at`, if no key was created or deleted since.
     pub(super) fn live_at(self, at: Revision) -> Option<usize> {
-        (self.turned <= at).then_some(self.live)
+        (self.last_lifecycle_change <= at).then_some(self.live)
     }
 
-    /// Takes in that a part of the keys has changed. Changes only ever get newer.
+    /// Updates the totals after a subset changed from `before` to `after`. Revisions only grow.
     pub(super) fn replace(&mut self, before: Self, after: Self) {
         self.live = self.live + after.live - before.live;
         self.newest = self.newest.max(after.newest);
-        self.turned = self.turned.max(after.turned);
+        self.last_lifecycle_change = self.last_lifecycle_change.max(after.last_lifecycle_change);
     }
 
     pub(super) fn sum(parts: impl Iterator<Item = Self>) -> Self {
@@ -81,9 +80,9 @@ impl Totals {
 
 #[derive(Debug)]
 pub(super) struct Chunk {
-    /// In the order of keys.
+    /// The slots in key order.
     slots: Vec<Slot>,
-    /// Their bytes, in the order of arrival.
+    /// The concatenated key bytes in insertion order.
     keys: Vec<u8>,
     totals: Totals,
 }
@@ -99,7 +98,7 @@ impl Chunk {
         &self.slots
     }
 
-    /// Whether it and its neighbour are nearly empty.
+    /// Whether this chunk and `other` are small enough to be merged.
     pub(super) fn fits_with(&self, other: &Self) -> bool {
         self.slots.len() + other.slots.len() <= CHUNK_MERGE
             && self.keys.len() + other.keys.len() <= CHUNK_KEY_BYTES_MAX
@@ -113,25 +112,21 @@ impl Chunk {
         Totals::sum(self.slots.iter().map(|slot| Totals::of(&slot.index)))
     }
 
-    /// In debug builds: what was added up change by change is what the slots hold.
+    /// In debug builds, asserts that the incrementally maintained totals match the slots.
     fn check(&self) {
-        debug_assert_eq!(
-            self.totals,
-            self.recount(),
-            "the totals of a chunk are those of its keys"
-        );
+        debug_assert_eq!(self.totals, self.recount(), "a chunk's totals match its keys");
     }
 
     pub(super) fn key(&self, slot: &Slot) -> &[u8] {
         &self.keys[slot.start as usize..][..slot.len as usize]
     }
 
-    /// The first key of a chunk that was split off, which has one.
+    /// The first key of the chunk, which must not be empty.
     pub(super) fn lowest(&self) -> &[u8] {
         self.key(&self.slots[0])
     }
 
-    /// The position of `key`, or where it would be.
+    /// The position of `key`, or `Err` with the position at which it would be inserted.
     pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         self.slots.binary_search_by(|slot| self.key(slot).cmp(key))
     }
@@ -141,7 +136,7 @@ impl Chunk {
         self.find(key).unwrap_or_else(|position| position)
     }
 
-    /// The slots of `[from, end)`. `is_inside`: all are known to be.
+    /// The slots with keys in `[from, end)`. `is_inside` skips the search if all keys are in range.
     pub(super) fn within(&self, from: &[u8], end: End<'_>, is_inside: bool) -> &[Slot] {
         if is_inside {
             return &self.slots;
@@ -153,15 +148,15 @@ impl Chunk {
         &self.slots[self.position(from)..stop]
     }
 
-    /// Adds a key where [`Self::find`] has not found it. A full chunk is split, and the keys from
-    /// somewhere on are returned.
+    /// Inserts a key at the position that [`Self::find`] reported. If the chunk is full, splits it
+    /// and returns the new right-hand chunk.
     pub(super) fn add(&mut self, position: usize, key: &[u8], index: KeyIndex) -> Option<Self> {
         let (len, bytes) = (self.slots.len(), self.keys.len() + key.len());
         if len < 2 || (len < CHUNK_MAX && bytes <= CHUNK_KEY_BYTES_MAX) {
             self.insert(position, key, index);
             return None;
         }
-        // Keys that arrive in order leave full chunks behind; others leave halves.
+        // Split at the end for ascending inserts, so that chunks stay full. Otherwise halve.
         let cut = if position == len { len } else { len / 2 };
         let mut right = self.split(cut);
         if position < cut {
@@ -179,15 +174,16 @@ impl Chunk {
         if self.keys.capacity() - self.keys.len() < key.len() {
             self.keys.reserve_exact(key.len() * CHUNK_STEP);
         }
-        assert!(self.keys.len() + key.len() <= u32::MAX as usize, "two keys of a request fit");
+        assert!(self.keys.len() + key.len() <= u32::MAX as usize, "key offsets fit in u32");
         let (start, len) = (self.keys.len() as u32, key.len() as u32);
         self.keys.extend_from_slice(key);
         self.totals.replace(Totals::NONE, Totals::of(&index));
         self.slots.insert(position, Slot { start, len, index });
     }
 
-    /// Changes one key; returns whether it has a revision more, which is the most that `change` may
-    /// add. To count them all would make a key that comes and goes slower each time.
+    /// Applies `change`, which may add at most one revision, to a key and returns whether it did.
+    /// Recounting the revisions instead would be slow for a key that is often deleted and
+    /// recreated.
     pub(super) fn change(&mut self, position: usize, change: impl FnOnce(&mut KeyIndex)) -> bool {
         let index = &mut self.slots[position].index;
         let (before, newest) = (Totals::of(index), index.newest());
@@ -196,8 +192,8 @@ impl Chunk {
         index.newest() != newest
     }
 
-    /// Compacts each key by `compact`, which gets the length of the key too, and drops those for
-    /// which it returns false: deleted ones. Returns whether there were any.
+    /// Calls `compact` with each key's revisions and key length, and drops the keys for which it
+    /// returns false. Returns whether any key was dropped.
     pub(super) fn compact(
         &mut self,
         mut compact: impl FnMut(&mut KeyIndex, usize) -> bool,
@@ -212,7 +208,7 @@ impl Chunk {
         has_dropped
     }
 
-    /// A chunk of `slots`, whose keys stand in `keys`, without the bytes of any other.
+    /// Builds a chunk from `slots`, copying only their key bytes out of `keys`.
     fn packed(slots: impl ExactSizeIterator<Item = Slot>, keys: &[u8]) -> Self {
         let mut packed = Self::default();
         packed.slots.reserve_exact(slots.len() + CHUNK_STEP);
@@ -227,7 +223,7 @@ impl Chunk {
         packed
     }
 
-    /// Takes out the slots from `cut` on.
+    /// Splits off the slots from position `cut` onwards as a new chunk.
     fn split(&mut self, cut: usize) -> Self {
         self.check();
         let right = Self::packed(self.slots.drain(cut..), &self.keys);
@@ -235,8 +231,8 @@ impl Chunk {
         right
     }
 
-    /// Takes in rows whose keys belong here. When that is too much for one chunk, the keys are
-    /// spread over as few as hold them, and those after the first are returned.
+    /// Merges sorted rows whose keys belong in this chunk. If the keys no longer fit, spreads them
+    /// over as few chunks as possible and returns the chunks after the first.
     pub(super) fn merge<'run>(
         &mut self,
         rows: Sorted<'run>,
@@ -274,7 +270,7 @@ impl Chunk {
         if added.is_empty() { Vec::new() } else { self.spread(added, keys) }
     }
 
-    /// How many bytes all keys here and all of the rows begin with alike.
+    /// The length of the prefix that all keys of the chunk and of `rows` share.
     fn shared_prefix(&self, rows: Sorted<'_>) -> usize {
         let Some((mut first, mut last)) = rows.ends() else { return 0 };
         if let (Some(lowest), Some(highest)) = (self.slots.first(), self.slots.last()) {
@@ -283,7 +279,8 @@ impl Chunk {
         shared_prefix(first, last)
     }
 
-    /// Adds keys; `bytes` is empty, and is left so.
+    /// Inserts `added` and splits the result evenly into chunks. `bytes` is an empty scratch
+    /// buffer.
     fn spread(&mut self, added: &mut Vec<Added<'_>>, bytes: &mut Vec<u8>) -> Vec<Self> {
         let Self { slots, keys, .. } = std::mem::take(self);
         let total = slots.len() + added.len();
@@ -319,18 +316,18 @@ impl Chunk {
         chunks
     }
 
-    /// An empty chunk with room.
+    /// Creates an empty chunk with capacity for `slots` keys.
     fn with_capacity(slots: usize) -> Self {
         Self { slots: Vec::with_capacity(slots.next_multiple_of(CHUNK_STEP)), ..Self::default() }
     }
 
-    /// Gets the bytes of all its keys.
+    /// Moves the chunk's key bytes out of the scratch buffer `bytes`.
     fn take_keys(&mut self, bytes: &mut Vec<u8>) {
         self.keys.reserve_exact(bytes.len().next_multiple_of(KEYS_STEP));
         self.keys.append(bytes);
     }
 
-    /// Gives back the memory of keys that are gone.
+    /// Rebuilds the chunk to free the bytes of removed keys.
     fn repack(&mut self) {
         let Self { slots, keys, .. } = std::mem::take(self);
         *self = Self::packed(slots.into_iter(), &keys);
@@ -345,7 +342,7 @@ impl Chunk {
         self.check();
     }
 
-    /// Memory of the chunk beside itself.
+    /// The heap memory that the chunk owns.
     #[cfg(test)]
     pub(super) fn heap_bytes(&self) -> usize {
         let revisions: usize = self.slots.iter().map(|slot| slot.index.heap_bytes()).sum();

@@ -1,4 +1,4 @@
-//! Removal of what a compaction drops, in slices between entries.
+//! Removes compacted revisions in small slices, which run between applied entries.
 //!
 //! ```text
 //!  begin ──► Keys: one chunk of the index a step ──► Rows: a batch of rows a step ──► done
@@ -6,9 +6,9 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. The compaction's revision is in the same batch as its first removal or an earlier one.
-//! 2. A slice touches a bounded number of keys or rows, so that no entry waits for longer.
-//! 3. Writes that come in between have later revisions and are not looked at.
+//! 1. The compaction's revision is committed no later than its first removal.
+//! 2. A slice handles a bounded number of keys or rows, so that it never delays an entry for long.
+//! 3. Writes between slices have later revisions, so the compaction ignores them.
 //!
 //! *Contract.* `server/storage/mvcc/kvstore_compaction.go` of etcd v3.7.
 
@@ -22,7 +22,7 @@ use super::view::Core;
 use crate::backend::{Memtable, Tables};
 use crate::error::Damage;
 
-/// Chunks of the index that one slice compacts.
+/// The number of index chunks that one slice compacts.
 const CHUNKS_PER_SLICE: usize = 4;
 
 /// The result of one slice of a compaction.
@@ -31,22 +31,22 @@ pub enum Swept {
     /// There was nothing to do.
     #[default]
     Nothing,
-    /// It went through keys of the index.
+    /// The slice compacted keys in the index.
     Index,
-    /// It went through rows.
+    /// The slice scanned database rows.
     Rows {
-        /// How many it has removed.
+        /// The number of rows that the slice removed.
         removed: u64,
     },
 }
 
-/// A compaction that is removing.
+/// A compaction in progress.
 #[derive(Debug)]
 pub(crate) struct Compaction {
     pub(crate) at: Revision,
     /// The result of the last slice.
     pub(crate) last: Swept,
-    /// Its hash covers everything since the one before, which had finished.
+    /// Whether the previous compaction had finished, so that this one's hash is valid.
     hash_is_complete: bool,
     hasher: Option<Hasher>,
     phase: Phase,
@@ -59,7 +59,7 @@ enum Phase {
 }
 
 impl Compaction {
-    /// The compaction at `at`, after one at `previous`.
+    /// Starts the compaction at revision `at`. `previous` is the revision of the last compaction.
     pub(crate) fn new(at: Revision, previous: Revision, hash_is_complete: bool) -> Self {
         Self {
             at,
@@ -70,7 +70,7 @@ impl Compaction {
         }
     }
 
-    /// Does one slice. At the end, returns the hash and whether it may be remembered.
+    /// Runs one slice. The last slice returns the hash and whether the hash may be cached.
     pub(crate) fn slice(
         &mut self,
         core: &Core,
@@ -82,7 +82,7 @@ impl Compaction {
             Phase::Keys { from, retained } => {
                 self.last = Swept::Index;
                 for _ in 0..CHUNKS_PER_SLICE {
-                    // The lock is taken again for each chunk: readers get in between.
+                    // Take the lock once per chunk, so that readers can run in between.
                     let progress = core
                         .index
                         .write()
@@ -124,7 +124,7 @@ impl Compaction {
     }
 }
 
-/// Whether a compaction at `at` leaves a row where it is.
+/// Whether a compaction at revision `at` keeps the row `row`.
 fn is_retained(retained: &mut KeepSet, row: RevKey, at: Revision) -> bool {
     let is_lost = is_on(Mutant::CompactionRemovesNewest) && row.main == at;
     retained.holds(row) && !is_lost

@@ -1,5 +1,4 @@
-//! How many keys of an interval exist at a revision, and where its last ones begin, without a look
-//! at each of them.
+//! Counts or skips the keys of a range that exist at a revision, without visiting each key.
 //!
 //! ```text
 //!  from                                                                end
@@ -7,10 +6,10 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A group knows its count at every revision (`timeline`); only the two at the ends are looked
-//!    into. Of their chunks, the total is the answer if no key was created or deleted after the
-//!    revision; others are counted key by key.
-//! 2. The lock is held for [`VISIT_MAX`] steps: groups, chunks or keys. That is some microseconds.
+//! 1. A group knows its count at every revision (`timeline`), so only the two groups at the ends of
+//!    the range are opened. A chunk's total is used if no key in it was created or deleted after
+//!    the revision; other chunks are counted key by key.
+//! 2. The lock is held for at most [`VISIT_MAX`] groups, chunks or keys, which takes microseconds.
 
 use base::Revision;
 
@@ -18,7 +17,7 @@ use super::groups::overlapping;
 use super::index::{Compacted, End, Index, VISIT_MAX, is_compacted};
 use crate::sync::RwLock;
 
-/// How many keys of `[from, end)` exist at `at`.
+/// Counts the keys in `[from, end)` that exist at revision `at`.
 pub(super) fn count(
     index: &RwLock<Index>,
     from: &[u8],
@@ -28,14 +27,14 @@ pub(super) fn count(
     Ok(skip(index, from, end, at, usize::MAX)?.keys)
 }
 
-/// Keys that were passed over.
+/// The result of skipping keys: how many were skipped, and where to continue.
 pub(super) struct Skipped {
     pub(super) keys: usize,
-    /// The key to go on with, when the interval is not exhausted.
+    /// The key at which to continue, or `None` if the range is exhausted.
     pub(super) next: Option<Box<[u8]>>,
 }
 
-/// Passes over so many keys of `[from, end)` that exist at `at`, or all.
+/// Skips up to `keys` keys in `[from, end)` that exist at revision `at`.
 pub(super) fn skip(
     index: &RwLock<Index>,
     from: &[u8],
@@ -60,8 +59,8 @@ pub(super) fn skip(
 }
 
 impl Index {
-    /// Passes over `keys` that exist, in `max` steps, one at least. The key to go on with, when the
-    /// interval is not exhausted.
+    /// Skips up to `keys` existing keys in at most `max` steps (`max >= 1`). Returns the number
+    /// skipped and, unless the range is exhausted, the key at which to continue.
     fn skip(
         &self,
         from: &[u8],
@@ -105,7 +104,7 @@ impl Index {
                     count += usize::from(slot.index.get(at).is_some());
                     left -= 1;
                 }
-                // A chunk without keys is a step, too.
+                // An empty chunk also costs one step.
                 left -= usize::from(slots.is_empty() && left > 0);
             }
         }
@@ -128,7 +127,7 @@ mod tests {
     use super::super::run::{Change, Row, Run};
     use super::*;
 
-    /// Keys are numbers below this: enough for several groups, which are small in tests.
+    /// The number of distinct keys: enough for several groups, which are small in tests.
     const KEYS: usize = 3000;
 
     fn key(number: usize) -> Vec<u8> {
@@ -141,7 +140,7 @@ mod tests {
         states: Vec<BTreeSet<usize>>,
         rows: Vec<(usize, Row)>,
         compacted: usize,
-        /// Where the compaction under way goes on, and at which revision.
+        /// The next key and the revision of the compaction in progress.
         sweep: Option<(Box<[u8]>, Revision)>,
     }
 
@@ -155,7 +154,7 @@ mod tests {
             self.states.len() - 1
         }
 
-        /// One transaction: deletes keys, then puts keys, perhaps the same.
+        /// Applies one transaction that deletes keys and then puts keys, which may be the same.
         fn change(&mut self, deletes: &[usize], puts: &[usize]) {
             let main = Revision(self.states.len() as i64);
             let mut state = self.states[self.newest()].clone();
@@ -182,7 +181,7 @@ mod tests {
             self.states.push(state);
         }
 
-        /// Begins a compaction, or goes on with the one that has begun.
+        /// Starts a compaction, or continues the compaction in progress, for up to `chunks` chunks.
         fn compact(&mut self, at: usize, chunks: usize) {
             let mut index = self.index.write();
             let (mut from, at) = self.sweep.take().unwrap_or_else(|| {
@@ -199,7 +198,7 @@ mod tests {
             self.sweep = Some((from, at));
         }
 
-        /// Reads the index anew, from the rows that compactions have left.
+        /// Rebuilds the index from the rows that compactions have kept, as a restart does.
         fn restart(&mut self) {
             let mut index = Index::default();
             for rows in self.rows.chunks(1000) {
@@ -244,7 +243,7 @@ mod tests {
         }
     }
 
-    /// Some neighbours, or every second or third of them, in either order.
+    /// Picks consecutive keys, or every second or third key, in ascending or descending order.
     fn stretch(u: &mut Unstructured<'_>) -> Result<Vec<usize>> {
         let (first, len) = (u.int_in_range(0..=KEYS - 1)?, u.int_in_range(0..=900)?);
         let keys = (first..KEYS.min(first + len)).step_by(u.int_in_range(1..=3)?);
@@ -343,7 +342,7 @@ mod tests {
                 index.skip(b"k0500", End::Before(b"k2500"), Revision(at), usize::MAX, max);
             (count, rest.is_none())
         };
-        // Two chunks of 128 keys at the ends, and what is between.
+        // The steps cover two chunks of 128 keys at the ends, plus the groups between them.
         assert_eq!(count(&history, 1, 270), (2000, true));
         history.change(&[1000], &[]);
         assert_eq!(count(&history, 2, 270), (1999, true));

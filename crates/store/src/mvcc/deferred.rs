@@ -26,12 +26,12 @@ const DEFERRED_BYTES_MIN: usize = 512;
 /// The rows that a write has left out so far.
 #[derive(Debug, Default)]
 pub(crate) struct Deferring {
-    /// The ranges and deletions that have been executed.
+    /// The number of ranges and deletions executed so far.
     operations: usize,
-    /// The bytes of the rows that were not left out.
+    /// The total size of the rows that were put into the response directly.
     immediate_bytes: usize,
-    /// The first operation on a single key has been executed. It skips the selection, because that
-    /// is the common case and one row cannot exceed the request limit by much.
+    /// Whether a single-key operation has been executed. The first one skips the selection, because
+    /// that is the common case and one row cannot exceed the request limit by much.
     has_single_key: bool,
     selections: Vec<(usize, Arc<Selection>)>,
 }
@@ -58,13 +58,13 @@ impl Deferring {
         Ok(self.selections.last().map(|(_, selection)| &**selection))
     }
 
-    /// Pins the rows. The write has led from revision `before` to `view`.
+    /// Pins the deferred rows. `before` is the revision before the write, `view` the new state.
     pub(crate) fn finish(self, before: Revision, view: &View) -> Option<DeferredRows> {
         if self.selections.is_empty() {
             return None;
         }
         let selected = self.selections.iter().map(|(_, selection)| &**selection);
-        // A compaction at the write's own revision removes the rows that it has replaced.
+        // Pin the revision before the write: compacting at the write removes the rows it replaced.
         let source = view.row_source(selected).needing(before);
         Some(DeferredRows { selections: self.selections, source })
     }
@@ -73,10 +73,10 @@ impl Deferring {
 /// The rows that are missing from the response to a write.
 #[derive(Clone)]
 pub struct DeferredRows {
-    /// Each with the number of its operation. Ranges and deletions are counted from 0 in the order
-    /// of the response, including those in nested transactions.
+    /// Each selection with the number of its operation. Ranges and deletions are counted from 0 in
+    /// the order of the response, including those in nested transactions.
     pub selections: Vec<(usize, Arc<Selection>)>,
-    /// Where the rows are read.
+    /// The pinned tables from which the selected rows are read.
     pub source: RowSource,
 }
 

@@ -8,17 +8,17 @@ use super::view::View;
 use crate::error::{Damage, ReadError};
 use crate::lease::Lessor;
 
-/// What the database needs for a row beside its value: an element header and a revision.
+/// The database space that a row needs besides its value: an element header and a revision.
 const ROW_OVERHEAD_BYTES: u64 = 16 + 17;
 
-/// How much history is scanned for deletions at a time.
+/// The most revisions that are scanned for deletions at a time.
 const SLICE_REVISIONS_MAX: usize = 1_000;
 const SLICE_BYTES_MAX: usize = 1 << 20;
 
 impl View {
-    /// The bytes of all versions of the keys that were deleted since the last put, which it reads.
-    /// Keys that ended with their lease do not count. `bytes` is the result for the revisions
-    /// before `from`.
+    /// Returns the size of all versions of the keys deleted since the last put, scanning the
+    /// history from revision `from`. Keys deleted with their lease are not counted. `bytes` is the
+    /// result for the revisions before `from`.
     pub fn deleted_bytes(
         &self,
         mut from: Revision,
@@ -42,7 +42,7 @@ impl View {
         Ok(bytes)
     }
 
-    /// The bytes of a key's versions from its creation until its deletion at `end`.
+    /// The size of a key's versions from its creation until its deletion at `end`.
     fn history_bytes(&self, key: &[u8], end: RevKey, lessor: &Lessor) -> Result<u64, ReadError> {
         let (mut bytes, mut after) = (0, end.main);
         while let Some(at) = self.put_before(key, after) {

@@ -1,4 +1,4 @@
-//! The chunks of the index, some hundred neighbours to a group, whose totals are known.
+//! The top level of the key index: groups of a few hundred adjacent chunks, with their totals.
 //!
 //! ```text
 //!  groups:  2,981 keys exist, newest change 91   7,020 keys exist, newest change 88   ..
@@ -6,10 +6,10 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. The lower bound of a chunk, and of a group, bounds its keys from below, the next one's from
-//!    above. That of the first is empty; a group has that of its first chunk.
-//! 2. No group is empty, and none has more than [`GROUP_MAX`] chunks.
-//! 3. The totals of a group are those of its chunks, and its timeline is that of their keys.
+//! 1. The keys of a chunk or group lie between its lower bound and the next one's lower bound. The
+//!    first lower bound is empty, and a group has the lower bound of its first chunk.
+//! 2. Every group has between 1 and [`GROUP_MAX`] chunks.
+//! 3. A group's totals and timeline summarize exactly the keys of its chunks.
 
 use base::Revision;
 
@@ -21,13 +21,13 @@ use super::run::Sorted;
 use super::timeline::Timeline;
 use crate::restore::Join;
 
-/// Chunks of a group before it is split. Few in tests, so that they see many groups.
+/// The most chunks in a group. Small in tests, so that they exercise many groups.
 const GROUP_MAX: usize = if cfg!(test) { 4 } else { 256 };
-/// Two neighbours that have no more chunks than this together are merged by a compaction.
+/// A compaction merges two adjacent groups that together have at most this many chunks.
 const GROUP_MERGE: usize = GROUP_MAX / 2;
 
-/// With their lower bounds, ascending. Not a tree: they are few and seldom added, and a count adds
-/// up hundreds of neighbours, which are not in the processor's cache.
+/// Groups or chunks with their lower bounds, in order. A vector beats a tree here: inserts are
+/// rare, and a count sums hundreds of adjacent entries that are not in the CPU cache.
 type Parts<T> = Vec<(Box<[u8]>, T)>;
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Default for Groups {
     }
 }
 
-/// Which part has `key` in its bounds; the first if it is below all of them.
+/// The index of the part whose key range includes `key`, or 0 if `key` is below all parts.
 fn position<T>(parts: &Parts<T>, key: &[u8]) -> usize {
     parts[1..].partition_point(|(lower, _)| **lower <= *key)
 }
@@ -60,8 +60,8 @@ fn totals(chunks: &Parts<Chunk>) -> Totals {
     Totals::sum(values(chunks).map(Chunk::totals))
 }
 
-/// The parts that may hold keys of `[from, end)`, which is not empty: their lower bounds, and
-/// whether all of their keys are known to be inside.
+/// Iterates over the parts that may hold keys of the non-empty range `[from, end)`. Yields each
+/// with its lower bound and whether it certainly lies entirely inside the range.
 pub(super) fn overlapping<'a, T>(
     parts: &'a Parts<T>,
     from: &'a [u8],
@@ -80,19 +80,19 @@ pub(super) fn overlapping<'a, T>(
 }
 
 impl Group {
-    /// A group whose timeline begins now.
+    /// Creates a group whose timeline starts at its newest change.
     fn new(chunks: Parts<Chunk>) -> Self {
         let totals = totals(&chunks);
         let timeline = Timeline::of(std::iter::empty(), totals.newest());
         Self { chunks, totals, timeline }
     }
 
-    /// How many of its keys exist at `at`, if that is known without a look at them.
+    /// The number of keys that exist at revision `at`, if it is known without visiting them.
     pub(super) fn live_at(&self, at: Revision) -> Option<usize> {
         self.totals.live_at(at).or_else(|| self.timeline.live_at(at, self.totals.live))
     }
 
-    /// Takes out the chunks from `cut` on.
+    /// Splits off the chunks from position `cut` onwards as a new group.
     fn split(&mut self, cut: usize) -> Self {
         let mut right = Self::new(self.chunks.split_off(cut));
         right.timeline = Timeline::of(values(&right.chunks), self.timeline.since());
@@ -102,12 +102,12 @@ impl Group {
         right
     }
 
-    /// In debug builds: what was added up change by change is what the chunks hold.
+    /// In debug builds, asserts that the incrementally maintained totals match the chunks.
     fn check(&self) {
         debug_assert_eq!(self.totals, totals(&self.chunks), "a group has the totals of its chunks");
     }
 
-    /// Joins the chunk at `at` to the one before it when both are nearly empty.
+    /// Merges chunk `at` into its predecessor if both are nearly empty.
     fn merge_back(&mut self, at: usize) {
         if at > 0 && self.chunks[at - 1].1.fits_with(&self.chunks[at].1) {
             let (_, chunk) = self.chunks.remove(at);
@@ -116,7 +116,7 @@ impl Group {
     }
 }
 
-/// Takes sorted rows into the chunks of a group, in whose bounds all of them are.
+/// Merges sorted rows, which all belong to one group, into that group's chunks.
 fn merge_chunks<'run>(
     chunks: Parts<Chunk>,
     mut rows: Sorted<'run>,
@@ -131,7 +131,7 @@ fn merge_chunks<'run>(
             merged.push((lower, chunk));
             continue;
         }
-        // More rows may belong to any of them.
+        // Requeue the chunk and its new siblings, because more rows may belong to any of them.
         let others = chunk.merge(own, merger).into_iter().rev();
         left.extend(others.map(|chunk| (chunk.lowest().into(), chunk)));
         left.push((lower, chunk));
@@ -140,23 +140,23 @@ fn merge_chunks<'run>(
 }
 
 impl Groups {
-    /// The chunk whose bounds `key` is in.
+    /// The chunk whose key range includes `key`.
     pub(super) fn chunk(&self, key: &[u8]) -> &Chunk {
         let chunks = &self.0[position(&self.0, key)].1.chunks;
         &chunks[position(chunks, key)].1
     }
 
-    /// How many keys exist.
+    /// The number of keys that currently exist.
     pub(super) fn live(&self) -> usize {
         Totals::sum(values(&self.0).map(|group| group.totals)).live
     }
 
-    /// Creations and deletions in all timelines.
+    /// The number of creations and deletions recorded in all timelines.
     pub(super) fn turnover(&self) -> usize {
         values(&self.0).map(|group| group.timeline.len()).sum()
     }
 
-    /// Lets all timelines begin at `since`.
+    /// Rebuilds the timelines of all groups, starting at revision `since`.
     pub(super) fn build_timelines(&mut self, since: Revision, join: Join) {
         let build = |groups: &mut [(_, Group)]| {
             for (_, group) in groups {
@@ -168,8 +168,8 @@ impl Groups {
         join(&mut || build(left), &mut || build(right));
     }
 
-    /// Changes `key` in the chunk whose bounds it is in. That may be split: then `edit` returns the
-    /// keys of the right half.
+    /// Calls `edit` on the chunk whose key range includes `key`, and updates the group's totals. If
+    /// `edit` splits the chunk, it returns the right half.
     pub(super) fn edit(&mut self, key: &[u8], edit: impl FnOnce(&mut Chunk) -> Option<Chunk>) {
         let group_at = position(&self.0, key);
         let group = &mut self.0[group_at].1;
@@ -190,7 +190,7 @@ impl Groups {
         }
     }
 
-    /// Takes in sorted rows, in one pass over all groups.
+    /// Merges sorted rows into the index in one pass over all groups.
     pub(super) fn merge<'run>(&mut self, mut rows: Sorted<'run>, merger: &mut Merger<'run, '_>) {
         let mut groups = Vec::with_capacity(self.0.len());
         let mut before = std::mem::take(&mut self.0).into_iter().peekable();
@@ -211,21 +211,21 @@ impl Groups {
         self.0 = groups;
     }
 
-    /// Adds a chunk that was split off, whose keys its group has counted already.
+    /// Inserts a chunk that was split off. The group's totals already include its keys.
     fn insert(&mut self, group_at: usize, chunk_at: usize, chunk: Chunk) {
         let group = &mut self.0[group_at].1;
         group.chunks.insert(chunk_at, (chunk.lowest().into(), chunk));
         if group.chunks.len() <= GROUP_MAX {
             return;
         }
-        // As for chunks: keys that arrive in order leave full groups behind, others leave halves.
+        // As with chunks, split at the end for ascending inserts and in the middle otherwise.
         let right = group.split(if chunk_at == GROUP_MAX { GROUP_MAX } else { GROUP_MAX / 2 });
         self.0.insert(group_at + 1, (right.chunks[0].0.clone(), right));
     }
 
-    /// Compacts the chunk whose bounds `key` is in, as [`Chunk::compact`] does. When it and the one
-    /// before it are nearly empty they are merged, and so are groups after their last chunk.
-    /// Returns the lower bound of the next chunk.
+    /// Compacts the chunk whose key range includes `key` (see [`Chunk::compact`]) and merges it
+    /// into its predecessor if both are nearly empty. After a group's last chunk, does the same for
+    /// the group. Returns the lower bound of the next chunk.
     pub(super) fn compact(
         &mut self,
         key: &[u8],
@@ -249,7 +249,7 @@ impl Groups {
         })
     }
 
-    /// Joins the group at `at` to the one before it when both are nearly empty.
+    /// Merges group `at` into its predecessor if both are nearly empty.
     fn merge_back(&mut self, at: usize) {
         let [.., (_, left), (_, group)] = &mut self.0[..=at] else { return };
         let seam = left.chunks.len();
@@ -262,7 +262,7 @@ impl Groups {
         }
     }
 
-    /// Memory of all chunks, the allocator's own share left out.
+    /// The heap memory of all chunks, excluding allocator overhead.
     #[cfg(test)]
     pub(super) fn heap_bytes(&self) -> usize {
         fn bytes<T>(parts: &Parts<T>, of: impl Fn(&T) -> usize) -> usize {

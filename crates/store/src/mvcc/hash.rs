@@ -1,10 +1,10 @@
-//! Hashes by which members are compared.
+//! The hashes that are compared between members to detect corruption.
 //!
-//! *Invariants.* [`View::hash_kv`] of equal logs is equal on every member, ours or etcd's, at
-//! every revision, however far each has come in removing what a compaction dropped.
+//! *Invariants.* Given the same log, [`View::hash_kv`] is the same on every Quorate and etcd member
+//! at every revision, no matter how far each has got in removing compacted rows.
 //!
-//! *Contract.* `server/storage/mvcc/hash.go` of etcd v3.7, its memory of compaction hashes
-//! included; `Hash` of `server/storage/backend/backend.go`.
+//! *Contract.* `server/storage/mvcc/hash.go` of etcd v3.7, including its cache of compaction
+//! hashes, and `Hash` in `server/storage/backend/backend.go`.
 
 use std::collections::BTreeSet;
 
@@ -20,17 +20,17 @@ use crate::error::ReadError;
 use crate::schema;
 use crate::sync::Mutex;
 
-/// Hashes of compactions that are remembered.
+/// The number of compaction hashes that are cached.
 const CACHED_MAX: usize = 10;
 
 /// The hash of the key space up to a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HashKv {
-    /// CRC-32C.
+    /// The CRC-32C of the hashed rows.
     pub hash: u32,
-    /// The newest compaction when it was computed; of a compaction's own hash, the one before.
+    /// The compaction revision at the time of hashing, or the previous one for a compaction's hash.
     pub compact_revision: Revision,
-    /// The revision up to which rows are counted.
+    /// The last revision that the hash covers.
     pub hash_revision: Revision,
 }
 
@@ -45,7 +45,7 @@ impl HashCache {
         self.hashes.lock().iter().find(|hash| hash.hash_revision == at).copied()
     }
 
-    /// The hashes that are remembered, oldest first.
+    /// All cached hashes, oldest first.
     pub fn all(&self) -> Vec<HashKv> {
         self.hashes.lock().clone()
     }
@@ -59,7 +59,7 @@ impl HashCache {
     }
 }
 
-/// The revisions that a compaction retains, up to its own; asked for in ascending order.
+/// The revisions that a compaction keeps. They must be queried in ascending order.
 #[derive(Debug)]
 pub(crate) struct KeepSet {
     sorted: std::iter::Peekable<std::vec::IntoIter<RevKey>>,
@@ -67,7 +67,7 @@ pub(crate) struct KeepSet {
 }
 
 impl KeepSet {
-    /// `empty`: nothing is retained, above the bound of `retained` either.
+    /// `empty` means that no revision at all is kept, not even beyond those listed in `retained`.
     pub(crate) fn new(mut retained: Vec<RevKey>, empty: bool) -> Self {
         retained.sort_unstable();
         Self { sorted: retained.into_iter().peekable(), empty }
@@ -97,11 +97,11 @@ impl Hasher {
         Self { crc: crc32c_append(0, schema::KEY), compacted, upto }
     }
 
-    /// Feeds a row; `is_retained` when the set holds it, or is empty.
+    /// Hashes a row unless etcd would skip it. `is_retained` is also true if the keep set is empty.
     pub(crate) fn row(&mut self, row: &Row, is_retained: bool) {
         let main = row.at.main;
         let dropped = main <= self.compacted && !is_retained;
-        // Older etcds remove a delete at the compaction's revision, newer ones retain it.
+        // Skip a delete at the compaction revision: old etcd versions remove it, new ones keep it.
         let ambiguous = main == self.compacted && row.tombstone;
         if main > self.upto || dropped || ambiguous {
             return;
@@ -116,10 +116,11 @@ impl Hasher {
 }
 
 impl View {
-    /// The hash of all changes up to `at`, 0 for the newest. A negative one hashes nothing.
+    /// Hashes all changes up to revision `at`. 0 means the newest; a negative value hashes no rows.
     ///
     /// # Errors
-    /// [`ReadError::Compacted`] also when a compaction began meanwhile: a newer view may answer.
+    /// Also returns [`ReadError::Compacted`] if a compaction started meanwhile; retry on a new
+    /// view.
     pub fn hash_kv(&self, at: Revision) -> Result<HashKv, ReadError> {
         if let Some(cached) = self.core.hashes.get(at) {
             return Ok(cached);
@@ -131,8 +132,8 @@ impl View {
         let upto = if at == Revision(0) { self.revision() } else { at };
         let (mut retained, mut empty) = self.live_rows(upto)?;
         if empty && self.swept() < compacted {
-            // Without live keys etcd hashes whatever its compaction has not removed yet. Count what
-            // will be left of that, so that members agree meanwhile.
+            // With no live keys, etcd hashes every row that its compaction has not removed yet.
+            // Hash the rows that will remain instead, so that members agree during the compaction.
             (retained, empty) = (self.live_rows(compacted)?.0, false);
         }
         let mut retained = KeepSet::new(retained, empty);
@@ -142,7 +143,7 @@ impl View {
             let keep = if row.at.main > compacted {
                 true
             } else if retained.is_empty() {
-                self.still_there(&row)?
+                self.survived_compaction(&row)?
             } else {
                 retained.holds(row.at)
             };
@@ -151,8 +152,8 @@ impl View {
         Ok(hasher.finish())
     }
 
-    /// The rows up to the last compaction that hold the keys' values at `at`, and whether no key
-    /// exists at `at`.
+    /// Returns the rows at or below the compaction revision that hold a key's value at `at`, and
+    /// whether no key exists at `at`.
     fn live_rows(&self, at: Revision) -> Result<(Vec<RevKey>, bool), ReadError> {
         let (mut rows, mut empty, compacted) = (Vec::new(), true, self.compact_revision());
         index::visit_retained(&self.core.index, at, |keep| {
@@ -166,20 +167,19 @@ impl View {
         Ok((rows, empty))
     }
 
-    /// Where nothing is retained, etcd counts what its compaction left behind. Rows it removed may
-    /// still be in our database until the next commit.
-    fn still_there(&self, row: &Row) -> Result<bool, ReadError> {
+    /// Whether a row survived compaction according to the index. With an empty keep set etcd hashes
+    /// all surviving rows, but removed rows stay in this database until the next commit.
+    fn survived_compaction(&self, row: &Row) -> Result<bool, ReadError> {
         let key = key_of(&row.bytes).unwrap_or_default();
         let index = self.core.index.read();
         if index.compacted() > self.compact_revision() {
-            // What the index retains is now another compaction's business.
+            // The index now reflects a newer compaction, so it cannot answer for this view.
             return Err(ReadError::Compacted);
         }
         Ok(index.key(&key).is_some_and(|index| index.retains(row.at)))
     }
 
-    /// The hash over all buckets, for `Maintenance.Hash`: for tests, not comparable between
-    /// members.
+    /// Hashes all buckets, for `Maintenance.Hash`. Meant for tests; not comparable between members.
     pub fn hash(&self) -> Result<u32, ReadError> {
         let mut buckets: BTreeSet<Vec<u8>> =
             self.tables.database.buckets()?.into_iter().map(|bucket| bucket.to_vec()).collect();
@@ -201,7 +201,7 @@ impl View {
             }
             let mut known = schema::BUCKETS.iter().chain([&schema::V2]);
             let rows = match known.find(|known| **known == bucket) {
-                Some(known) => self.tables.plain_rows(known)?,
+                Some(known) => self.tables.bucket_rows(known)?,
                 None => self.tables.database.scan(&bucket, &[]).collect::<Result<_, _>>()?,
             };
             for (key, value) in rows {

@@ -1,4 +1,4 @@
-//! Every key with its revisions, in memory, ordered by key.
+//! The in-memory index of all keys and their revisions, ordered by key.
 //!
 //! ```text
 //!  lower bounds: ""            "k/300"           "pods/7"        in groups: `groups`
@@ -6,15 +6,14 @@
 //!  chunks:     [k/1 .. k/299]  [k/300 .. pods/6]  [pods/7 ..]    sorted, 128 keys each: `chunk`
 //! ```
 //!
-//! A key costs its slot (40 bytes) and its bytes, which stand together with those of its
-//! neighbours; chunks grow in small steps, so that little is reserved and not used.
+//! A key costs a 40-byte slot plus its bytes, which share a buffer with the chunk's other keys.
+//! Chunks grow in small steps, so that little memory is reserved but unused.
 //!
 //! *Invariants.*
-//! 1. Readers hold the lock for [`VISIT_MAX`] keys at most and go on after the last one they saw.
-//!    What they see at a revision does not change meanwhile: later writes have later revisions,
-//!    and a compaction above their revision shows in [`Index::compacted`].
-//! 2. A count (`count`) does the same, with a chunk or a group that it need not look into in place
-//!    of a key.
+//! 1. A reader holds the lock for at most [`VISIT_MAX`] keys, then resumes at the next key. The
+//!    state at its revision cannot change meanwhile: new writes have later revisions, and a
+//!    compaction beyond that revision is detected through [`Index::compacted`].
+//! 2. Counting (`count`) follows the same rule. A chunk or group that it skips costs one step.
 //!
 //! *Contract.* `server/storage/mvcc/index.go` of etcd v3.7.
 
@@ -30,22 +29,22 @@ use super::run::Run;
 use crate::restore::Join;
 use crate::sync::RwLock;
 
-/// Keys that are visited under one hold of the lock.
+/// The most keys that a reader visits before it releases the index lock.
 pub(crate) const VISIT_MAX: usize = if cfg!(feature = "interleave") { 2 } else { 1024 };
 
-/// Where an interval of keys ends.
+/// The end of a key range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End<'a> {
-    /// It holds one key only.
+    /// The range consists of its start key only.
     Single,
-    /// Before this key.
+    /// The range ends before this key.
     Before(&'a [u8]),
-    /// It has no end.
+    /// The range includes all keys from its start key onwards.
     Unbounded,
 }
 
 impl<'a> End<'a> {
-    /// Reads the `range_end` of a request.
+    /// Interprets the `range_end` field of a request.
     pub(crate) fn of(range_end: &'a [u8]) -> Self {
         match range_end {
             [] => Self::Single,
@@ -63,43 +62,43 @@ impl<'a> End<'a> {
     }
 }
 
-/// What [`Index::compact_chunk`] does next.
+/// The progress that [`Index::compact_chunk`] reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// Go on at this chunk.
+    /// Continue with the chunk that has this lower bound.
     More(Box<[u8]>),
     /// Every key has been compacted.
     Done,
 }
 
-/// All keys.
+/// The index of all keys and their revisions.
 #[derive(Debug)]
 pub(crate) struct Index {
     pub(super) groups: Groups,
-    /// Without `live` and `turnover`, which the groups know.
+    /// The size counters, except `live` and `turnover`, which are computed from the groups.
     size: IndexSize,
     compacted: Revision,
 }
 
-/// What the index holds, and about how much memory that takes.
+/// The size of the key index, from which its memory use is estimated.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct IndexSize {
-    /// Keys with a revision retained, deleted ones included.
+    /// The number of keys with at least one retained revision, including deleted keys.
     pub keys: usize,
-    /// Those of them that exist.
+    /// The number of keys that currently exist.
     pub live: usize,
-    /// The bytes of all of them.
+    /// The total length of all keys, including deleted keys.
     pub key_bytes: usize,
-    /// Revisions retained.
+    /// The number of retained revisions.
     pub revisions: usize,
-    /// Creations and deletions of keys since the last compaction.
+    /// The number of key creations and deletions since the last compaction.
     pub turnover: usize,
 }
 
 impl IndexSize {
     /// An estimate of the memory in use.
     pub fn bytes(&self) -> usize {
-        // A slot, and its share of what is not filled.
+        // A slot, plus its share of the chunk's unused capacity.
         const SLOT: usize = SLOT_BYTES + 8;
         let history = (self.revisions - self.keys) * size_of::<RevKey>();
         self.keys * SLOT + self.key_bytes + history + self.turnover * size_of::<Revision>()
@@ -114,17 +113,17 @@ impl Default for Index {
 }
 
 impl Index {
-    /// The revision of the newest compaction; what was replaced or deleted below it may be gone.
+    /// The revision of the newest compaction. Versions superseded before it may be gone.
     pub(crate) fn compacted(&self) -> Revision {
         self.compacted
     }
 
-    /// From now on no reader may ask for what was visible only below `at`.
+    /// Makes reads below revision `at` fail from now on.
     pub(crate) fn set_compacted(&mut self, at: Revision) {
         self.compacted = at;
     }
 
-    /// How much the index holds.
+    /// The current size of the index.
     pub(crate) fn size(&self) -> IndexSize {
         IndexSize { live: self.groups.live(), turnover: self.groups.turnover(), ..self.size }
     }
@@ -135,12 +134,12 @@ impl Index {
         chunk.find(key).ok().map(|at| &chunk.slots()[at].index)
     }
 
-    /// What is visible of `key` at `at`.
+    /// The version of `key` that is visible at revision `at`.
     pub(crate) fn get(&self, key: &[u8], at: Revision) -> Option<Found> {
         self.key(key)?.get(at)
     }
 
-    /// Adds a put; tells what was visible before.
+    /// Records a put and returns the key's previous version.
     pub(crate) fn put(&mut self, key: &[u8], at: RevKey, payload: Payload) -> Option<Found> {
         let mut before = None;
         self.update(key, |index| match index {
@@ -154,7 +153,7 @@ impl Index {
         before
     }
 
-    /// Notes that the newest put of `key` has a lease.
+    /// Marks the newest put of `key` as having a lease.
     pub(crate) fn mark_leased(&mut self, key: &[u8]) {
         self.update(key, |index| {
             if let Some(index) = index {
@@ -164,7 +163,7 @@ impl Index {
         });
     }
 
-    /// Adds a delete; tells what was visible before, `None` when there was nothing to delete.
+    /// Records a delete and returns the deleted version, or `None` if the key did not exist.
     pub(crate) fn delete(&mut self, key: &[u8], at: RevKey) -> Option<Found> {
         let mut before = None;
         self.update(key, |index| {
@@ -177,18 +176,18 @@ impl Index {
         before
     }
 
-    /// Takes in sorted rows of the database, which are newer than all that are here. Shows the
-    /// lease that each of their keys has now, 0 for none; a new key without one may be left out.
+    /// Merges sorted database rows, which must be newer than everything in the index. Calls
+    /// `leases` with each key's current lease (0 for none), but may omit a new key without a lease.
     pub(crate) fn merge(&mut self, run: &Run, leases: &mut dyn FnMut(&[u8], LeaseId)) {
         self.groups.merge(run.sorted(), &mut Merger::new(&mut self.size, leases));
     }
 
-    /// After the last rows were merged. Without it counts of old revisions look at each key.
+    /// Call this after the last merge. Otherwise counts at old revisions must visit every key.
     pub(crate) fn build_timelines(&mut self, join: Join) {
         self.groups.build_timelines(self.compacted, join);
     }
 
-    /// Changes the slot of `key`, or adds the one that `change` returns when there is none.
+    /// Calls `change` on the revisions of `key`. For a new key, inserts what `change` returns.
     fn update(
         &mut self,
         key: &[u8],
@@ -214,9 +213,9 @@ impl Index {
         });
     }
 
-    /// Shows slots from `from` on, in key order, without most of those that have not changed since
-    /// `since`, in up to `max` steps: groups and chunks that are passed over, and slots. The key to
-    /// go on with, when the interval is not exhausted.
+    /// Calls `show` for the keys in `[from, end)` in order, skipping groups and chunks that have
+    /// not changed since `since`. Stops after `max` steps (keys visited, or groups and chunks
+    /// skipped) and returns the key at which to continue, unless the range is exhausted.
     pub(super) fn slots(
         &self,
         from: &[u8],
@@ -260,8 +259,8 @@ impl Index {
         None
     }
 
-    /// Compacts one chunk of keys at `at`, reporting what is retained; `from` is what the last call
-    /// returned, empty at first.
+    /// Compacts one chunk at revision `at` and calls `keep` with each retained revision. `from` is
+    /// the key that the previous call returned, or empty for the first call.
     pub(crate) fn compact_chunk(
         &mut self,
         from: &[u8],
@@ -286,18 +285,18 @@ impl Index {
     }
 
     #[cfg(test)]
-    /// Memory of the index, the allocator's own share left out.
+    /// The heap memory of the index, excluding allocator overhead.
     pub(crate) fn heap_bytes(&self) -> usize {
         self.groups.heap_bytes()
     }
 }
 
-/// The revision asked for lies below a compaction.
+/// The error for a read at a revision that has been compacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Compacted;
 
-/// Shows every key of `[from, end)` that exists at `at`, in key order, until `show` returns
-/// false. The lock is held for [`VISIT_MAX`] keys at a time.
+/// Calls `show` for every key in `[from, end)` that exists at revision `at`, in key order, until it
+/// returns false. Releases the lock every [`VISIT_MAX`] keys.
 pub(crate) fn visit(
     index: &RwLock<Index>,
     from: &[u8],
@@ -334,7 +333,7 @@ pub(crate) fn visit(
     }
 }
 
-/// Whether a compaction has overtaken a visit at `at`. Each time the lock is taken it may have.
+/// Whether revision `at` has been compacted. A visit must recheck each time it takes the lock.
 pub(super) fn is_compacted(index: &Index, at: Revision, is_first: bool) -> bool {
     if is_on(Mutant::VisitLooksOnce) && !is_first {
         return false;
@@ -342,8 +341,8 @@ pub(super) fn is_compacted(index: &Index, at: Revision, is_first: bool) -> bool 
     at < index.compacted
 }
 
-/// As [`visit`], but ends after one hold of the lock too; then returns the key to go on with. It
-/// leaves out most keys that have not changed since `since`.
+/// Like [`visit`], but takes the lock only once and returns the key at which to continue. Skips
+/// most keys that have not changed since `since`.
 pub(crate) fn visit_once(
     index: &RwLock<Index>,
     from: &[u8],
@@ -362,7 +361,7 @@ pub(crate) fn visit_once(
     }))
 }
 
-/// Shows what a hash at `at` takes for retained of every key.
+/// Calls `show` with the revision of each key that a hash at `at` treats as retained.
 pub(crate) fn visit_retained(
     index: &RwLock<Index>,
     at: Revision,

@@ -1,15 +1,16 @@
-//! The revisions of one key, in generations: a generation begins with the put that creates the
-//! key and ends with its delete.
+//! The revisions of one key, grouped into generations. A generation starts with the put that
+//! creates the key and ends with its delete.
 //!
 //! ```text
 //!  put 2, put 5, delete 7, put 9      closed: [2 5 7t]      open: [9]
 //! ```
 //!
 //! *Invariants.*
-//! 1. Revisions ascend within a generation and from one to the next.
-//! 2. The last revision of a closed generation is a delete, no other one is.
-//! 3. A key with one revision, alive, takes no memory beside its slot in the index.
-//! 4. With the [`Payload`] of a key's newest put, the length of its row is known without the row.
+//! 1. Revisions ascend within a generation and across generations.
+//! 2. The last revision of a closed generation is a delete, and no other revision is.
+//! 3. A live key with one revision needs no memory besides its slot in the index.
+//! 4. The length of a key's newest row can be computed from its [`Payload`] without reading the
+//!    row.
 //!
 //! *Contract.* `server/storage/mvcc/key_index.go` of etcd v3.7.
 
@@ -18,41 +19,40 @@ use base::Revision;
 use super::revision::RevKey;
 use super::row::Parts;
 
-/// What the index has of a key at some revision.
+/// The index's information about one version of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// The put that is visible.
+    /// The revision of the put that wrote this version.
     pub(crate) modified: RevKey,
-    /// The put that created the key.
+    /// The revision at which the key was created.
     pub(crate) create: Revision,
-    /// How many puts since creation.
+    /// The key's version: the number of puts since its creation.
     pub(crate) version: i64,
-    /// A put since creation had a lease: which one the key has now, if any, is in its row.
+    /// Whether any put since the key's creation had a lease. The current lease is in the row.
     pub(crate) is_leased: bool,
-    /// Of the newest put only.
+    /// The size of the value and lease fields. Known only for the key's newest put.
     pub(crate) payload: Payload,
 }
 
 impl Found {
-    /// The bytes of the row that tell what the index knows of `key`.
+    /// The encoded size of the row fields that the index knows: all but the value and the lease.
     pub(crate) fn known_bytes(&self, key: &[u8]) -> usize {
         self.known_parts(key).row_bytes()
     }
 
-    /// The row without value and lease.
+    /// The row's fields without the value and the lease.
     pub(crate) fn known_parts<'a>(&self, key: &'a [u8]) -> Parts<'a> {
         let (create, modified, version) = (self.create, self.modified.main, self.version);
         Parts { key, create, modified, version, ..Parts::default() }
     }
 
-    /// The bytes of the row.
+    /// The length of the stored row, if the index knows it.
     pub(crate) fn row_bytes(&self, key: &[u8]) -> Option<usize> {
         Some(self.known_bytes(key) + self.payload.bytes()?)
     }
 }
 
-/// The bytes of a row that hold the value and the lease, which the index does not know; `None` when
-/// they were not counted.
+/// The encoded size of a row's value and lease, which the index does not store. May be unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Payload(u32);
 
@@ -68,8 +68,8 @@ impl Payload {
     }
 }
 
-/// The revision of a key's creation, and whether a put since then had a lease: in one number,
-/// because an index has millions of these.
+/// A key's creation revision and whether any put since then had a lease, packed into one integer
+/// because an index holds millions of them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Creation(i64);
 
@@ -94,53 +94,52 @@ impl Creation {
 /// The revisions of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum KeyIndex {
-    /// One put that is not deleted: nearly every key after a compaction.
+    /// A live key with a single revision, like nearly every key after a compaction.
     One {
         /// The revision of the put.
         main: i64,
         create: Creation,
-        /// How many puts since creation.
+        /// The key's version: the number of puts since its creation.
         version: u32,
         /// The put's position in its transaction.
         sub: u32,
         payload: Payload,
     },
-    /// Anything else.
+    /// A key with several revisions, a deleted key, or one whose numbers do not fit `One`.
     Many(Box<Generations>),
 }
 
-/// Closed generations, oldest first, and the open one.
+/// The generations of a key: the closed ones, oldest first, and the open one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Generations {
     closed: Vec<Generation>,
-    /// Empty while the key is deleted.
+    /// The current generation. Empty while the key is deleted.
     open: Generation,
-    /// Of the newest put of the open generation.
+    /// The payload size of the newest put in the open generation.
     payload: Payload,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Generation {
     create: Creation,
-    /// The version after the last revision; a delete counts as one.
+    /// The key's version after the last revision in `revs`. A delete also increments it.
     version: i64,
     revs: Vec<RevKey>,
 }
 
-/// The revision of a key that a compaction retains, and whether it is the delete that ends a
-/// generation.
+/// The revision of a key that a compaction retains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Retained {
-    /// The newest revision at or below the compaction's.
+    /// The key's newest revision at or below the compaction revision.
     pub(crate) at: RevKey,
-    /// It is a delete.
+    /// Whether that revision is a delete.
     pub(crate) tombstone: bool,
 }
 
 impl Generation {
     fn push(&mut self, at: RevKey) {
         if self.revs.len() == self.revs.capacity() {
-            // A quarter more, not twice as much: the index may hold millions of these.
+            // Grow by a quarter instead of doubling, because the index may hold millions of these.
             self.revs.reserve_exact(self.revs.len() / 4 + 1);
         }
         self.revs.push(at);
@@ -174,12 +173,12 @@ impl Generation {
 }
 
 impl KeyIndex {
-    /// A key that first appears with a put.
+    /// Creates the entry for a key that is put for the first time.
     pub(crate) fn created(at: RevKey, payload: Payload) -> Self {
         Self::restored(at, at.main, 1, payload)
     }
 
-    /// A key whose first row in the database is a put with this creation and version.
+    /// Creates the entry for a key whose oldest row in the database is a put.
     pub(crate) fn restored(at: RevKey, create: Revision, version: i64, payload: Payload) -> Self {
         let create = Creation::at(create);
         match (u32::try_from(at.sub), u32::try_from(version)) {
@@ -192,7 +191,7 @@ impl KeyIndex {
         }
     }
 
-    /// A key whose first row in the database is a delete: its creation was compacted.
+    /// Creates the entry for a key whose oldest row is a delete, because its puts were compacted.
     pub(crate) fn restored_tombstone(at: RevKey) -> Self {
         Self::Many(Box::new(Generations {
             closed: vec![Generation { version: 1, revs: vec![at], ..Generation::default() }],
@@ -219,8 +218,8 @@ impl KeyIndex {
         }
     }
 
-    /// When the key was last created or deleted.
-    pub(crate) fn turned(&self) -> Option<Revision> {
+    /// The revision at which the key was last created or deleted.
+    pub(crate) fn last_lifecycle_change(&self) -> Option<Revision> {
         match self {
             Self::One { create, .. } => Some(create.revision()),
             Self::Many(many) if many.open.revs.is_empty() => Some(many.closed.last()?.last()?.main),
@@ -228,7 +227,7 @@ impl KeyIndex {
         }
     }
 
-    /// Shows the first retained revision of each generation, and that of its delete.
+    /// Calls `show` with each generation's first retained revision and its delete revision.
     pub(crate) fn generations(&self, mut show: impl FnMut(Revision, Option<Revision>)) {
         let many = match self {
             Self::One { main, .. } => return show(Revision(*main), None),
@@ -243,7 +242,7 @@ impl KeyIndex {
     }
 
     #[cfg(test)]
-    /// Heap memory beside the slot in the index.
+    /// The heap memory that the key needs besides its slot in the index.
     pub(crate) fn heap_bytes(&self) -> usize {
         match self {
             Self::One { .. } => 0,
@@ -268,7 +267,7 @@ impl KeyIndex {
         }
         match self {
             Self::Many(many) => many,
-            Self::One { .. } => unreachable!("was made many"),
+            Self::One { .. } => unreachable!("the key was converted to `Many` above"),
         }
     }
 
@@ -279,15 +278,15 @@ impl KeyIndex {
         }
     }
 
-    /// Adds a put whose row has so many bytes, as it was found in the database: a row that etcd
-    /// would write otherwise has its own length, too.
+    /// Records a put that was loaded from the database. Uses the actual row length, which may
+    /// differ from the length of the canonical encoding.
     pub(crate) fn restore(&mut self, key: &[u8], at: RevKey, row_bytes: usize) {
         self.put(at, Payload::UNKNOWN);
         let known = self.get(at.main).map(|found| found.known_bytes(key));
         self.many().payload = Payload::of(known.and_then(|known| row_bytes.checked_sub(known)));
     }
 
-    /// Adds a put.
+    /// Records a put.
     pub(crate) fn put(&mut self, at: RevKey, payload: Payload) {
         assert!(self.newest().is_none_or(|newest| newest < at), "revisions of a key ascend");
         let many = self.many();
@@ -299,7 +298,7 @@ impl KeyIndex {
         open.push(at);
     }
 
-    /// Notes that the newest put has a lease.
+    /// Marks the newest put as having a lease.
     pub(crate) fn mark_leased(&mut self) {
         match self {
             Self::One { create, .. } => create.mark_leased(),
@@ -307,7 +306,7 @@ impl KeyIndex {
         }
     }
 
-    /// Adds a delete. False, and nothing happens, when the key is already deleted.
+    /// Records a delete. Returns false, and changes nothing, if the key is already deleted.
     pub(crate) fn delete(&mut self, at: RevKey) -> bool {
         assert!(self.newest().is_none_or(|newest| newest < at), "revisions of a key ascend");
         if !self.is_alive() {
@@ -316,14 +315,14 @@ impl KeyIndex {
         let many = self.many();
         many.open.push(at);
         if many.closed.len() == many.closed.capacity() {
-            // As for revisions: not one more each time, which would copy all of them.
+            // Grow geometrically, because growing by one would copy all generations each time.
             many.closed.reserve_exact(many.closed.len() / 4 + 1);
         }
         many.closed.push(std::mem::take(&mut many.open));
         true
     }
 
-    /// What a reader at `at` sees; `None` when the key does not exist there.
+    /// The version that is visible at revision `at`, or `None` if the key does not exist then.
     pub(crate) fn get(&self, at: Revision) -> Option<Found> {
         match self {
             Self::One { main, create, version, sub, payload } => (*main <= at.0).then(|| Found {
@@ -347,8 +346,8 @@ impl KeyIndex {
         }
     }
 
-    /// Shows the changes from revision `from` on, and whether each is a delete, until `show`
-    /// returns false.
+    /// Calls `show` with each change from revision `from` onwards and whether it is a delete, until
+    /// `show` returns false.
     pub(crate) fn changes_from(&self, from: Revision, mut show: impl FnMut(RevKey, bool) -> bool) {
         let Self::Many(many) = self else {
             if let Some(at) = self.newest().filter(|at| at.main >= from) {
@@ -365,7 +364,7 @@ impl KeyIndex {
         }
     }
 
-    /// Whether the change `at` is retained.
+    /// Whether the index still has the change at `at`.
     pub(crate) fn retains(&self, at: RevKey) -> bool {
         match self {
             Self::One { .. } => self.newest() == Some(at),
@@ -376,13 +375,13 @@ impl KeyIndex {
         }
     }
 
-    /// The revision that a compaction at `at` retains of those up to `at`.
+    /// The one revision at or below `at` that a compaction at `at` retains.
     pub(crate) fn retained(&self, at: Revision) -> Option<Retained> {
         self.retained_by(at, Generations::chosen)
     }
 
-    /// The revision that a hash at `at` takes for retained: of a key that was deleted and put again
-    /// at `at` the delete, as in etcd (`keep` of `server/storage/mvcc/key_index.go`).
+    /// The revision that a hash at `at` treats as retained. For a key deleted and recreated at
+    /// `at`, this is the delete, as in etcd (`keep` in `server/storage/mvcc/key_index.go`).
     pub(crate) fn retained_by_hash(&self, at: Revision) -> Option<Retained> {
         self.retained_by(at, Generations::ending)
     }
@@ -407,7 +406,8 @@ impl KeyIndex {
         }
     }
 
-    /// Drops what a compaction at `at` does not retain. False when nothing is left of the key.
+    /// Drops the revisions that a compaction at `at` does not retain. Returns false if none is
+    /// left.
     pub(crate) fn compact(&mut self, at: Revision) -> bool {
         let Self::Many(many) = self else { return true };
         let chosen = many.chosen(at);
@@ -440,15 +440,16 @@ impl KeyIndex {
 }
 
 impl Generations {
-    /// The first generation that ends at or after `at`; the open one (its position is the number
-    /// of closed ones) when none does.
+    /// The position of the first generation that ends at or after `at`. The open generation has the
+    /// position `closed.len()`.
     fn ending(&self, at: Revision) -> usize {
         let ends_before = |closed: &Generation| closed.last().is_some_and(|last| last.main < at);
         self.closed.partition_point(ends_before)
     }
 
-    /// The same for a compaction. A transaction may delete a key and put it again: then that of
-    /// the put. (etcd chooses the other, and loses a row that its index names.)
+    /// The generation that a compaction at `at` keeps. If that transaction deleted and recreated
+    /// the key, it is the new generation. etcd keeps the old one and loses a row that its index
+    /// needs.
     fn chosen(&self, at: Revision) -> usize {
         let mut chosen = self.ending(at);
         while self.closed.get(chosen).and_then(Generation::last).is_some_and(|l| l.main == at)
@@ -468,12 +469,12 @@ mod tests {
         RevKey::first_of(Revision(main))
     }
 
-    /// Another one for each revision.
+    /// A payload size that is different for each revision.
     fn payload(main: i64) -> Payload {
         Payload::of(usize::try_from(main).ok())
     }
 
-    /// put 1, put 2, delete 3, put 4, delete 5.
+    /// Builds a key with the history: put 1, put 2, delete 3, put 4, delete 5.
     fn twice_deleted() -> KeyIndex {
         let mut key = KeyIndex::created(at(1), payload(1));
         key.put(at(2), payload(2));

@@ -1,6 +1,6 @@
 //! Merges sorted rows of the database ([`super::run`]) into the index.
 //!
-//! *Invariants.* The index that many runs make is the one that their rows make one by one.
+//! *Invariants.* Merging runs builds the same index as applying their rows one at a time.
 
 use base::LeaseId;
 
@@ -9,30 +9,30 @@ use super::key_index::{KeyIndex, Payload};
 use super::row::Parts;
 use super::run::{Change, Row, Sorted, head_of};
 
-/// Rows that are merged into a chunk at once: a bound on what is decoded.
+/// The most rows merged into a chunk at once, which bounds the memory for decoded rows.
 pub(super) const ROWS_MAX: usize = 512;
 
-/// What a merge changes beside the slots of keys, and memory that it uses again for each chunk.
+/// The state of a merge: its counters, and scratch buffers that are reused for each chunk.
 pub(super) struct Merger<'run, 'index> {
     pub(super) tally: Tally<'index>,
-    /// The rows that a chunk gets.
+    /// The decoded rows for the current chunk.
     pub(super) rows: Vec<Keyed<'run>>,
-    /// The heads of the keys that the chunk has.
+    /// The heads (eight bytes after the shared prefix) of the current chunk's keys.
     pub(super) heads: Vec<u64>,
-    /// The keys that are new to it, ascending.
+    /// The keys that are new to the current chunk, in order.
     pub(super) added: Vec<Added<'run>>,
-    /// The bytes of the keys of the chunk that is made.
+    /// The key bytes of the chunk that is being built.
     pub(super) keys: Vec<u8>,
 }
 
-/// A row with its key, and the head of that.
+/// A decoded row with its key and the key's head (eight bytes after the shared prefix).
 pub(super) struct Keyed<'run> {
     pub(super) head: u64,
     pub(super) key: &'run [u8],
     pub(super) row: Row,
 }
 
-/// A key that belongs before the slot that is at `position`.
+/// A new key that must be inserted before the slot at `position`.
 pub(super) struct Added<'run> {
     pub(super) position: usize,
     pub(super) key: &'run [u8],
@@ -49,7 +49,7 @@ impl<'run, 'index> Merger<'run, 'index> {
         Self { tally, rows, heads, added, keys }
     }
 
-    /// Decodes the rows that a chunk gets, whose keys and its own have `shared` bytes in common.
+    /// Decodes the rows for one chunk. All keys involved share their first `shared` bytes.
     pub(super) fn decode(&mut self, rows: Sorted<'run>, shared: usize) {
         self.rows.clear();
         let keyed = |(key, row)| Keyed { head: head_of(key, shared), key, row };
@@ -57,14 +57,14 @@ impl<'run, 'index> Merger<'run, 'index> {
     }
 }
 
-/// Counts what a merge adds, and reports leases.
+/// Updates the index's size counters during a merge, and reports the keys' leases.
 pub(super) struct Tally<'index> {
     size: &'index mut IndexSize,
     leases: &'index mut dyn FnMut(&[u8], LeaseId),
 }
 
 impl Tally<'_> {
-    /// Adds rows to the earlier ones of `key`.
+    /// Appends rows to the existing revisions of `key`.
     pub(super) fn add(&mut self, key: &[u8], index: &mut KeyIndex, rows: &[Keyed<'_>]) {
         for Keyed { row, .. } in rows {
             let newest = index.newest();
@@ -74,7 +74,7 @@ impl Tally<'_> {
         (self.leases)(key, rows.last().map_or(LeaseId::default(), |last| last.row.lease()));
     }
 
-    /// The revisions of a key that is not in the index, from its rows.
+    /// Builds the revisions of a new key from its rows.
     pub(super) fn create(&mut self, first: &Keyed<'_>, rows: &[Keyed<'_>]) -> KeyIndex {
         let mut index = first.row.first_of(first.key);
         self.size.keys += 1;
@@ -99,7 +99,7 @@ impl Row {
         }
     }
 
-    /// The revisions of `key`, whose first row this is.
+    /// Creates the revisions of `key` from this row, which is the key's first.
     pub(super) fn first_of(&self, key: &[u8]) -> KeyIndex {
         let Change::Put { create, version, row_bytes, lease } = self.change else {
             return KeyIndex::restored_tombstone(self.at);
@@ -114,10 +114,10 @@ impl Row {
         index
     }
 
-    /// Adds this row to the earlier ones of `key`.
+    /// Appends this row to the existing revisions of `key`.
     pub(super) fn add_to(&self, key: &[u8], index: &mut KeyIndex) {
         match self.change {
-            // A delete of what is deleted says nothing; etcd passes over it too.
+            // A delete of an already deleted key is ignored, as in etcd.
             Change::Delete => _ = index.delete(self.at),
             Change::Put { row_bytes, lease, .. } => {
                 index.restore(key, self.at, row_bytes);

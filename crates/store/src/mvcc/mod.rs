@@ -1,5 +1,5 @@
-//! Keys with all their revisions: the index in memory, the rows in tables and the database, and
-//! views of both that do not change.
+//! The multi-version key-value store: an in-memory index of keys and revisions, the rows in
+//! memtables and the database, and immutable views of both.
 //!
 //! ```text
 //!  writer ── put, delete ──► index (revisions by key) ──┐
@@ -8,10 +8,10 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. `compacted <= revision`; a read at `r` is answered for `compacted <= r <= revision`.
-//! 2. A view is published after a complete entry: no reader sees half a transaction.
-//! 3. What a view of revision `r` shows does not change while it lives; when a compaction above `r`
-//!    has begun, reads through the index fail instead.
+//! 1. `compacted <= revision`, and a read at `r` succeeds for `compacted <= r <= revision`.
+//! 2. A view is published only after a complete entry, so no reader sees half a transaction.
+//! 3. A view's content at revision `r` never changes. Once a compaction beyond `r` has started,
+//!    reads that use the index fail instead.
 //!
 //! *Contract.* `server/storage/mvcc` and `server/etcdserver/txn` of etcd v3.7.
 

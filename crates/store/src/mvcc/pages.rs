@@ -1,8 +1,8 @@
-//! How many keys follow the pages that were read last. Whoever reads a list page by page names the
-//! revision of the first one, and the keys at both ends would be counted again for each.
+//! Caches how many keys follow the latest pages of paginated lists. A client requests every page at
+//! the first page's revision, and each page would otherwise count the remaining keys again.
 //!
-//! *Invariants.* A count at a revision that is complete never changes. What is remembered takes
-//! `PAGES_MAX * KEYS_BYTES_MAX` at most.
+//! *Invariants.* A count at a completed revision never changes. The cached keys take at most
+//! `PAGES_MAX * KEYS_BYTES_MAX` bytes.
 
 use std::collections::VecDeque;
 
@@ -10,22 +10,22 @@ use base::Revision;
 
 use crate::sync::Mutex;
 
-/// Pages that are remembered: of so many lists at once, each has its last one.
+/// The number of cached counts. Each concurrent paginated list needs one.
 const PAGES_MAX: usize = 256;
 
-/// Bytes of the keys of a page that is remembered.
+/// A count is not cached if its start and end keys together exceed this size.
 const KEYS_BYTES_MAX: usize = 4096;
 
-/// The keys from somewhere on.
+/// The number of keys in `first..end` at revision `at`.
 #[derive(Debug)]
-struct Rest {
+struct CachedCount {
     at: Revision,
     first: Box<[u8]>,
     end: Box<[u8]>,
     count: i64,
 }
 
-impl Rest {
+impl CachedCount {
     fn is(&self, at: Revision, first: &[u8], end: &[u8]) -> bool {
         self.at == at && *self.first == *first && *self.end == *end
     }
@@ -33,30 +33,30 @@ impl Rest {
 
 #[derive(Debug, Default)]
 pub(crate) struct Pages {
-    /// The oldest first.
-    rests: Mutex<VecDeque<Rest>>,
+    /// The cached counts, oldest first.
+    counts: Mutex<VecDeque<CachedCount>>,
 }
 
 impl Pages {
-    /// How many keys existed at `at` from `first` on, which is one of them, if a page has ended
-    /// before it.
+    /// The cached number of keys in `first..end` at revision `at`, if a page ended just before the
+    /// key `first`.
     pub(super) fn count_from(&self, at: Revision, first: &[u8], end: &[u8]) -> Option<i64> {
-        let rests = self.rests.lock();
-        rests.iter().rev().find(|rest| rest.is(at, first, end)).map(|rest| rest.count)
+        let counts = self.counts.lock();
+        counts.iter().rev().find(|cached| cached.is(at, first, end)).map(|cached| cached.count)
     }
 
-    /// Remembers it.
+    /// Caches the number of keys in `first..end` at revision `at`.
     pub(super) fn note(&self, at: Revision, first: &[u8], end: &[u8], count: i64) {
         if first.len() + end.len() > KEYS_BYTES_MAX {
             return;
         }
-        let mut rests = self.rests.lock();
-        if rests.iter().rev().any(|rest| rest.is(at, first, end)) {
+        let mut counts = self.counts.lock();
+        if counts.iter().rev().any(|cached| cached.is(at, first, end)) {
             return;
         }
-        if rests.len() == PAGES_MAX {
-            rests.pop_front();
+        if counts.len() == PAGES_MAX {
+            counts.pop_front();
         }
-        rests.push_back(Rest { at, first: first.into(), end: end.into(), count });
+        counts.push_back(CachedCount { at, first: first.into(), end: end.into(), count });
     }
 }

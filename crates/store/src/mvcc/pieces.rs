@@ -1,6 +1,6 @@
-//! Reads in key order that stop after a bounded amount of work, and estimates of that work.
+//! Range reads in key order with a bounded amount of work, and cost estimates for reads.
 //!
-//! *Absent.* Order, filters and `count_only` in such reads. Long responses use `selection`.
+//! *Absent.* Sorting, filters and `count_only` in bounded reads. Long responses use `selection`.
 
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
@@ -14,25 +14,25 @@ use super::view::View;
 use crate::backend::Reader;
 use crate::error::ReadError;
 
-/// About the length of a key of Kubernetes.
+/// The typical length of a Kubernetes key.
 const KEY_BYTES_USUAL: usize = 64;
 
 /// Reading this many bytes of a row costs about as much as selecting one key.
 const BYTES_PER_KEY_COST: usize = 256;
 
-/// What an estimate assumes for a row whose length the index does not know.
+/// The size that cost estimates assume for a row whose length the index does not know.
 const UNKNOWN_ROW_BYTES: usize = 16 * 1024;
 
-/// What one visit of the index brought: keys, one behind the other, and what is known of each.
+/// The result of one visit of the index: the concatenated keys and their index entries.
 #[derive(Default)]
 struct Visited {
     keys: Vec<u8>,
-    /// With the place where its key ends.
+    /// Each key's end offset in `keys`, and its index entry.
     found: Vec<(usize, Found)>,
 }
 
 impl Visited {
-    /// With room for so many keys of a usual length.
+    /// Preallocates space for `keys` keys of typical length.
     fn with_capacity(keys: usize) -> Self {
         Self { keys: Vec::with_capacity(keys * KEY_BYTES_USUAL), found: Vec::with_capacity(keys) }
     }
@@ -52,7 +52,7 @@ impl Visited {
     }
 }
 
-/// Reads rows as a plan has them.
+/// Produces the rows of a read, either from the database or from the index alone.
 struct Rows<'a> {
     reader: Reader<'a>,
     from_index: bool,
@@ -60,7 +60,7 @@ struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    /// The bytes of a row, if they are known without it.
+    /// The length of a row, if it is known without reading the row.
     fn known_bytes(&self, key: &[u8], found: &Found) -> Option<usize> {
         match (self.from_index, found.is_leased) {
             (false, _) => found.row_bytes(key),
@@ -98,7 +98,7 @@ impl View {
         Rows { reader: self.tables.reader(), from_index: plan.from_index, made: Vec::new() }
     }
 
-    /// Whether a read has more than so many rows; none of them is read.
+    /// Whether a range request matches more than `rows` rows. Reads only the index.
     pub fn has_more_rows(&self, request: &RangeRequest, rows: usize) -> Result<bool, ReadError> {
         let plan = Plan::new(request, self.read_at(request.revision)?);
         if plan.limit.is_some_and(|limit| limit <= rows) {
@@ -107,8 +107,8 @@ impl View {
         Ok(count::skip(&self.core.index, &request.key, plan.end, plan.at, rows + 1)?.keys > rows)
     }
 
-    /// Estimates the work of selecting the rows of a read, in keys that are visited. Rows that have
-    /// to be read count by their size. The estimate stops at about `max`, and reads no row.
+    /// Estimates the cost of selecting a request's rows, in units of keys visited. Rows that must
+    /// be read count by their size. The estimate stops at about `max` and reads only the index.
     pub fn selection_cost(&self, request: &RangeRequest, max: usize) -> Result<usize, ReadError> {
         let plan = Plan::new(request, self.read_at(request.revision)?);
         if request.count_only || request.range_end.is_empty() {
@@ -134,7 +134,7 @@ impl View {
         Ok(cost)
     }
 
-    /// The bytes of the row that a read of a single key has, if the index knows them.
+    /// The length of the row that a single-key request returns, if the index knows it.
     pub fn single_row_bytes(&self, request: &RangeRequest) -> Option<usize> {
         if !request.range_end.is_empty() {
             return None;
@@ -148,8 +148,8 @@ impl View {
         visited.ok().and(bytes)
     }
 
-    /// Answers a read in key order if it is short: at most `max_rows` rows, and none begun after
-    /// `max_bytes`. Otherwise returns `None`, and the rows given to `sink` are to be discarded.
+    /// Executes a read in key order if it returns at most `max_rows` rows and no row starts after
+    /// `max_bytes`. Otherwise returns `None`, and the caller must discard the rows given to `sink`.
     pub fn short_range(
         &self,
         request: &RangeRequest,
@@ -164,7 +164,7 @@ impl View {
         let mut from: Option<Box<[u8]>> = None;
         loop {
             let start = from.as_deref().unwrap_or(&request.key);
-            // One key more than is wanted tells whether there are more.
+            // Fetch one extra key to learn whether more keys follow.
             let room = wanted.saturating_sub(sent).saturating_add(1).min(VISIT_MAX);
             let mut visited = Visited::with_capacity(room);
             let (mut bytes, mut next) = (sent_bytes, None);
@@ -181,7 +181,7 @@ impl View {
                 rows.reader.expect(visited.found.iter().map(|(_, found)| found.modified));
             }
             for (key, found) in visited.iter() {
-                // At an old revision thousands of keys may have to be counted one by one.
+                // Count only at the newest revision. An old one may need thousands of key visits.
                 if plan.limit == Some(sent) && request.revision <= 0 {
                     let count = sent as i64 + self.count_from(key, plan.end, plan.at)?;
                     return Ok(Some(RangeSummary { count, more: true }));

@@ -1,4 +1,4 @@
-//! Reads of intervals of keys: order, limits, filters, counts, and chunks.
+//! Range reads: sorting, limits, filters and counts.
 //!
 //! ```text
 //!  index ──(revisions of one hold of the lock)──► rows ──► sink         key order: streamed
@@ -7,17 +7,16 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A stored row reaches the sink as the bytes it is stored as: it is copied by the sink, once.
-//! 2. What a request filters and sorts by, save values, is in the index; rows that are not
-//!    answered are not read.
-//! 3. On an error, what the sink was given is void.
-//! 4. A read of keys alone leaves out the values and nothing else. Only of keys that have, or had,
-//!    a lease is the row read for it.
+//! 1. A stored row reaches the sink as its stored bytes, so the sink makes the only copy.
+//! 2. The index has every field that filters and sorts use, except values. So rows that are not
+//!    returned are not read.
+//! 3. After an error, the rows already given to the sink must be discarded.
+//! 4. A keys-only read omits only the values. It reads the rows only of keys that have had a lease.
 //!
-//! *Contract.* `server/etcdserver/txn/range.go` and `rangeKeys` of
-//! `server/storage/mvcc/kvstore_txn.go` of etcd v3.7, the limit that is applied before a
-//! sort by anything but keys without an order included. Its sort is not stable beyond twelve
-//! elements; ours keeps ties in key order. Up to v3.6 keys alone had their leases, as here.
+//! *Contract.* `server/etcdserver/txn/range.go` and `rangeKeys` in
+//! `server/storage/mvcc/kvstore_txn.go` of etcd v3.7. As there, a sort target without a sort order
+//! applies the limit before sorting. etcd's sort is unstable beyond twelve elements; here ties stay
+//! in key order. Keys-only reads include leases, as in etcd up to v3.6.
 
 use base::Revision;
 use bytes::Bytes;
@@ -33,16 +32,16 @@ use super::view::View;
 use crate::backend::Reader;
 use crate::error::{Damage, ReadError};
 
-/// What a read says beside its rows.
+/// The fields of a range response other than its rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RangeSummary {
-    /// How many keys the interval holds, whatever limit and filters say.
+    /// The number of keys in the range, ignoring the limit and the filters.
     pub count: i64,
-    /// The limit cut rows off.
+    /// Whether the limit cut off further rows.
     pub more: bool,
 }
 
-/// A row on its way out: as it is stored, or made from the index.
+/// A row to return: either its stored bytes, or bytes encoded for this response.
 pub(super) enum Answer<'a> {
     Stored(Bytes),
     Made(&'a [u8]),
@@ -60,34 +59,34 @@ impl AsRef<[u8]> for Answer<'_> {
     }
 }
 
-/// Takes each row with its revision.
+/// A callback that receives each row of a response with the row's revision.
 pub(super) type Sink<'a> = dyn FnMut(RevKey, Answer<'_>) -> Result<(), ReadError> + 'a;
 
-/// A request, understood.
+/// A range request, analyzed into how it will be executed.
 #[derive(Clone, Copy)]
 pub(super) struct Plan<'a> {
     pub(super) request: &'a RangeRequest,
     pub(super) end: End<'a>,
     pub(super) at: Revision,
-    /// Rows are made from the index, as far as it knows what is in them.
+    /// Whether rows are built from the index where possible, which a keys-only read allows.
     pub(super) from_index: bool,
-    /// Stored rows are not read if the index knows their length.
+    /// Whether to skip reading a stored row if the index knows its length.
     pub(super) skips_rows: bool,
-    /// The limit, when there is one.
+    /// The maximum number of rows, if the request has a limit.
     pub(super) limit: Option<usize>,
-    /// Keys that have not changed since are filtered out.
+    /// The filters exclude every key that has not changed since this revision.
     pub(super) since: Revision,
     pub(super) order: Order,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
-    /// As the index has them.
+    /// Ascending key order, which is the order of the index.
     ByKey,
     Sorted {
         target: i32,
         descend: bool,
-        /// Only the first `limit + 1` keys take part.
+        /// Whether only the first `limit + 1` keys are sorted.
         limit_first: bool,
     },
 }
@@ -114,7 +113,7 @@ impl<'a> Plan<'a> {
             from_index: request.keys_only && !by_value,
             skips_rows: false,
             limit: usize::try_from(request.limit).ok().filter(|limit| *limit > 0),
-            // A key was created no later than it was changed.
+            // A key's mod revision is never below its create revision, so both filters apply.
             since: Revision(request.min_mod_revision.max(request.min_create_revision)),
             order,
         }
@@ -137,7 +136,7 @@ pub(super) fn has_filters(request: &RangeRequest) -> bool {
         || request.max_create_revision != 0
 }
 
-/// Encodes what the index knows of a key.
+/// Encodes a row without value and lease, using only the index.
 fn make(key: &[u8], found: &Found, out: &mut Vec<u8>) {
     found.known_parts(key).write(out);
 }
@@ -146,7 +145,7 @@ pub(super) fn stored(reader: &mut Reader<'_>, at: RevKey) -> Result<Bytes, ReadE
     reader.row(at)?.ok_or_else(|| Damage::RowMissing(at).into())
 }
 
-/// Encodes a key without its value, reading its row if there is more to it than the index knows.
+/// Encodes a row without its value. Reads the stored row only if the key may have a lease.
 pub(super) fn make_or_strip(
     reader: &mut Reader<'_>,
     key: &[u8],
@@ -172,18 +171,18 @@ pub(super) fn strip(
     Ok(())
 }
 
-/// A row that one hold of the index's lock brought.
+/// A row that was found while the index lock was held, to be delivered after it is released.
 enum Row {
     Stored(RevKey),
-    /// Stored, and to be answered without its value.
+    /// A stored row that is returned without its value.
     Stripped(RevKey),
-    /// Made already, up to this place.
+    /// A row encoded from the index, with its end offset in `Piece::made`.
     Made(RevKey, usize),
-    /// Stored with this length, and not to be read.
+    /// A stored row of known length that is not read.
     Unread(RevKey, usize),
 }
 
-/// What one hold of the index's lock brought.
+/// The rows found while the index lock was held once.
 #[derive(Default)]
 struct Piece {
     rows: Vec<Row>,
@@ -205,7 +204,7 @@ impl Piece {
         });
     }
 
-    /// Hands the rows over and starts anew.
+    /// Reads the collected rows, passes them to `sink`, and empties the piece.
     fn flush(&mut self, reader: &mut Reader<'_>, sink: &mut Sink<'_>) -> Result<(), ReadError> {
         let (mut start, mut stripped) = (0, Vec::new());
         if self.rows.len() > 1 {
@@ -235,13 +234,13 @@ impl Piece {
 }
 
 impl View {
-    /// Answers a read: rows go to `sink`, encoded, in order. Each is borrowed from where it is
-    /// stored: the sink's copy is the only one.
+    /// Executes a range request and passes the encoded rows to `sink` in order. Each row is
+    /// borrowed from storage, so the sink makes the only copy.
     ///
     /// # Errors
-    /// What the sink was given is void then. [`ReadError::Compacted`] also when a compaction
-    /// above this view's revision began meanwhile: a read of the newest revision may then be
-    /// asked of a newer view.
+    /// After an error, discard the rows given to `sink`. [`ReadError::Compacted`] is also returned
+    /// if a compaction beyond this view's revision started meanwhile. A read of the newest revision
+    /// can then be retried on a newer view.
     pub fn range(
         &self,
         request: &RangeRequest,
@@ -279,7 +278,7 @@ impl View {
         }
     }
 
-    /// How many keys of the interval exist at `at`.
+    /// Counts the keys in a range that exist at revision `at`.
     pub fn count(&self, key: &[u8], range_end: &[u8], at: Revision) -> Result<i64, ReadError> {
         self.count_from(key, End::of(range_end), at)
     }
@@ -293,16 +292,16 @@ impl View {
         Ok(count::count(&self.core.index, key, end, at)? as i64)
     }
 
-    /// How many keys a page and what follows it hold: `rows` keys from `first` on, and those from
-    /// `next` on. After another page of an old revision, only its rows are subtracted.
-    pub(super) fn count_behind(
+    /// Counts a page's `rows` keys from `first` plus all keys from `next` onwards. At an old
+    /// revision, reuses the count that the previous page cached.
+    pub(super) fn count_page_and_rest(
         &self,
         plan: &Plan<'_>,
         first: &[u8],
         rows: i64,
         next: &[u8],
     ) -> Result<i64, ReadError> {
-        // The newest one is counted by totals, and a transaction may yet change its own.
+        // Do not cache the newest revision: it is cheap to count, and a transaction may change it.
         let pages = (plan.at < self.revision()).then_some(&self.core.pages);
         let end = &plan.request.range_end;
         let count = match pages.and_then(|pages| pages.count_from(plan.at, first, end)) {
@@ -350,8 +349,8 @@ impl View {
             })?;
             piece.flush(&mut reader, sink)?;
             if let Some(rest) = rest {
-                // Of the keys after a full page only the number is asked for.
-                let count = self.count_behind(plan, &first, count, &rest)?;
+                // The page is full, so the remaining keys only need to be counted.
+                let count = self.count_page_and_rest(plan, &first, count, &rest)?;
                 return Ok(RangeSummary { count, more: true });
             }
             match next {
@@ -361,7 +360,7 @@ impl View {
         }
         let more = plan.limit.is_some_and(|limit| passed > limit);
         if more || plan.since > Revision(0) {
-            // Not all keys were seen.
+            // The visit stopped early or skipped keys, so count the range separately.
             count = self.count_from(&plan.request.key, plan.end, plan.at)?;
         }
         Ok(RangeSummary { count, more })

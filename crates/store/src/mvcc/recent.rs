@@ -1,4 +1,4 @@
-//! The keys that changed last, without a look at all others.
+//! Finds the most recently changed keys of a range without visiting all keys.
 //!
 //! ```text
 //!  newest change:  group 91 ──► chunk 91 ──► keys 91, 40     the latest key: 91, above all else
@@ -7,10 +7,10 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. No key has a higher revision than the newest change of its group and its chunk, at whatever
-//!    revision it is read. Only what is too old by that is passed over.
-//! 2. The search has to see the index as it is at one time: the lock is held for up to
-//!    [`SEARCH_MAX`] steps, groups, chunks or keys.
+//! 1. No revision of a key exceeds the newest change of its chunk and its group. A chunk or group
+//!    is skipped only if its newest change is too old for the result.
+//! 2. The search needs a consistent index, so it holds the lock throughout, for at most
+//!    [`SEARCH_MAX`] groups, chunks or keys.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -23,18 +23,17 @@ use super::index::{Compacted, End, Index, VISIT_MAX};
 use super::key_index::Found;
 use crate::sync::RwLock;
 
-/// Steps of a search for the latest keys: enough for the groups of a hundred million keys, and over
-/// in a fraction of a millisecond.
+/// The step limit of a search. It covers the groups of a hundred million keys, and takes a fraction
+/// of a millisecond.
 const SEARCH_MAX: usize = 8 * VISIT_MAX;
 
-/// Keys, and what is visible of each.
+/// Keys with their visible versions.
 type Keys = Vec<(Box<[u8]>, Found)>;
 
-/// The keys of `[from, end)` that `rank` gives the highest revisions, up to `max` of them, with the
-/// highest first and in key order where they are equal. A rank is no higher than the revision of
-/// the key's last change, and a key without one does not take part.
+/// Finds the `max` keys in `[from, end)` with the highest `rank`, highest first and ties in key
+/// order. A rank must not exceed the key's last revision; keys without a rank are ignored.
 ///
-/// `None` if the search would hold the lock for too long: then each key is to be looked at.
+/// Returns `None` if the search would hold the lock too long. The caller must then visit every key.
 pub(super) fn latest(
     index: &RwLock<Index>,
     from: &[u8],
@@ -50,10 +49,10 @@ pub(super) fn latest(
     Ok(index.latest(from, end, at, max, rank))
 }
 
-/// What is looked into next if it has the newest change.
+/// A group or chunk that is waiting to be searched.
 enum Part<'a> {
     Group(&'a Group),
-    /// With whether all its keys are in the interval.
+    /// A chunk, and whether all its keys are inside the range.
     Chunk(&'a Chunk, bool),
 }
 
@@ -70,7 +69,7 @@ impl Index {
             return Some(Vec::new());
         }
         let mut parts = Vec::new();
-        // By their newest changes, the newest on top.
+        // A max-heap of the parts, ordered by their newest change.
         let mut next = BinaryHeap::new();
         for (_, group, _) in overlapping(&self.groups.0, from, end) {
             next.push((group.totals.newest(), parts.len()));
@@ -124,8 +123,8 @@ mod tests {
         Ok(format!("k{:04}", u.int_in_range(0..=2999)?).into_bytes())
     }
 
-    /// An index of several groups, in parts of which nothing has changed for long, and its newest
-    /// and its compacted revision.
+    /// Builds an index of several groups, parts of which have not changed for a long time. Also
+    /// returns the newest revision and the compaction revision.
     fn history(u: &mut Unstructured<'_>) -> Result<(RwLock<Index>, i64, i64)> {
         let (mut index, mut main) = (Index::default(), 1);
         for number in 0..3000 {
@@ -156,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_changed_lately_is_passed_over() {
+    fn no_recently_changed_key_is_skipped() {
         arbtest(|u| {
             let (index, newest, compacted) = history(u)?;
             for _ in 0..10 {
@@ -185,7 +184,7 @@ mod tests {
                 assert_eq!(seen, all.iter().filter(is_new).cloned().collect::<Vec<_>>());
 
                 let max = u.int_in_range(1..=9)?;
-                // Some do not take part, as when a request filters them out.
+                // Give some keys no rank, as when a request filters them out.
                 let rank =
                     |found: &Found| (found.modified.main.0 % 5 > 0).then_some(found.modified.main);
                 let latest = latest(&index, &from, end, at, max, rank).expect("not compacted");

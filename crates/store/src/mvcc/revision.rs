@@ -1,4 +1,4 @@
-//! The name of a change: which write, and which change within it; and its form as a row key.
+//! The revision of a change (its transaction and its position in it) and its encoding as a row key.
 //!
 //! ```text
 //!  main (8 bytes, big-endian) '_' sub (8 bytes, big-endian) [ 't' when the change deletes ]
@@ -12,21 +12,21 @@ use std::fmt;
 
 use base::Revision;
 
-/// Length of the encoded name of a put.
+/// The length of the row key of a put.
 pub const PUT_LEN: usize = 17;
-/// Length of the encoded name of a delete.
+/// The length of the row key of a delete.
 pub const TOMBSTONE_LEN: usize = 18;
 
 const SEPARATOR: u8 = b'_';
 const TOMBSTONE: u8 = b't';
 
-/// The largest number in a name that is read: others can follow, and no store gets there.
+/// The largest valid main or sub revision. It leaves headroom so that increments cannot overflow.
 const NUMBER_MAX: i64 = i64::MAX / 2;
 
-/// Names one change: the revision of its transaction and its position within.
+/// Identifies one change by the revision of its transaction and its position in the transaction.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RevKey {
-    /// The transaction.
+    /// The revision of the transaction.
     pub main: Revision,
     /// The position of the change in its transaction, from 0.
     pub sub: i64,
@@ -46,17 +46,17 @@ impl AsRef<[u8]> for Encoded {
 }
 
 impl RevKey {
-    /// The change `sub` of the transaction `main`.
+    /// Identifies change number `sub` of the transaction with revision `main`.
     pub const fn new(main: Revision, sub: i64) -> Self {
         Self { main, sub }
     }
 
-    /// The first name that the transaction `main` can hold.
+    /// Identifies the first change of the transaction with revision `main`.
     pub const fn first_of(main: Revision) -> Self {
         Self { main, sub: 0 }
     }
 
-    /// The name after this one within the same transaction.
+    /// Identifies the next change of the same transaction.
     pub const fn next(self) -> Self {
         Self { main: self.main, sub: self.sub + 1 }
     }
@@ -71,8 +71,8 @@ impl RevKey {
         Encoded { bytes, len: if tombstone { TOMBSTONE_LEN } else { PUT_LEN } }
     }
 
-    /// Reads a row key: the name, and whether it is of a delete. `None` for other bytes, and for
-    /// numbers that no change can have.
+    /// Decodes a row key into its revision and whether it marks a delete. Returns `None` for
+    /// malformed bytes and for revisions that are out of range.
     pub fn decode(bytes: &[u8]) -> Option<(Self, bool)> {
         let tombstone = match bytes.len() {
             PUT_LEN => false,

@@ -1,14 +1,13 @@
-//! Stored rows: the bytes of an `mvccpb.KeyValue`, written canonically and looked into without
-//! being decoded.
+//! Encodes and parses stored rows (`mvccpb.KeyValue` messages) without copying their values.
 //!
-//! *Invariants.* A row's fields are in ascending order and zero ones are left out: the bytes enter
-//! `HashKV`, so every member must write the same.
+//! *Invariants.* Fields are written in ascending order and zero fields are omitted. `HashKV` covers
+//! these bytes, so every member must write exactly the same.
 //!
-//! *Absent.* A copy of the value on the way out: [`Parts`] borrows, [`key_of`] slices.
+//! *Absent.* Copies when reading: [`Parts`] borrows from the row, and [`key_of`] slices it.
 
 use base::{LeaseId, Revision};
 use bytes::Bytes;
-use prost::encoding::{decode_varint, encoded_len_varint};
+use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
 const KEY: u8 = 0x0a;
 const CREATE: u8 = 0x10;
@@ -17,8 +16,8 @@ const VERSION: u8 = 0x20;
 const VALUE: u8 = 0x2a;
 const LEASE: u8 = 0x30;
 
-/// The fields of a row, borrowed from it. A row of no bytes (the marker that `etcdutl snapshot
-/// restore --bump-revision` leaves) reads as the empty key.
+/// The fields of a row, borrowed from its bytes. An empty row (the marker that `etcdutl snapshot
+/// restore --bump-revision` writes) parses as the empty key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Parts<'a> {
     /// The key; empty only in a marker row.
@@ -27,11 +26,11 @@ pub struct Parts<'a> {
     pub create: Revision,
     /// The revision of this put.
     pub modified: Revision,
-    /// How many puts since creation, this one included.
+    /// The number of puts since the key's creation, including this put.
     pub version: i64,
-    /// The value.
+    /// The value of the key.
     pub value: &'a [u8],
-    /// The lease, 0 for none.
+    /// The ID of the key's lease, or 0 if it has none.
     pub lease: LeaseId,
 }
 
@@ -54,12 +53,12 @@ impl<'a> Parts<'a> {
         Some(parts)
     }
 
-    /// Whether etcd writes such a row at that revision: damaged rows mostly fail this.
-    pub(crate) fn may_stand_at(&self, revision: Revision, tombstone: bool) -> bool {
+    /// Whether etcd could have written this row at `revision`. Most damaged rows fail this check.
+    pub(crate) fn is_valid_at(&self, revision: Revision, tombstone: bool) -> bool {
         if *self == Self::default() {
-            return true; // A marker.
+            return true; // The empty marker row of `--bump-revision`.
         }
-        // Every put since the creation took a revision of its own.
+        // Each put since the key's creation has its own revision, which bounds the version.
         let put = self.modified == revision
             && (1..=revision.0).contains(&self.create.0)
             && (1..=revision.0 - self.create.0 + 1).contains(&self.version);
@@ -86,23 +85,23 @@ impl<'a> Parts<'a> {
             + number_len(self.lease.0)
     }
 
-    /// The canonical bytes: the one copy of the value on the write path.
+    /// Encodes the row canonically. This is the only copy of the value on the write path.
     pub fn to_row(self) -> Bytes {
-        // Two length prefixes and four numbers of at most ten bytes, six tags.
+        // The extra 24 bytes usually hold the six tags, two lengths and four numbers.
         let mut out = Vec::with_capacity(self.key.len() + self.value.len() + 24);
         self.write(&mut out);
         Bytes::from(out)
     }
 }
 
-/// The row of a delete.
+/// Encodes the row of a delete, which has only the key.
 pub(crate) fn tombstone(key: &[u8]) -> Bytes {
     Parts { key, ..Parts::default() }.to_row()
 }
 
 /// The key of a row, sharing the row's memory.
 pub(crate) fn key_of(row: &Bytes) -> Option<Bytes> {
-    // Our rows and etcd's begin with the key.
+    // Fast path: rows written by Quorate and by etcd start with the key.
     let mut rest = row.as_ref();
     if rest.first() == Some(&KEY) {
         rest = &rest[1..];
@@ -111,7 +110,7 @@ pub(crate) fn key_of(row: &Bytes) -> Option<Bytes> {
     Parts::read(row).map(|parts| row.slice_ref(parts.key))
 }
 
-/// The bodies of the length-delimited fields `number` of a message, up to where it is malformed.
+/// Iterates over the length-delimited fields `number` of a message, stopping at malformed bytes.
 pub(crate) fn bodies(mut message: &[u8], number: u64) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         while !message.is_empty() {
@@ -125,7 +124,7 @@ pub(crate) fn bodies(mut message: &[u8], number: u64) -> impl Iterator<Item = &[
     })
 }
 
-/// How many bytes two keys begin with alike.
+/// The length of the common prefix of two keys.
 pub(super) fn shared_prefix(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
@@ -133,7 +132,7 @@ pub(super) fn shared_prefix(one: &[u8], other: &[u8]) -> usize {
 fn put_number(out: &mut Vec<u8>, tag: u8, number: i64) {
     if number != 0 {
         out.push(tag);
-        put_varint(out, number.cast_unsigned());
+        encode_varint(number.cast_unsigned(), out);
     }
 }
 
@@ -148,17 +147,9 @@ fn bytes_len(bytes: &[u8]) -> usize {
 fn put_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     if !bytes.is_empty() {
         out.push(tag);
-        put_varint(out, bytes.len() as u64);
+        encode_varint(bytes.len() as u64, out);
         out.extend_from_slice(bytes);
     }
-}
-
-pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push((number & 0x7f) as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
 }
 
 fn number(rest: &mut &[u8]) -> Option<i64> {
@@ -187,7 +178,7 @@ fn skip(tag: u64, rest: &mut &[u8]) -> Option<()> {
     }
 }
 
-/// Skips a group, which no writer of rows makes and every reader of protobuf passes over.
+/// Skips a protobuf group. Rows never contain one, but protobuf decoders accept and skip them.
 fn skip_group(number: u64, rest: &mut &[u8]) -> Option<()> {
     let mut open = vec![number];
     while let Some(&number) = open.last() {
@@ -204,7 +195,7 @@ fn skip_group(number: u64, rest: &mut &[u8]) -> Option<()> {
 }
 
 pub(super) fn varint(rest: &mut &[u8]) -> Option<u64> {
-    // Most are short.
+    // Fast path for tags and short lengths, which take a single byte.
     if let Some((byte, after)) = rest.split_first()
         && *byte < 0x80
     {
@@ -261,7 +252,7 @@ mod tests {
             version,
             ..Parts::default()
         };
-        let stands = |version| row(version).may_stand_at(Revision(5), false);
+        let stands = |version| row(version).is_valid_at(Revision(5), false);
         assert_eq!([0, 1, 3, 4, i64::MAX].map(stands), [false, true, true, false, false]);
     }
 
@@ -270,7 +261,7 @@ mod tests {
         arbtest(|u| {
             let bytes = Bytes::from(u.arbitrary::<Vec<u8>>()?);
             let ours = Parts::read(&bytes).is_some();
-            // Where protobuf reads a row, so do we.
+            // Every row that the protobuf decoder accepts must be accepted here too.
             assert!(ours || KeyValue::decode(bytes.clone()).is_err());
             key_of(&bytes);
             Ok(())

@@ -1,66 +1,67 @@
-//! Rows of the database on their way into the index, many at a time: gathered in the order of
-//! revisions, then sorted by key, so that a merge ([`super::merge`]) changes each chunk of the
-//! index once for all of them.
+//! A run is a batch of database rows for rebuilding the index. Rows are collected in revision order
+//! and then sorted by key, so that a merge ([`super::merge`]) updates each chunk of the index only
+//! once per run.
 //!
 //! ```text
 //!  gathered:  2 pods/7   3 pods/1   4 pods/9   5 pods/1
 //!  sorted:    pods/1: 3, 5   pods/7: 2   pods/9: 4
 //! ```
 //!
-//! *Invariants.* The rows of a key stay in the order of revisions.
+//! *Invariants.* The rows of one key stay in revision order.
 
 use base::{LeaseId, Revision};
+use prost::encoding::encode_varint;
 
 use super::revision::RevKey;
-use super::row::{put_varint, shared_prefix, varint};
+use super::row::{shared_prefix, varint};
 
-/// So few rows are sorted by their complete keys.
+/// Up to this many rows are sorted by comparing their full keys.
 const FEW: usize = 32;
-/// Heads of keys that are compared one after the other before complete keys are: a bound on the
-/// work, and more than most keys have in common.
+/// The most rounds of sorting by eight-byte heads before full keys are compared. This bounds the
+/// work, and covers a longer prefix than most keys share.
 const HEADS_MAX: usize = 8;
-/// Bytes that a processor fetches together. Most rows are shorter.
+/// The size of a CPU cache line. Most encoded rows are shorter.
 const LINE: usize = 64;
-/// Bytes, and rows, for which an empty run has room.
+/// The capacity, in bytes and in rows, that a cleared run keeps.
 const RETAINED: usize = 4096;
-/// Where a row begins is a number of 32 bits. Above this no row is added.
+/// No row may be added beyond this size, because row offsets have 32 bits.
 const BYTES_MAX: usize = 1 << 31;
 
-/// What a row of the database says about its key.
+/// The fields of a database row that the index needs, except the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Row {
-    /// Its name.
+    /// The revision of the change.
     pub(crate) at: RevKey,
-    /// What it does to the key.
+    /// Whether the row puts or deletes the key.
     pub(crate) change: Change,
 }
 
-/// See [`Row`].
+/// The change that a [`Row`] records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// It deletes it.
+    /// The key is deleted.
     Delete,
-    /// It sets it.
+    /// The key is put.
     Put {
         /// The revision of the key's creation.
         create: Revision,
-        /// How many puts since.
+        /// The number of puts since the key's creation.
         version: i64,
-        /// The length of the row.
+        /// The length of the stored row.
         row_bytes: usize,
-        /// The lease, 0 for none.
+        /// The ID of the key's lease, or 0 if it has none.
         lease: LeaseId,
     },
 }
 
-/// The rows that are merged at once.
+/// A batch of rows that are sorted and merged into the index together.
 #[derive(Debug, Default)]
 pub(crate) struct Run {
-    /// The rows in the order of revisions, each behind its key.
+    /// The encoded rows in revision order, each starting with its key.
     rows: Vec<u8>,
-    /// Where each row begins, behind a head of its key.
+    /// For each row, eight bytes of its key to sort by and its offset in `rows`.
     order: Vec<(u64, u32)>,
-    /// How many bytes all keys begin with alike.
+    /// The length of the prefix that all keys share.
     shared: usize,
     is_sorted: bool,
 }
@@ -70,8 +71,8 @@ impl Run {
         self.order.is_empty()
     }
 
-    /// Makes it empty, and gives back its memory but for a beginning: so an allocator lets the same
-    /// blocks grow again, outside of those that the index grows into.
+    /// Empties the run and shrinks its buffers instead of freeing them. The allocator then regrows
+    /// the same blocks, away from the memory that the index grows into.
     pub(crate) fn clear(&mut self) {
         self.rows.clear();
         self.rows.shrink_to(RETAINED);
@@ -79,12 +80,12 @@ impl Run {
         self.order.shrink_to(RETAINED);
     }
 
-    /// The memory that its rows take.
+    /// The memory that the rows use.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.len() + self.order.len() * size_of::<(u64, u32)>()
     }
 
-    /// Adds a row, which is newer than all that are there.
+    /// Adds a row, which must be newer than all rows in the run.
     pub(crate) fn push(&mut self, key: &[u8], row: Row) {
         assert!(self.rows.len() <= BYTES_MAX, "a run is merged before it is too large");
         self.shared = match self.order.first() {
@@ -94,20 +95,20 @@ impl Run {
         self.order.push((0, self.rows.len() as u32));
         self.is_sorted = false;
         let out = &mut self.rows;
-        put_varint(out, key.len() as u64);
+        encode_varint(key.len() as u64, out);
         out.extend_from_slice(key);
         let Row { at, change } = row;
-        put_varint(out, at.main.0.cast_unsigned());
-        put_varint(out, at.sub.cast_unsigned() << 1 | u64::from(change == Change::Delete));
+        encode_varint(at.main.0.cast_unsigned(), out);
+        encode_varint(at.sub.cast_unsigned() << 1 | u64::from(change == Change::Delete), out);
         if let Change::Put { create, version, row_bytes, lease } = change {
-            put_varint(out, (at.main.0 - create.0).cast_unsigned());
-            put_varint(out, version.cast_unsigned());
-            put_varint(out, row_bytes as u64);
-            put_varint(out, lease.0.cast_unsigned());
+            encode_varint((at.main.0 - create.0).cast_unsigned(), out);
+            encode_varint(version.cast_unsigned(), out);
+            encode_varint(row_bytes as u64, out);
+            encode_varint(lease.0.cast_unsigned(), out);
         }
     }
 
-    /// The key of a row, and what follows it.
+    /// Splits the row at offset `row` into its key and the bytes that follow the key.
     fn split(&self, row: u32) -> (&[u8], &[u8]) {
         let mut rest = &self.rows[row as usize..];
         let len = read(&mut rest) as usize;
@@ -118,7 +119,7 @@ impl Run {
         self.split(row).0
     }
 
-    /// A row with its key.
+    /// Decodes the row at offset `row`.
     fn row(&self, row: u32) -> (&[u8], Row) {
         let (key, mut rest) = self.split(row);
         let main = read(&mut rest).cast_signed();
@@ -137,15 +138,14 @@ impl Run {
         (key, Row { at, change })
     }
 
-    /// Sorts the rows, to be merged.
+    /// Sorts the rows by key, which a merge requires.
     pub(crate) fn sort(&mut self) {
         let mut order = std::mem::take(&mut self.order);
         self.sort_from(&mut order, self.shared, HEADS_MAX);
         (self.order, self.is_sorted) = (order, true);
     }
 
-    /// Sorts rows that are in the order of revisions, and whose keys have the first `from` bytes in
-    /// common.
+    /// Sorts rows whose keys share their first `from` bytes, keeping revision order for equal keys.
     fn sort_from(&self, order: &mut [(u64, u32)], from: usize, heads_max: usize) {
         if order.len() <= FEW || heads_max == 0 {
             return order.sort_unstable_by(|(_, one), (_, other)| {
@@ -163,20 +163,20 @@ impl Run {
         }
     }
 
-    /// The sorted rows.
+    /// The rows in key order. The run must have been sorted.
     pub(super) fn sorted(&self) -> Sorted<'_> {
         assert!(self.is_sorted || self.is_empty(), "a run is sorted before it is merged");
         Sorted { run: self, order: &self.order }
     }
 }
 
-/// A number that [`Run::push`] has written.
+/// Reads a varint that [`Run::push`] has written.
 fn read(rest: &mut &[u8]) -> u64 {
     varint(rest).expect("a run holds complete rows")
 }
 
-/// The eight bytes of a key from `from` on as a number. Keys are in the order of these numbers, but
-/// for those that have the same: they differ later, or in zeros at their end.
+/// Returns a key's head: its eight bytes from offset `from`, zero-padded, as a number. Heads sort
+/// like their keys, but keys with equal heads may still differ later or in trailing zeros.
 pub(super) fn head_of(key: &[u8], from: usize) -> u64 {
     let rest = key.get(from..).unwrap_or_default();
     let mut head = [0; size_of::<u64>()];
@@ -187,7 +187,7 @@ pub(super) fn head_of(key: &[u8], from: usize) -> u64 {
     u64::from_be_bytes(head)
 }
 
-/// Rows in the order of keys.
+/// A range of a run's rows in key order.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sorted<'a> {
     run: &'a Run,
@@ -195,7 +195,7 @@ pub(super) struct Sorted<'a> {
 }
 
 impl<'a> Sorted<'a> {
-    /// The key of the first row, and that of the last.
+    /// The keys of the first and the last row.
     pub(super) fn ends(&self) -> Option<(&'a [u8], &'a [u8])> {
         let (first, last) = (self.order.first()?, self.order.last()?);
         Some((self.run.key(first.1), self.run.key(last.1)))
@@ -205,14 +205,14 @@ impl<'a> Sorted<'a> {
         self.order.is_empty()
     }
 
-    /// All of them.
+    /// Decodes the rows in key order.
     pub(super) fn rows(&self) -> impl Iterator<Item = (&'a [u8], Row)> {
         self.fetch();
         self.order.iter().map(|(_, row)| self.run.row(*row))
     }
 
-    /// Looks at each row, to do nothing with it. They lie anywhere in the run; a processor waits
-    /// for many of them at once in a loop as short as this, but not while it decodes them.
+    /// Prefetches the rows, which are scattered across the run. In a loop this short the CPU
+    /// overlaps the cache misses, which it cannot do while decoding.
     fn fetch(&self) {
         let seen = |at: usize| self.run.rows.get(at).map_or(0, |byte| u32::from(*byte));
         let lines = self.order.iter().map(|(_, row)| *row as usize);
@@ -220,12 +220,12 @@ impl<'a> Sorted<'a> {
         std::hint::black_box(sum);
     }
 
-    /// Takes out the rows of keys before `end`, but `max` at most.
+    /// Splits off up to `max` leading rows whose keys are below `end`.
     pub(super) fn split_before(&mut self, end: Option<&[u8]>, max: usize) -> Self {
         let near = &self.order[..self.order.len().min(max)];
         let at = end.map_or(near.len(), |end| {
             let is_before = |(_, row): &(u64, u32)| self.run.key(*row) < end;
-            // Steps that grow: it is rarely far.
+            // Use an exponential search, because the split point is usually near the start.
             let mut step = 1;
             while near.get(step - 1).is_some_and(is_before) {
                 step *= 2;

@@ -27,7 +27,7 @@ use crate::error::{Damage, ReadError};
 /// How many rows are announced to the database at once, so that it can read neighbours together.
 const READ_AHEAD_ROWS: usize = 256;
 
-/// The kinds of entries, in the lowest bits of an entry's first number.
+/// The kind of a selection entry, stored in the lowest bits of the entry's first varint.
 const STORED: u64 = 0;
 const WITHOUT_VALUE: u64 = 1;
 const INLINE: u64 = 2;
@@ -36,29 +36,29 @@ const KIND_BITS: u32 = 2;
 /// How much memory selections may still use. One allowance may serve several selections.
 #[derive(Debug, Clone, Copy)]
 pub struct Allowance {
-    /// For everything. Beyond it a selection is only measured, and cannot be read.
+    /// The total budget. A selection that exceeds it is only measured and cannot be read.
     pub bytes: usize,
-    /// The part of it for rows without values, which are made from the index. Beyond it such rows
-    /// have to be read from the database, which is slower.
+    /// The part of the budget for keys-only rows, which are built from the index and stored inline.
+    /// Beyond it, such rows have to be read from the database, which is slower.
     pub inline_bytes: usize,
 }
 
-/// The rows of a response to a range, in their order.
+/// The ordered list of the rows that a range response will contain.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// For each row either its revision, as the difference from the previous row's, or the row.
+    /// For each row, either its revision as a delta from the previous row's, or the row itself.
     entries: Vec<u8>,
     /// The length that `entries` has when the selection is complete.
     memory_bytes: usize,
-    /// The revision of the last entry that has one.
+    /// The revision of the last entry that refers to a stored row.
     last: Revision,
-    /// The last row.
+    /// The revision of the last selected row.
     last_row: Option<RevKey>,
-    /// The revision that was read.
+    /// The revision at which the range was read.
     at: Revision,
     /// The number of rows.
     pub rows: usize,
-    /// The bytes of all rows, each with the varint of its length in front.
+    /// The total size of the rows, each including its varint length prefix.
     pub delimited_bytes: usize,
     /// The length of the longest row.
     pub row_bytes_max: usize,
@@ -85,7 +85,7 @@ impl Selection {
         self.memory_bytes
     }
 
-    /// Whether it has fitted its allowance. Only then can it be read.
+    /// Whether the selection fit within its allowance. Only then can it be read.
     pub fn is_complete(&self) -> bool {
         self.entries.len() == self.memory_bytes
     }
@@ -126,7 +126,7 @@ impl Selection {
         self.last = at.main;
     }
 
-    /// The entry at `cursor`, which is moved past it.
+    /// Decodes the entry at `cursor` and advances the cursor.
     fn next(&self, cursor: &mut Cursor) -> Option<Entry<'_>> {
         let mut rest = self.entries.get(cursor.offset..).filter(|rest| !rest.is_empty())?;
         let first = decode_varint(&mut rest).ok()?;
@@ -148,8 +148,8 @@ impl Selection {
 }
 
 impl View {
-    /// Selects the rows of a range. Reads only rows whose length the index does not know, and
-    /// those that are sorted by value.
+    /// Selects the rows of a range. Reads a row only if the index does not know its length or the
+    /// request sorts by value.
     pub fn select(
         &self,
         request: &RangeRequest,
@@ -175,7 +175,7 @@ impl View {
         Ok(Some(Bytes::copy_from_slice(&key)))
     }
 
-    /// The source of the rows of selections that this view has made.
+    /// Creates the source from which the rows of this view's selections can be read later.
     pub fn row_source<'a>(&self, selections: impl Iterator<Item = &'a Selection>) -> RowSource {
         let oldest = selections.map(|selection| selection.at).min().unwrap_or(self.revision());
         RowSource { tables: Arc::clone(&self.tables), oldest, newest: self.revision() }
@@ -192,7 +192,7 @@ pub struct RowSource {
 }
 
 impl RowSource {
-    /// Also keeps the rows that exist at this revision.
+    /// Also keeps the rows that exist at `revision` readable.
     pub(super) fn needing(self, revision: Revision) -> Self {
         Self { oldest: self.oldest.min(revision), ..self }
     }
@@ -207,13 +207,13 @@ impl RowSource {
         true
     }
 
-    /// By how much the database file of a newer view is larger than the one that is pinned here.
+    /// How many bytes the database file in `view` has grown since the state that this source pins.
     pub fn file_growth(&self, view: &View) -> u64 {
         view.database().size_bytes().saturating_sub(self.tables.database.size_bytes())
     }
 
-    /// Passes rows from `cursor` on to `sink`, each with the position behind it, until `sink`
-    /// returns false or the rows end.
+    /// Passes the rows from `cursor` onwards to `sink`, each with the cursor that follows it, until
+    /// `sink` returns false or the selection ends.
     pub fn read(
         &self,
         selection: &Selection,

@@ -1,11 +1,11 @@
-//! Reads in another order than that of the index.
+//! Range reads in an order other than ascending key order.
 //!
 //! *Invariants.*
-//! 1. With a limit, a sort holds few more keys than are answered; the last keys are found by the
-//!    totals of the index (`count`), those that changed last by its newest changes (`recent`).
-//! 2. Only a sort by values holds rows. What a sort will hold is known before it begins.
+//! 1. With a limit, a sort holds only slightly more keys than it returns. The last keys are found
+//!    through the index totals (`count`), and the most recently changed keys through `recent`.
+//! 2. Only a sort by value holds rows in memory. A sort's memory use is known before it starts.
 //!
-//! *Contract.* That of `range`.
+//! *Contract.* The same as for `range`.
 
 use std::ops::Range;
 
@@ -23,12 +23,12 @@ use super::row::Parts;
 use super::view::View;
 use crate::error::{Damage, ReadError};
 
-/// Candidates, beside twice the limit, that are held before the worst are dropped.
+/// A sort holds twice the limit plus this many candidates before it drops the worst.
 const CANDIDATES_MIN: usize = 1024;
-/// The same for those that hold their rows.
+/// Like `CANDIDATES_MIN`, for a sort by value, whose candidates hold their rows.
 const ROWS_MIN: usize = 4;
 
-/// A row that waits for the sort.
+/// A row that may be part of the sorted result.
 struct Candidate {
     found: Found,
     /// The row in a sort by value, the key if the row is made from the index, otherwise empty.
@@ -45,26 +45,26 @@ impl Candidate {
     }
 }
 
-/// What a sort begins with.
+/// The candidates that were collected for a sort.
 struct Gathered {
     candidates: Vec<Candidate>,
-    /// How many keys the interval holds.
+    /// The number of keys in the range.
     count: i64,
-    /// The limit cuts candidates off.
+    /// Whether the limit cuts off further rows.
     more: bool,
 }
 
-/// Moves the rows of candidates into [`mapped`] blocks, as soon as they are many bytes.
+/// Moves the candidates' rows into [`mapped`] blocks once enough bytes have accumulated.
 #[derive(Default)]
 struct Packer {
-    /// The candidates whose rows are in no block yet, as far as it has seen them.
+    /// The range of candidates seen so far whose rows are not in a block yet.
     loose: Range<usize>,
-    /// The bytes of these rows.
+    /// The total size of the rows in `loose`.
     bytes: usize,
 }
 
 impl Packer {
-    /// Takes in the candidates that were added since the last call.
+    /// Processes the candidates that were added since the last call.
     fn pack(&mut self, candidates: &mut [Candidate]) {
         while self.loose.end < candidates.len() {
             self.bytes += candidates[self.loose.end].data.len();
@@ -90,7 +90,7 @@ fn candidates_max(limit: Option<usize>, by_value: bool) -> usize {
 }
 
 impl View {
-    /// Whether a read has a sort that may take much memory.
+    /// Whether a range request has a sort that may need a lot of memory.
     pub fn may_sort_much(request: &RangeRequest) -> bool {
         let plan = Plan::new(request, Revision::NEVER);
         let by_value = request.sort_target == SortTarget::Value as i32;
@@ -98,7 +98,7 @@ impl View {
         plan.order != Order::ByKey && !request.count_only && (by_value || !are_few)
     }
 
-    /// About how much memory a read takes for its sort, beside its response; 0 if that is little.
+    /// Estimates the memory that a request's sort needs besides the response. 0 means negligible.
     pub fn sort_bytes(&self, request: &RangeRequest) -> Result<usize, ReadError> {
         if !Self::may_sort_much(request) {
             return Ok(0);
@@ -108,7 +108,7 @@ impl View {
         let held = candidates_max(plan.limit, by_value);
         let keys_max = match (plan.order, plan.limit) {
             (Order::Sorted { limit_first: true, .. }, Some(limit)) => limit.saturating_add(1),
-            // Keys are much alike in size; the largest values may come last.
+            // Keys have similar sizes, so a sample is enough, but the largest value may come last.
             _ if by_value => usize::MAX,
             _ => held,
         };
@@ -128,17 +128,17 @@ impl View {
             for (bytes, at) in piece {
                 let bytes =
                     bytes.map_or_else(|| stored(&mut reader, at).map(|row| row.len()), Ok)?;
-                // A stable sort needs room for half as many again.
+                // A stable sort needs scratch space for half of the candidates.
                 let bytes = bytes + 3 * size_of::<Candidate>() / 2;
                 (keys, all, largest) = (keys + 1, all + bytes, bytes.max(largest));
             }
         }
         let bytes = all.min(held.saturating_mul(largest));
-        // When it drops candidates, the better half is packed again beside all.
+        // After dropping candidates, the kept half is repacked while the old blocks still exist.
         Ok(if by_value && keys >= held { bytes + bytes / 2 } else { bytes })
     }
 
-    /// How many keys a sort need not look at, and where it begins.
+    /// Returns how many leading keys a sort can skip, and the key at which it starts.
     fn start_of_sort(
         &self,
         plan: &Plan<'_>,
@@ -159,7 +159,7 @@ impl View {
         Ok(Skipped { keys: 0, next: Some(start[..].into()) })
     }
 
-    /// The keys that a sort by revisions would put first, found by the newest changes in the index.
+    /// Collects the candidates for a descending sort by revision, using `recent` to skip old keys.
     fn latest(&self, plan: &Plan<'_>, target: i32) -> Result<Option<Gathered>, ReadError> {
         let by_creation = target == SortTarget::Create as i32;
         let (Some(limit), true) = (plan.limit, by_creation || target == SortTarget::Mod as i32)
@@ -171,7 +171,7 @@ impl View {
             plan.passes(found).then_some(revision)
         };
         let (index, start) = (&self.core.index, &plan.request.key);
-        // One more tells whether there are more.
+        // Fetch one extra key to learn whether the limit cuts off more.
         let max = limit.saturating_add(1);
         let Some(latest) = recent::latest(index, start, plan.end, plan.at, max, rank)? else {
             return Ok(None);
@@ -182,7 +182,7 @@ impl View {
         Ok(Some(Gathered { more: candidates.len() > limit, candidates, count }))
     }
 
-    /// Looks at every key that a sort has to.
+    /// Collects the candidates for a sort by visiting the keys of the range.
     fn gather(
         &self,
         plan: &Plan<'_>,
@@ -215,14 +215,14 @@ impl View {
             for mut candidate in piece.drain(..) {
                 if by_value {
                     self.report_progress();
-                    // Copied, or it would hold its page.
+                    // Copy the row, so that it does not keep its entire page alive.
                     let row = stored(&mut reader, candidate.found.modified)?;
                     candidate.data = Bytes::copy_from_slice(&row);
                 }
                 candidates.push(candidate);
                 if let Some(best) = plan.limit.filter(|_| candidates.len() >= held) {
                     keep_best(&mut candidates, best, target, descend)?;
-                    // Or the few that are left of each block would hold all blocks.
+                    // Repack, or the few surviving rows in each block would keep all blocks alive.
                     packer = Packer::default();
                 }
                 if by_value {
@@ -233,7 +233,7 @@ impl View {
         if let Some(rest) = rest {
             count += self.count_from(&rest, plan.end, plan.at)?;
         } else if plan.since > Revision(0) {
-            // Not all keys were seen.
+            // The visit skipped unchanged keys, so count the range separately.
             count = self.count_from(&plan.request.key, plan.end, plan.at)?;
         }
         let more = skipped > 0 || plan.limit.is_some_and(|limit| passed > limit);
@@ -286,10 +286,10 @@ fn value_of(candidate: &Candidate) -> Result<Parts<'_>, ReadError> {
     Parts::read(&candidate.data).ok_or_else(|| damage.into())
 }
 
-/// Whether a sort leaves the order of keys, or turns it round.
+/// Whether the sort target is the key, so that sorting keeps or reverses the index order.
 fn is_by_key(target: i32) -> bool {
     use SortTarget::{Create, Mod, Value, Version};
-    // Targets that etcd does not know are refused before they are proposed.
+    // Unknown sort targets are rejected before a request is proposed.
     !matches!(SortTarget::try_from(target), Ok(Version | Create | Mod | Value))
 }
 
@@ -309,7 +309,7 @@ fn keep_best(
     Ok(())
 }
 
-/// Sorts by the target; equal ones stay in key order, also when descending.
+/// Sorts candidates by the target. Ties stay in key order, even in a descending sort.
 fn sort(candidates: &mut [Candidate], target: i32, descend: bool) -> Result<(), ReadError> {
     let by = |candidates: &mut [Candidate], number: fn(&Candidate) -> i64| {
         if descend {
@@ -336,7 +336,7 @@ fn sort(candidates: &mut [Candidate], target: i32, descend: bool) -> Result<(), 
                 candidates.sort_by_cached_key(value);
             }
         }
-        // They came in key order; no two are equal.
+        // The candidates are already in key order, and keys are unique.
         Ok(SortTarget::Key) | Err(_) => {
             if descend {
                 candidates.reverse();

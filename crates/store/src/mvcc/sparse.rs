@@ -1,15 +1,15 @@
-//! The history of a few keys among many: found in the index, so that the rows of all others are not
-//! read.
+//! Reads the history of a few keys by looking up their revisions in the index, instead of scanning
+//! the rows of all keys.
 //!
 //! ```text
 //!  keys ─► their revisions in the index ─► the oldest of them ─► rows, one by one
 //! ```
 //!
 //! *Invariants.*
-//! 1. The changes are those that a scan ([`View::changes`]) shows of these keys, in its order, and
-//!    full revisions only.
-//! 2. A search is given up when a scan of the revisions that it covers would be cheaper.
-//! 3. The lock is held for [`VISIT_MAX`] keys at a time. Later writes have later revisions.
+//! 1. The result equals what a scan ([`View::changes`]) returns for these keys, in the same order,
+//!    and contains only complete revisions.
+//! 2. A search is abandoned when scanning the revisions that it covers would be cheaper.
+//! 3. The lock is held for at most [`VISIT_MAX`] keys at a time. New writes have later revisions.
 
 use std::collections::BTreeMap;
 
@@ -22,18 +22,18 @@ use super::view::{Change, View};
 use crate::backend::Row;
 use crate::error::{Damage, ReadError};
 
-/// Steps in the index, keys or their revisions, that cost about as much as a scan of one row.
+/// How many index steps (keys or revisions visited) cost about as much as scanning one row.
 const STEPS_PER_ROW: usize = 4;
 
-/// Steps of one search, which take some tens of milliseconds.
+/// The step limit of one search, which takes tens of milliseconds to reach.
 const STEPS_MAX: usize = 1 << 20;
 
-/// Gathers the oldest changes from a revision on.
+/// Collects the oldest changes of some keys from revision `from` onwards.
 struct Search {
     from: Revision,
-    /// Of the keys that were added, all changes before this one are in `changes`.
+    /// `changes` has every change of the visited keys below this revision.
     end: Revision,
-    /// With whether each is a delete.
+    /// The changes found, each with whether it is a delete.
     changes: BTreeMap<RevKey, bool>,
     changes_max: usize,
     steps: usize,
@@ -42,8 +42,8 @@ struct Search {
 }
 
 impl Search {
-    /// Whether it is still cheaper than a scan.
-    fn pays(&self) -> bool {
+    /// Whether the search is still cheaper than a scan.
+    fn beats_scan(&self) -> bool {
         let revisions = usize::try_from(self.end.0 - self.from.0).unwrap_or(0);
         self.steps < revisions.saturating_mul(self.steps_per_revision).min(STEPS_MAX)
     }
@@ -67,10 +67,10 @@ impl Search {
 }
 
 impl View {
-    /// As [`View::changes`], for the keys of some intervals (key and `range_end`): up to
-    /// `max_changes`, and no revision begun after `max_bytes`. `None`, and nothing is shown, when
-    /// the history is to be scanned instead. The scan of one revision is assumed to cost as much as
-    /// that of `rows_per_revision` small rows.
+    /// Like [`View::changes`], but only for the keys in `intervals` (pairs of key and `range_end`).
+    /// Stops after `max_changes`, and starts no revision after `max_bytes`. Returns `None` without
+    /// calling `show` if the caller should scan instead. Scanning one revision is assumed to cost
+    /// as much as `rows_per_revision` small rows.
     pub fn changes_of(
         &self,
         intervals: &mut dyn Iterator<Item = (&[u8], &[u8])>,
@@ -104,12 +104,12 @@ impl View {
         Ok(Some(search.end))
     }
 
-    /// Adds the keys of an interval to a search. False when that is given up.
+    /// Adds the keys of a range to a search. Returns false if the search is abandoned.
     fn search(&self, search: &mut Search, key: &[u8], end: End<'_>) -> bool {
         let mut next = Some(Box::from(key));
         while let Some(key) = next.take() {
             let index = self.core.index.read();
-            // Of the revision of a compaction, the index may have dropped what still has a row.
+            // At the compaction revision, the index may have dropped a change whose row remains.
             if search.from <= index.compacted().max(self.compact_revision()) {
                 return false;
             }
@@ -120,14 +120,14 @@ impl View {
                 let before = search.steps;
                 next = index.slots(&key, end, search.from, VISIT_MAX, |_, found| {
                     search.add(found);
-                    search.pays()
+                    search.beats_scan()
                 });
                 if next.is_some() {
-                    // Also what was passed over.
+                    // Also charge for the groups and chunks that were skipped.
                     search.steps = search.steps.max(before + VISIT_MAX);
                 }
             }
-            if !search.pays() {
+            if !search.beats_scan() {
                 return false;
             }
         }

@@ -1,13 +1,13 @@
-//! When the keys of a group were created and deleted: how many of them existed at an old revision
-//! takes two binary searches.
+//! The revisions at which a group's keys were created and deleted. With these, counting the keys at
+//! an old revision takes two binary searches.
 //!
 //! ```text
 //!  created: 4 4 │ 9 12      deleted: 5 │ 11       3 exist now; at 7: 3 - 2 + 1
 //! ```
 //!
-//! *Invariants.* Both lists ascend, and hold each creation and deletion after `since`, no other.
+//! *Invariants.* Both lists are sorted and hold exactly the creations and deletions after `since`.
 //!
-//! *Absent.* Which keys these were: that is in their own revisions.
+//! *Absent.* Which key each revision belongs to. That is recorded in the keys' own revisions.
 
 use base::Revision;
 
@@ -21,7 +21,7 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    /// What the keys of these chunks tell of the time after `since`, which is not compacted.
+    /// Builds the timeline of the keys in `chunks` after `since`, which must not be compacted.
     pub(super) fn of<'a>(chunks: impl Iterator<Item = &'a Chunk>, since: Revision) -> Self {
         let (mut created, mut deleted) = (Vec::new(), Vec::new());
         for slot in chunks.filter(|chunk| chunk.totals().newest() > since).flat_map(Chunk::slots) {
@@ -37,29 +37,30 @@ impl Timeline {
         Self { since, created, deleted }
     }
 
-    /// The oldest revision that it knows.
+    /// The oldest revision for which the timeline can compute a count.
     pub(super) fn since(&self) -> Revision {
         self.since
     }
 
-    /// How many keys existed at `at`, when `live` do now.
+    /// The number of keys that existed at revision `at`, given that `live` keys exist now.
     pub(super) fn live_at(&self, at: Revision, live: usize) -> Option<usize> {
         let after = |list: &[Revision]| list.len() - list.partition_point(|each| *each <= at);
         (self.since <= at).then(|| live + after(&self.deleted) - after(&self.created))
     }
 
-    /// Notes the newest change, which has created a key or deleted one.
+    /// Records the creation or deletion of a key at `at`, which must be the newest revision.
     pub(super) fn push(&mut self, at: Revision, is_creation: bool) {
         let list = if is_creation { &mut self.created } else { &mut self.deleted };
-        assert!(self.since < at && list.last() <= Some(&at), "changes only ever get newer");
+        assert!(self.since < at && list.last() <= Some(&at), "revisions must not decrease");
         if list.len() == list.capacity() {
-            // Not twice as much: until the first compaction each key is here.
+            // Grow by a quarter instead of doubling: until the first compaction, every key is
+            // listed.
             list.reserve_exact(list.len() / 4 + 16);
         }
         list.push(at);
     }
 
-    /// Forgets what happened up to `at`.
+    /// Drops the creations and deletions up to revision `at`.
     pub(super) fn compact(&mut self, at: Revision) {
         if at <= self.since {
             return;
@@ -70,18 +71,18 @@ impl Timeline {
         }
     }
 
-    /// Takes out a part of it, whose keys have left the group.
+    /// Removes the entries of `part`, whose keys have moved to another group.
     pub(super) fn subtract(&mut self, part: &Self) {
         for (list, part) in [(&mut self.created, &part.created), (&mut self.deleted, &part.deleted)]
         {
             let mut part = part.iter().peekable();
             list.retain(|at| part.next_if(|next| *next == at).is_none());
-            assert!(part.next().is_none(), "a timeline has what its keys tell");
+            assert!(part.next().is_none(), "a timeline includes all changes of its keys");
             list.shrink_to_fit();
         }
     }
 
-    /// Takes in that of keys which have joined the group.
+    /// Merges in the timeline of keys that have joined the group.
     pub(super) fn append(&mut self, other: &mut Self) {
         self.compact(other.since);
         other.compact(self.since);
@@ -92,13 +93,13 @@ impl Timeline {
         self.deleted.sort();
     }
 
-    /// Its memory.
+    /// The heap memory of the timeline.
     #[cfg(test)]
     pub(super) fn heap_bytes(&self) -> usize {
         (self.created.capacity() + self.deleted.capacity()) * size_of::<Revision>()
     }
 
-    /// Creations and deletions that it holds.
+    /// The number of recorded creations and deletions.
     pub(super) fn len(&self) -> usize {
         self.created.len() + self.deleted.len()
     }

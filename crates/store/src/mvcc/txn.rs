@@ -1,5 +1,5 @@
-//! Transactions: compares, the path they choose, the checks before any effect, and those that
-//! only read.
+//! Transactions: evaluating compares, choosing branches, validating operations before they have any
+//! effect, and executing read-only transactions.
 //!
 //! ```text
 //!  compares of all levels ──► path ──► checks along the path ──► operations in order
@@ -7,8 +7,8 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. The path is decided before anything runs, nested transactions included.
-//! 2. A failed check leaves no effect. After the checks nothing can fail but the database.
+//! 1. The branches of all nested transactions (the path) are chosen before any operation runs.
+//! 2. A failed check has no effect. After the checks, only a database error can fail a transaction.
 //!
 //! *Contract.* `server/etcdserver/txn/txn.go` of etcd v3.7.
 
@@ -32,25 +32,25 @@ use crate::error::{ApplyError, Damage, ReadError};
 use crate::lease::Lessor;
 use crate::operation::Counts;
 
-/// A transaction ended without an effect.
+/// The reason why a transaction failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TxnError {
-    /// By its own rules.
+    /// The transaction was rejected by its checks and had no effect.
     #[error(transparent)]
     Refused(#[from] ApplyError),
-    /// Its state cannot be read.
+    /// The state that the transaction needs cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
 }
 
-/// Whether all branches have nothing but ranges: such a transaction needs no log entry. A nested
-/// transaction counts as a write whatever it has.
+/// Whether both branches contain only ranges, so that the transaction needs no log entry. A nested
+/// transaction always counts as a write.
 pub fn is_read_only(request: &TxnRequest) -> bool {
     let is_range = |op: &RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
     request.success.iter().chain(&request.failure).all(is_range)
 }
 
-/// What a transaction reads.
+/// One piece of the output of a read-only transaction.
 #[derive(Debug)]
 pub enum TxnPart<'a> {
     /// An encoded `mvccpb.KeyValue` of the current range.
@@ -59,8 +59,8 @@ pub enum TxnPart<'a> {
     End(RangeSummary),
 }
 
-/// Reads what a transaction asks for that only reads: passes its parts to `sink` in their order,
-/// adds what it did to `counts`, and returns whether its compares held.
+/// Executes a read-only transaction. Passes its output to `sink` in order, adds its operations to
+/// `counts`, and returns whether its compares succeeded.
 pub fn read_txn(
     view: &View,
     request: &TxnRequest,
@@ -126,7 +126,7 @@ fn for_each_range_in(
     Ok(path.succeeded)
 }
 
-/// The same as a message.
+/// Like [`read_txn`], but returns the complete response message.
 pub fn read_txn_message(
     view: &View,
     request: &TxnRequest,
@@ -159,7 +159,7 @@ pub(super) fn response(response: response_op::Response) -> ResponseOp {
     ResponseOp { response: Some(response) }
 }
 
-/// A range inside a transaction, as a message. Values share the memory they are stored in.
+/// Executes a range inside a transaction and builds its response. Values are not copied.
 pub(super) fn range_response(
     view: &View,
     request: &RangeRequest,
@@ -181,12 +181,12 @@ fn malformed(key: &[u8]) -> ReadError {
     Damage::row(crate::schema::KEY, key, "not a key-value message").into()
 }
 
-/// Which branch every transaction takes, the nested ones in the order of their operations.
+/// The branches that a transaction and its nested transactions take, in operation order.
 #[derive(Debug)]
 pub(super) struct Path {
     pub(super) succeeded: bool,
     nested: Vec<Self>,
-    /// Compares that were evaluated, the nested ones apart.
+    /// The number of compares evaluated, excluding those of nested transactions.
     compares: u64,
 }
 
@@ -214,7 +214,7 @@ impl Path {
         if self.succeeded { &request.success } else { &request.failure }
     }
 
-    /// Compares that were evaluated at all levels.
+    /// The number of compares evaluated, including those of nested transactions.
     pub(super) fn compares(&self) -> u64 {
         self.compares + self.nested.iter().map(Self::compares).sum::<u64>()
     }
@@ -223,8 +223,8 @@ impl Path {
         self.nested.iter()
     }
 
-    /// Checks every operation along the path on the state before the transaction, and counts the
-    /// reads of it.
+    /// Validates every operation on the path against the state before the transaction, and adds the
+    /// reads that this takes to `ranges`.
     pub(super) fn check(
         &self,
         view: &View,
@@ -235,7 +235,7 @@ impl Path {
         self.check_after(view, lessor, request, &mut Vec::new(), ranges)
     }
 
-    /// The same; `deletes` are the intervals that the operations before delete.
+    /// Like [`Self::check`]. `deletes` collects the deletes of the preceding operations.
     fn check_after<'a>(
         &self,
         view: &View,
@@ -252,10 +252,10 @@ impl Path {
                     let checked = check_put(view, lessor, put);
                     *ranges += ranges_of_check(put, &checked);
                     checked?;
-                    check_still_there(put, deletes)?;
+                    check_not_deleted(put, deletes)?;
                 }
                 Some(Request::RequestTxn(request)) => {
-                    let path = nested.next().expect("a path has a part for every nested one");
+                    let path = nested.next().expect("the path covers every nested transaction");
                     path.check_after(view, lessor, request, deletes, ranges)?;
                 }
                 Some(Request::RequestDeleteRange(delete)) => deletes.push(delete),
@@ -266,9 +266,9 @@ impl Path {
     }
 }
 
-/// Whether a put builds on a key that its own transaction has deleted. etcd lets such a
-/// transaction pass its checks when the interval has no end, and panics in the middle of it.
-fn check_still_there(put: &PutRequest, deletes: &[&DeleteRangeRequest]) -> Result<(), ApplyError> {
+/// Rejects a put that reuses the value or lease of a key deleted earlier in its transaction. etcd's
+/// checks miss this for an unbounded delete, and etcd then panics mid-transaction.
+fn check_not_deleted(put: &PutRequest, deletes: &[&DeleteRangeRequest]) -> Result<(), ApplyError> {
     let deleted = |delete: &&DeleteRangeRequest| match End::of(&delete.range_end) {
         End::Single => put.key == delete.key,
         end => put.key >= delete.key && end.covers(&put.key),
@@ -292,17 +292,17 @@ fn check_range(view: &View, request: &RangeRequest) -> Result<(), ApplyError> {
     }
 }
 
-/// Whether a put reads what it replaces.
+/// Whether a put has to read the key's previous version.
 pub(super) fn wants_previous(put: &PutRequest) -> bool {
     put.prev_kv || put.ignore_value || put.ignore_lease
 }
 
-/// How often the check of a put has read the key: not at all when its lease was refused.
+/// The number of reads that etcd counts for validating a put: none if the lease is missing.
 pub(super) fn ranges_of_check(put: &PutRequest, checked: &Result<(), ApplyError>) -> u64 {
     u64::from(wants_previous(put) && *checked != Err(ApplyError::LeaseNotFound))
 }
 
-/// Whether the lease of a put exists, and the key when the put builds on it.
+/// Checks that a put's lease exists, and that its key exists if it keeps the value or lease.
 pub(super) fn check_put(
     view: &View,
     lessor: &Lessor,
@@ -318,7 +318,7 @@ pub(super) fn check_put(
     Ok(())
 }
 
-/// Whether a compare holds for every key of its interval.
+/// Whether a compare is true for every key in its range.
 fn holds(view: &View, compare: &Compare) -> Result<bool, ReadError> {
     let by_value = compare.target == CompareTarget::Value as i32;
     let needs_row = by_value || compare.target == CompareTarget::Lease as i32;
@@ -344,7 +344,7 @@ fn holds(view: &View, compare: &Compare) -> Result<bool, ReadError> {
         all
     })?;
     if !any {
-        // No value is not an empty value.
+        // A value compare on a missing key is always false, even against an empty value.
         return Ok(!by_value && satisfies(compare, &Parts::default()));
     }
     let mut reader = view.tables.reader();
@@ -359,33 +359,22 @@ fn holds(view: &View, compare: &Compare) -> Result<bool, ReadError> {
     Ok(all)
 }
 
-/// The rule for one key. An operand of another kind than the target's counts as zero, unknown
-/// targets as equal, unknown results as true.
+/// Evaluates a compare for one key. As in etcd, an operand of the wrong type counts as zero, an
+/// unknown target compares as equal, and an unknown operator yields true.
 fn satisfies(compare: &Compare, parts: &Parts<'_>) -> bool {
-    let union = compare.target_union.as_ref();
-    let number = |pick: fn(&TargetUnion) -> Option<i64>| union.and_then(pick).unwrap_or(0);
-    let ordering = match CompareTarget::try_from(compare.target) {
-        Ok(CompareTarget::Value) => match union {
-            Some(TargetUnion::Value(value)) => parts.value.cmp(value),
-            _ => parts.value.cmp(&[]),
-        },
-        Ok(CompareTarget::Version) => parts.version.cmp(&number(|union| match union {
-            TargetUnion::Version(version) => Some(*version),
-            _ => None,
-        })),
-        Ok(CompareTarget::Create) => parts.create.0.cmp(&number(|union| match union {
-            TargetUnion::CreateRevision(revision) => Some(*revision),
-            _ => None,
-        })),
-        Ok(CompareTarget::Mod) => parts.modified.0.cmp(&number(|union| match union {
-            TargetUnion::ModRevision(revision) => Some(*revision),
-            _ => None,
-        })),
-        Ok(CompareTarget::Lease) => parts.lease.0.cmp(&number(|union| match union {
-            TargetUnion::Lease(lease) => Some(*lease),
-            _ => None,
-        })),
-        Err(_) => Ordering::Equal,
+    use CompareTarget::{Create, Lease, Mod, Value, Version};
+    let ordering = match (CompareTarget::try_from(compare.target), &compare.target_union) {
+        (Ok(Value), Some(TargetUnion::Value(value))) => parts.value.cmp(value),
+        (Ok(Value), _) => parts.value.cmp(&[]),
+        (Ok(Version), Some(TargetUnion::Version(version))) => parts.version.cmp(version),
+        (Ok(Version), _) => parts.version.cmp(&0),
+        (Ok(Create), Some(TargetUnion::CreateRevision(revision))) => parts.create.0.cmp(revision),
+        (Ok(Create), _) => parts.create.0.cmp(&0),
+        (Ok(Mod), Some(TargetUnion::ModRevision(revision))) => parts.modified.0.cmp(revision),
+        (Ok(Mod), _) => parts.modified.0.cmp(&0),
+        (Ok(Lease), Some(TargetUnion::Lease(lease))) => parts.lease.0.cmp(lease),
+        (Ok(Lease), _) => parts.lease.0.cmp(&0),
+        (Err(_), _) => Ordering::Equal,
     };
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering.is_eq(),

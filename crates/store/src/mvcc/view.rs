@@ -1,7 +1,7 @@
 //! An immutable state of the key space, shared by readers.
 //!
-//! *Invariants.* See [`crate::mvcc`]. A view holds the pages of its database view: drop it after
-//! one response or one chunk.
+//! *Invariants.* See [`crate::mvcc`]. A view pins database pages, so drop it after one response or
+//! one chunk of a response.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::backend::{Row, Tables};
 use crate::error::{Damage, ReadError};
 use crate::sync::RwLock;
 
-/// What the views of one store share.
+/// The key index and the caches, which all views of a store share.
 #[derive(Debug, Default)]
 pub(crate) struct Core {
     pub(crate) index: RwLock<Index>,
@@ -34,29 +34,29 @@ pub struct View {
     pub(super) tables: Arc<Tables>,
     revision: Revision,
     compacted: Revision,
-    /// The newest compaction whose rows are gone (or hidden until the next commit).
+    /// The newest compaction whose rows have been removed, or will be by the next commit.
     swept: Revision,
     on_progress: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
-/// One change, for watchers.
+/// A put or a delete, as reported to watchers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Its name.
+    /// The revision of the change.
     pub at: RevKey,
-    /// It deletes the key.
+    /// Whether the change deletes the key.
     pub tombstone: bool,
     /// The key; shares the memory of `row`.
     pub key: Bytes,
-    /// The stored `mvccpb.KeyValue`; of a delete, only the key.
+    /// The stored `mvccpb.KeyValue`. For a delete, it contains only the key.
     pub row: Bytes,
-    /// The put that it replaced or deleted. Known while the change is new; [`View::before`]
-    /// finds it later.
+    /// The revision of the put that this change replaced or deleted. Set only for a change that was
+    /// just applied; for older changes use [`View::before`].
     pub previous: Option<RevKey>,
 }
 
 impl Change {
-    /// The change that a row is. The marker that a restore with a bumped revision leaves is none.
+    /// Converts a row to a change. Returns `None` for the marker row of `--bump-revision`.
     pub(super) fn of(Row { at, tombstone, bytes }: Row) -> Result<Option<Self>, Damage> {
         if bytes.is_empty() {
             return Ok(None);
@@ -65,7 +65,7 @@ impl Change {
         Ok(Some(Self { at, tombstone, key, row: bytes, previous: None }))
     }
 
-    /// It is the put that its key began with; what was there before is no longer the same key.
+    /// Whether this put created its key, so that it has no previous version.
     pub fn creates(&self) -> bool {
         let parts = if self.tombstone { None } else { Parts::read(&self.row) };
         parts.is_some_and(|parts| parts.create == self.at.main)
@@ -96,7 +96,7 @@ impl View {
         Self { core, tables, revision, compacted, swept, on_progress: None }
     }
 
-    /// The same view. Its long reads call `on_progress` regularly, to show that they are not stuck.
+    /// Returns a copy whose long reads call `on_progress` regularly, to show they are not stuck.
     pub fn with_progress(&self, on_progress: Arc<dyn Fn() + Send + Sync>) -> Self {
         Self { on_progress: Some(on_progress), ..self.clone() }
     }
@@ -107,7 +107,7 @@ impl View {
         }
     }
 
-    /// This view as a transaction at `revision` sees it while it writes.
+    /// Returns a copy at `revision`, so that a write transaction can read its own changes.
     pub(crate) fn within(&self, revision: Revision) -> Self {
         Self { revision, ..self.clone() }
     }
@@ -121,7 +121,7 @@ impl View {
         self.revision
     }
 
-    /// The newest compaction, [`Revision::NEVER`] before the first.
+    /// The revision of the newest compaction, or [`Revision::NEVER`] if there was none.
     pub fn compact_revision(&self) -> Revision {
         self.compacted
     }
@@ -130,7 +130,7 @@ impl View {
         self.swept
     }
 
-    /// The revision a read asks for: 0 and less mean the newest.
+    /// Validates the revision that a read requests. Zero or less means the newest revision.
     pub(super) fn read_at(&self, asked: i64) -> Result<Revision, ReadError> {
         let at = if asked <= 0 { self.revision } else { Revision(asked) };
         if at > self.revision {
@@ -150,13 +150,13 @@ impl View {
         Ok(self.tables.reader().row(at)?)
     }
 
-    /// The stored row of `key` as it was just before the transaction `main`; `None` when it did
-    /// not exist, or that is compacted.
+    /// The stored row of `key` just before revision `main`. Returns `None` if the key did not exist
+    /// then or that revision has been compacted.
     pub fn before(&self, key: &[u8], main: Revision) -> Result<Option<Bytes>, ReadError> {
         self.put_before(key, main).map(|before| self.existing_row(before)).transpose()
     }
 
-    /// The put whose row that is.
+    /// The revision of the row that [`Self::before`] returns.
     pub fn put_before(&self, key: &[u8], main: Revision) -> Option<RevKey> {
         let at = Revision(main.0 - 1);
         let index = self.core.index.read();
@@ -166,14 +166,14 @@ impl View {
         index.get(key, at).map(|found| found.modified)
     }
 
-    /// The row of a put that this view has, also when a compaction has begun to remove it since.
+    /// Reads a put that this view must contain, even if a later compaction is removing it.
     pub fn existing_row(&self, at: RevKey) -> Result<Bytes, ReadError> {
         self.row(at)?.ok_or_else(|| Damage::RowMissing(at).into())
     }
 
-    /// Shows the changes from revision `from` on, full revisions only: at least one, then until
-    /// `max_revisions` or `max_bytes` are reached. Returns the revision to continue with;
-    /// `self.revision().next()` when there is nothing after it.
+    /// Calls `show` for the changes from revision `from` onwards, in complete revisions: at least
+    /// one, then until `max_revisions` or `max_bytes` is reached. Returns the revision at which to
+    /// continue, which is `self.revision().next()` at the end of the history.
     pub fn changes(
         &self,
         from: Revision,
@@ -199,21 +199,19 @@ impl View {
                 show(&change);
             }
         }
-        // A compaction that began meanwhile may have taken rows out from under an older start.
+        // A compaction that started during the scan may have removed some of the rows.
         if from < self.core.index.read().compacted() {
             return Err(ReadError::Compacted);
         }
         Ok(self.revision.next())
     }
-}
 
-impl View {
-    /// The database view beneath: sizes, and the pages for a snapshot.
+    /// The underlying database view, which provides file sizes and the pages for a snapshot.
     pub fn database(&self) -> &storage::bolt::View {
         &self.tables.database
     }
 
-    /// Bytes that hold data, on disk or soon.
+    /// The bytes in use in the database, plus the estimated size of the uncommitted rows.
     pub(crate) fn used_bytes(&self) -> u64 {
         self.tables.used_bytes()
     }

@@ -1,9 +1,9 @@
-//! The one writer: puts, deletes and transactions, and the changes they make.
+//! The write path: executes puts, deletes and transactions, and records their changes.
 //!
 //! *Invariants.*
-//! 1. The changes of an entry have one main revision and ascending positions; an entry without a
-//!    change takes no revision.
-//! 2. The row goes to the table before the view that shows it is published.
+//! 1. The changes of one entry share a main revision and have ascending sub revisions. An entry
+//!    without changes uses no revision.
+//! 2. A row is added to the memtable before the view that shows it is published.
 //!
 //! *Contract.* `server/storage/mvcc/kvstore_txn.go` and `server/etcdserver/txn` of etcd v3.7.
 
@@ -29,7 +29,7 @@ use crate::error::{ApplyError, Damage, ReadError};
 use crate::lease::Lessor;
 use crate::operation::Counts;
 
-/// One transaction on its way: the view before it, and what it has changed.
+/// A write transaction in progress: the view that it started from, and its changes so far.
 pub(crate) struct Writer<'a> {
     before: &'a View,
     lessor: &'a Lessor,
@@ -38,13 +38,13 @@ pub(crate) struct Writer<'a> {
     has_caller: bool,
     /// Set if long lists of rows are left out of the response.
     pub(crate) deferring: Option<Deferring>,
-    /// What is done in the pass under way, and in those before it.
+    /// The operation counts of the current pass. `counts` has those of the finished passes.
     pass: Counts,
     counts: Counts,
 }
 
 impl<'a> Writer<'a> {
-    /// A transaction on top of `before`; its rows go to `table`.
+    /// Starts a transaction on top of `before` that writes its rows to `table`.
     pub(crate) fn new(before: &'a View, lessor: &'a Lessor, table: &'a Memtable) -> Self {
         let (pass, counts) = (Counts::default(), Counts::default());
         Self {
@@ -64,14 +64,14 @@ impl<'a> Writer<'a> {
         self.changes
     }
 
-    /// What was done, also by a request that was refused in the end.
+    /// The operations performed so far, even if the request was then rejected.
     pub(crate) fn counts(&self) -> Counts {
         let mut counts = self.counts;
         counts.add(self.pass);
         counts
     }
 
-    /// The revision after what has happened so far.
+    /// The store's revision, including this transaction's changes so far.
     pub(crate) fn revision(&self) -> Revision {
         if self.changes.is_empty() { self.before.revision() } else { self.next_revision() }
     }
@@ -84,7 +84,7 @@ impl<'a> Writer<'a> {
         RevKey::new(self.next_revision(), self.changes.len() as i64)
     }
 
-    /// What this transaction sees of itself.
+    /// A view that includes this transaction's changes so far.
     fn view(&self) -> View {
         self.before.within(self.revision())
     }
@@ -97,7 +97,7 @@ impl<'a> Writer<'a> {
         self.before.existing_row(at)
     }
 
-    /// A put by itself.
+    /// Executes a put that is not part of a transaction.
     pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, TxnError> {
         let checked = txn::check_put(self.before, self.lessor, request);
         self.pass.ranges += txn::ranges_of_check(request, &checked);
@@ -107,7 +107,7 @@ impl<'a> Writer<'a> {
 
     fn put_checked(&mut self, request: &PutRequest) -> Result<PutResponse, TxnError> {
         let wants_row = txn::wants_previous(request);
-        // The write itself finds the key once more: most puts need no other look.
+        // `write` searches the index anyway, so look up the key here only if its row is needed.
         let found = if wants_row { self.found(&request.key) } else { None };
         let previous = match found {
             Some(found) => Some((self.row(found.modified)?, found.modified)),
@@ -174,35 +174,35 @@ impl<'a> Writer<'a> {
         self.changes.push(Change { at, tombstone, key, row, previous });
     }
 
-    /// Deletes what exists of an interval, in key order.
+    /// Deletes the existing keys of a range in key order.
     pub(crate) fn delete_range(
         &mut self,
         request: &DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, TxnError> {
         self.pass.deletes += 1;
         self.pass.ranges += u64::from(request.prev_kv);
-        let mut doomed: Vec<(Box<[u8]>, RevKey)> = Vec::new();
+        let mut to_delete: Vec<(Box<[u8]>, RevKey)> = Vec::new();
         let end = End::of(&request.range_end);
         index::visit(&self.before.core.index, &request.key, end, self.revision(), |key, found| {
-            doomed.push((key.into(), found.modified));
+            to_delete.push((key.into(), found.modified));
             true
         })
         .map_err(ReadError::from)?;
         let mut prev_kvs = Vec::new();
         if !self.defers_previous(request)? && request.prev_kv {
             let mut reader = self.before.tables.reader();
-            prev_kvs.reserve_exact(doomed.len());
-            for &(_, at) in &doomed {
+            prev_kvs.reserve_exact(to_delete.len());
+            for &(_, at) in &to_delete {
                 let row = reader.row(at).map_err(ReadError::from)?;
                 let row = row.ok_or(Damage::RowMissing(at)).map_err(ReadError::from)?;
                 prev_kvs.push(decode(&row, at)?);
             }
         }
-        for (key, _) in &doomed {
+        for (key, _) in &to_delete {
             self.delete(key);
         }
         let header = Some(header(self.revision()));
-        Ok(DeleteRangeResponse { header, deleted: doomed.len() as i64, prev_kvs })
+        Ok(DeleteRangeResponse { header, deleted: to_delete.len() as i64, prev_kvs })
     }
 
     /// Counts a deletion, and returns whether its previous values are left out of the response.
@@ -217,7 +217,7 @@ impl<'a> Writer<'a> {
         Ok(deferring.operation(&view, rows.as_ref())?.is_some())
     }
 
-    /// A range inside a transaction.
+    /// Executes a range request inside a transaction.
     fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
         if !self.has_caller {
             return Ok(RangeResponse::default());
@@ -250,8 +250,8 @@ impl<'a> Writer<'a> {
         self.lessor.detach(key);
     }
 
-    /// A transaction: all of it, or an error and nothing. Without a caller for the response, its
-    /// ranges are checked, so that it is refused on all members or none, and return nothing.
+    /// Executes a transaction atomically. If no client waits for the response, its ranges return
+    /// nothing but are still validated, so that all members reject the same transactions.
     pub(crate) fn txn(
         &mut self,
         request: &TxnRequest,
@@ -286,7 +286,7 @@ impl<'a> Writer<'a> {
                     response(Response::ResponseDeleteRange(self.delete_range(delete)?))
                 }
                 Some(Request::RequestTxn(request)) => {
-                    let path = nested.next().expect("a path has a part for every nested one");
+                    let path = nested.next().expect("the path covers every nested transaction");
                     response(Response::ResponseTxn(self.run_nested(path, request)?))
                 }
                 None => Default::default(),
@@ -295,7 +295,7 @@ impl<'a> Writer<'a> {
         Ok(TxnResponse { header: None, succeeded: path.succeeded, responses })
     }
 
-    /// Takes the path that was decided before the outer transaction changed anything.
+    /// Runs a nested transaction along the path chosen before the outer one changed anything.
     fn run_nested(&mut self, path: &Path, request: &TxnRequest) -> Result<TxnResponse, TxnError> {
         let header = Some(header(Revision(0)));
         if is_on(Mutant::NestedCompareLate) {

@@ -1,4 +1,4 @@
-//! Counts the data of users in a tree, for operators.
+//! Counts the user data in a v2 store, for messages to operators.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,16 +6,16 @@ use std::sync::Arc;
 use super::node::{Content, Node};
 use super::tree::Tree;
 
-/// How much there is.
+/// The amount of user data in a v2 store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Census {
-    /// Keys with a value.
+    /// The number of keys with a value.
     pub keys: usize,
-    /// Directories, also those without anything.
+    /// The number of directories, including empty ones.
     pub directories: usize,
-    /// Users of the v2 API.
+    /// The number of v2 API users.
     pub users: usize,
-    /// Their roles.
+    /// The number of v2 API roles.
     pub roles: usize,
 }
 
@@ -37,13 +37,13 @@ impl Census {
         census
     }
 
-    /// Whether there is nothing.
+    /// Whether the v2 store has no user data.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// What is in a directory, if that is there.
+/// The children of a directory, or none if the directory does not exist.
 fn found(tree: &Tree, directory: &'static [u8]) -> Vec<Arc<Node>> {
     let found = tree.find(&directory.into()).ok().and_then(|node| node.children());
     found.map(|children| children.values().cloned().collect()).unwrap_or_default()

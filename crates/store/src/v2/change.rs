@@ -1,4 +1,4 @@
-//! Applies requests to the tree.
+//! Applies v2 requests to the tree.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use super::stats::Counted;
 use super::{Outcome, State};
 use crate::backend::Memtable;
 
-/// Times before 2000-01-01 mean none to etcd: clients have sent them by mistake.
+/// etcd ignores expiration times before 2000-01-01, because clients have sent them by mistake.
 const EXPIRATION_MIN: i64 = 946_684_800_000_000_000;
 
-/// Which change a request asks for; the conditions are looked at in etcd's order.
+/// Classifies a request by the change that it makes. The conditions are checked in etcd's order.
 fn kind(request: &Request) -> Option<Counted> {
     let compares = request.prev_index() > 0 || !request.prev_value().is_empty();
     Some(match (request.method(), request.prev_exist) {
@@ -31,13 +31,12 @@ fn kind(request: &Request) -> Option<Counted> {
 }
 
 impl State {
-    /// Applies a request.
     pub(super) fn apply(&mut self, request: &Request, table: &Memtable) -> Outcome {
         if request.method() == "SYNC" {
             self.expire(request.time(), table);
             return Ok(None);
         }
-        // Reads are in the logs of an older etcd; they have no caller.
+        // An older etcd also logged reads. No client waits for them, so skip them.
         let Some(kind) = kind(request) else { return Ok(None) };
         let path = clean(request.path());
         let changed = match kind {
@@ -48,7 +47,8 @@ impl State {
             Counted::CompareAndDelete => self.compare_and_delete(path, request, table),
             Counted::Delete | Counted::Get => self.delete(path, request, table),
         };
-        let is_ok = changed.as_ref().map_or_else(|refused| kind.forgives(refused.code), |_| true);
+        let is_ok =
+            changed.as_ref().map_or_else(|refused| kind.counts_as_success(refused.code), |_| true);
         self.stats.count(kind, is_ok);
         changed.map(|(event, removed)| Some(self.publish(event, removed, table)))
     }
@@ -68,8 +68,8 @@ impl State {
         event
     }
 
-    /// The node that a request asks for.
-    fn asked(&self, request: &Request, index: u64, value: Bytes) -> Node {
+    /// Builds the node that a request wants to store.
+    fn requested_node(&self, request: &Request, index: u64, value: Bytes) -> Node {
         let content = match request.dir() {
             true => Content::Children(Default::default()),
             false => Content::Value(value),
@@ -78,7 +78,7 @@ impl State {
         Node { created: index, modified: index, expiration, content }
     }
 
-    /// Whether a node can be put there, whatever is there.
+    /// Checks that a node may be stored at `path`, without regard to an existing node there.
     fn check_path(&mut self, path: &Bytes) -> Result<(), Refused> {
         self.tree.check_fixed(path)?;
         path::check_bounds(path).map_err(|cause| self.tree.refuse(Code::InvalidField, cause))?;
@@ -99,7 +99,7 @@ impl State {
         if self.tree.find(&path).is_ok() {
             return Err(self.tree.refuse(Code::NodeExists, path));
         }
-        let node = self.asked(request, next, request.val.clone().unwrap_or_default());
+        let node = self.requested_node(request, next, request.val.clone().unwrap_or_default());
         let event = Event::new(Action::Create, node.show(&path, request.time()), None);
         self.tree.put(&path, node, table);
         self.tree.advance(table);
@@ -118,7 +118,7 @@ impl State {
         }
         let next = self.tree.index() + 1;
         let value = value_after(request, before.as_deref());
-        let node = self.asked(request, next, value);
+        let node = self.requested_node(request, next, value);
         let now = request.time();
         let before = before.map(|before| before.show(&path, now));
         let mut event = Event::new(Action::Set, node.show(&path, now), before);
@@ -156,7 +156,7 @@ impl State {
         let value = value_after(request, Some(before));
         self.tree.change(path, table, |node| {
             node.expiration = expiration(request);
-            // A directory keeps its index, as in etcd.
+            // As in etcd, updating a directory does not change its modified index.
             if let Content::Value(old) = &mut node.content {
                 (*old, node.modified) = (value, next);
             }
@@ -168,7 +168,7 @@ impl State {
         event
     }
 
-    /// The key with a value that is what the request expects.
+    /// Returns the key at `path` if its value and index match what the request expects.
     fn compare(&mut self, path: &Bytes, request: &Request) -> Result<Arc<Node>, Refused> {
         let node = Arc::clone(self.tree.find(path)?);
         let Some(value) = node.value() else {
@@ -193,7 +193,7 @@ impl State {
 
     fn compare_and_delete(&mut self, path: Bytes, request: &Request, table: &Memtable) -> Changed {
         let before = self.compare(&path, request)?;
-        Ok(self.take(Action::CompareAndDelete, path, &before, request.time(), table))
+        Ok(self.remove_node(Action::CompareAndDelete, path, &before, request.time(), table))
     }
 
     fn delete(&mut self, path: Bytes, request: &Request, table: &Memtable) -> Changed {
@@ -207,11 +207,11 @@ impl State {
                 return Err(self.tree.refuse(Code::DirNotEmpty, path));
             }
         }
-        Ok(self.take(Action::Delete, path, &before, request.time(), table))
+        Ok(self.remove_node(Action::Delete, path, &before, request.time(), table))
     }
 
-    /// Removes a node, with what is below it.
-    fn take(
+    /// Removes a node and its descendants, and builds the event.
+    fn remove_node(
         &mut self,
         action: Action,
         path: Bytes,
@@ -231,25 +231,25 @@ impl State {
         (Event::new(action, node, Some(before)), removed)
     }
 
-    /// Removes what has expired until then, the oldest first.
+    /// Removes the nodes that expire at or before `until`, earliest first.
     fn expire(&mut self, until: i64, table: &Memtable) {
         while let Some(path) = self.tree.expired(until) {
             let Ok(before) = self.tree.find(&path).cloned() else { return };
-            let (event, removed) = self.take(Action::Expire, path, &before, until, table);
+            let (event, removed) = self.remove_node(Action::Expire, path, &before, until, table);
             self.stats.expired += 1;
             self.publish(event, removed, table);
         }
     }
 }
 
-/// The node after a request, and the removed one.
+/// The result of a change: its event and the removed node, if any.
 type Changed = Result<(Event, Option<Arc<Node>>), Refused>;
 
 fn expiration(request: &Request) -> Option<i64> {
     Some(request.expiration()).filter(|time| *time != 0)
 }
 
-/// The value of a node after a request: renewing its time does not change it.
+/// The value of a node after a request. A TTL refresh keeps the old value.
 fn value_after(request: &Request, before: Option<&Node>) -> Bytes {
     let old = before.and_then(Node::value).filter(|_| request.refresh());
     old.or(request.val.as_ref()).cloned().unwrap_or_default()

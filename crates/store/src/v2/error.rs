@@ -1,4 +1,4 @@
-//! Why a request of the v2 API has no effect.
+//! The errors of the v2 API.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $text:literal;)+) => {
-        /// etcd's number for a reason.
+        /// A v2 error code, with the same number as in etcd.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[repr(u32)]
         pub enum Code {
@@ -14,7 +14,7 @@ macro_rules! codes {
         }
 
         impl Code {
-            /// etcd's text for it.
+            /// etcd's message for this error code.
             pub fn text(self) -> &'static str {
                 match self { $(Self::$name => $text,)+ }
             }
@@ -23,48 +23,48 @@ macro_rules! codes {
 }
 
 codes! {
-    /// No key has this name.
+    /// The key does not exist.
     KeyNotFound = 100, "Key not found";
-    /// The key is not what the request expects it to be.
+    /// The key's value or index differs from what the request expects.
     TestFailed = 101, "Compare failed";
-    /// There is a directory.
+    /// The path is a directory, but the request needs a key with a value.
     NotFile = 102, "Not a file";
-    /// There is a key with a value.
+    /// The path is a key with a value, but the request needs a directory.
     NotDir = 104, "Not a directory";
-    /// A key with this name is there.
+    /// The key already exists.
     NodeExists = 105, "Key already exists";
     /// The root cannot be changed.
     RootReadOnly = 107, "Root is read only";
-    /// The directory has keys.
+    /// The directory is not empty.
     DirNotEmpty = 108, "Directory not empty";
-    /// The caller may not do this.
+    /// The caller lacks permission for the request.
     Unauthorized = 110, "The request requires user authentication";
-    /// An expected value is empty.
+    /// The `prevValue` parameter is empty.
     PrevValueRequired = 201, "PrevValue is Required in POST form";
-    /// A time to live is no number.
+    /// The TTL is not a number.
     TtlNotNumber = 202, "The given TTL in POST form is not a number";
-    /// An index is no number.
+    /// The index is not a number.
     IndexNotNumber = 203, "The given index in POST form is not a number";
-    /// A parameter has a value that it cannot have.
+    /// A parameter has an invalid value.
     InvalidField = 209, "Invalid field";
-    /// The parameters cannot be read.
+    /// The form parameters cannot be parsed.
     InvalidForm = 210, "Invalid POST form";
-    /// A time to live is to be renewed, and a value is given.
+    /// A TTL refresh must not have a value.
     RefreshValue = 211, "Value provided on refresh";
-    /// A time to live is to be renewed, and none is given.
+    /// A TTL refresh must have a TTL.
     RefreshTtlRequired = 212, "A TTL must be provided on refresh";
-    /// The cluster cannot answer now.
+    /// The cluster cannot process the request at the moment.
     RaftInternal = 300, "Raft Internal Error";
-    /// The events from an index on are not all there any more.
+    /// The history no longer has all events from the requested index onwards.
     EventIndexCleared = 401, "The event in requested index is outdated and cleared";
 }
 
-/// A request has no effect.
+/// The rejection of a v2 request.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Refused {
-    /// The reason.
+    /// The error code.
     pub code: Code,
-    /// What it is about: a key, or the values that differ.
+    /// The details of the error: the key, or the values that differ.
     pub cause: Bytes,
     /// The index of the store's last change.
     pub index: u64,

@@ -1,4 +1,4 @@
-//! Changes, as sent to watchers and stored in the history.
+//! The events of the v2 store, which are sent to watchers and stored in the history.
 
 use bytes::Bytes;
 
@@ -6,24 +6,24 @@ use bytes::Bytes;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum Action {
-    /// It was written, whatever was there.
+    /// The key was written, whether or not it existed.
     Set = 0,
-    /// It was written where nothing was.
+    /// The key was created and did not exist before.
     Create = 1,
-    /// It was written where something was.
+    /// An existing key was updated.
     Update = 2,
-    /// It was removed.
+    /// The key was deleted.
     Delete = 3,
-    /// It was written over a value that was expected.
+    /// The key was overwritten after its value or index matched.
     CompareAndSwap = 4,
-    /// A value that was expected was removed.
+    /// The key was deleted after its value or index matched.
     CompareAndDelete = 5,
-    /// Its time was over.
+    /// The key's TTL expired.
     Expire = 6,
 }
 
 impl Action {
-    /// etcd's name of it.
+    /// The name of the action in etcd's API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Set => "set",
@@ -36,49 +36,49 @@ impl Action {
         }
     }
 
-    /// Whether the key is gone.
+    /// Whether the action removes the key.
     pub fn removes(self) -> bool {
         matches!(self, Self::Delete | Self::CompareAndDelete | Self::Expire)
     }
 }
 
-/// A node at a change, without what is below it.
+/// A node as it appears in an event, without its children.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Shown {
-    /// Its name.
+    /// The full path of the node.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// Its value; none for a directory, and for what was removed.
+    /// The node's value. `None` for a directory and for a removed node.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub value: Option<Bytes>,
-    /// Whether it is a directory.
+    /// Whether the node is a directory.
     #[prost(bool, tag = "3")]
     pub is_dir: bool,
-    /// When it expires, in nanoseconds since 1970.
+    /// When the node expires, in nanoseconds since 1970.
     #[prost(sint64, optional, tag = "4")]
     pub expiration: Option<i64>,
-    /// How many seconds that was off, begun ones counted.
+    /// The node's remaining TTL at the time of the event, in seconds and rounded up.
     #[prost(sint64, tag = "5")]
     pub ttl: i64,
-    /// The index of its last change.
+    /// The index of the node's last change.
     #[prost(uint64, tag = "6")]
     pub modified: u64,
-    /// The index at which it came to be.
+    /// The index at which the node was created.
     #[prost(uint64, tag = "7")]
     pub created: u64,
 }
 
-/// A change.
+/// One change to the v2 store.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Event {
     #[prost(enumeration = "Action", tag = "1")]
     action: i32,
     #[prost(message, optional, tag = "2")]
     node: Option<Shown>,
-    /// The node before it; none where nothing was.
+    /// The node before the change, or `None` if it did not exist.
     #[prost(message, optional, tag = "3")]
     pub before: Option<Shown>,
-    /// Only the time to live was renewed: watchers are not notified.
+    /// Whether only the TTL was refreshed, in which case watchers are not notified.
     #[prost(bool, tag = "4")]
     pub is_refresh: bool,
 }
@@ -88,7 +88,7 @@ impl Event {
         Self { action: action as i32, node: Some(node), before, is_refresh: false }
     }
 
-    /// The node after it.
+    /// The node after the change.
     pub fn node(&self) -> &Shown {
         static NOTHING: Shown = Shown {
             key: Bytes::new(),
@@ -102,7 +102,7 @@ impl Event {
         self.node.as_ref().unwrap_or(&NOTHING)
     }
 
-    /// Whether a key has come to be that was not there.
+    /// Whether the change created a key that did not exist before.
     pub fn creates(&self) -> bool {
         match self.action() {
             Action::Create => true,
@@ -111,7 +111,7 @@ impl Event {
         }
     }
 
-    /// Its number.
+    /// The v2 index of the change.
     pub fn index(&self) -> u64 {
         self.node().modified
     }

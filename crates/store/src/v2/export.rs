@@ -1,12 +1,11 @@
-//! Converts keys of the v2 API to v3.
+//! Converts v2 keys to v3 keys.
 //!
-//! *Invariants.* One commit has all new keys and the end of the old ones. No key of v3 is
-//! overwritten.
+//! *Invariants.* One commit adds all v3 keys and removes the v2 keys. No v3 key is overwritten.
 //!
 //! *Absent.* Directories, which v3 does not have, and users, whose passwords are hashed.
 //!
-//! *Contract.* `etcdctl migrate` of etcd v3.4 for names and values; it makes keys that never expire
-//! of those that do.
+//! *Contract.* `etcdctl migrate` of etcd v3.4 for key names and values. That tool turns expiring
+//! keys into permanent keys, which this one does not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,29 +21,29 @@ use crate::store::Store;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// The options.
+/// Options for converting v2 keys to v3.
 #[derive(Debug, Clone)]
 pub struct ToV3 {
-    /// What the names of the new keys begin with.
+    /// The prefix that is added to each converted key.
     pub prefix: Bytes,
-    /// Nanoseconds since 1970: what has expired is passed over.
+    /// The current time in nanoseconds since 1970. Keys that have expired by then are skipped.
     pub time: i64,
-    /// Whether keys that expire come, too, with leases.
+    /// Whether keys with a TTL are converted too, each with a lease.
     pub takes_expiring: bool,
 }
 
-/// The result.
+/// The numbers of converted and skipped keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Made {
-    /// New keys.
+    /// The number of v3 keys that were created.
     pub keys: usize,
-    /// Those of them that have a lease.
+    /// The number of created keys that have a lease.
     pub leased: usize,
-    /// Keys left out because they expire, or have.
+    /// The number of keys that were skipped because they have a TTL or have expired.
     pub left_out: usize,
 }
 
-/// A key with its value, and when it or a directory above it expires.
+/// A v2 key with its value, and the earliest expiration of the key and its parent directories.
 struct Key {
     name: Bytes,
     value: Bytes,
@@ -52,7 +51,7 @@ struct Key {
 }
 
 impl ToV3 {
-    /// The keys that are wanted, with their new names.
+    /// Selects the keys to convert and adds the prefix to their names.
     fn choose(&self, mut keys: Vec<Key>) -> Vec<Key> {
         keys.retain(|key| {
             key.expiration.is_none_or(|expiration| self.takes_expiring && expiration > self.time)
@@ -65,7 +64,7 @@ impl ToV3 {
 }
 
 impl Tree {
-    /// Keys of users, by name.
+    /// Lists all user keys, sorted by name.
     fn keys(&self) -> Vec<Key> {
         let root = Bytes::from_static(b"/1");
         let Ok(found) = self.find(&root).cloned() else { return Vec::new() };
@@ -90,25 +89,25 @@ impl Tree {
 }
 
 impl Store {
-    /// Refuses names that keys of v3 have already. `old` is migrated before that. The error is a
-    /// line for the operator.
+    /// Checks that converting would not overwrite a v3 key. If `old` is given, its keys are checked
+    /// instead of the store's v2 keys. The error is a message for the operator.
     pub fn check_v3(&self, old: Option<&Old>, how: &ToV3) -> Result<(), String> {
         let keys = match old {
             Some(old) => old.state.tree.keys(),
             None => self.shared.v2.state.lock().tree.keys(),
         };
-        self.check_free(&how.choose(keys))
+        self.check_no_v3_conflict(&how.choose(keys))
     }
 
-    /// Converts them, and removes the v2 API's. The log has no entry of it: it is for the only
-    /// member of a cluster, when that does not run. The error is a line for the operator.
+    /// Converts the v2 keys to v3 and removes them. This bypasses the log, so it is only for a
+    /// stopped single-member cluster. The error is a message for the operator.
     pub fn make_v3(&mut self, how: &ToV3, now: Moment) -> Result<Made, String> {
         let mut made = Made::default();
         let keys = self.shared.v2.state.lock().tree.keys();
         let all = keys.len();
         let keys = how.choose(keys);
         made.left_out = all - keys.len();
-        self.check_free(&keys)?;
+        self.check_no_v3_conflict(&keys)?;
         let mut leases = BTreeMap::new();
         for Key { name, value, expiration } in keys {
             let lease = match expiration {
@@ -131,16 +130,16 @@ impl Store {
         Ok(made)
     }
 
-    fn check_free(&self, keys: &[Key]) -> Result<(), String> {
+    fn check_no_v3_conflict(&self, keys: &[Key]) -> Result<(), String> {
         let index = self.view.core().index.read();
         let revision = self.view.revision();
         let mut taken = keys.iter().filter(|key| index.get(&key.name, revision).is_some());
         let Some(first) = taken.next() else { return Ok(()) };
         let (name, count) = (first.name.escape_ascii(), 1 + taken.count());
-        Err(format!("{count} of the keys are there in v3 already, as \"{name}\": give a --prefix"))
+        Err(format!("{count} of the keys already exist in v3, such as \"{name}\"; use --prefix"))
     }
 
-    /// Grants a lease that ends then. Its id is the moment, or the next one that is free.
+    /// Grants a lease that expires at `end`. Its ID is `end`, or the next unused number.
     fn lease_until(&mut self, end: i64, time: i64, now: Moment) -> Result<LeaseId, String> {
         let left = end - time;
         let ttl = left / NANOS_PER_SECOND + i64::from(left % NANOS_PER_SECOND > 0);

@@ -1,6 +1,6 @@
-//! The last changes, for watchers that begin in the past.
+//! The most recent v2 events, for watches that start at a past index.
 //!
-//! *Invariants.* Indexes have no gap: the position of an event follows from its index.
+//! *Invariants.* Event indexes have no gaps, so an event's index determines its position.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use super::path::is_below;
 use crate::backend::Memtable;
 use crate::schema;
 
-/// Events that are retained (`newWatchHub` of etcd).
+/// The number of events that the history keeps, as in etcd's `newWatchHub`.
 pub(super) const EVENTS_MAX: usize = 1_000;
 
-/// A page of the database, and what a row adds to its value.
+/// The size of a database page. `ROW_BYTES` is the overhead of one row.
 const PAGE_BYTES: u64 = 4_096;
 const ROW_BYTES: u64 = 32;
 
-/// What an event takes in the database at most: its row, and the unused rest of its page.
+/// An upper bound on an event's database space: its row plus the unused rest of its page.
 fn stored_bytes(event: &Event) -> u64 {
     let row = event.encoded_len() as u64 + ROW_BYTES;
     row + row.min(PAGE_BYTES)
 }
 
-/// The newest changes, oldest first.
+/// The most recent events, oldest first.
 #[derive(Default)]
 pub(super) struct History {
     events: VecDeque<Arc<Event>>,
@@ -36,7 +36,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Adds a change.
+    /// Adds a new event and writes its row. If the history is full, drops the oldest event.
     pub(super) fn add(&mut self, event: &Arc<Event>, table: &Memtable) {
         table.put(schema::V2, schema::v2_event(event.index()), event.encode_to_vec().into());
         if self.events.len() == EVENTS_MAX
@@ -49,24 +49,24 @@ impl History {
         self.events.push_back(Arc::clone(event));
     }
 
-    /// Adds a change from the database.
+    /// Adds an event that was loaded from the database.
     pub(super) fn restore(&mut self, event: Event) {
         self.bytes += stored_bytes(&event);
         self.events.push_back(Arc::new(event));
     }
 
-    /// All of them, oldest first.
+    /// All events, oldest first.
     pub(super) fn events(&self) -> impl Iterator<Item = &Arc<Event>> {
         self.events.iter()
     }
 
-    /// What they take in the database at most.
+    /// An upper bound on the database space that the events take.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The first index from which on nothing is missing. What comes before the first event of all
-    /// was about members, which cannot be watched.
+    /// The oldest index at which a watch can start. Until the history is full this is 1, because
+    /// the changes before the first event concerned members and cannot be watched.
     fn first(&self) -> u64 {
         match self.events.front() {
             Some(oldest) if self.events.len() == EVENTS_MAX => oldest.index(),
@@ -74,8 +74,8 @@ impl History {
         }
     }
 
-    /// The events for a watcher of a key from an index on: the first one, or all for a stream.
-    /// `index` is that of the last change.
+    /// The past events for a new watch on `path`: the first match, or all matches for a stream.
+    /// `index` is the store's current index.
     pub(super) fn since(
         &self,
         path: &Bytes,
@@ -92,13 +92,13 @@ impl History {
         let events = self
             .events
             .range(start..)
-            .filter(|event| !event.is_refresh && is_about(event, path, watched.is_recursive));
+            .filter(|event| !event.is_refresh && affects(event, path, watched.is_recursive));
         Ok(events.take(if watched.is_stream { EVENTS_MAX } else { 1 }).cloned().collect())
     }
 }
 
-/// Whether an event is of a key, or of what is below it, or has removed it.
-fn is_about(event: &Event, path: &Bytes, is_recursive: bool) -> bool {
+/// Whether an event changes `path`, deletes a parent of it, or (if recursive) changes a child.
+fn affects(event: &Event, path: &Bytes, is_recursive: bool) -> bool {
     let node = event.node();
     node.key == *path
         || is_recursive && is_below(&node.key, path)

@@ -1,4 +1,4 @@
-//! Reads the tree out of a database.
+//! Loads the v2 store from the database.
 
 use prost::Message as _;
 
@@ -12,14 +12,14 @@ use crate::schema;
 use crate::sync::Mutex;
 
 impl V2 {
-    /// Reads bucket `v2`; one that is not there is an empty tree.
+    /// Loads bucket `v2`. A missing bucket yields an empty store.
     pub(crate) fn load(tables: &Tables) -> Result<Self, Damage> {
         let mut state = State::default();
         let buckets = tables.database.buckets()?;
         if !buckets.iter().any(|bucket| bucket == schema::V2) {
             return Ok(Self::default());
         }
-        for (key, row) in tables.plain_rows(schema::V2)? {
+        for (key, row) in tables.bucket_rows(schema::V2)? {
             let damaged = |what: String| Damage::row(schema::V2, &key, what);
             if key.starts_with(b"/") {
                 let row = NodeRow::decode(row).map_err(|error| damaged(error.to_string()))?;
@@ -31,7 +31,9 @@ impl V2 {
                 state.tree.restore(&key, Node { created, modified, expiration, content });
             } else if key == schema::V2_INDEX {
                 let index = schema::read_number(&row);
-                state.tree.set_index(index.ok_or_else(|| damaged("not eight bytes".to_owned()))?);
+                state.tree.set_index(
+                    index.ok_or_else(|| damaged("the value is not an 8-byte number".to_owned()))?,
+                );
             } else {
                 let event = Event::decode(row).map_err(|error| damaged(error.to_string()))?;
                 state.history.restore(event);

@@ -1,5 +1,5 @@
-//! The store of the v2 API: a tree of directories whose keys can have a time to live, beside the
-//! keys of v3.
+//! The store of the v2 API: a tree of directories and keys with optional TTLs. It is separate from
+//! the v3 keys.
 //!
 //! ```text
 //!  Request (in the log) ─► change ─► Tree ─► rows of bucket `v2`
@@ -8,16 +8,15 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. Every change, also each key that expires, has an index of its own, one above the last one's.
-//! 2. Time comes with the request: nothing here asks a clock, so members agree on what has expired
-//!    and in which order.
-//! 3. A reader holds the lock for as long as it takes to find a node; a writer copies what readers
-//!    still hold.
+//! 1. Every change, including each expiry, increments the store's index by one.
+//! 2. The time is part of each request and no clock is read, so all members agree on which keys
+//!    expire and in what order.
+//! 3. A reader holds the lock only to find a node. A writer copies nodes that readers still hold.
 //!
-//! *Absent.* HTTP, JSON, and users of the v2 API, which are keys like others (`server`).
+//! *Absent.* HTTP, JSON and v2 users, which `server` stores as ordinary keys.
 //!
-//! *Contract.* `server/etcdserver/api/v2store` of etcd v3.4, but for a stream that begins in the
-//! past: etcd sends it one event and nothing more.
+//! *Contract.* `server/etcdserver/api/v2store` of etcd v3.4, except that etcd sends only one event
+//! to a stream that starts in the past.
 
 mod census;
 mod change;
@@ -53,14 +52,14 @@ use tree::Tree;
 pub use watch::Watcher;
 use watch::Watchers;
 
-/// The result of a request: its change, or why it was refused. Nothing for one that only expires
-/// keys.
+/// The result of a v2 request: its event, or its rejection. A request that only expires keys has no
+/// event.
 pub type Outcome = Result<Option<Arc<Event>>, Refused>;
 
-/// A node as it is now.
+/// The result of reading a node.
 #[derive(Debug, Clone)]
 pub struct Found {
-    /// The node, and what is below it.
+    /// The node with all its descendants.
     pub node: Arc<Node>,
     /// The index of the store's last change.
     pub index: u64,
@@ -69,11 +68,11 @@ pub struct Found {
 /// The parameters of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watched {
-    /// Whether changes below the key count.
+    /// Whether changes to the key's descendants are reported too.
     pub is_recursive: bool,
-    /// Whether it goes on after the first event.
+    /// Whether the watch continues after its first event.
     pub is_stream: bool,
-    /// The first index that counts; 0 for the next change.
+    /// The first index to report, or 0 to start with the next change.
     pub since: u64,
 }
 
@@ -85,14 +84,14 @@ pub(crate) struct State {
     stats: Stats,
 }
 
-/// The store, for readers and for the one that applies.
+/// The v2 store, shared by readers and the apply worker.
 #[derive(Default)]
 pub struct V2 {
     state: Mutex<State>,
 }
 
 impl V2 {
-    /// The node with this name.
+    /// Reads the node at `path`.
     pub fn get(&self, path: &[u8]) -> Result<Found, Refused> {
         let mut state = self.state.lock();
         let found = state.tree.find(&clean(path)).cloned();
@@ -106,22 +105,22 @@ impl V2 {
         self.state.lock().tree.index()
     }
 
-    /// When the next key expires, in nanoseconds since 1970; `None` while none will.
+    /// When the next key expires, in nanoseconds since 1970. `None` if no key has a TTL.
     pub fn next_expiration(&self) -> Option<i64> {
         self.state.lock().tree.next_expiration()
     }
 
-    /// What the history of changes takes in the database.
+    /// An upper bound on the database space that the event history takes.
     pub(crate) fn history_bytes(&self) -> u64 {
         self.state.lock().history.bytes()
     }
 
-    /// The data of users in it.
+    /// Counts the user data in the store.
     pub fn census(&self) -> Census {
         Census::of(&self.state.lock().tree)
     }
 
-    /// The requests to this member's store since it has started.
+    /// The request counters of this member's v2 store since the member started.
     pub fn stats(&self) -> Stats {
         let state = self.state.lock();
         Stats { watchers: state.watchers.len(), ..state.stats.clone() }
@@ -138,24 +137,24 @@ impl V2 {
         Ok(Watcher::new(self, state.watchers.add(path, watched, known), index))
     }
 
-    /// Fails if the tree would refuse a request now. It works on a copy.
+    /// Checks whether a request would be rejected now, by applying it to a copy of the tree.
     pub fn try_out(&self, request: &Request) -> Result<(), Refused> {
         let mut copy = State { tree: self.state.lock().tree.clone(), ..State::default() };
         copy.apply(request, &Memtable::default()).map(drop)
     }
 
-    /// Applies a request of the log.
+    /// Applies a request from the log.
     pub(crate) fn apply(&self, request: &Request, table: &Memtable) -> Outcome {
         self.state.lock().apply(request, table)
     }
 
-    /// Starts the index where a cluster with that many members does in etcd, whose members publish
-    /// their names and the cluster's version by changes of this store.
+    /// Sets the initial index to the value that etcd has in a cluster of this size, where
+    /// publishing the members and the cluster version increments the index.
     pub(crate) fn begin(&self, members: usize, table: &Memtable) {
         self.state.lock().tree.begin(first_index(members), table);
     }
 
-    /// Sets that index in memory only, if the tree has not begun.
+    /// Sets the initial index in memory only, unless the store already has an index.
     pub(crate) fn preview_index(&self, members: usize) {
         let tree = &mut self.state.lock().tree;
         if tree.index() == 0 {
@@ -163,7 +162,7 @@ impl V2 {
         }
     }
 
-    /// Replaces the state by another one. Watches end.
+    /// Replaces the store's content with that of `other`, which ends all watches.
     pub(crate) fn replace(&self, other: Self) {
         let other = std::mem::take(&mut *other.state.lock());
         let mut state = self.state.lock();

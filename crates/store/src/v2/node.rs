@@ -1,4 +1,4 @@
-//! Keys and directories.
+//! The nodes of the v2 tree: keys and directories.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// A key or a directory.
 #[derive(Debug, Clone)]
 pub struct Node {
-    /// The index at which it came to be.
+    /// The index at which the node was created.
     pub created: u64,
-    /// The index of its last change.
+    /// The index of the node's last change.
     pub modified: u64,
-    /// When it expires, in nanoseconds since 1970.
+    /// When the node expires, in nanoseconds since 1970.
     pub expiration: Option<i64>,
-    /// Its value, or its children.
+    /// The value of a key, or the children of a directory.
     pub content: Content,
 }
 
@@ -52,12 +52,12 @@ impl Node {
         }
     }
 
-    /// Whether it is a directory.
+    /// Whether the node is a directory.
     pub fn is_dir(&self) -> bool {
         self.children().is_some()
     }
 
-    /// Its value; `None` for a directory.
+    /// The value of a key, or `None` for a directory.
     pub fn value(&self) -> Option<&Bytes> {
         match &self.content {
             Content::Value(value) => Some(value),
@@ -65,15 +65,15 @@ impl Node {
         }
     }
 
-    /// The remaining seconds, rounded up; 0 for one that does not expire, and where the time is
-    /// unknown: the log of an older etcd does not have it.
+    /// The remaining TTL in seconds, rounded up. Returns 0 if the node does not expire, or if `now`
+    /// is 0 (unknown), as it is in the log of an older etcd.
     pub fn ttl(&self, now: i64) -> i64 {
         let expiration = self.expiration.filter(|_| now != 0);
         let left = expiration.map_or(0, |expiration| expiration.saturating_sub(now));
         left / NANOS_PER_SECOND + i64::from(left % NANOS_PER_SECOND > 0)
     }
 
-    /// The node in an event at that time.
+    /// Describes the node for an event that happens at time `now`.
     pub(super) fn show(&self, path: &Bytes, now: i64) -> Shown {
         Shown {
             key: path.clone(),

@@ -1,19 +1,19 @@
-//! Names of keys: parts with slashes in front.
+//! The paths of v2 keys, which consist of components that each start with a slash.
 
 use bytes::Bytes;
 
-/// Directories that a key may lie in. Trees are walked from top to bottom by calls within calls.
+/// The most components in a path. Trees are traversed recursively, so their depth is limited.
 pub const DEPTH_MAX: usize = 500;
 
-/// The longest name of a key: what the database takes as the name of a row, and some room.
+/// The longest path. A path is used as a database row key, and this stays well below that limit.
 pub const PATH_BYTES_MAX: usize = 16 << 10;
 
-/// The parts of a name, as it was written.
+/// The non-empty components of a path, without resolving `.` and `..`.
 pub(super) fn parts(path: &[u8]) -> impl Iterator<Item = &[u8]> {
     path.split(|byte| *byte == b'/').filter(|part| !part.is_empty())
 }
 
-/// The one name of a key that can be written in many ways: `a//b/./c/..` is `/a/b`.
+/// Normalizes a path. For example, `a//b/./c/..` becomes `/a/b`.
 pub fn clean(path: &[u8]) -> Bytes {
     let mut names: Vec<&[u8]> = Vec::new();
     for part in parts(path) {
@@ -34,7 +34,7 @@ pub fn clean(path: &[u8]) -> Bytes {
     clean.into()
 }
 
-/// The same for the path of a URL, where a slash at the end stays.
+/// Normalizes the path of a URL like [`clean`], but keeps a trailing slash.
 pub fn clean_path(path: &[u8]) -> Vec<u8> {
     let mut cleaned = clean(path).to_vec();
     if path.ends_with(b"/") && cleaned != b"/" {
@@ -43,23 +43,23 @@ pub fn clean_path(path: &[u8]) -> Vec<u8> {
     cleaned
 }
 
-/// Whether a key can have that name.
+/// Checks that a path is within the limits on length and depth.
 pub(super) fn check_bounds(path: &[u8]) -> Result<(), String> {
     match path.len() > PATH_BYTES_MAX || parts(path).count() > DEPTH_MAX {
         true => Err(format!(
-            "a key has {PATH_BYTES_MAX} bytes and lies in {DEPTH_MAX} directories at most"
+            "a key may have at most {PATH_BYTES_MAX} bytes and {DEPTH_MAX} path components"
         )),
         false => Ok(()),
     }
 }
 
-/// The name of something in a directory.
+/// Appends a component to the path of a directory.
 pub(super) fn join(directory: &[u8], name: &[u8]) -> Bytes {
     let directory = directory.strip_suffix(b"/").unwrap_or(directory);
     [directory, b"/", name].concat().into()
 }
 
-/// The directory that a key lies in, and its name there. Nothing for the root.
+/// Splits a path into its parent directory and its last component. Returns `None` for the root.
 pub(super) fn split(path: &Bytes) -> Option<(Bytes, Bytes)> {
     let slash = path.iter().rposition(|byte| *byte == b'/')?;
     let name = path.slice(slash + 1..);
@@ -67,13 +67,13 @@ pub(super) fn split(path: &Bytes) -> Option<(Bytes, Bytes)> {
     (!name.is_empty()).then_some((directory, name))
 }
 
-/// Whether a key lies below another one, at any depth.
+/// Whether `path` is a descendant of `above`, at any depth.
 pub(super) fn is_below(path: &[u8], above: &[u8]) -> bool {
     let above = above.strip_suffix(b"/").unwrap_or(above);
     path.strip_prefix(above).is_some_and(|rest| rest.len() > 1 && rest[0] == b'/')
 }
 
-/// Whether a key is hidden from watchers of `above`.
+/// Whether `path` is hidden from watchers of `above`: a component below that starts with `_`.
 pub(super) fn is_hidden(path: &[u8], above: &[u8]) -> bool {
     let above = above.strip_suffix(b"/").unwrap_or(above);
     path.strip_prefix(above).is_some_and(|rest| parts(rest).any(|part| part.starts_with(b"_")))

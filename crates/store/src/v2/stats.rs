@@ -1,29 +1,29 @@
-//! Counts the requests to a member's store.
+//! Counts the requests to a member's v2 store.
 
 use super::error::Code;
 
-/// What is counted.
+/// The kinds of v2 requests that are counted separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Counted {
-    /// Reads.
+    /// A read.
     Get,
-    /// Writes, whatever was there.
+    /// An unconditional write.
     Set,
-    /// Removals.
+    /// An unconditional delete.
     Delete,
-    /// Writes where something must be.
+    /// A write that requires the key to exist.
     Update,
-    /// Writes where nothing may be.
+    /// A write that requires the key not to exist.
     Create,
-    /// Writes over an expected value.
+    /// A write that requires a given previous value or index.
     CompareAndSwap,
-    /// Removals of an expected value.
+    /// A delete that requires a given previous value or index.
     CompareAndDelete,
 }
 
 impl Counted {
-    /// Whether etcd counts a refusal for this reason as a success.
-    pub(super) fn forgives(self, code: Code) -> bool {
+    /// Whether etcd counts a request that was rejected with `code` as a success.
+    pub(super) fn counts_as_success(self, code: Code) -> bool {
         matches!(
             (self, code),
             (Self::Delete | Self::Update | Self::CompareAndSwap, Code::RootReadOnly)
@@ -33,23 +33,23 @@ impl Counted {
     }
 }
 
-/// The requests since the member has started.
+/// The request counters of the v2 store since the member started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats {
     pub(super) counts: [[u64; 2]; 7],
-    /// Keys that have expired.
+    /// The number of keys that have expired.
     pub expired: u64,
-    /// The present watchers.
+    /// The current number of watchers.
     pub watchers: usize,
 }
 
 impl Stats {
-    /// Counts one.
+    /// Counts one successful or failed request.
     pub(super) fn count(&mut self, what: Counted, is_ok: bool) {
         self.counts[what as usize][usize::from(is_ok)] += 1;
     }
 
-    /// Successes and failures of one.
+    /// The number of successful (`is_ok`) or failed requests of one kind.
     pub fn of(&self, what: Counted, is_ok: bool) -> u64 {
         self.counts[what as usize][usize::from(is_ok)]
     }

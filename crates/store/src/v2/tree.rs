@@ -1,7 +1,7 @@
-//! The tree, and the rows that hold it.
+//! The v2 tree and its database rows.
 //!
-//! *Invariants.* 1. A node has one row with its data, by its name. 2. `expiring` has each node that
-//! expires, once.
+//! *Invariants.* Every node has one row, keyed by the node's path. `expiring` lists every node with
+//! an expiration time exactly once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use super::path;
 use crate::backend::Memtable;
 use crate::schema;
 
-/// Directories that no request changes: the root, etcd's own keys, and those of users.
+/// The directories that no request may change: the root, etcd's internal keys, and user keys.
 const FIXED: [&[u8]; 3] = [b"/", b"/0", b"/1"];
 
-/// A node as it is stored.
+/// The database row of a node.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct NodeRow {
-    /// None for a directory.
+    /// The value of a key, or `None` for a directory.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub(super) value: Option<Bytes>,
     #[prost(uint64, tag = "2")]
@@ -32,7 +32,7 @@ pub(super) struct NodeRow {
     pub(super) expiration: Option<i64>,
 }
 
-/// All keys.
+/// All nodes of the v2 store, and the store's index.
 #[derive(Clone)]
 pub(super) struct Tree {
     root: Arc<Node>,
@@ -56,19 +56,19 @@ impl Tree {
         self.index
     }
 
-    /// Counts one change.
+    /// Increments the index for a new change, and returns the new index.
     pub(super) fn advance(&mut self, table: &Memtable) -> u64 {
         self.begin(self.index + 1, table);
         self.index
     }
 
-    /// Continues from that index.
+    /// Sets the index and writes its row.
     pub(super) fn begin(&mut self, index: u64, table: &Memtable) {
         self.index = index;
         table.put(schema::V2, schema::name(schema::V2_INDEX), schema::number(index));
     }
 
-    /// Sets the index from the database.
+    /// Sets the index in memory only.
     pub(super) fn set_index(&mut self, index: u64) {
         self.index = index;
     }
@@ -78,7 +78,7 @@ impl Tree {
         self.expiring.first().map(|(time, _)| *time)
     }
 
-    /// The next node that expires until then: of several, the one with the first name.
+    /// The path of the first node that expires at or before `until`. Ties are ordered by path.
     pub(super) fn expired(&self, until: i64) -> Option<Bytes> {
         self.expiring.first().filter(|(time, _)| *time <= until).map(|(_, path)| path.clone())
     }
@@ -87,7 +87,7 @@ impl Tree {
         Refused { code, cause: cause.into(), index: self.index }
     }
 
-    /// Refuses changes of a fixed directory.
+    /// Rejects a change to one of the fixed directories.
     pub(super) fn check_fixed(&self, path: &[u8]) -> Result<(), Refused> {
         match FIXED.contains(&path) {
             true => Err(self.refuse(Code::RootReadOnly, "/")),
@@ -95,7 +95,7 @@ impl Tree {
         }
     }
 
-    /// The node with that name, which is [`path::clean`].
+    /// Finds the node at `path`, which must be normalized with [`path::clean`].
     pub(super) fn find(&self, path: &Bytes) -> Result<&Arc<Node>, Refused> {
         let (mut node, mut end) = (&self.root, 0);
         for part in path::parts(path) {
@@ -109,15 +109,14 @@ impl Tree {
         Ok(node)
     }
 
-    /// Puts a node where there is none, or replaces a key with a value. Missing directories above
-    /// it are created.
+    /// Inserts a node, or replaces a key that has a value. Creates missing parent directories.
     pub(super) fn put(&mut self, path: &Bytes, node: Node, table: &Memtable) {
         self.forget_expiration(path);
         store(path, &node, table);
         self.insert(path, node, &mut |path, made| store(path, made, table));
     }
 
-    /// Puts a node from the database.
+    /// Inserts a node that was loaded from the database.
     pub(super) fn restore(&mut self, path: &Bytes, node: Node) {
         self.insert(path, node, &mut |_, _| {});
     }
@@ -130,7 +129,7 @@ impl Tree {
         let (mut above, mut end) = (Arc::make_mut(&mut self.root), 0);
         for part in path::parts(&directory) {
             end += 1 + part.len();
-            // The caller has checked that: there are only directories on the way.
+            // The caller has checked that every ancestor is a directory.
             let Some(children) = above.children_mut() else { return };
             let next = children.entry(Bytes::copy_from_slice(part)).or_insert_with(|| {
                 let made = Node::directory(node.created);
@@ -144,7 +143,7 @@ impl Tree {
         }
     }
 
-    /// Checks that a node can be put there: what is above it are directories, or nothing.
+    /// Checks that each ancestor of `path` is either a directory or missing.
     pub(super) fn check_above(&self, path: &Bytes) -> Result<(), Refused> {
         let Some((directory, _)) = path::split(path) else { return Ok(()) };
         match self.find(&directory) {
@@ -154,7 +153,7 @@ impl Tree {
         }
     }
 
-    /// Changes a node.
+    /// Calls `change` on the node at `path` and rewrites its row.
     pub(super) fn change(
         &mut self,
         path: &Bytes,
@@ -176,7 +175,7 @@ impl Tree {
         }
     }
 
-    /// Removes a node, and what is below it.
+    /// Removes a node and its descendants, and returns the node.
     pub(super) fn remove(&mut self, path: &Bytes, table: &Memtable) -> Option<Arc<Node>> {
         let (directory, name) = path::split(path)?;
         let mut above = Arc::make_mut(&mut self.root);

@@ -1,7 +1,7 @@
 //! The watchers of the v2 API.
 //!
-//! *Invariants.* 1. Each gets an event once. 2. A slow one loses its watch, not events in between:
-//! the client continues with the index that it has seen.
+//! *Invariants.* A watcher receives each event once. A slow watcher's watch is ended instead of
+//! skipping events, so that the client can resume from the last index that it has seen.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -17,7 +17,7 @@ use super::path::{is_below, is_hidden, join, parts};
 use super::{V2, Watched};
 use crate::sync::Mutex;
 
-/// Events that may wait for a watcher (etcd: 100), beside those that it began with.
+/// The most events that may be queued for one watcher. etcd's limit is 100.
 const WAITING_MAX: usize = EVENTS_MAX;
 
 #[derive(Default)]
@@ -32,7 +32,7 @@ struct Waiting {
 pub(super) struct Queue(Mutex<Waiting>);
 
 impl Queue {
-    /// Adds an event; false when it is full: then the watch ends.
+    /// Queues an event. If the queue is full, ends the watch and returns false.
     fn push(&self, event: &Arc<Event>) -> bool {
         let mut waiting = self.0.lock();
         let has_room = waiting.events.len() < WAITING_MAX;
@@ -64,7 +64,7 @@ struct Subscription {
     queue: Arc<Queue>,
 }
 
-/// All watchers, by key.
+/// All watchers, by watched path.
 #[derive(Default)]
 pub(super) struct Watchers {
     by_path: BTreeMap<Bytes, Vec<Subscription>>,
@@ -77,8 +77,8 @@ impl Watchers {
         self.count
     }
 
-    /// Adds a watcher that has been sent `known`. One that wanted a single event and has it is not
-    /// added.
+    /// Registers a watcher whose queue starts with the past events `known`. A non-stream watcher
+    /// that already has its event is not subscribed to new events.
     pub(super) fn add(
         &mut self,
         path: Bytes,
@@ -150,7 +150,7 @@ impl Watchers {
     }
 }
 
-/// Whether something with that name is below a node.
+/// Whether `node` has a descendant at the relative path `path`.
 fn has(node: &Node, path: &[u8]) -> bool {
     let mut node = Some(node);
     for part in parts(path) {
@@ -167,18 +167,18 @@ impl Drop for Watchers {
     }
 }
 
-/// The state of a watcher.
+/// A watcher's queue, and the path and ID under which it is registered.
 pub(super) struct Registration {
     path: Bytes,
     id: u64,
     queue: Arc<Queue>,
 }
 
-/// A watcher.
+/// The receiving end of a v2 watch. Dropping it cancels the watch.
 pub struct Watcher {
     store: Arc<V2>,
     registration: Registration,
-    /// The index of the last change when it began.
+    /// The store's index when the watch was created.
     pub index: u64,
 }
 
@@ -187,7 +187,7 @@ impl Watcher {
         Self { store: Arc::clone(store), registration, index }
     }
 
-    /// The next event; none when the watch is over.
+    /// Polls for the next event. Returns `None` when the watch has ended.
     pub fn poll_next(&self, context: &Context<'_>) -> Poll<Option<Arc<Event>>> {
         let mut waiting = self.registration.queue.0.lock();
         match waiting.events.pop_front() {

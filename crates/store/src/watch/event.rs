@@ -1,4 +1,4 @@
-//! Encoded events.
+//! Encodes and filters watch events.
 
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
@@ -13,7 +13,7 @@ const EVENT_PREV_KV: u32 = 3;
 const MOD_REVISION: u32 = 3;
 /// `mvccpb.Event.EventType.DELETE`.
 const DELETE: u64 = 1;
-/// More than keys and lengths take.
+/// An upper bound on the bytes that a delete event adds for protobuf tags, lengths and revision.
 const FRAMING_BYTES: usize = 32;
 
 /// Which events a watcher leaves out.
@@ -26,16 +26,16 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Whether the watcher wants such a change.
+    /// Whether the filter passes a delete (`tombstone`) or a put.
     pub const fn lets_through(self, tombstone: bool) -> bool {
         if tombstone { !self.no_delete } else { !self.no_put }
     }
 }
 
-/// The `mvccpb.Event` of a change, with the row before it when that is asked for and known. A
-/// delete has key and revision only.
+/// Encodes a change as an `mvccpb.Event`, including the `previous` row if it is given. A delete
+/// event has only the key and the revision.
 pub fn encode_event(change: &Change, previous: Option<&Bytes>) -> Bytes {
-    // To the byte for a put: with room to spare, `Bytes` needs a second allocation.
+    // Size a put's buffer exactly, because spare capacity costs `Bytes` a second allocation.
     let framed = |row: &Bytes| prost::encoding::bytes::encoded_len(EVENT_KV, row);
     let more = previous.map_or(0, framed) + if change.tombstone { FRAMING_BYTES } else { 0 };
     let mut event = Vec::with_capacity(framed(&change.row) + more);

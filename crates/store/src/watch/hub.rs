@@ -1,11 +1,11 @@
-//! Matches each change once and hands it to every stream that watches it.
+//! Matches each change once and delivers it to every stream that watches it.
 //!
 //! Watchers of the same keys form a group, so that ten thousand watchers of one key cost one
-//! lookup. Within a group, watchers that want the same (filters, previous row) share one batch.
+//! lookup. Within a group, watchers with the same filter and `prev_kv` setting share one batch.
 //!
 //! *Invariants.*
-//! 1. `revision` is the newest one that was published; a subscription begins above it.
-//! 2. A group has a member; it is in `exact` or in `ranges`.
+//! 1. `revision` is the newest published revision, and every subscription starts after it.
+//! 2. Every group has at least one member, and is listed in either `exact` or `ranges`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use crate::sync::{AtomicUsize, Mutex, Ordering, gap};
 /// The parameters of a subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watched {
-    /// The key, or the first of a range.
+    /// The watched key, or the first key of the watched range.
     pub key: Bytes,
-    /// As in a range request: empty is the key alone, one zero byte is no end.
+    /// The end of the range, as in a range request: empty for a single key, `\0` for no end.
     pub range_end: Bytes,
-    /// The filter.
+    /// Which kinds of events to leave out.
     pub filter: Filter,
-    /// Whether events include the row before each change.
+    /// Whether each event includes the key's previous version.
     pub prev_kv: bool,
 }
 
@@ -46,7 +46,7 @@ impl Watched {
         }
     }
 
-    /// Whether a key is watched, whatever happens to it.
+    /// Whether `key` is in the watched range, ignoring the filter.
     pub fn covers(&self, key: &[u8]) -> bool {
         match &self.range_end[..] {
             [] => self.key == key,
@@ -56,11 +56,11 @@ impl Watched {
     }
 }
 
-/// The id of a subscription, unique in the life of a hub.
+/// The ID of a subscription. A hub never reuses one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionId(u64);
 
-/// A watcher cannot subscribe yet: the hub has published revisions that it has not read.
+/// The error for a watcher that cannot subscribe yet, because it must first read more history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Behind;
 
@@ -87,18 +87,18 @@ struct Subscription {
 }
 
 impl Subscription {
-    /// Whether its watcher is to have the events of that revision.
+    /// Whether the watcher wants the events of `revision`.
     fn wants(&self, revision: Revision) -> bool {
         revision >= self.from || is_on(Mutant::WatchBeforeStart)
     }
 
-    /// Hands a batch to its stream. Without room there the watcher lags behind.
+    /// Queues a batch for the watcher's stream. Returns false if the queue is full.
     fn offer(&self, batch: Batch, memory: &EventMemory) -> bool {
         self.queue.push(batch, memory.queue_bytes_max()) || is_on(Mutant::WatchDropsWhenFull)
     }
 }
 
-/// Which events a batch holds: watchers that agree in this share it.
+/// A watcher's filter and `prev_kv` setting. Watchers with the same variant share a batch.
 type Variant = (Filter, bool);
 
 #[derive(Default)]
@@ -114,29 +114,29 @@ struct State {
     lagging_total: u64,
 }
 
-/// The hub: the store publishes changes to it, and streams subscribe.
+/// The watch hub. The store publishes changes to it, and watch streams subscribe to it.
 pub struct Hub {
     state: Mutex<State>,
     waiting: Waiting,
     memory: Arc<EventMemory>,
 }
 
-/// What events may take that were not sent to all of their streams, unless
-/// [`Hub::set_event_bytes_max`] says less. Streams whose clients do not read keep theirs.
+/// The memory limit for events that some stream has not sent yet, including streams whose clients
+/// do not read. [`Hub::set_event_bytes_max`] can lower it.
 const EVENT_BYTES_MAX: usize = 512 << 20;
 
 /// The bytes of events that one stream may queue once half of the memory for events is in use. An
 /// event that several streams share counts fully for each of them.
 const SCARCE_QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// The memory of events until the last stream has sent them.
+/// Tracks the memory of encoded events until the last stream has sent them.
 struct EventMemory {
     bytes: AtomicUsize,
-    /// With more than that, streams that lag read history.
+    /// The limit on `bytes`. Above it, slow streams must read history instead of queueing.
     bytes_max: AtomicUsize,
 }
 
-/// An encoded event that is counted.
+/// An encoded event whose size counts against the event memory until it is dropped.
 struct CountedEvent {
     event: Bytes,
     memory: Arc<EventMemory>,
@@ -171,7 +171,7 @@ impl EventMemory {
         }
     }
 
-    /// Whether more than one part of so many is in use.
+    /// Whether more than `1 / parts` of the event memory is in use.
     fn is_fuller_than(&self, parts: usize) -> bool {
         self.bytes.load(Ordering::Relaxed) > self.bytes_max.load(Ordering::Relaxed) / parts
     }
@@ -192,7 +192,7 @@ impl<'a> Encoder<'a> {
         Self { view, changes, memory, plain: none(), with_previous: none() }
     }
 
-    /// `None` when the row before the change cannot be read.
+    /// Encodes change number `at` once. Returns `None` if its previous row cannot be read.
     fn event(&mut self, at: usize, prev_kv: bool) -> Option<Bytes> {
         let cached = if prev_kv { &self.with_previous[at] } else { &self.plain[at] };
         if let Some(event) = cached {
@@ -206,8 +206,8 @@ impl<'a> Encoder<'a> {
         Some(event)
     }
 
-    /// The row as it was before the revision. Without one that is compacted the event goes out as
-    /// in etcd.
+    /// The key's row from before the change's revision. If that is compacted, the event is sent
+    /// without it, as in etcd.
     fn previous(&self, change: &Change) -> Result<Option<Bytes>, ReadError> {
         let Some(previous) = change.previous else { return Ok(None) };
         if is_on(Mutant::WatchPreviousIsNew) {
@@ -216,12 +216,12 @@ impl<'a> Encoder<'a> {
         if previous.main < change.at.main {
             self.view.row(previous)
         } else {
-            // The same transaction has put it, in a branch before this one.
+            // The same transaction put the key earlier, so find the row from before it.
             self.view.before(&change.key, change.at.main)
         }
     }
 
-    /// The events of these changes that a variant lets through; `None` when one cannot be made.
+    /// Encodes the matching changes that pass the filter. Returns `None` if a read fails.
     fn batch(&mut self, matching: &[usize], (filter, prev_kv): Variant) -> Option<Arc<[Bytes]>> {
         let changes = self.changes;
         matching
@@ -233,43 +233,43 @@ impl<'a> Encoder<'a> {
 }
 
 impl Hub {
-    /// A hub that begins after `revision`: what came before is history.
+    /// Creates a hub for the changes after `revision`. Earlier changes must be read from history.
     pub fn new(revision: Revision) -> Self {
         let state = Mutex::new(State { revision, ..State::default() });
         let memory = EventMemory { bytes: AtomicUsize::new(0), bytes_max: EVENT_BYTES_MAX.into() };
         Self { state, waiting: Waiting::default(), memory: Arc::new(memory) }
     }
 
-    /// The queue of a new stream.
+    /// Creates the queue for a new watch stream.
     pub fn queue(&self) -> Arc<Queue> {
         Arc::new(Queue::new(Arc::clone(&self.waiting)))
     }
 
-    /// How many events wait for their streams.
+    /// The number of events in all streams' queues.
     pub fn events_waiting(&self) -> u64 {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// The memory of events that were not sent to all of their streams.
+    /// The memory used by events that some stream has not sent yet.
     pub fn event_bytes(&self) -> usize {
         self.memory.bytes.load(Ordering::Relaxed)
     }
 
-    /// Bounds that memory: beyond it, a stream has one batch in its queue, and reads history for
-    /// the rest.
+    /// Limits the memory for unsent events. Above the limit, each stream queues only one batch and
+    /// reads the rest from history.
     pub fn set_event_bytes_max(&self, bytes: usize) {
         self.memory.bytes_max.store(bytes.min(EVENT_BYTES_MAX), Ordering::Relaxed);
     }
 
-    /// Counts an event of history to that memory until it is dropped; `None` when there is no room:
-    /// half of it is for streams that keep up.
+    /// Counts an event read from history against the event memory until it is dropped. Returns
+    /// `None` if half of that memory is in use, which leaves the rest to streams that keep up.
     pub fn hold(&self, event: Bytes) -> Option<Bytes> {
         (!self.memory.is_fuller_than(2)).then(|| self.memory.hold(event))
     }
 
-    /// Sends the changes of one revision to their watchers. `view` shows that revision.
+    /// Sends the changes of one revision to their watchers. `view` must include that revision.
     ///
-    /// Wakers are called from here, so they must do no more than schedule a task.
+    /// This calls the streams' wakers, which must do no more than schedule a task.
     pub fn publish(&self, view: &Arc<View>, changes: &[Change]) {
         let Some(revision) = changes.first().map(|change| change.at.main) else { return };
         let mut state = self.state.lock();
@@ -301,7 +301,7 @@ impl Hub {
                 let events =
                     variants.entry(variant).or_insert_with(|| encoder.batch(&matching, variant));
                 let Some(events) = events else {
-                    // The stream meets the damage when it reads history, and reports it.
+                    // The stream hits the same damage when it reads history, and reports it.
                     lagging.push(*id);
                     continue;
                 };
@@ -333,8 +333,8 @@ impl Hub {
         }
     }
 
-    /// Subscribes a watcher that has been sent everything below `from`, which may lie in the
-    /// future.
+    /// Subscribes a watcher that has been sent all events below revision `from`, which may be a
+    /// future revision.
     pub fn subscribe(
         &self,
         queue: &Arc<Queue>,
@@ -359,14 +359,14 @@ impl Hub {
         Ok(id)
     }
 
-    /// Another state has replaced the published one; `revision` is its newest. Watchers that are up
-    /// to date with the old one continue from the new one's history.
+    /// Continues at `revision` after a snapshot has replaced the state. Every subscribed watcher is
+    /// marked as lagging, so that it reads the missed changes from the new history.
     pub(crate) fn restart(&self, revision: Revision) {
         if is_on(Mutant::InstallForgetsWatchers) {
             return;
         }
         let mut state = self.state.lock();
-        assert!(revision >= state.revision, "revisions do not go back");
+        assert!(revision >= state.revision, "revisions must not decrease");
         let previous = std::mem::replace(&mut state.revision, revision);
         let all: Vec<SubscriptionId> = state.subscriptions.keys().copied().collect();
         state.lagging_total += all.len() as u64;
@@ -379,13 +379,13 @@ impl Hub {
         }
     }
 
-    /// Ends a subscription. False when it had ended.
+    /// Ends a subscription. Returns false if it had already ended.
     pub fn unsubscribe(&self, id: SubscriptionId) -> bool {
         self.state.lock().remove(id).is_some()
     }
 
-    /// The newest revision whose events are all in the queues of their watchers, and what of them
-    /// waits in this queue. Both at once: nothing of that revision comes later.
+    /// Atomically drains `queue` and returns the newest published revision with the queue's
+    /// content. No event of that revision or an earlier one can be queued afterwards.
     pub fn settle(&self, queue: &Queue) -> (Revision, Drained) {
         let state = self.state.lock();
         let drained = queue.take();
@@ -398,7 +398,7 @@ impl Hub {
         self.state.lock().subscriptions.len()
     }
 
-    /// How many events went to watchers, and how often a watcher could not take one.
+    /// The total number of events queued for watchers, and of times that a watcher fell behind.
     pub fn totals(&self) -> (u64, u64) {
         let state = self.state.lock();
         (state.events_total, state.lagging_total)
@@ -406,7 +406,7 @@ impl Hub {
 }
 
 impl State {
-    /// Whether the events of a revision have gone to those who were subscribed then.
+    /// Whether the events of `revision` have already been published.
     fn has_published(&self, revision: Revision) -> bool {
         if is_on(Mutant::SubscribeMissesOne) && revision == self.revision {
             return false;
@@ -419,7 +419,7 @@ impl State {
         self.next_id
     }
 
-    /// Adds a member to the group of a scope, which is made when it is not there.
+    /// Adds a subscription to the group for `scope`, creating the group if needed.
     fn join(&mut self, scope: Scope, id: SubscriptionId, member: Subscription) -> GroupId {
         if let Some(group) = self.by_scope.get(&scope)
             && let Some(there) = self.groups.get_mut(group)

@@ -1,20 +1,20 @@
-//! Finds the intervals that hold a key.
+//! Finds the key ranges that contain a given key.
 //!
-//! Intervals are sorted by their start; above them lies a tree of the largest end of each half. A
-//! lookup takes the prefix that starts at or below the key and descends where an end lies above it:
-//! logarithmic for each hit. New intervals wait unsorted beside it, few enough for a linear search,
-//! until all are sorted again.
+//! The ranges are sorted by start, and a binary tree over them stores the greatest end in each
+//! subtree. A lookup searches the ranges that start at or below the key and descends only where an
+//! end is above the key, which takes logarithmic time per match. New ranges go into a short
+//! unsorted list that is searched linearly until everything is sorted again.
 //!
 //! *Invariants.* `fresh <= FRESH_MAX + sorted / FRESH_SHARE`, `dead <= sorted / 2 + FRESH_MAX`.
 
 use bytes::Bytes;
 
-/// Unsorted intervals that are never worth a sort.
+/// This many unsorted ranges never trigger a rebuild.
 const FRESH_MAX: usize = 32;
-/// One in so many may be unsorted.
+/// In addition, one unsorted range is allowed per this many sorted ranges.
 const FRESH_SHARE: usize = 16;
 
-/// The keys from `start` up to `end`; `None` is no end.
+/// The half-open key range from `start` to `end`. An `end` of `None` is unbounded.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Interval {
     pub(super) start: Bytes,
@@ -34,9 +34,9 @@ impl Interval {
 /// A set of intervals, each with a value.
 #[derive(Debug)]
 pub(super) struct Intervals<V> {
-    /// Ascending by start; `None` is removed.
+    /// The ranges ordered by start. A value of `None` marks a removed range.
     sorted: Vec<(Interval, Option<V>)>,
-    /// A heap-shaped tree over `sorted`: each node has the position with the largest end below.
+    /// A heap-shaped tree over `sorted`. Each node has the position of its greatest end.
     largest: Vec<usize>,
     fresh: Vec<(Interval, V)>,
     dead: usize,
@@ -49,14 +49,14 @@ impl<V> Default for Intervals<V> {
 }
 
 impl<V: Copy> Intervals<V> {
-    /// A set that is sorted once. It may have equal intervals if none is removed later.
+    /// Builds a sorted set. Duplicate ranges are allowed if none is removed later.
     pub(super) fn of(intervals: Vec<(Interval, V)>) -> Self {
         let mut all = Self { fresh: intervals, ..Self::default() };
         all.rebuild();
         all
     }
 
-    /// Adds an interval that is not there.
+    /// Adds a range, which must not be in the set yet.
     pub(super) fn insert(&mut self, interval: Interval, value: V) {
         self.fresh.push((interval, value));
         if self.fresh.len() > FRESH_MAX + self.sorted.len() / FRESH_SHARE {
@@ -70,7 +70,7 @@ impl<V: Copy> Intervals<V> {
             self.fresh.swap_remove(at);
             return;
         }
-        // A removed one may stand beside a later one that is equal to it.
+        // The list may hold both a removed range and an equal range that was added later.
         let first = self.sorted.partition_point(|(sorted, _)| sorted < interval);
         let equal = self.sorted[first..].iter_mut().take_while(|(sorted, _)| sorted == interval);
         for (_, value) in equal {
@@ -96,7 +96,7 @@ impl<V: Copy> Intervals<V> {
         }
     }
 
-    /// Searches `first..last`, the part below tree node `node`, as far as it lies below `limit`.
+    /// Searches tree node `node`, which covers positions `first..last`, up to position `limit`.
     fn descend(
         &self,
         node: usize,
@@ -140,7 +140,7 @@ impl<V: Copy> Intervals<V> {
             let (left, right) =
                 (self.fill(2 * node, first, middle), self.fill(2 * node + 1, middle, last));
             let (one, other) = (&self.sorted[left].0.end, &self.sorted[right].0.end);
-            // No end is above every end.
+            // An unbounded end is greater than every other end.
             if one.is_none() || (other.is_some() && one >= other) { left } else { right }
         };
         self.largest[node] = largest;

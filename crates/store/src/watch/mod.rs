@@ -8,14 +8,14 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A subscription gets every matching change of a revision at or above its start, once, in the
-//!    order of revisions, and all of one revision in one batch.
-//! 2. A watcher is either subscribed or reads history; there is no third state. Of what a full
-//!    queue could not take, the revision is noted, and it is read again.
+//! 1. A subscription receives every matching change from its start revision onwards exactly once,
+//!    in revision order, with all changes of one revision in one batch.
+//! 2. A watcher is always either subscribed or reading history. If its queue is full, the first
+//!    missed revision is recorded and the watcher reads history from there.
 //! 3. An event is encoded once for all watchers.
 //! 4. Publishing never waits for a watcher.
 //!
-//! *Absent.* Watch ids, responses, progress (crate `node`), tasks and sockets.
+//! *Absent.* Allocating watch IDs, responses and progress (see crate `node`); tasks and sockets.
 //!
 //! *Contract.* `server/storage/mvcc/watchable_store.go` of etcd v3.7.
 

@@ -1,7 +1,7 @@
-//! The queue of one stream: batches that the hub has matched, and watchers that lag.
+//! The queue of one watch stream: event batches from the hub, and watchers that fell behind.
 //!
-//! *Invariants.* `batches <= BATCHES_MAX`, and a single batch always fits. `lagging` holds a
-//! watcher once at most, because the hub forgets the ones it puts there.
+//! *Invariants.* `batches <= BATCHES_MAX`, and an empty queue accepts any batch. `lagging` lists a
+//! watcher at most once, because the hub unsubscribes the watchers that it adds there.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,39 +14,39 @@ use bytes::Bytes;
 use super::hub::SubscriptionId;
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, gap};
 
-/// Batches that may wait for a stream (`chanBufLen` of etcd).
+/// The most batches that may be queued for a stream (etcd's `chanBufLen`).
 const BATCHES_MAX: usize = 128;
 
 /// The events of one revision for one watcher.
 #[derive(Debug, Clone)]
 pub struct Batch {
-    /// The watch id, within the stream.
+    /// The ID of the watch within its stream.
     pub watch: WatchId,
-    /// The subscription: an older one of the same watch id is over.
+    /// The subscription that produced the batch, which distinguishes reuses of one watch ID.
     pub subscription: SubscriptionId,
-    /// The revision.
+    /// The revision of the events.
     pub revision: Revision,
     /// Encoded `mvccpb.Event`s, in order; not empty.
     pub events: Arc<[Bytes]>,
 }
 
-/// A watcher that is not subscribed any more.
+/// A watcher that the hub has unsubscribed, and that must catch up from history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lagging {
-    /// The watch id, within the stream.
+    /// The ID of the watch within its stream.
     pub watch: WatchId,
     /// The subscription that ended.
     pub subscription: SubscriptionId,
-    /// The first revision that it has missed.
+    /// The first revision that the watcher has missed.
     pub from: Revision,
 }
 
-/// The content of a queue.
+/// The content that was taken out of a queue.
 #[derive(Debug, Default)]
 pub struct Drained {
-    /// In the order in which they were published.
+    /// The event batches in the order in which they were published.
     pub batches: VecDeque<Batch>,
-    /// The watchers that are to read history.
+    /// The watchers that must catch up from history.
     pub lagging: Vec<Lagging>,
 }
 
@@ -66,7 +66,7 @@ impl State {
     }
 }
 
-/// How many events wait in all queues of a hub.
+/// The shared count of the events in all queues of a hub.
 pub(super) type Waiting = Arc<AtomicU64>;
 
 /// The queue of one stream.
@@ -77,13 +77,13 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// A queue whose events count among those that wait.
+    /// Creates a queue whose events are counted in `waiting`.
     pub(super) fn new(waiting: Waiting) -> Self {
         Self { state: Mutex::default(), waiting }
     }
 
-    /// Takes everything out; `waker` is called once there is something again. That holds even when
-    /// something was taken: the stream may have no use for it, and wait on.
+    /// Empties the queue and registers `waker` for the next addition. The waker is registered even
+    /// if the queue was not empty, because the stream may discard the content and keep waiting.
     pub fn drain(&self, waker: &Waker) -> Drained {
         let mut state = self.state.lock();
         let drained = state.take(&self.waiting);
@@ -95,7 +95,7 @@ impl Queue {
         drained
     }
 
-    /// Takes everything out, and leaves the waker of the last [`Queue::drain`].
+    /// Empties the queue, keeping the waker that the last [`Queue::drain`] registered.
     pub fn take(&self) -> Drained {
         self.state.lock().take(&self.waiting)
     }

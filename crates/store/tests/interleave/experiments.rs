@@ -1,5 +1,5 @@
-//! Properties that hold in every order of threads. Each is run in many orders, from the start each
-//! time.
+//! Properties that must hold in every thread interleaving. Each test is rerun from the start under
+//! many schedules.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use store::{ReadError, Shared, StoreOptions, View};
 
 use crate::member::Member;
 
-/// The first revision that a write makes.
+/// The revision of the first write.
 const FIRST: Revision = Revision(2);
 
-/// The last one in these experiments.
+/// The revision of the last write in these tests.
 const LAST: Revision = Revision(4);
 
 fn put(member: &mut Member, key: &'static str) {
@@ -50,7 +50,7 @@ fn revisions(from: Revision, to: Revision) -> Vec<Revision> {
     (from.get()..=to.get()).map(Revision).collect()
 }
 
-/// Waits as a stream does.
+/// Blocks until the queue has a batch, as a watch stream does.
 fn next(queue: &Arc<Queue>) -> Drained {
     future::block_on(poll_fn(|context| {
         let drained = queue.drain(context.waker());
@@ -58,7 +58,7 @@ fn next(queue: &Arc<Queue>) -> Drained {
     }))
 }
 
-/// A watcher reads history, subscribes while others write, and waits to be called.
+/// A watcher that reads history and subscribes during writes must receive every revision once.
 pub(crate) fn watcher_receives_every_revision() {
     let mut member = Member::new(StoreOptions::default());
     let shared = member.shared();
@@ -84,8 +84,8 @@ pub(crate) fn watcher_receives_every_revision() {
     assert_eq!(watcher.join().expect("ended"), revisions(FIRST, LAST));
 }
 
-/// The events that a watcher gets lie behind its progress.
-pub(crate) fn nothing_comes_behind_what_is_settled() {
+/// When the hub reports a revision as settled, the watcher must have all events up to it.
+pub(crate) fn no_event_arrives_after_its_revision_is_settled() {
     let mut member = Member::new(StoreOptions::default());
     let shared = member.shared();
     let queue = shared.hub().queue();
@@ -103,7 +103,7 @@ pub(crate) fn nothing_comes_behind_what_is_settled() {
     watcher.join().expect("ended");
 }
 
-/// Reads the key of these experiments from one view after the other, until the last one.
+/// Reads the test key from each newest view until `is_last` accepts a view.
 fn read_again(
     shared: &Shared,
     is_last: fn(&View) -> bool,
@@ -118,7 +118,7 @@ fn read_again(
     }
 }
 
-/// Rows move from memory to the database under their readers.
+/// A row must stay readable while a commit moves it from the memtable to the database.
 pub(crate) fn rows_are_there_while_they_are_committed() {
     let mut member = Member::new(StoreOptions::default());
     put(&mut member, "k");
@@ -140,7 +140,7 @@ pub(crate) fn rows_are_there_while_they_are_committed() {
     reader.join().expect("ended");
 }
 
-/// A reader that is refused for a compaction takes a newer view: there is one.
+/// When a compaction rejects a read, the newest view must already include that compaction.
 pub(crate) fn compaction_that_refuses_a_read_is_in_the_next_view() {
     let mut member = Member::new(StoreOptions::default());
     put(&mut member, "k");
@@ -165,7 +165,7 @@ pub(crate) fn compaction_that_refuses_a_read_is_in_the_next_view() {
     reader.join().expect("ended");
 }
 
-/// A count takes the lock several times; what it counts is deleted and compacted between.
+/// A count whose keys are deleted and compacted meanwhile must be correct or fail.
 pub(crate) fn compaction_takes_no_keys_out_of_a_count() {
     const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
     let mut member = Member::new(StoreOptions::default());
@@ -185,7 +185,7 @@ pub(crate) fn compaction_takes_no_keys_out_of_a_count() {
     reader.join().expect("ended");
 }
 
-/// The leases of every experiment.
+/// The ID of the lease in the lease tests.
 const LEASE: LeaseId = LeaseId(7);
 
 fn lessor() -> Arc<Lessor> {
@@ -195,7 +195,7 @@ fn lessor() -> Arc<Lessor> {
     Arc::new(lessor)
 }
 
-/// A client's renewal looks at the clock just before the lease expires, and comes when it may.
+/// When a renewal races with expiry, the lease must be either renewed or revoked, never both.
 pub(crate) fn lease_is_renewed_or_revoked() {
     let lessor = lessor();
     let client = thread::spawn({
@@ -208,7 +208,7 @@ pub(crate) fn lease_is_renewed_or_revoked() {
     assert!(is_renewed != is_revoked, "renewed: {is_renewed}, revoked: {is_revoked}");
 }
 
-/// A caller that waits for the end of the lease is notified, whatever ends the wait.
+/// A caller that waits for the lease's removal must be notified when `ends` ends the wait.
 fn notifies_waiters(ends: fn(&Lessor)) {
     let lessor = lessor();
     let (sender, receiver) = mpsc::channel();
@@ -224,12 +224,12 @@ fn notifies_waiters(ends: fn(&Lessor)) {
     waiter.join().expect("ended");
 }
 
-/// A lease is revoked.
+/// Revoking a lease must wake its waiters.
 pub(crate) fn end_of_a_lease_notifies_waiters() {
     notifies_waiters(|lessor| assert!(lessor.remove(LEASE)));
 }
 
-/// Another member leads, and answers from then on.
+/// Losing leadership must wake all waiters, because the new leader answers from then on.
 pub(crate) fn end_of_leadership_notifies_waiters() {
     notifies_waiters(Lessor::demote);
 }

@@ -1,11 +1,11 @@
-//! Threads that share the store, each time in another order: a scheduler draws from a seed which
-//! one continues at a lock. Every experiment holds, and finds its own deliberate bugs.
+//! Runs threads that share the store under many interleavings: a seeded scheduler picks the next
+//! thread at each lock. Every test must pass, and must detect its deliberate bugs.
 //!
 //! ```sh
 //! cargo test -p store --features interleave --test interleave
 //! ```
 //!
-//! *Absent.* Orders of memory: between two locks every thread sees what the one before has written.
+//! *Absent.* Weak memory orderings. Every thread sees all earlier writes of the other threads.
 
 mod experiments;
 #[path = "../it/member.rs"]
@@ -20,19 +20,19 @@ use base::mutant::{self, Mutant};
 use shuttle::scheduler::{PctScheduler, RandomScheduler, Scheduler};
 use shuttle::{Config, FailurePersistence, Runner};
 
-/// Orders in which each scheduler tries an experiment that must hold.
+/// The number of schedules that each scheduler tries for a test that must pass.
 const TRIES: usize = 500;
 
-/// The same where a bug must be found; most are in the first few.
+/// The most schedules tried to detect a deliberate bug. Most bugs show in the first few.
 const HUNT_TRIES: usize = 10_000;
 
-/// The seed of the first order.
+/// The depth of the PCT scheduler, which bounds how often it changes thread priorities.
 const MOMENTS: usize = 3;
 
-/// Of the schedulers, when `INTERLEAVE_SEED` has no other.
+/// The schedulers' seed, unless `INTERLEAVE_SEED` is set.
 const SEED: u64 = 1;
 
-/// Of each thread: applying an entry takes more than the scheduler gives by itself.
+/// The stack size of each thread. Applying an entry needs more than the scheduler's default.
 const STACK_BYTES: usize = 1 << 20;
 
 type Experiment = fn();
@@ -40,7 +40,7 @@ type Experiment = fn();
 /// The experiment that finds each bug.
 const HUNTS: &[(Mutant, Experiment)] = &[
     (Mutant::SubscribeMissesOne, experiments::watcher_receives_every_revision),
-    (Mutant::SettleInTwoSteps, experiments::nothing_comes_behind_what_is_settled),
+    (Mutant::SettleInTwoSteps, experiments::no_event_arrives_after_its_revision_is_settled),
     (Mutant::DrainInTwoSteps, experiments::watcher_receives_every_revision),
     (Mutant::CommitInTwoSteps, experiments::rows_are_there_while_they_are_committed),
     (Mutant::MarkBeforeView, experiments::compaction_that_refuses_a_read_is_in_the_next_view),
@@ -51,9 +51,9 @@ const HUNTS: &[(Mutant, Experiment)] = &[
     (Mutant::DemoteInTwoSteps, experiments::end_of_leadership_notifies_waiters),
 ];
 
-/// Runs an experiment in many orders; the first failure ends it. In half of them one thread
-/// stays behind until few chosen moments; that finds the rare bugs soonest, and comes first. In the
-/// others each thread is as likely to continue at each lock.
+/// Runs a test under many schedules and returns the first failure. The PCT scheduler, which holds
+/// threads back until a few chosen points, runs first because it finds rare bugs soonest. Then the
+/// random scheduler picks any thread with equal probability at each lock.
 fn attempt(experiment: Experiment, tries: usize) -> Result<(), String> {
     let seed = std::env::var("INTERLEAVE_SEED").ok();
     let seed = seed.map_or(SEED, |seed| seed.parse().expect("INTERLEAVE_SEED is a number"));
@@ -61,7 +61,7 @@ fn attempt(experiment: Experiment, tries: usize) -> Result<(), String> {
     run(RandomScheduler::new_from_seed(seed, tries), experiment)
 }
 
-/// The error tells in which order it was found, too.
+/// Runs a test under one scheduler. An error includes the number of the failing schedule.
 fn run(scheduler: impl Scheduler + 'static, experiment: Experiment) -> Result<(), String> {
     let begun = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&begun);

@@ -1,4 +1,4 @@
-//! What real etcd left behind (see `tests/fixtures/make.py`), opened and replayed.
+//! Opens databases and replays logs that real etcd wrote (see `tests/fixtures/make.py`).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ fn read(name: &str) -> Vec<u8> {
     std::fs::read(path(name)).expect("a fixture")
 }
 
-/// The fixture's database on a disk in memory.
+/// Copies a fixture's database to an in-memory disk.
 fn disk(name: &str) -> Arc<dyn Disk> {
     let disk = SimDisk::new(1);
     let file = disk.open(Path::new("db"), Open::Create).expect("empty");
@@ -43,7 +43,7 @@ fn entries(name: &str) -> Vec<Entry> {
     entries
 }
 
-/// (asked, hash, compact revision, hash revision)
+/// Reads etcd's answers as (requested revision, hash, compact revision, hash revision).
 fn hashes(name: &str) -> Vec<(i64, u32, i64, i64)> {
     serde_json::from_slice(&read(name)).expect("hashes")
 }
@@ -56,7 +56,7 @@ fn check_hashes(member: &Member, name: &str) {
         (at, hash.hash, hash.compact_revision.0, hash.hash_revision.0)
     });
     assert_eq!(ours.collect::<Vec<_>>(), theirs, "{name}");
-    // What etcd refused, we refuse.
+    // Every revision that etcd rejected must be rejected here too.
     let known = theirs.iter().map(|&(at, ..)| at).collect::<Vec<_>>();
     for at in 1..=view.revision().0 {
         assert_eq!(view.hash_kv(Revision(at)).is_ok(), known.contains(&at), "at {at}");
@@ -70,8 +70,8 @@ fn rows(view: &bolt::View) -> BTreeMap<Bytes, Vec<(Bytes, Bytes)>> {
     buckets.into_iter().map(|bucket| (bucket.clone(), rows(&bucket))).collect()
 }
 
-/// A member that has applied the history's log, with every compaction finished before the next
-/// entry, as the history's requests waited for.
+/// Replays the `history` log on a new member. Each compaction finishes before the next entry, as it
+/// did when the fixture was recorded.
 fn replayed() -> Member {
     let mut member = Member::new(StoreOptions { compaction_batch: 20, ..StoreOptions::default() });
     for entry in entries("history") {
@@ -96,7 +96,7 @@ fn the_hash_of_the_complete_database_is_etcds() {
     let theirs: u32 = serde_json::from_slice(&read("history/whole.json")).expect("a hash");
     let member = Member::on(disk("history"), StoreOptions::default());
     assert_eq!(member.view().hash().expect("readable"), theirs);
-    // The same from rows that are not all committed yet.
+    // The hash must be the same while some rows are still uncommitted.
     let mut member = replayed();
     assert_eq!(member.view().hash().expect("readable"), theirs);
     member.freeze();
@@ -127,12 +127,12 @@ fn the_log_of_etcd_gives_its_database_row_by_row() {
 }
 
 #[test]
-fn the_marker_of_a_bumped_revision_is_lived_with() {
+fn the_marker_of_a_bumped_revision_is_handled() {
     let mut member = Member::on(disk("bumped"), StoreOptions::default());
     let before = member.revision();
     assert!(member.store().is_compacting(), "the restore has asked for it");
     member.sweep();
-    // The started member's own log: only what changes keys matters for its hashes.
+    // Repeat the requests that etcd applied after the restore. Only key changes affect the hashes.
     let put = proto::etcdserverpb::PutRequest {
         key: "after".into(),
         value: "bump".into(),
@@ -153,14 +153,14 @@ fn the_marker_of_a_bumped_revision_is_lived_with() {
         let ours = view.hash_kv(Revision(at)).expect("not compacted");
         assert_eq!((ours.hash, ours.compact_revision.0), (hash, compacted), "at {at}");
     }
-    // Watchers that catch up over the marker do not get it.
+    // A watcher that reads history must not see the marker row.
     let mut keys = vec![];
     let next = view.changes(before, 10, 1 << 20, &mut |change| keys.push(change.key.clone()));
     assert_eq!(next.expect("not compacted"), view.revision().next());
     assert_eq!(keys, ["after", "a"]);
 }
 
-/// The buckets of users and roles.
+/// The rows of the three auth buckets.
 fn users(view: &bolt::View) -> Vec<Vec<(Bytes, Bytes)>> {
     let all = rows(view);
     [schema::AUTH, schema::AUTH_USERS, schema::AUTH_ROLES]
@@ -184,7 +184,7 @@ fn the_log_of_etcd_gives_its_users_and_roles() {
 }
 
 #[test]
-fn a_database_with_authentication_asks_who_is_there() {
+fn a_database_with_authentication_rejects_anonymous_callers() {
     let member = Member::on(disk("auth"), StoreOptions::default());
     let shared = member.shared();
     assert!(shared.auth().is_enabled());

@@ -1,8 +1,8 @@
-//! Rows of a database and entries of a log, almost right. How to run these for longer, and a
-//! failure again: see the crate `fuzz`.
+//! Fuzzes the store with almost valid database rows and log entries. The `fuzz` crate explains how
+//! to run longer and how to reproduce a failure.
 //!
-//! *Invariants.* What is opened is used as well: read at several revisions, written to, compacted,
-//! committed. Entries are applied to two stores, which must do the same.
+//! *Invariants.* A store that opens is also used: read at several revisions, written, compacted and
+//! committed. Each entry is applied to two stores, which must behave identically.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 
@@ -29,10 +29,10 @@ use store::{Member as Row, RevKey, Store, StoreOptions, Version, schema};
 
 use crate::member::{Member, TERM};
 
-/// Puts of one key beside everything else.
+/// The number of extra puts that make bucket `key` span several pages.
 const MORE_PUTS: usize = 120;
 
-/// Rows by bucket.
+/// Database rows as (bucket, key, value).
 type Rows = Vec<(&'static [u8], Bytes, Bytes)>;
 
 fn put(key: &'static str, lease: i64) -> PutRequest {
@@ -54,7 +54,7 @@ fn request(fill: impl FnOnce(&mut InternalRaftRequest)) -> InternalRaftRequest {
     request
 }
 
-/// One request of every kind that is applied, in an order in which all go well.
+/// One request of each kind, in an order in which all of them succeed.
 fn requests() -> Vec<InternalRaftRequest> {
     let both = vec![
         Request::RequestPut(put("b", 0)),
@@ -115,8 +115,8 @@ fn changes() -> Vec<ConfChange> {
     ]
 }
 
-/// The rows of a store that has seen everything, with so many of bucket `key` that they take
-/// several pages.
+/// Returns the rows of a store that has applied every kind of request, with enough rows in bucket
+/// `key` to fill several pages.
 fn rows() -> Rows {
     let mut member = Member::new(StoreOptions::default());
     for change in changes() {
@@ -142,7 +142,7 @@ fn rows() -> Rows {
     rows
 }
 
-/// Makes a database of these rows, in memory.
+/// Builds an in-memory database from `rows`.
 fn database(rows: &Rows) -> Database {
     database_on(&SimDisk::new(1), rows)
 }
@@ -165,7 +165,7 @@ fn database_on(disk: &SimDisk, rows: &Rows) -> Database {
     database
 }
 
-/// The same rows with a page of the file in another one's place, or with bytes of it changed.
+/// Builds a database from `rows`, then overwrites one page with another or flips bits in it.
 fn rotten(u: &mut Unstructured<'_>, rows: &Rows) -> Result<Option<Database>> {
     const PAGE: usize = 4096;
     let disk = SimDisk::new(1);
@@ -188,7 +188,7 @@ fn rotten(u: &mut Unstructured<'_>, rows: &Rows) -> Result<Option<Database>> {
     Ok(Database::open(&disk, Path::new("db"), OPTIONS).ok())
 }
 
-/// Reads, writes, compacts and commits. False when an error stopped it.
+/// Reads, writes, compacts and commits. Returns false if an error ended this early.
 fn exercise(u: &mut Unstructured<'_>, store: &mut Store, database: &mut Database) -> Result<bool> {
     let (shared, now) = (store.handle(), Moment::default());
     let view = shared.view();
@@ -201,7 +201,7 @@ fn exercise(u: &mut Unstructured<'_>, store: &mut Store, database: &mut Database
             sort_order: u.int_in_range(0..=2)?,
             ..RangeRequest::default()
         };
-        // An error is an answer; a panic is not.
+        // These calls may return errors, but must not panic.
         drop(view.range(&range, &mut |_| {}));
         drop(view.hash_kv(Revision(revision)));
         drop(view.changes(Revision(revision.max(1)), 100, 1 << 20, &mut |_| {}));
@@ -244,7 +244,7 @@ fn entry(index: u64, kind: EntryType, data: Vec<u8>) -> Entry {
     Entry { r#type, term, index, data: Some(data.into()) }
 }
 
-/// Another row of bucket `key`, or another revision of this one.
+/// Mutates the revision or the content of a row of bucket `key`.
 fn change_key(u: &mut Unstructured<'_>, key: &mut Bytes, value: &mut Bytes) -> Result<()> {
     let number = |u: &mut Unstructured<'_>| {
         if u.ratio(2, 3)? { u.int_in_range(0..=9) } else { Ok(int(u)?.cast_signed()) }
@@ -272,7 +272,7 @@ fn change_key(u: &mut Unstructured<'_>, key: &mut Bytes, value: &mut Bytes) -> R
 fn change_row(u: &mut Unstructured<'_>, rows: &mut Rows) -> Result<()> {
     let at = u.choose_index(rows.len())?;
     if u.ratio(1, 4)? {
-        // A row beside the one that is there.
+        // Keep a copy of the original, so that the mutated row is an additional row.
         let row = rows[at].clone();
         rows.push(row);
     }
@@ -289,7 +289,7 @@ fn change_row(u: &mut Unstructured<'_>, rows: &mut Rows) -> Result<()> {
     }
     let mut bytes = value.to_vec();
     match bytes.first_chunk::<8>() {
-        // A counter, or the revision of a compaction.
+        // The row holds a counter or a compaction revision, so replace its number.
         Some(_) if *bucket == schema::META && u.ratio(3, 4)? => {
             bytes[..8].copy_from_slice(&int(u)?.to_be_bytes());
         }
@@ -302,7 +302,7 @@ fn change_row(u: &mut Unstructured<'_>, rows: &mut Rows) -> Result<()> {
     Ok(())
 }
 
-/// The small forms: what is read can be written, and is the same when it is read again.
+/// Checks that mutated members, revisions, versions and IDs round-trip if they parse at all.
 fn check_small(u: &mut Unstructured<'_>) -> Result<()> {
     let text = mutate_text(u, MEMBER)?;
     if let Ok(member) = Row::from_json(text.as_bytes()) {
@@ -350,7 +350,7 @@ fn damaged_rows_are_refused_or_served() {
         match open(&database) {
             Ok(mut store) => {
                 let is_sound = exercise(u, &mut store, &mut database)?;
-                // What was committed can be opened.
+                // A database that was committed without errors must open again.
                 let again = open(&database).err();
                 assert!(!is_sound || is_rotten || again.is_none(), "{again:?}");
                 Ok(Verdict::Taken)
@@ -360,7 +360,7 @@ fn damaged_rows_are_refused_or_served() {
     });
 }
 
-/// The changes of a batch, to be compared.
+/// Lists the changes of a batch for comparison.
 fn batch_changes(batch: &Batch) -> Vec<(Bytes, Option<Bytes>)> {
     let rows = schema::BUCKETS.iter().flat_map(|bucket| batch.rows_of(bucket));
     rows.map(|(key, value)| (key.clone(), value.cloned())).collect()
@@ -377,7 +377,7 @@ fn strange_entry(u: &mut Unstructured<'_>, index: u64, samples: &Samples) -> Res
             (EntryType::EntryConfChange, change.encode_to_vec())
         }
         1 => {
-            // Two requests as one message: fields of both.
+            // Concatenate two requests, which decodes as one message with the fields of both.
             let mut data = u.choose(&samples.requests)?.encode_to_vec();
             data.extend(u.choose(&samples.requests)?.encode_to_vec());
             (EntryType::EntryNormal, data)
@@ -435,7 +435,7 @@ fn strange_entries_are_applied_alike_or_stop_the_member() {
     });
 }
 
-/// Opens the rows of a store of everything with some of bucket `key` beside them.
+/// Adds the rows `more` to bucket `key` of a valid database, and returns the error from opening it.
 fn refusal(more: &[(RevKey, bool)]) -> String {
     let mut rows = rows();
     for (at, is_tombstone) in more {
@@ -453,20 +453,20 @@ fn refusal(more: &[(RevKey, bool)]) -> String {
 }
 
 #[test]
-fn a_put_and_a_delete_of_one_name_are_refused() {
+fn a_put_and_a_delete_with_one_revision_are_rejected() {
     let at = RevKey::new(Revision(900), 0);
     let line = refusal(&[(at, false), (at, true)]);
-    assert!(line.contains("row 900_0: the row does not come after"), "{line}");
+    assert!(line.contains("row 900_0: the revision is duplicated"), "{line}");
 }
 
-/// Pages carry no checksum: one that was written to a wrong place may look sound.
+/// Without page checksums, a page that was written to the wrong place looks valid by itself.
 #[test]
 fn a_misplaced_page_is_refused() {
     const PAGE: usize = 4096;
     let disk = SimDisk::new(1);
     drop(database_on(&disk, &rows()));
     let file = disk.read(Path::new("db")).unwrap();
-    // The leaves of bucket `key` are those with its rows.
+    // Recognize the leaves of bucket `key` by the key "more" in their rows.
     let is_leaf = |page: usize| {
         let bytes = &file[page * PAGE..(page + 1) * PAGE];
         bytes[8] == 2 && bytes.windows(4).any(|window| window == b"more")
@@ -482,12 +482,12 @@ fn a_misplaced_page_is_refused() {
         let disk = SimDisk::from_image(&image, 1).unwrap();
         let database = Database::open(&disk, Path::new("db"), OPTIONS).unwrap();
         let line = open(&database).unwrap_err().to_string();
-        assert!(line.contains("the row does not come after the one before it"), "{line}");
+        assert!(line.contains("the revision is duplicated or out of order"), "{line}");
     }
 }
 
 #[test]
-fn revisions_without_another_one_after_them_are_refused() {
+fn out_of_range_revisions_are_rejected() {
     for (main, sub) in [(-5, 0), (900, -1), (i64::MAX, 0), (900, i64::MAX)] {
         for is_tombstone in [false, true] {
             let line = refusal(&[(RevKey::new(Revision(main), sub), is_tombstone)]);
@@ -497,12 +497,12 @@ fn revisions_without_another_one_after_them_are_refused() {
 }
 
 #[test]
-fn an_index_without_another_one_after_it_is_refused() {
+fn the_maximum_index_and_term_are_rejected() {
     for name in [schema::CONSISTENT_INDEX, schema::TERM] {
         let mut rows = rows();
         rows.push((schema::META, schema::name(name), schema::number(u64::MAX)));
         let line = open(&database(&rows)).unwrap_err().to_string();
-        assert!(line.contains("more than can be counted"), "{line}");
+        assert!(line.contains("the number is too large"), "{line}");
     }
 }
 

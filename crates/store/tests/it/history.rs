@@ -95,7 +95,7 @@ fn compare(u: &mut Unstructured<'_>, model: &Model) -> Result<Compare> {
     Ok(Compare { result, target, key: key(u)?, range_end: end(u)?, target_union })
 }
 
-/// Validation keeps two changes of one key out of a transaction; so does this, coarsely.
+/// Generates a transaction that changes each key at most once, as request validation requires.
 fn txn(
     u: &mut Unstructured<'_>,
     model: &Model,
@@ -131,7 +131,7 @@ fn txn(
     Ok(txn)
 }
 
-/// Reads a view as a server does.
+/// Executes a range request on a view and builds the response, as the server does.
 pub(crate) fn ask(
     view: &View,
     request: &RangeRequest,
@@ -153,7 +153,7 @@ fn error(error: ReadError) -> ApplyError {
     }
 }
 
-/// The answer to a transaction without what its ranges have found.
+/// Replaces the results of all ranges in a transaction response with empty results.
 fn without_ranges(mut txn: TxnResponse) -> TxnResponse {
     for answer in txn.responses.iter_mut().filter_map(|answer| answer.response.as_mut()) {
         match answer {
@@ -167,8 +167,8 @@ fn without_ranges(mut txn: TxnResponse) -> TxnResponse {
 
 fn step(u: &mut Unstructured<'_>, member: &mut Member, model: &mut Model) -> Result<()> {
     if u.ratio(1, 64)? {
-        // Which compactions a restart interrupts, and with them which hashes are remembered, is
-        // not the model's business.
+        // Finish compactions first, because the model does not track which hashes an interrupted
+        // compaction loses.
         member.sweep();
         member.flush();
         member.crash();
@@ -203,7 +203,7 @@ fn step_without_restart(
             let mut free: Vec<Bytes> =
                 KEYS.iter().map(|key| Bytes::from_static(key.as_bytes())).collect();
             let txn = txn(u, model, &mut free, 2)?;
-            // The ids of these requests are of member 0.
+            // These requests have IDs that belong to member 0.
             let has_caller =
                 !member.options.omits_foreign_ranges || member.options.member == MemberId(0);
             let answer = model.txn(&txn);
@@ -256,7 +256,7 @@ fn check_ranges(u: &mut Unstructured<'_>, member: &Member, model: &Model) -> Res
     Ok(())
 }
 
-/// Everything that can be asked of every revision.
+/// Compares ranges, changes and hashes with the model at every revision.
 fn check_all(member: &mut Member, model: &Model) {
     let view = member.view();
     for at in -1..=model.revision + 1 {
@@ -273,7 +273,7 @@ fn check_all(member: &mut Member, model: &Model) {
     check_hashes(member, model);
 }
 
-/// Hashes are compared when no compaction is under way: etcd's own depend on how far it is.
+/// Compares hashes. No compaction may be in progress, because etcd's hashes depend on its progress.
 fn check_hashes(member: &Member, model: &Model) {
     let view = member.view();
     for at in -2..=model.revision + 1 {
@@ -304,7 +304,7 @@ fn check_changes(view: &View, model: &Model) {
     }
 }
 
-/// The index finds of one key, and of all from another on, what a scan does.
+/// Checks that the index search for one key and one open range returns the same as a scan.
 fn check_changes_of(view: &View, mut from: Revision, key: &[u8], other: &[u8]) {
     while from <= view.revision() {
         let (mut found, mut scanned) = (Vec::new(), Vec::new());
@@ -359,7 +359,7 @@ fn a_crash_anywhere_loses_nothing_of_the_log() {
             step(u, &mut member, &mut model)?;
             if u.ratio(1, 10)? {
                 member.crash();
-                // A compaction that was under way goes on, but its hash is not remembered.
+                // An interrupted compaction resumes, but its hash is not cached.
                 member.sweep();
                 let hashes = member.shared().compaction_hashes();
                 model.hashes.retain(|at, _| hashes.iter().any(|hash| hash.hash_revision.0 == *at));
@@ -412,7 +412,7 @@ fn a_short_range_is_complete_or_declined() {
     .budget_ms(1_000);
 }
 
-/// Any range is selected at some moment, and read later in small steps, whatever happens between.
+/// A selection that is read later in small steps must not be affected by the writes in between.
 #[test]
 fn a_selection_reads_the_same_after_writes_and_compactions() {
     arbtest(|u| {
@@ -462,7 +462,7 @@ fn an_old_view_reads_the_same_until_a_compaction_overtakes_it() {
     arbtest(|u| {
         let options = StoreOptions { compaction_batch: 3, ..StoreOptions::default() };
         let (mut member, mut model) = (Member::new(options), Model::new());
-        // The old views, the model of then, and whether rows were being removed then.
+        // Each old view, with the model at that time and whether a compaction was in progress.
         let mut old = vec![];
         for _ in 0..u.arbitrary_len::<[u8; 12]>()?.min(150) {
             step_without_restart(u, &mut member, &mut model)?;

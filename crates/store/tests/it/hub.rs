@@ -1,4 +1,4 @@
-//! What watchers may keep in memory.
+//! Tests the limit on the memory that unsent watch events may use.
 
 use base::{Revision, WatchId};
 use bytes::Bytes;
@@ -38,7 +38,7 @@ fn streams_that_lag_read_history_when_events_take_too_much_memory() {
     put(&mut member);
     let shared_once = hub.event_bytes();
     assert!((VALUE_BYTES..2 * VALUE_BYTES).contains(&shared_once), "{shared_once}");
-    // One stream keeps up, the other takes nothing.
+    // One stream keeps up, and the other never drains its queue.
     for _ in 0..5 {
         assert_eq!(queues[0].take().batches.len(), 1);
         put(&mut member);

@@ -1,4 +1,4 @@
-//! The store, driven through entries as a member would, on a disk in memory.
+//! Integration tests that drive the store with log entries, on an in-memory disk.
 
 mod fixtures;
 mod fuzz;

@@ -1,4 +1,4 @@
-//! A store with its database, and a log that the test writes.
+//! A test harness: a store with its database, and a log that the test writes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Member {
         Self::on(Arc::new(SimDisk::new(1)), options)
     }
 
-    /// Opens what the disk holds.
+    /// Opens the database on `disk`.
     pub(crate) fn on(disk: Arc<dyn Disk>, options: StoreOptions) -> Self {
         let database = open_database(&*disk);
         let store =
@@ -54,7 +54,7 @@ impl Member {
         }
     }
 
-    /// Replaces the state by that of another database. There is nothing to commit to after that.
+    /// Replaces the state with the database of `other`. The member cannot commit afterwards.
     pub(crate) fn replace(&mut self, other: &Self) -> Result<(), store::OpenError> {
         let view = other.database.as_ref().expect("open").view();
         self.store().replace(view, Moment::default())?;
@@ -63,7 +63,7 @@ impl Member {
         Ok(())
     }
 
-    /// What is on disk.
+    /// A view of the committed database.
     pub(crate) fn committed(&self) -> storage::bolt::View {
         self.database.as_ref().expect("open").view()
     }
@@ -109,14 +109,14 @@ impl Member {
         self.store().apply(&entry, Moment::default())
     }
 
-    /// Starts a commit; its batch is not on disk yet.
+    /// Starts a commit by freezing the pending changes, without writing them.
     pub(crate) fn freeze(&mut self) {
         if let Some(frozen) = self.store().freeze() {
             assert!(self.frozen.replace(frozen).is_none());
         }
     }
 
-    /// Ends the commit that was started.
+    /// Finishes the commit that `freeze` started.
     pub(crate) fn commit(&mut self) {
         let Some(frozen) = self.frozen.take() else { return };
         let database = self.database.as_mut().expect("open");
@@ -132,12 +132,12 @@ impl Member {
         self.commit();
     }
 
-    /// Removes everything that compactions left.
+    /// Runs all pending compactions to completion.
     pub(crate) fn sweep(&mut self) {
         while self.store().compact_slice().expect("readable") {}
     }
 
-    /// Forgets what is not committed, opens again and replays the log.
+    /// Simulates a crash: drops the uncommitted state, reopens the database and replays the log.
     pub(crate) fn crash(&mut self) {
         (self.frozen, self.store, self.database) = (None, None, None);
         let database = open_database(&*self.disk);

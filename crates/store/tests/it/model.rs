@@ -1,5 +1,5 @@
-//! A naive key space: every row in one map, every rule of etcd followed by the letter and at
-//! any cost. Written from the description of the behaviour, not from the store.
+//! A naive model of the key space: all rows are in one map, and etcd's rules are followed literally
+//! at any cost. It was written from the documented behaviour, not from the store's code.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,12 +22,12 @@ pub(crate) struct Row {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Model {
-    /// (main, sub) to what was written.
+    /// Every row, keyed by (main revision, sub revision).
     pub rows: BTreeMap<(i64, i64), Row>,
     pub revision: i64,
     pub compacted: i64,
     pub leases: BTreeSet<i64>,
-    /// Hashes of compactions: (revision, previous compaction) and hash.
+    /// Maps each compaction's revision to the previous compaction's revision and the hash.
     pub hashes: BTreeMap<i64, (i64, u32)>,
 }
 
@@ -84,7 +84,7 @@ impl Model {
         let filtered =
             [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision]
                 != [0; 4];
-        // Order 0 none, 1 ascending, 2 descending. Target 0 key, 4 value.
+        // Sort orders: 0 none, 1 ascending, 2 descending. Sort targets: 0 key, 4 value.
         let pushed = (r.sort_order == 0 || (r.sort_target == 0 && r.sort_order == 1)) && !filtered;
         if pushed && r.limit > 0 {
             kvs.truncate(r.limit as usize + 1);
@@ -121,7 +121,7 @@ impl Model {
         Ok(RangeResponse { header, kvs, more, count })
     }
 
-    /// The rows that a transaction in progress has written have the next revision.
+    /// The current revision, including the rows of a transaction in progress.
     fn current(&self) -> i64 {
         match self.rows.last_key_value() {
             Some(((main, _), _)) if *main > self.revision => *main,
@@ -224,7 +224,7 @@ impl Model {
         kvs.into_iter().all(|kv| one(c, kv))
     }
 
-    /// Whether the branches hold, in the order in which the transactions are met.
+    /// Records, depth first, whether the compares of each nested transaction succeed.
     fn path(&self, t: &TxnRequest, path: &mut Vec<bool>) {
         let held = t.compare.iter().all(|c| self.compare(c));
         path.push(held);
@@ -285,7 +285,7 @@ impl Model {
         Ok(answer)
     }
 
-    /// Per key the newest row up to `at`.
+    /// For each key, the revision of its newest row up to `at` and whether that is a delete.
     fn newest(&self, at: i64) -> BTreeMap<Vec<u8>, ((i64, i64), bool)> {
         let mut newest = BTreeMap::new();
         for (name, row) in self.rows.range(..=(at, i64::MAX)) {
@@ -316,7 +316,7 @@ impl Model {
         hash
     }
 
-    /// (hash, compact revision, hash revision)
+    /// Returns (hash, compact revision, hash revision).
     pub(crate) fn hash_kv(&self, at: i64) -> Result<(u32, i64, i64), ApplyError> {
         if let Some(&(previous, hash)) = self.hashes.get(&at) {
             return Ok((hash, previous, at));
@@ -328,7 +328,7 @@ impl Model {
             return Err(ApplyError::FutureRevision);
         }
         let upto = if at == 0 { self.revision } else { at };
-        // A key that is deleted at that very revision counts as deleted, though it be put again.
+        // A key deleted at exactly this revision counts as deleted, even if it was put again.
         let deleted: BTreeSet<_> = self
             .rows
             .range((upto, 0)..=(upto, i64::MAX))
@@ -343,7 +343,7 @@ impl Model {
         Ok((self.hash_with(upto, self.compacted, &keep), self.compacted, upto))
     }
 
-    /// `first`: no other compaction is under way.
+    /// Compacts at `at`. `first` means that no other compaction is in progress.
     pub(crate) fn compact(&mut self, at: i64, first: bool) -> Result<(), ApplyError> {
         if at <= self.compacted {
             return Err(ApplyError::Compacted);

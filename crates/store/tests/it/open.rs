@@ -1,4 +1,4 @@
-//! Databases that a store opens or refuses, and entries that no member sends.
+//! Tests which databases a store opens or rejects, and how it handles invalid entries.
 
 use std::path::Path;
 
@@ -43,8 +43,8 @@ fn refusal(bucket: &'static [u8], key: &[u8], value: &[u8]) -> String {
     line
 }
 
-/// The same for a row that cannot be read: the line ends in what to do, and names the file and
-/// the byte where the row begins.
+/// Expects a damage error that names the file and the row's offset and ends with the recovery
+/// advice. Returns the description of the damage.
 fn damage(bucket: &'static [u8], key: &[u8], value: &[u8]) -> String {
     let disk = SimDisk::new(1);
     let line = open_on(&disk, bucket, key, value).expect_err("refused").to_string();
@@ -70,7 +70,7 @@ fn the_first_commit_makes_what_etcd_makes() {
     let revision = view.database().get(schema::AUTH, schema::AUTH_REVISION).expect("readable");
     assert_eq!(revision.as_deref(), Some(&1u64.to_be_bytes()[..]));
     drop(view);
-    // Opened again, nothing is left to do.
+    // After a restart, nothing needs to be committed.
     member.crash();
     assert_eq!(member.store().changes_pending(), 0);
 }
@@ -83,7 +83,7 @@ fn newer_versions_are_refused() {
         for version in ["3.8.0", "4.8.0", "10.0.0"] {
             assert!(refusal(bucket, name, version.as_bytes()).contains(version));
         }
-        // Of a directory that no etcd is to open; clusters have no such version.
+        // 4.x is valid as the storage version of a native directory, but not as a cluster version.
         assert_eq!(open_with(bucket, name, b"4.7.0").is_ok(), bucket == schema::META);
         assert!(open_with(bucket, name, b"3.7.0").is_ok());
         assert!(open_with(bucket, name, b"3.5.0").is_ok());
@@ -94,7 +94,7 @@ fn newer_versions_are_refused() {
 #[test]
 fn damaged_rows_are_named() {
     let line = damage(schema::META, schema::CONSISTENT_INDEX, b"123");
-    assert_eq!(line, "bucket meta, row consistent_index: not eight bytes");
+    assert_eq!(line, "bucket meta, row consistent_index: the value is not an 8-byte number");
     let line = damage(schema::META, schema::SCHEDULED_COMPACT, b"123");
     assert_eq!(line, "bucket meta, row scheduledCompactRev: not a revision");
     assert!(damage(schema::MEMBERS, b"xyz", b"{}").contains("members"));
@@ -104,7 +104,7 @@ fn damaged_rows_are_named() {
     assert!(damage(schema::KEY, b"12345678_", b"").contains("not named by a revision"));
     let row = [&7u64.to_be_bytes()[..], b"_", &[0; 8]].concat();
     assert!(damage(schema::KEY, &row, b"\xff\xff").contains("row 7_0: not a key-value"));
-    // Key, create and mod revision, version.
+    // Encodes a row with a key, a create revision, a mod revision and a version.
     let put = |create, modified, version| [10, 1, b'k', 16, create, 24, modified, 32, version];
     assert!(open_with(schema::KEY, &row, &put(7, 7, 1)).is_ok());
     assert!(open_with(schema::KEY, &row, &put(3, 7, 2)).is_ok());
@@ -128,7 +128,7 @@ fn hostile_nesting_does_not_reach_the_decoder() {
         }
         txn
     };
-    // What etcd lets pass, passes.
+    // A depth that etcd accepts must be accepted.
     let request = InternalRaftRequest { txn: Some(nest(127)), ..Default::default() };
     assert!(member.apply(request).result.is_ok());
     assert_eq!(member.revision().0, 2);

@@ -1,5 +1,5 @@
-//! Pages of many keys: what a sort drops on the way was not among the answers, and each page of a
-//! list knows how many keys follow it.
+//! Tests paginated and sorted reads of many keys: a limited sort never drops a row that belongs to
+//! the result, and each page reports the right count.
 
 use arbtest::arbitrary::Unstructured;
 use arbtest::arbtest;
@@ -16,10 +16,10 @@ use store::{StoreOptions, View};
 use crate::history::ask;
 use crate::member::Member;
 
-/// More than a sort holds without a look at its limit.
+/// More keys than a sort holds before it starts dropping candidates.
 const KEYS: usize = 5_000;
 
-/// Puts some of the keys, in one transaction.
+/// Puts the keys with the given numbers in one transaction.
 fn put(member: &mut Member, numbers: impl Iterator<Item = usize>) {
     let put = |number: usize| {
         let key = format!("k{number:05}").into();
@@ -79,12 +79,12 @@ fn a_sort_needs_memory_for_the_keys_that_take_part() {
     assert_eq!(bytes(SortTarget::Create, SortOrder::Descend, 1), 0, "as a lock asks");
     let all = bytes(SortTarget::Value, SortOrder::Ascend, 0);
     let best = bytes(SortTarget::Value, SortOrder::Ascend, 100);
-    // Without an order only the first keys take part.
+    // Without a sort order, the limit is applied first, so only the first keys are sorted.
     let first = bytes(SortTarget::Value, SortOrder::None, 100);
     assert!(0 < first && first < best * 2 / 3 && best < all / 10, "{first} {best} {all}");
 }
 
-/// Puts values of so many bytes, in another order than that of their keys.
+/// Puts `keys` values of `bytes` bytes each, whose value order differs from their key order.
 fn put_long(member: &mut Member, keys: u8, bytes: usize) {
     for key in 0..keys {
         let value = vec![key.wrapping_mul(101); bytes].into();
@@ -119,7 +119,7 @@ fn a_selection_costs_its_keys_and_the_rows_that_it_has_to_read() {
     assert_eq!(cost(RangeRequest { limit: 5, ..all.clone() }), 5);
     assert_eq!(cost(RangeRequest { keys_only: true, ..all.clone() }), 100);
     assert!(cost(RangeRequest { revision: before, ..all.clone() }) >= 4_096);
-    // It answers one row, but reads all.
+    // This request returns one row, but has to read all rows.
     let (sort_target, sort_order) = (SortTarget::Value as i32, SortOrder::Ascend as i32);
     assert!(cost(RangeRequest { sort_target, sort_order, limit: 1, ..all }) >= 4_096);
 }

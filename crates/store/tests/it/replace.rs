@@ -1,4 +1,4 @@
-//! Another state replaces one that is being read.
+//! Tests replacing the state of a store that is being read, as a snapshot install does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +40,7 @@ fn add(id: u64) -> ConfChange {
     }
 }
 
-/// What both have applied.
+/// Applies the entries that both members of a test have in common.
 fn common(member: &mut Member) {
     member.change(&add(1)).expect("a member");
     for request in [grant(7), put("gone", 7), put("kept", 0)] {
@@ -100,11 +100,11 @@ fn readers_of_a_store_see_the_state_that_replaces_it() {
     assert!(is_notified.load(Ordering::Relaxed), "the lease that was waited for is gone");
     let hash = |shared: &store::Shared| shared.view().hash_kv(Revision(0)).unwrap();
     assert_eq!(hash(&shared), hash(&expected));
-    // A view that was taken before stays what it was.
+    // A view taken before the replacement is unchanged.
     assert_eq!(before.revision(), Revision(3));
     assert!(before.hash_kv(Revision(2)).is_ok());
 
-    // Both continue alike, the alarm included.
+    // Both members behave identically from here on, including the effect of the alarm.
     for member in [&mut old, &mut new] {
         assert_eq!(member.apply(put("after", 8)).result, Err(ApplyError::NoSpace));
         let delete = DeleteRangeRequest { key: "kept".into(), ..DeleteRangeRequest::default() };

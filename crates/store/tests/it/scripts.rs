@@ -1,5 +1,5 @@
-//! Scripts in `testscripts/store`: commands in etcdctl's words, and their responses in short. In a
-//! key, `NUL` stands for a zero byte.
+//! Runs the golden scripts in `testscripts/store`, which have etcdctl-like commands and short forms
+//! of their responses. In a key, `NUL` stands for a zero byte.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -35,7 +35,7 @@ struct Script {
     txns: BTreeMap<String, TxnRequest>,
 }
 
-/// A command's arguments: words, and words with a value.
+/// A command's positional and `name=value` arguments.
 #[derive(Default)]
 struct Args {
     words: Vec<String>,
@@ -87,7 +87,7 @@ impl Args {
         found.map_or("", |(_, value)| value)
     }
 
-    /// The words before flags.
+    /// Builds a put request. The first two positional arguments are the key and the value.
     fn put(&self) -> Done<PutRequest> {
         Ok(PutRequest {
             key: self.bytes(0),
@@ -127,7 +127,7 @@ impl Args {
     }
 }
 
-/// `version(a) > 1`, `value(b,c) = x`: a compare over a key or an interval.
+/// Parses a compare on a key or a range, such as `version(a) > 1` or `value(b,c) = x`.
 fn compare(text: &str) -> Done<Compare> {
     let (left, right) = text.split_once(") ").ok_or("target(key) op operand")?;
     let (target, keys) = left.split_once('(').ok_or("target(key)")?;
@@ -288,7 +288,7 @@ impl Script {
         show(self.member.change(&change)?)
     }
 
-    /// Requests that go through the log. `None` for other commands.
+    /// Builds the request for a command that goes through the log. Returns `None` for others.
     fn request(&mut self, verb: &str, args: &Args) -> Done<Option<InternalRaftRequest>> {
         let id = |at: usize| -> Done<i64> { Ok(args.words.get(at).ok_or("an id")?.parse()?) };
         let mut request = InternalRaftRequest::default();

@@ -1,4 +1,4 @@
-//! Readers beside the writer, on threads of their own: the simulator has only one.
+//! Runs readers and the writer on real threads, which the single-threaded simulator cannot do.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -8,7 +8,7 @@ use store::{ReadError, StoreOptions};
 
 use crate::member::Member;
 
-/// Writes and compactions that readers meet.
+/// The number of put-and-compact rounds that race with the readers.
 const ROUNDS: usize = 20_000;
 
 /// A read of the newest state may meet a compaction that began after its view was taken. The reader
@@ -25,14 +25,14 @@ fn a_read_that_a_compaction_overtook_finds_a_view_that_knows_of_it() {
             let mut met = 0;
             while !is_over.load(Ordering::Relaxed) {
                 let view = shared.view();
-                // So that the writer gets in between now and then.
+                // Yield, so that the writer sometimes runs between taking the view and reading it.
                 thread::yield_now();
                 match view.range(&request, &mut |_| {}) {
                     Ok(found) => assert_eq!(found.count, 1),
                     Err(ReadError::Compacted) => {
                         met += 1;
                         let newest = shared.view().compact_revision();
-                        assert!(newest > view.compact_revision(), "nobody knows of it yet");
+                        assert!(newest > view.compact_revision(), "no view has the compaction");
                     }
                     Err(error) => panic!("{error}"),
                 }
@@ -48,7 +48,7 @@ fn a_read_that_a_compaction_overtook_finds_a_view_that_knows_of_it() {
             member.apply(InternalRaftRequest { compaction, ..InternalRaftRequest::default() });
         }
         is_over.store(true, Ordering::Relaxed);
-        readers.map(|reader| reader.join().expect("no reader was let down")).iter().sum::<u32>()
+        readers.map(|reader| reader.join().expect("no reader panicked")).iter().sum::<u32>()
     });
     assert!(met > 0, "no compaction overtook a read");
 }

@@ -1,4 +1,4 @@
-//! The tree of the v2 API, through crashes and snapshots.
+//! Tests the v2 store: crash recovery, expiry, event history and watches.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -13,7 +13,7 @@ use crate::member::Member;
 
 const SECOND: i64 = 1_000_000_000;
 
-/// A moment after 2000-01-01.
+/// A time after 2000-01-01, because earlier expiration times are ignored.
 const START: i64 = 1_000_000_000 * SECOND;
 
 fn request(method: &str, path: &str, value: &str) -> Request {
@@ -34,7 +34,7 @@ fn apply(member: &mut Member, request: Request) -> Outcome {
     }
 }
 
-/// Every node with all that can be seen of it.
+/// Lists every node with its value, indexes and expiration time.
 fn listing(shared: &Shared) -> Vec<String> {
     fn walk(path: &str, node: &Node, out: &mut Vec<String>) {
         let Node { created, modified, expiration, .. } = node;
@@ -56,7 +56,7 @@ fn next(watcher: &Watcher) -> Option<Arc<Event>> {
     }
 }
 
-/// The events for a watcher of everything from an index on.
+/// The events that a recursive watch on the root receives from index `since` onwards.
 fn events_since(shared: &Shared, since: u64) -> Result<Vec<Arc<Event>>, Refused> {
     let watched = Watched { is_recursive: true, is_stream: true, since };
     let watcher = shared.v2().watch(b"/", watched)?;

@@ -1,4 +1,4 @@
-//! The index beside naive models, and what it costs.
+//! Compares the key index with naive models, and checks its time and memory costs.
 
 use std::collections::BTreeMap;
 
@@ -36,10 +36,10 @@ fn chunks_split_and_merge_without_losing_order() {
             model.insert(key, main);
         }
         assert_eq!(all(&index, main), model.clone().into_iter().collect::<Vec<_>>());
-        // Delete most, compact, and look again.
-        let doomed: Vec<_> =
+        // Delete most keys, compact, and compare again.
+        let to_delete: Vec<_> =
             model.keys().filter(|key| key.last() != Some(&b'7')).cloned().collect();
-        for key in doomed {
+        for key in to_delete {
             main += 1;
             assert!(index.write().delete(&key, RevKey::first_of(Revision(main))).is_some());
             model.remove(&key);
@@ -60,7 +60,7 @@ fn chunks_split_and_merge_without_losing_order() {
     .budget_ms(500);
 }
 
-/// What rows make when they are taken in one by one.
+/// A model of the index, built by applying rows one at a time.
 #[derive(Default)]
 struct OneByOne {
     keys: BTreeMap<Vec<u8>, KeyIndex>,
@@ -145,7 +145,7 @@ fn runs_make_the_index_that_their_rows_make_one_by_one() {
         });
         assert!(keys.into_iter().eq(expected.keys));
         assert_eq!(leased, expected.leased);
-        // Where no compaction drops anything it still checks all totals.
+        // A compaction that drops nothing still verifies all totals.
         let mut from = Box::default();
         while let Progress::More(next) = index.compact_chunk(&from, Revision(0), |_| {}) {
             from = next;
@@ -179,8 +179,8 @@ fn intervals_follow_range_end() {
 }
 
 #[test]
-fn a_key_that_comes_and_goes_costs_as_much_each_time() {
-    // It takes minutes if it does not.
+fn recreating_a_key_takes_constant_time() {
+    // If the cost grew with each cycle, this test would take minutes.
     const CYCLES: i64 = 200_000;
     let mut index = Index::default();
     for cycle in 1..=CYCLES {
@@ -210,7 +210,7 @@ fn a_key_with_one_revision_is_cheap() {
     for index in [written, read] {
         let size = index.size();
         let per_key = (index.heap_bytes() - size.key_bytes) / size.keys;
-        // Ten of them are in the timelines, until the next compaction.
+        // Ten of these bytes are in the timelines until the next compaction.
         assert!(per_key <= 66, "{per_key} bytes a key");
         let estimate = size.bytes() * 100 / index.heap_bytes();
         assert!((90..=110).contains(&estimate), "the estimate is {estimate} % of what is used");

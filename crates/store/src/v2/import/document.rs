@@ -1,12 +1,12 @@
-//! The store as an etcd before 3.6 has written it into its snapshots: one document in JSON.
+//! Parses the v2 store that etcd before 3.6 wrote into its snapshots as one JSON document.
 //!
 //! ```text
 //!  {"Root": {.., "Children": {"0": etcd's, "1": keys, "2": users}}, "WatcherHub": history,
 //!   "CurrentIndex": ..}
 //! ```
 //!
-//! *Invariants.* A document is read completely or refused with a line. Directories are read from a
-//! queue: the depth of calls does not grow with that of the tree.
+//! *Invariants.* A document is either read completely or rejected with a one-line error.
+//! Directories are processed from a work list, so a deep tree cannot overflow the stack.
 //!
 //! *Contract.* `server/etcdserver/api/v2store` of etcd v3.4: the fields of its Go types.
 
@@ -18,7 +18,6 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::date;
 use crate::backend::Memtable;
 use crate::membership::{Member, Membership};
 use crate::v2::State;
@@ -28,7 +27,7 @@ use crate::v2::node::{Content, Node};
 use crate::v2::path::{self, check_bounds};
 use crate::version::Version;
 
-/// Go's zero time: no expiry.
+/// Go's zero time, which means that a key never expires.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 #[derive(Deserialize)]
@@ -49,7 +48,7 @@ struct StoredNode<'a> {
     expire_time: String,
     #[serde(default)]
     value: String,
-    /// None for a key with a value.
+    /// The children of a directory. `None` for a key with a value.
     #[serde(borrow, default)]
     children: Option<BTreeMap<String, &'a RawValue>>,
 }
@@ -66,7 +65,7 @@ struct EventHistory {
     queue: Queue,
 }
 
-/// A ring: the oldest event stands at `front`.
+/// etcd's ring buffer of events. The oldest event is at position `front`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Queue {
@@ -118,7 +117,7 @@ pub(super) fn read(
         check_bounds(&path)?;
         for (name, child) in stored.children.iter().flatten() {
             if matches!(name.as_str(), "" | "." | "..") || name.contains('/') {
-                return Err(format!("{:?} in {:?} is no name of a key", name, path));
+                return Err(format!("{:?} in {:?} is not a valid key name", name, path));
             }
             left.push((path::join(&path, name.as_bytes()), child));
         }
@@ -144,8 +143,8 @@ fn expiration(path: &dyn std::fmt::Debug, text: &str) -> Result<Option<i64>, Str
     if text == NEVER {
         return Ok(None);
     }
-    let read = date::read(text);
-    read.map(Some).ok_or_else(|| format!("{path:?} expires at {text:?}, which is no time"))
+    let read = base::time::parse(text).and_then(|time| i64::try_from(time.as_nanosecond()).ok());
+    read.map(Some).ok_or_else(|| format!("{path:?} has invalid expiration time {text:?}"))
 }
 
 fn node(path: &Bytes, stored: &StoredNode<'_>) -> Result<Node, String> {
@@ -161,18 +160,18 @@ fn node(path: &Bytes, stored: &StoredNode<'_>) -> Result<Node, String> {
     })
 }
 
-/// The events of a ring, oldest first.
+/// Extracts the events from etcd's ring buffer, oldest first.
 fn events(queue: Queue) -> Result<Vec<Event>, String> {
     let Queue { mut events, size, front } = queue;
     if size > events.len() || size > EVENTS_MAX || front > events.len() {
-        return Err(format!("a history with {size} events in {} places", events.len()));
+        return Err(format!("invalid event history: {size} events in {} slots", events.len()));
     }
     events.rotate_left(front);
     let mut read: Vec<Event> = Vec::with_capacity(size);
     for event in events.into_iter().take(size) {
-        let event = event.ok_or("a history with a gap")?.into_event()?;
+        let event = event.ok_or("the event history has a gap")?.into_event()?;
         if read.last().is_some_and(|last| last.index() >= event.index()) {
-            return Err(format!("event {} is not in its place", event.index()));
+            return Err(format!("event {} is out of order", event.index()));
         }
         read.push(event);
     }
@@ -183,7 +182,7 @@ impl StoredEvent {
     fn into_event(self) -> Result<Event, String> {
         let action = (0..).map_while(|number| Action::try_from(number).ok());
         let action = { action }.find(|action| action.name() == self.action);
-        let action = action.ok_or_else(|| format!("an event with action {:?}", self.action))?;
+        let action = action.ok_or_else(|| format!("unknown event action {:?}", self.action))?;
         let before = self.prev_node.map(ShownNode::into_shown).transpose()?;
         let mut event = Event::new(action, self.node.into_shown()?, before);
         event.is_refresh = self.refresh;
@@ -206,7 +205,7 @@ impl ShownNode {
     }
 }
 
-/// The members and the version in etcd's own keys.
+/// The members and the cluster version, collected from etcd's internal keys under `/0`.
 #[derive(Default)]
 struct Members {
     members: BTreeMap<MemberId, Member>,
@@ -222,7 +221,7 @@ impl Members {
             [b"version"] => self.version = Version::parse(&stored.value),
             [b"removed_members", _] => self.removed.push(id),
             [b"members", _, _] => {
-                // Both are parts of the same object in the rows of v3.
+                // `attributes` and `raftAttributes` each hold some fields of the same member.
                 let part: Attributes = parse(stored.value.as_bytes())?;
                 let member = self.members.entry(id).or_default();
                 member.id = id;
@@ -257,10 +256,10 @@ struct Attributes {
     client_urls: Option<Vec<String>>,
 }
 
-/// Reads an id out of a name.
+/// Parses the hexadecimal member ID in a path component.
 fn member(id: &[u8]) -> Result<MemberId, String> {
-    let read = std::str::from_utf8(id).ok().and_then(|id| u64::from_str_radix(id, 16).ok());
-    read.map(MemberId).ok_or_else(|| format!("member {:?} has no id", id.escape_ascii()))
+    crate::schema::read_member(id)
+        .ok_or_else(|| format!("invalid member ID \"{}\"", id.escape_ascii()))
 }
 
 #[cfg(test)]
@@ -298,7 +297,7 @@ mod tests {
             json!({"action": "set", "node":
                 {"key": "/1/a", "value": "v", "modifiedIndex": index, "createdIndex": index}})
         };
-        // The newest event is before the oldest one.
+        // The ring has wrapped around: the newest event is stored before the oldest.
         json!({
             "Root": directory(&json!({ "0": directory(&own), "1": directory(children) })),
             "WatcherHub": {"EventHistory": {"Queue": {
@@ -333,15 +332,15 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused_with_a_line() {
+    fn invalid_documents_are_rejected_with_a_reason() {
         let refused = |keys: &Value| read(&document(keys)).map(|_| ()).unwrap_err();
-        assert!(refused(&json!({ "a/b": leaf("v", NEVER) })).contains("no name of a key"));
-        assert!(refused(&json!({ "a": leaf("v", "soon") })).contains("which is no time"));
+        assert!(refused(&json!({ "a/b": leaf("v", NEVER) })).contains("not a valid key name"));
+        assert!(refused(&json!({ "a": leaf("v", "soon") })).contains("invalid expiration time"));
         let mut deep = leaf("v", NEVER);
         for _ in 0..DEPTH_MAX {
             deep = directory(&json!({ "d": deep }));
         }
-        assert!(refused(&json!({ "d": deep })).contains("directories at most"));
+        assert!(refused(&json!({ "d": deep })).contains("path components"));
         assert!(Old::read(b"{}", LogIndex(1)).is_err());
     }
 

@@ -5,14 +5,13 @@
 //!                                  └─► rows of bucket `v2`
 //! ```
 //!
-//! *Invariants.* Indexes are those that the etcd would have: its own changes count, too, which are
-//! about members and the cluster's version.
+//! *Invariants.* The v2 indexes are the same as in etcd, whose internal changes to members and the
+//! cluster version also increment the index.
 //!
-//! *Absent.* Files, and whether a member may do it: `worker::old`.
+//! *Absent.* Reading files, and deciding whether a member may migrate (see `worker::old`).
 //!
 //! *Contract.* `server/etcdserver/apply_v2.go` and `api/membership` of etcd v3.4.
 
-mod date;
 mod document;
 
 use base::LogIndex;
@@ -30,36 +29,36 @@ use crate::membership::{InvalidEntry, Member, Membership};
 use crate::schema;
 use crate::sync::Mutex;
 
-/// The v2 store of an older etcd, as of an entry of its log.
+/// The v2 store of an older etcd as of one log entry.
 #[derive(Default)]
 pub struct Old {
     pub(super) state: State,
-    /// The rows of `state`.
+    /// The database rows that represent `state`.
     table: Memtable,
     membership: Membership,
-    /// The last entry that is in it.
+    /// The index of the last log entry that the store includes.
     upto: LogIndex,
 }
 
 impl Old {
-    /// The store in a snapshot that was made at `index`. The error is a line for the operator.
+    /// Parses the v2 store in a snapshot taken at `index`. The error is a message for the operator.
     pub fn read(document: &[u8], index: LogIndex) -> Result<Self, String> {
         let mut old = Self { upto: index, ..Self::default() };
         old.membership = document::read(document, &mut old.state, &old.table)?;
         Ok(old)
     }
 
-    /// The last entry that is in it.
+    /// The index of the last log entry that the store includes.
     pub fn upto(&self) -> LogIndex {
         self.upto
     }
 
-    /// The data of users in it.
+    /// Counts the user data in the store.
     pub fn census(&self) -> Census {
         Census::of(&self.state.tree)
     }
 
-    /// Whether users have ever had data in it, as far as its history shows.
+    /// Whether the store has user data, or its event history shows that it once had some.
     pub fn was_used(&self) -> bool {
         let is_theirs = |key: &Bytes| !path::is_below(key, b"/0");
         !self.census().is_empty()
@@ -76,7 +75,7 @@ impl Old {
         &self.membership
     }
 
-    /// Applies the next entry of the log to it. The error is a line for the operator.
+    /// Applies the next log entry to the store. The error is a message for the operator.
     pub fn replay(&mut self, entry: &Entry) -> Result<(), String> {
         let data = entry.data.clone().unwrap_or_default();
         let result = match entry.r#type() {
@@ -85,7 +84,7 @@ impl Old {
                 Some(request) => request.and_then(|request| self.apply(&request)),
                 None => {
                     if legacy::is_cluster_request(&data) {
-                        self.note(Action::Set, b"/0");
+                        self.record_internal(Action::Set, b"/0");
                     }
                     Ok(())
                 }
@@ -102,12 +101,12 @@ impl Old {
         if request.method() == "PUT" && path::is_below(&path, b"/0") {
             let member = legacy::member_of(&path);
             if member.is_none_or(|member| self.membership.member(member).is_some()) {
-                self.note(Action::Set, &path);
+                self.record_internal(Action::Set, &path);
             }
             return Ok(());
         }
         match self.state.apply(request, &self.table) {
-            // Of all refusals this is the only one that is not etcd's.
+            // This is the only rejection that etcd would not have made too, so it is an error.
             Err(refused) if refused.code == Code::InvalidField => {
                 Err(String::from_utf8_lossy(&refused.cause).into_owned())
             }
@@ -123,26 +122,26 @@ impl Old {
             return Ok(());
         }
         if change.r#type() == ConfChangeType::ConfChangeRemoveNode {
-            // Its directory is removed, and its id is remembered.
-            self.note(Action::Delete, b"/0/members");
-            self.note(Action::Create, b"/0/removed_members");
+            // etcd makes two changes: it deletes the member's directory and records the ID.
+            self.record_internal(Action::Delete, b"/0/members");
+            self.record_internal(Action::Create, b"/0/removed_members");
         } else {
-            self.note(Action::Set, b"/0/members");
+            self.record_internal(Action::Set, b"/0/members");
         }
         Ok(())
     }
 
-    /// Counts a change of etcd's own keys, which cannot be watched.
-    fn note(&mut self, action: Action, key: &[u8]) {
+    /// Records a change to etcd's internal keys, which uses an index but cannot be watched.
+    fn record_internal(&mut self, action: Action, key: &[u8]) {
         let modified = self.state.tree.advance(&self.table);
         let key = Bytes::copy_from_slice(key);
         let node = Shown { key, modified, created: modified, ..Shown::default() };
         self.state.history.add(&Event::new(action, node, None).into(), &self.table);
     }
 
-    /// The store, and its rows in `table`.
+    /// Copies the store's rows into `table` and returns the live v2 store.
     pub(crate) fn settle(self, table: &Memtable) -> V2 {
-        self.table.copy_plain(schema::V2, table);
+        self.table.copy_bucket(schema::V2, table);
         V2 { state: Mutex::new(self.state) }
     }
 }
