@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use config::{Config, InitialCluster, Notice, Outcome, Refusal, from_command_line};
+use config::{Config, InitialCluster, Notice, Outcome, from_command_line};
 use serde_json::Value;
 
 fn read(path: &str) -> String {
@@ -18,16 +18,14 @@ fn yaml(path: &str) -> Value {
     serde_saphyr::from_str(&read(path)).expect(path)
 }
 
-/// What the server makes of a command line. A flag that this version knows and does not support is
-/// fine here; then there is no configuration to check.
-fn understood(arguments: &[String], environment: &[(String, String)]) -> Option<Box<Config>> {
+/// Parses a command line and its environment, and checks that they cause no warning.
+fn understood(arguments: &[String], environment: &[(String, String)]) -> Box<Config> {
     match from_command_line(arguments, environment) {
         Ok(Outcome::Serve(config, notices)) => {
             let unknown = notices.iter().find(|notice| !matches!(notice, Notice::Used { .. }));
             assert_eq!(unknown, None);
-            Some(config)
+            config
         }
-        Err((Refusal::Config(reason), _)) if reason.ends_with("this version of quorate") => None,
         other => panic!("{arguments:?} {environment:?}: {other:?}"),
     }
 }
@@ -80,7 +78,7 @@ fn the_unit_is_ready_by_notify_and_its_environment_is_understood() {
     let command = words(&of("ExecStart"));
     assert!(command[0].ends_with("/quorate"), "{command:?}");
     let text = read("deploy/systemd/quorate.env");
-    let config = understood(&command[1..], &pairs(&text)).expect("nothing that is not built");
+    let config = understood(&command[1..], &pairs(&text));
     assert_eq!(config.data_dir, format!("/var/lib/{}", of("StateDirectory")));
     // What is there to be switched on is understood, too.
     let all: Vec<_> = text.lines().map(|line| line.trim_start_matches("#ETCD_")).collect();
@@ -147,7 +145,7 @@ fn the_containers_are_one_cluster() {
             .map(|(name, value)| (name.clone(), value.as_str().expect("a text").to_owned()))
             .collect();
         let environment: Vec<_> = environment.into_iter().collect();
-        let config = understood(&[], &environment).expect("nothing that is not built");
+        let config = understood(&[], &environment);
         let cluster = InitialCluster::parse(&config.initial_cluster).expect("a cluster");
         let (_, urls) =
             cluster.members().find(|(name, _)| *name == config.name).expect("its own name");
@@ -174,7 +172,7 @@ fn the_members_of_the_procfile_are_one_cluster() {
     let text = read("Procfile");
     let lines = text.lines().map(|line| line.strip_prefix('#').unwrap_or(line));
     for (name, command) in lines.filter_map(|line| line.split_once(": target/release/quorate ")) {
-        let config = understood(&words(command), &[]).expect("nothing that is not built");
+        let config = understood(&words(command), &[]);
         assert_eq!(config.name, name);
         let cluster = InitialCluster::parse(&config.initial_cluster).expect("a cluster");
         cluster.check_founding(&config).expect("its own name and URLs");

@@ -1,4 +1,4 @@
-//! Refuses configurations that cannot work, in etcd's order and words.
+//! Validates a configuration, with etcd's error texts and in etcd's order.
 //!
 //! *Contract.* `Config.Validate` in `server/embed/config.go` of etcd v3.7.
 
@@ -13,11 +13,11 @@ use super::{Config, ProxyMode};
 const ELECTION_MS_MAX: u64 = 50_000;
 
 impl Config {
-    /// The reason why no member can be run with this, if there is one.
+    /// Fails with the first reason why a member cannot run with this configuration.
     pub fn check(&self) -> Result<(), String> {
-        // With these removed flags it still has the meaning of etcd 3.5.
-        let is_moot = self.discovery_url.is_empty() && self.proxy.mode == ProxyMode::Off;
-        if is_moot && self.discovery_fallback == "proxy" && self.config_file.is_empty() {
+        // Together with `--discovery` or `--proxy`, the fallback keeps its meaning from etcd 3.5.
+        let is_v3_only = self.discovery_url.is_empty() && self.proxy.mode == ProxyMode::Off;
+        if is_v3_only && self.discovery_fallback == "proxy" && self.config_file.is_empty() {
             return Err("v2 proxy is deprecated, and --discovery-fallback can't be configured as \
                         \"proxy\""
                 .to_owned());
@@ -65,7 +65,7 @@ impl Config {
             return Err(format!("--compact-hash-check-time must be >0 (set to {given})"));
         }
         self.check_tls()?;
-        self.check_built()
+        self.check_supported()
     }
 
     fn check_times(&self) -> Result<(), String> {
@@ -102,14 +102,14 @@ impl Config {
         Ok(())
     }
 
-    /// Refuses what etcd has and this version does not.
-    fn check_built(&self) -> Result<(), String> {
+    /// Rejects flags and token types that Quorate does not support.
+    fn check_supported(&self) -> Result<(), String> {
         if let Some(reason) = &self.unsupported {
             return Err(reason.clone());
         }
         let kind = self.auth_token.split(',').next().unwrap_or_default();
         if !["simple", "jwt", ""].contains(&kind) {
-            let reason = "auth: invalid auth options: the kind is neither simple nor jwt";
+            let reason = "auth: invalid auth options: the token type must be simple or jwt";
             return Err(format!("--auth-token={}: {reason}", self.auth_token));
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Refuses ways to find the other members that contradict each other, in etcd's words.
+//! Rejects contradictory flags for finding the other members, with etcd's error texts.
 //!
 //! *Contract.* `Config.Validate` in `server/embed/config.go` of etcd v3.7, and of v3.4 for
 //! `--discovery`.
@@ -6,8 +6,7 @@
 use super::{Config, ProxyMode};
 
 impl Config {
-    /// A member that finds the others by a service does not name them: the default cluster is
-    /// dropped.
+    /// Clears the default `--initial-cluster` if DNS or a discovery service provides the members.
     pub fn drop_default_cluster(&mut self) {
         let finds = !self.discovery_srv.is_empty()
             || !self.discovery_srv_name.is_empty()
@@ -17,18 +16,18 @@ impl Config {
         }
     }
 
-    /// Whether a discovery service names the members.
+    /// Whether the members come from a discovery service (v2 or v3).
     pub fn discovers(&self) -> bool {
         !self.discovery_url.is_empty() || !self.discovery.endpoints.is_empty()
     }
 
-    /// Whether this process may become an HTTP proxy, which advertises nothing.
+    /// Whether this process may become an HTTP proxy, which needs no advertised URLs.
     pub fn may_be_proxy(&self) -> bool {
         let may_fall_back = !self.discovery_url.is_empty() && self.discovery_fallback == "proxy";
         self.proxy.mode != ProxyMode::Off || may_fall_back
     }
 
-    /// At most one way to find the members, and its flags complete.
+    /// Fails if several ways to find the members are configured, or if one is incomplete.
     pub fn check_bootstrap(&self) -> Result<(), String> {
         if let Some(state) = &self.unknown_state {
             return Err(format!("unexpected clusterState {state:?}"));

@@ -1,4 +1,4 @@
-//! Checks of the TLS flags that need no file.
+//! Validates the TLS flags that can be checked without reading a file.
 //!
 //! *Contract.* The end of `Config.Validate` in `server/embed/config.go` of etcd v3.7.
 
@@ -7,7 +7,7 @@ use net::tls::Version;
 use super::Config;
 
 impl Config {
-    /// The reason why no connection could be secured, if there is one.
+    /// Fails if the TLS versions and cipher suites are invalid or contradict each other.
     pub fn check_tls(&self) -> Result<(), String> {
         let version = |text| Version::parse(text).map_err(|error| error.to_string());
         let (min, max) = (version(&self.tls_min_version)?, version(&self.tls_max_version)?);
@@ -28,7 +28,7 @@ mod tests {
     use super::Config;
 
     #[test]
-    fn versions_and_ciphers_that_cannot_be_are_refused_in_etcds_words() {
+    fn invalid_versions_and_ciphers_are_rejected_with_etcds_errors() {
         let checked = |min: &str, max: &str, ciphers: &[&str]| {
             let config = Config {
                 tls_min_version: min.to_owned(),
@@ -55,7 +55,7 @@ mod tests {
         ] {
             assert_eq!(checked(min, max, ciphers).as_deref(), Some(expected));
         }
-        assert_eq!(checked("", "", &["FOO"]), None, "names are judged when they are used");
+        assert_eq!(checked("", "", &["FOO"]), None, "cipher names are checked later");
         assert_eq!(checked("TLS1.2", "TLS1.3", &[]), None);
     }
 }

@@ -9,11 +9,11 @@ use thiserror::Error;
 
 use super::Config;
 
-/// The founding members: name and peer URLs, as given.
+/// The names and peer URLs of the founding members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InitialCluster(BTreeMap<String, Vec<Url>>);
 
-/// Why an initial cluster is refused.
+/// Why an initial cluster is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ClusterError {
     #[error("error setting up initial cluster: {0}")]
@@ -27,7 +27,7 @@ pub enum ClusterError {
 }
 
 impl InitialCluster {
-    /// Reads `name=url,name=url`; a name may come again with another URL.
+    /// Parses `name=url,name=url`. Repeating a name gives that member several URLs.
     pub fn parse(text: &str) -> Result<Self, ClusterError> {
         let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
@@ -40,17 +40,17 @@ impl InitialCluster {
         Ok(Self(members))
     }
 
-    /// Every member, by name.
+    /// The name and peer URLs of each member, sorted by name.
     pub fn members(&self) -> impl Iterator<Item = (&str, &[Url])> {
         self.0.iter().map(|(name, urls)| (name.as_str(), urls.as_slice()))
     }
 
-    /// How many members there are.
+    /// The number of members.
     pub fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// The URLs of all members but one, sorted by their text.
+    /// The sorted peer URLs of all members except `name`.
     pub fn urls_of_others(&self, name: &str) -> Vec<Url> {
         let others = self.0.iter().filter(|(other, _)| other.as_str() != name);
         let mut urls: Vec<Url> = others.flat_map(|(_, urls)| urls).cloned().collect();
@@ -58,8 +58,8 @@ impl InitialCluster {
         urls
     }
 
-    /// The name of the member with exactly these peer URLs, as text or by the addresses that their
-    /// names resolve to. Otherwise how the last member that was looked at differs.
+    /// Finds the member with exactly these peer URLs, comparing first as text and then by resolved
+    /// address. The error describes how the last member in the list differs.
     pub fn name_of(&self, urls: &[String]) -> Result<&str, String> {
         let read = urls.iter().map(|url| Url::parse(url)).collect::<Result<Vec<_>, _>>();
         let mut given = read.map_err(|error| error.to_string())?;
@@ -67,7 +67,7 @@ impl InitialCluster {
         if let Some((name, _)) = self.0.iter().find(|(_, urls)| **urls == given) {
             return Ok(name);
         }
-        let mut differs = "no member".to_owned();
+        let mut differs = "the initial cluster has no members".to_owned();
         for (name, urls) in &self.0 {
             match places::same_places(&given, urls, &mut log_resolved) {
                 Ok(()) => return Ok(name),
@@ -77,13 +77,13 @@ impl InitialCluster {
         Err(differs)
     }
 
-    /// Fails unless the cluster has this member, with exactly the peer URLs that it advertises,
-    /// as text or by the addresses that their names resolve to.
+    /// Fails unless the cluster lists this member with exactly the peer URLs that it advertises.
+    /// URLs match if their text or their resolved addresses are equal.
     pub fn check_founding(&self, config: &Config) -> Result<(), ClusterError> {
         let Some(cluster) = self.0.get(&config.name) else {
             return Err(ClusterError::NotNamed(config.name.clone()));
         };
-        // Repeated URLs are one, but not in the initial cluster: so it is in etcd.
+        // Like etcd, ignore duplicates among the advertised URLs but not in the initial cluster.
         let mut own = config.initial_advertise_peer_urls.clone();
         own.sort_by_key(Url::to_string);
         own.dedup();
@@ -92,7 +92,7 @@ impl InitialCluster {
         self.check_unique()
     }
 
-    /// Fails unless the cluster has this member. Its URLs are with the cluster already.
+    /// Fails unless the cluster lists this member. The running cluster verifies the member's URLs.
     pub fn check_joining(&self, config: &Config) -> Result<(), ClusterError> {
         if !self.0.contains_key(&config.name) {
             return Err(ClusterError::NotNamed(config.name.clone()));

@@ -1,15 +1,14 @@
-//! When a member compacts its history by itself.
+//! Interprets the flags for automatic compaction.
 
 use std::time::Duration;
 
 use node::requests::compactor::Retention;
 
 use super::Config;
-use super::value::parse_duration_verbose;
 
 impl Config {
-    /// What `--auto-compaction-mode` and `--auto-compaction-retention` mean together; `None` is
-    /// never. A bare number is hours, or revisions, by the mode.
+    /// How much history automatic compaction keeps; `None` disables it. A number without a unit
+    /// means hours in periodic mode and revisions in revision mode.
     pub fn retention(&self) -> Result<Option<Retention>, String> {
         let text = self.auto_compaction_retention.as_str();
         let is_periodic = self.auto_compaction_mode != "revision";
@@ -21,12 +20,12 @@ impl Config {
                 )));
             }
             Ok(hours) => Duration::from_secs(hours.saturating_mul(3_600)),
-            Err(_) => parse_duration_verbose(text)
+            Err(_) => base::go::parse_duration(text)
                 .map_err(|reason| format!("error parsing CompactionRetention: {reason}"))?,
         };
         Ok(match amount {
             Duration::ZERO => None,
-            // etcd takes a duration in this mode as its count of nanoseconds.
+            // In revision mode, etcd uses a duration's nanoseconds as the number of revisions.
             amount if !is_periodic => {
                 Some(Retention::Revisions(i64::try_from(amount.as_nanos()).unwrap_or(i64::MAX)))
             }

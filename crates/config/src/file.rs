@@ -1,15 +1,17 @@
-//! Reads the configuration file: YAML, of which JSON is a part.
+//! Reads the configuration file, which is YAML or JSON.
 //!
 //! ```text
-//!  bytes ─► text ─► YAML ─► JSON ─► keys (flatten, apply) ─► texts that are read last ─► Config
-//!                                 └─► old keys, unknown keys
+//!  bytes ─► text ─► YAML ─► JSON ─► keys (flatten, apply) ─► deferred values ─► Config
+//!                                 └─► removed keys, unknown keys
 //! ```
 //!
-//! *Invariants.* With a file, flags and environment are ignored, except for what has no key.
+//! *Invariants.* With a configuration file, flags and environment variables are ignored. The
+//! exceptions are the two raft timeouts, which have no key in the file.
 //!
 //! *Contract.* `configYAML.configFromFile` in `server/embed/config.go` of etcd v3.7, and
 //! `sigs.k8s.io/yaml`.
 
+use std::cmp::Reverse;
 use std::fs;
 use std::io::Read;
 
@@ -18,111 +20,164 @@ use net::Url;
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
 
-use super::flags::{DROP_V2_DATA, FLAGS, set_cors, set_host_whitelist};
+use super::flags::{DROP_V2_DATA, FLAGS, find, set_cors, similar};
 use super::gates::set_feature_gates;
-use super::keys::{self, Flat, Texts};
-use super::parse::{Notice, Refusal};
-use super::removed::{Applied, find_removed};
+use super::keys::{self, Deferred, Flat, ValueError};
+use super::parse::{Notice, Refusal, check, review_v2_settings};
+use super::removed::{RemovedFlag, find_removed};
+use super::value::Form;
 use super::{ClusterState, Config, DEFAULT_NAME, DEFAULT_PEER_URL, text};
 
-/// Bytes that a configuration file may have.
+/// The maximum size of a configuration file.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Keys of the files of 2.x to 3.4 whose defaults its sample file spells out; they ask for nothing.
-const OLD_DEFAULTS: [(&str, &str); 3] =
-    [("enable-v2", "false"), ("debug", "false"), ("log-package-levels", "")];
+/// A configuration file, for pointing error messages at its lines.
+struct Source<'a> {
+    path: &'a str,
+    text: &'a str,
+}
+
+impl Source<'_> {
+    /// The line that sets a dotted key, counted from 1. If the key comes from a YAML anchor, this
+    /// is the line of its section.
+    fn line_of(&self, key: &str) -> Option<usize> {
+        let lines_with = |name: &str| {
+            let pattern = format!(" {name}:");
+            let lines = (1..).zip(first_document(self.text).lines());
+            lines.filter(move |(_, line): &(usize, &str)| {
+                let code = line.split('#').next().unwrap_or_default().to_lowercase();
+                let code = code.replace(['"', '\''], "").replace(['{', ',', '\t'], " ");
+                format!(" {code}").contains(&pattern)
+            })
+        };
+        let mut names = key.split('.');
+        // The top-level key is the least indented match. Of two such matches, the later one wins.
+        let rank = |(number, line): &(usize, &str)| {
+            (Reverse(line.len() - line.trim_start().len()), *number)
+        };
+        let (top, _) = lines_with(names.next()?).max_by_key(rank)?;
+        Some(names.fold(top, |section, name| {
+            let mut numbers = lines_with(name).map(|(number, _)| number);
+            numbers.find(|number| *number >= section).unwrap_or(section)
+        }))
+    }
+
+    /// The error for an invalid `key`.
+    fn error(&self, key: &str, reason: String) -> Refusal {
+        Refusal::File { path: self.path.to_owned(), line: self.line_of(key), reason }
+    }
+
+    /// Puts the location of `key` in front of `reason`.
+    fn locate(&self, key: &str, reason: &str) -> String {
+        format!("{}: {reason}", location(self.path, self.line_of(key)))
+    }
+}
+
+/// Formats a place in a file as `path:line`, or as `path` if the line is unknown.
+pub(crate) fn location(path: &str, line: Option<usize>) -> String {
+    line.map_or_else(|| path.to_owned(), |line| format!("{path}:{line}"))
+}
 
 impl Config {
-    /// The configuration of the file at `path`, not yet checked.
+    /// Reads and validates the configuration file at `path`, and adds warnings to `notices`.
     pub fn from_file(path: &str, notices: &mut Vec<Notice>) -> Result<Self, Refusal> {
-        let refuse = |reason: String| Refusal::Config(reason);
-        let text = read(path).map_err(refuse)?;
-        let file = to_json(&text).map_err(refuse)?;
+        let in_file = |reason| Refusal::File { path: path.to_owned(), line: None, reason };
+        let text = decode(&read_bytes(path).map_err(Refusal::Config)?).map_err(in_file)?;
+        let source = Source { path, text: &text };
+        let file = to_json(&text).map_err(in_file)?;
         if file.is_null() && !text.trim().is_empty() {
-            let message =
-                format!("{path} has text and sets nothing: every setting has its default");
+            let message = format!("{path} contains no settings, so all defaults apply");
             notices.push(Notice::Warning(message));
         }
-        let decoding = |reason: String| {
-            refuse(format!("error unmarshaling JSON: while decoding JSON: {reason}"))
-        };
-        let Flat { values, unknown } = keys::flatten(&file).map_err(decoding)?;
+        let invalid = |error: ValueError| source.error(&error.key, error.to_string());
+        let mut flat = Flat::default();
+        flat.add_section("", &file).map_err(invalid)?;
         let mut config = Self { config_file: path.to_owned(), ..Self::default() };
-        let (texts, without_effect) = keys::apply(&values, &mut config).map_err(refuse)?;
-        config.note_given(&file, &values);
-        config.file_values = values;
-        config.read_texts(&texts, &file)?;
-        config.follow_file();
-        let mut ignored = without_effect;
-        for (key, value) in unknown {
-            let handling = config.read_removed(&key, &value);
-            if find_removed(&key).is_some() {
-                config.file_values.insert(key.clone(), value);
-            }
-            match handling {
-                Handling::Warning(line) => notices.push(Notice::Warning(line)),
-                Handling::Ignored => ignored.push(key),
-                Handling::Silent => {}
+        let (deferred, mut ignored) = keys::apply(&flat.values, &mut config).map_err(invalid)?;
+        let is_set = |flag| keys::key_of(flag).is_some_and(|key| flat.values.contains_key(key));
+        config.given = FLAGS.iter().filter(|flag| is_set(flag)).map(|flag| flag.name).collect();
+        config.file_values = flat.values;
+        config.parse_deferred(&deferred, &file, &source)?;
+        config.fill_file_defaults();
+        for (key, value) in flat.unknown {
+            if let Some(removed) = find_removed(&key) {
+                notices.extend(config.apply_removed(removed, &value).map(Notice::Warning));
+                config.file_values.insert(key, value);
+            } else if !value.is_null() {
+                // The last part of a nested key is compared, which also finds misplaced keys.
+                let name = key.rsplit('.').next().unwrap_or_default();
+                if let Some(meant) = similar(name).and_then(find).and_then(keys::key_of) {
+                    let hint = format!("{key} is unknown; did you mean {meant}?");
+                    notices.push(Notice::Warning(source.locate(&key, &hint)));
+                }
+                ignored.push(key);
             }
         }
         if !ignored.is_empty() {
             notices.push(Notice::IgnoredKeys { path: path.to_owned(), keys: ignored });
         }
-        Ok(config)
-    }
-
-    /// Records which flags the file sets.
-    fn note_given(&mut self, file: &Value, values: &std::collections::BTreeMap<String, Value>) {
-        let is_section = |key: &str| file.get(key).is_some_and(Value::is_object);
-        for flag in FLAGS {
-            let in_peer = flag.name.strip_prefix("peer-").is_some_and(|rest| {
-                is_section("peer-transport-security")
-                    && values.contains_key(&format!("peer-transport-security.{rest}"))
-            });
-            if values.contains_key(flag.name) || in_peer {
-                self.given.insert(flag.name);
+        let name_key = |key: &str| Some(source.locate(key, &format!("the key `{key}`")));
+        review_v2_settings(&mut config, name_key, notices);
+        match check(&config) {
+            Ok(()) => Ok(config),
+            Err(Refusal::Syntax(reason)) => {
+                Err(Refusal::Syntax(source.locate("log-level", &reason)))
+            }
+            Err(refusal) => {
+                let reason = refusal.to_string();
+                Err(source.error(config.key_named_in(&reason), reason.clone()))
             }
         }
     }
 
-    /// Reads what etcd reads after all keys have their types.
-    fn read_texts(&mut self, texts: &Texts, file: &Value) -> Result<(), Refusal> {
-        let text = |key: &str| texts.get(key).map_or("", String::as_str);
-        if !text("feature-gates").is_empty() {
-            set_feature_gates(self, text("feature-gates")).map_err(Refusal::Config)?;
+    /// The first key of the file that an error message mentions; empty if there is none.
+    fn key_named_in<'a>(&self, message: &'a str) -> &'a str {
+        if self.unknown_state.is_some() && message.starts_with("unexpected clusterState") {
+            return "initial-cluster-state";
         }
-        // To Go's decoder a null section is valid, but leaves no structure.
-        if file.get("peer-transport-security").is_some_and(Value::is_null) {
-            return Err(Refusal::Config("invalid peer-transport-security".to_owned()));
+        let words = message.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+        // Keys without a hyphen, such as `name`, are also ordinary words.
+        let mut names = words.filter(|word| word.contains('-')).map(|word| word.trim_matches('-'));
+        names.find(|name| self.file_values.contains_key(*name)).unwrap_or_default()
+    }
+
+    /// Parses the values that etcd parses only after all keys have passed the type check.
+    fn parse_deferred(
+        &mut self,
+        deferred: &Deferred,
+        file: &Value,
+        source: &Source<'_>,
+    ) -> Result<(), Refusal> {
+        let text = |key: &str| deferred.get(key).map_or("", String::as_str);
+        set_feature_gates(self, text("feature-gates"))
+            .map_err(|reason| source.error("feature-gates", reason))?;
+        // etcd rejects a null section here, although its JSON decoder accepts one.
+        let section = "peer-transport-security";
+        if file.get(section).is_some_and(Value::is_null) {
+            return Err(source.error(section, format!("invalid {section}")));
         }
-        for (key, name, urls) in [
-            ("listen-peer-urls", "listen-peer-urls", &mut self.listen_peer_urls),
-            ("listen-client-urls", "listen-client-urls", &mut self.listen_client_urls),
-            (
-                "listen-client-http-urls",
-                "listen-client-http-urls",
-                &mut self.listen_client_http_urls,
-            ),
-            (
-                "initial-advertise-peer-urls",
-                "initial-advertise-peer-urls",
-                &mut self.initial_advertise_peer_urls,
-            ),
-            // etcd's message has this name.
-            ("advertise-client-urls", "advertise-peer-urls", &mut self.advertise_client_urls),
-            ("listen-metrics-urls", "listen-metrics-urls", &mut self.listen_metrics_urls),
+        for (key, urls) in [
+            ("listen-peer-urls", &mut self.listen_peer_urls),
+            ("listen-client-urls", &mut self.listen_client_urls),
+            ("listen-client-http-urls", &mut self.listen_client_http_urls),
+            ("initial-advertise-peer-urls", &mut self.initial_advertise_peer_urls),
+            ("advertise-client-urls", &mut self.advertise_client_urls),
+            ("listen-metrics-urls", &mut self.listen_metrics_urls),
         ] {
+            // etcd's error message uses the wrong name for one key.
+            let name = if key == "advertise-client-urls" { "advertise-peer-urls" } else { key };
             if !text(key).is_empty() {
                 *urls = Url::parse_list(text(key)).map_err(|error| {
-                    Refusal::Plain(format!("unexpected error setting up {name}: {error}"))
+                    let reason = format!("unexpected error setting up {name}: {error}");
+                    Refusal::Plain(source.locate(key, &reason))
                 })?;
             }
         }
-        // etcd panics here.
+        // etcd panics on an invalid origin, so the exit code is 2.
         set_cors(self, text("cors")).map_err(|reason| {
-            Refusal::Syntax(format!("new UniqueURLs should never fail: {reason} (cors)"))
+            let reason = format!("new UniqueURLs should never fail: {reason} (cors)");
+            Refusal::Syntax(source.locate("cors", &reason))
         })?;
-        set_host_whitelist(self, text("host-whitelist")).map_err(Refusal::Config)?;
         self.drops_v2_data = text("v2-deprecation") == DROP_V2_DATA;
         match text("initial-cluster-state") {
             "" | "new" => self.initial_cluster_state = ClusterState::New,
@@ -132,8 +187,8 @@ impl Config {
         Ok(())
     }
 
-    /// What follows from other keys.
-    fn follow_file(&mut self) {
+    /// Fills in the defaults that depend on other keys.
+    fn fill_file_defaults(&mut self) {
         let is_discovered = !self.discovery_srv.is_empty() || self.discovers();
         if is_discovered && self.initial_cluster == format!("{DEFAULT_NAME}={DEFAULT_PEER_URL}") {
             self.initial_cluster.clear();
@@ -146,62 +201,49 @@ impl Config {
         }
     }
 
-    /// Applies a key of an older etcd where it is supported: etcd 3.7 ignores all of them.
-    pub fn read_removed(&mut self, key: &str, value: &Value) -> Handling {
+    /// Applies a key that only older etcd versions know, and returns the warning to log. etcd 3.7
+    /// ignores such keys, so an invalid or unsupported value is not an error.
+    pub(crate) fn apply_removed(&mut self, removed: &RemovedFlag, value: &Value) -> Option<String> {
+        let key = removed.name;
         let text = match value {
             Value::String(text) => text.clone(),
             Value::Array(items) => {
-                let texts: Vec<_> = items.iter().filter_map(Value::as_str).collect();
-                texts.join(",")
+                items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")
             }
-            // A duration in a file is a number of nanoseconds.
-            Value::Number(number) if key.ends_with("-time") || key.ends_with("-interval") => {
-                format!("{number}ns")
-            }
-            Value::Number(number) if key.ends_with("-duration") => format!("{number}ns"),
-            Value::Null => return Handling::Silent,
+            Value::Number(number) if removed.form() == Form::Duration => format!("{number}ns"),
+            Value::Null => return None,
             other => other.to_string(),
         };
-        if OLD_DEFAULTS.contains(&(key, text.as_str())) {
-            return Handling::Silent;
+        // The sample files of old etcd versions contain this empty default.
+        if key == "log-package-levels" && text.is_empty() {
+            return None;
         }
-        let Some(removed) = find_removed(key) else { return Handling::Ignored };
-        match removed.set(self, &text) {
-            Ok(Applied::Silent) => Handling::Silent,
-            Ok(Applied::Warning(line)) => {
-                Handling::Warning(format!("{key} in the configuration file: {line}"))
-            }
-            Ok(Applied::Unsupported(line)) => Handling::Warning(format!(
-                "{key} in the configuration file is passed over, as by etcd 3.7: {line}"
-            )),
-            Err(reason) => Handling::Warning(format!(
-                "{key} in the configuration file is passed over, as by etcd 3.7: invalid value \
-                 {text:?}: {reason}"
-            )),
-        }
+        removed.set_leniently(self, &text, &format!("{key} in the configuration file"))
     }
 }
 
-/// How a key was handled that 3.7 does not know.
-pub enum Handling {
-    Warning(String),
-    Ignored,
-    Silent,
+/// Reads a YAML file as text.
+pub(super) fn read(path: &str) -> Result<String, String> {
+    decode(&read_bytes(path)?)
 }
 
-pub(super) fn read(path: &str) -> Result<String, String> {
+fn read_bytes(path: &str) -> Result<Vec<u8>, String> {
     let fail = |what: &str, error: &std::io::Error| format!("{what} {path}: {}", error_text(error));
     let file = fs::File::open(path).map_err(|error| fail("open", &error))?;
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| fail("read", &error))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(format!("{path}: a configuration file may have {FILE_BYTES_MAX} bytes"));
+        return Err(format!("{path}: the file is larger than the limit of {FILE_BYTES_MAX} bytes"));
     }
-    text::decode(&bytes).map_err(|reason| format!("error converting YAML to JSON: yaml: {reason}"))
+    Ok(bytes)
 }
 
-/// What YAML 1.1 means, as Go's library reads it: `yes` is true, `010` is eight, of two equal keys
-/// the later counts, and after the first document nothing does.
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    text::decode(bytes).map_err(|reason| format!("error converting YAML to JSON: yaml: {reason}"))
+}
+
+/// Parses YAML 1.1 as Go's library does: `yes` is true, `010` is eight, the last of two equal keys
+/// wins, and only the first document is read.
 fn to_json(text: &str) -> Result<Value, String> {
     let options = serde_saphyr::options! {
         duplicate_keys: DuplicateKeyPolicy::LastWins,
@@ -212,7 +254,7 @@ fn to_json(text: &str) -> Result<Value, String> {
     if first.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#')) {
         return Ok(Value::Null);
     }
-    // The library takes a tab for indentation, which no YAML may have outside of brackets.
+    // YAML forbids tabs as indentation outside of brackets, but the parser accepts them.
     let is_indented = |line: &str| line.starts_with('\t') && !line.trim().is_empty();
     let bad = first.lines().position(is_indented).filter(|_| !first.trim_start().starts_with('{'));
     if let Some(line) = bad {
@@ -231,7 +273,7 @@ fn to_json(text: &str) -> Result<Value, String> {
     })
 }
 
-/// The text up to where a second document begins.
+/// The first YAML document in `text`.
 pub(super) fn first_document(text: &str) -> &str {
     let (mut at, mut has_content) = (0, false);
     for line in text.split_inclusive('\n') {
@@ -256,8 +298,7 @@ mod tests {
         let path = directory.path().join("etcd.conf.yml");
         fs::write(&path, text).unwrap();
         let mut notices = Vec::new();
-        let read = Config::from_file(path.to_str().unwrap(), &mut notices)
-            .and_then(|config| super::super::parse::check(&config).map(|()| config));
+        let read = Config::from_file(path.to_str().unwrap(), &mut notices);
         (read, notices)
     }
 
@@ -265,8 +306,18 @@ mod tests {
         load(text).0.unwrap_or_else(|refusal| panic!("{text}: {refusal}"))
     }
 
+    /// The error for a file with this text, without the path that it must begin with.
     fn refusal(text: &str) -> String {
-        load(text).0.expect_err(text).to_string()
+        let error = load(text).0.expect_err(text).to_string();
+        error.split_once("/etcd.conf.yml:").expect(&error).1.trim_start().to_owned()
+    }
+
+    fn warnings(text: &str) -> Vec<String> {
+        let warning = |notice: Notice| match notice {
+            Notice::Warning(line) => Some(line.rsplit("/etcd.conf.yml:").next()?.to_owned()),
+            _ => None,
+        };
+        load(text).1.into_iter().filter_map(warning).collect()
     }
 
     #[test]
@@ -293,95 +344,87 @@ mod tests {
     }
 
     #[test]
-    fn values_of_other_types_are_refused_in_gos_words() {
-        for (text, what) in [
-            (
-                "heartbeat-interval: abc",
-                "string into Go struct field configYAML.Config.heartbeat-interval of type uint",
-            ),
-            (
-                "heartbeat-interval: -1",
-                "number -1 into Go struct field configYAML.Config.heartbeat-interval of type uint",
-            ),
-            (
-                "heartbeat-interval: 1.5",
-                "number 1.5 into Go struct field configYAML.Config.heartbeat-interval of type uint",
-            ),
-            ("name: 5", "number into Go struct field configYAML.Config.name of type string"),
-            ("name: {a: b}", "object into Go struct field configYAML.Config.name of type string"),
-            (
-                "pre-vote: \"true\"",
-                "string into Go struct field configYAML.Config.pre-vote of type bool",
-            ),
-            (
-                "log-outputs: a",
-                "string into Go struct field configYAML.Config.log-outputs of type []string",
-            ),
-            (
-                "log-outputs: [a, 1]",
-                "number into Go struct field configYAML.Config.log-outputs of type string",
-            ),
-            (
-                "max-concurrent-streams: 99999999999",
-                "number 99999999999 into Go struct field configYAML.Config.max-concurrent-streams of type uint32",
-            ),
-            (
-                "quota-backend-bytes: 99999999999999999999",
-                "number 100000000000000000000 into Go struct field configYAML.Config.quota-backend-bytes of type int64",
-            ),
-            (
-                "heartbeat-interval: 18446744073709551616",
-                "number 18446744073709552000 into Go struct field configYAML.Config.heartbeat-interval of type uint",
-            ),
-            (
-                "grpc-keepalive-interval: 5s",
-                "string into Go struct field configYAML.Config.grpc-keepalive-interval of type time.Duration",
-            ),
-            (
-                "socket-options: true",
-                "bool into Go struct field configYAML.Config.socket-options of type transport.SocketOpts",
-            ),
+    fn an_invalid_value_is_reported_with_its_line_and_the_expected_form() {
+        let section = "entries of the form `key: value`";
+        let [text, list, boolean, size, milliseconds] =
+            [Form::Text, Form::List, Form::Bool, Form::Size, Form::Milliseconds]
+                .map(Form::expected);
+        for (key, value, shown, expected) in [
+            ("heartbeat-interval", "abc", "\"abc\"", milliseconds),
+            ("heartbeat-interval", "-1", "-1", milliseconds),
+            ("heartbeat-interval", "1.5", "1.5", milliseconds),
+            ("heartbeat-interval", "18446744073709551616", "1.8446744073709552e+19", milliseconds),
+            ("name", "5", "5", text),
+            ("name", "{a: b}", "{...}", text),
+            ("pre-vote", "'true'", "\"true\"", boolean),
+            ("log-outputs", "a", "\"a\"", list),
+            ("log-outputs", "[a, 1]", "[...]", list),
+            ("snapshot-count", "'5'", "\"5\"", Form::Unsigned.expected()),
+            ("max-concurrent-streams", "99999999999", "99999999999", Form::Unsigned32.expected()),
+            ("quota-backend-bytes", "9223372036854775808", "9223372036854775808", size),
+            ("quota-backend-bytes", "8XB", "\"8XB\"", size),
+            ("grpc-keepalive-interval", "5 days", "\"5 days\"", Form::Duration.expected()),
+            ("grpc-keepalive-interval", "1.5", "1.5", Form::Duration.expected()),
+            ("proxy", "maybe", "\"maybe\"", "off, on or readonly"),
+            ("socket-options", "true", "true", section),
+            ("client-transport-security", "x", "\"x\"", section),
+            ("v2-deprecation", "5", "5", text),
+            ("feature-gates", "{CompactHashCheck: true}", "{...}", text),
+            ("listen-metrics-urls", "5", "5", text),
+        ] {
+            assert_eq!(
+                refusal(&format!("# {key}: 1\n{key}: {value}")),
+                format!("2: invalid value {shown} for {key}: expected {expected}")
+            );
+        }
+        for (file, start) in [
             (
                 "socket-options: {reuse-port: 3}",
-                "number into Go struct field SocketOpts.Config.socket-options.reuse-port of type bool",
+                "1: invalid value 3 for socket-options.reuse-port:",
             ),
             (
-                "client-transport-security: x",
-                "string into Go struct field configYAML.configJSON.client-transport-security of type embed.securityConfig",
+                "client-transport-security:\n  allowed-cn: [a]\npeer-transport-security:\n  \
+                 allowed-cn: x",
+                "4: invalid value \"x\" for peer-transport-security.allowed-cn:",
             ),
             (
-                "client-transport-security: {allowed-cn: x}",
-                "string into Go struct field securityConfig.configJSON.client-transport-security.allowed-cn of type []string",
+                "discovery-config:\n client:\n  endpoints: x",
+                "3: invalid value \"x\" for discovery-",
             ),
-            (
-                "discovery-config: {client: {endpoints: x}}",
-                "string into Go struct field ConfigSpec.Config.discovery-config.client.endpoints of type []string",
-            ),
-            (
-                "discovery-config: {client: {secure: {insecure-transport: 1}}}",
-                "number into Go struct field SecureConfig.Config.discovery-config.client.secure.insecure-transport of type bool",
-            ),
-            ("- a", "array into Go value of type embed.configYAML"),
-            (
-                "name: x\nheartbeat-interval: a\nelection-timeout: b",
-                "string into Go struct field configYAML.Config.election-timeout of type uint",
-            ),
-            (
-                "v2-deprecation: 5",
-                "number into Go struct field configYAML.Config.v2-deprecation of type config.V2DeprecationEnum",
-            ),
-            (
-                "feature-gates: {CompactHashCheck: true}",
-                "object into Go struct field configYAML.configJSON.feature-gates of type string",
-            ),
-            (
-                "listen-metrics-urls: 5",
-                "number into Go struct field configYAML.Config.listen-metrics-urls of type string",
-            ),
+            ("discovery-config: {client: {secure: {insecure-transport: 1}}}", "1: invalid value 1"),
+            ("discovery-config: {client: {auth: {password: 1234}}}", "1: invalid value *** for"),
+            ("name: a\nname: 5\nother:\n  name: b", "2: invalid value 5 for name:"),
+            ("{\n\t\"name\": \"a\",\n\t\"MAX-WALS\": true}", "3: invalid value true for max-wals:"),
+            ("- a", "invalid value [...] for the file: expected entries"),
         ] {
-            let start = "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal";
-            assert_eq!(refusal(text), format!("{start} {what}"));
+            assert!(refusal(file).starts_with(start), "{file}: {}", refusal(file));
         }
+    }
+
+    #[test]
+    fn sizes_and_times_may_have_units() {
+        let config = config(
+            "quota-backend-bytes: 8GB\nelection-timeout: 2s\nauth-token-ttl: 10m\n\
+             corrupt-check-time: 10m\ndiscovery-config: {client: {dial-timeout: 3s}}",
+        );
+        assert_eq!(config.quota(), Some(8_000_000_000));
+        assert_eq!((config.election_timeout_ms, config.auth_token_ttl), (2_000, 600));
+        assert_eq!(config.corrupt_check_time.as_secs(), 600);
+        assert_eq!(config.discovery.dial_timeout.as_secs(), 3);
+    }
+
+    #[test]
+    fn misspelt_misplaced_and_leftover_keys_cause_warnings() {
+        assert_eq!(
+            warnings("name: a\ndatadir: d"),
+            ["2: datadir is unknown; did you mean data-dir?"]
+        );
+        assert_eq!(
+            warnings("cert-file: c"),
+            ["1: cert-file is unknown; did you mean client-transport-security.cert-file?"]
+        );
+        assert!(warnings("proxy: on")[0].starts_with("1: the key `proxy` starts an HTTP proxy"));
+        assert_eq!(warnings("proxy: off\ndiscovery:\nnonsense: 1"), [""; 0]);
     }
 
     #[test]
@@ -391,17 +434,22 @@ mod tests {
             ("\tname: b", "error converting YAML to JSON: yaml: line 1: found character that "),
             ("name: \"a", "error converting YAML to JSON: yaml: line "),
             ("a: *x", "error converting YAML to JSON: yaml: line 1: "),
-            ("peer-transport-security: ~", "invalid peer-transport-security"),
-            ("initial-cluster-state: foo", "unexpected clusterState \"foo\""),
-            ("feature-gates: Foo=true", "unrecognized feature gate: Foo"),
+            ("peer-transport-security: ~", "1: invalid peer-transport-security"),
+            ("initial-cluster-state: foo", "1: unexpected clusterState \"foo\""),
+            ("feature-gates: Foo=true", "1: unrecognized feature gate: Foo"),
             ("discovery-config: {token: a}", "both --discovery-token and --discovery-endpoints"),
             ("enable-log-rotation: true", "--log-outputs requires a single file path"),
             (
                 "listen-client-urls: ftp://a:1",
-                "unexpected error setting up listen-client-urls: URL",
+                "1: unexpected error setting up listen-client-urls: URL",
             ),
-            ("advertise-client-urls: foo", "unexpected error setting up advertise-peer-urls: URL"),
-            ("cors: foo", "new UniqueURLs should never fail: URL scheme must be http, https,"),
+            (
+                "advertise-client-urls: foo",
+                "1: unexpected error setting up advertise-peer-urls: URL",
+            ),
+            ("name: a\nheartbeat-interval: 0", "2: --heartbeat-interval must be >0"),
+            ("name: a\nlog-level: x", "2: unrecognized level"),
+            ("cors: foo", "1: new UniqueURLs should never fail: URL scheme must be http, https,"),
         ] {
             assert!(refusal(text).starts_with(start), "{text}: {}", refusal(text));
         }
@@ -420,7 +468,7 @@ mod tests {
         let by_url =
             config("discovery: http://a/b\ndiscovery-fallback: proxy\ndiscovery-proxy: c:1");
         assert!(by_url.initial_cluster.is_empty() && by_url.discovery_fallback == "proxy");
-        // Without quotes, YAML takes the words for booleans.
+        // YAML reads `on` and `off` without quotes as booleans.
         for (text, mode) in [
             ("proxy: on", ProxyMode::On),
             ("proxy: off", ProxyMode::Off),
@@ -443,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_file_starts_with_warnings_of_what_is_ignored() {
+    fn an_old_file_is_accepted_with_warnings_about_ignored_keys() {
         let removed = "debug: false\nlog-package-levels: INFO\nlog-output: default\nproxy: 'off'\n\
                    discovery-fallback: 'proxy'\nproxy-failure-wait: 5000\nenable-v2: true\n\
                    experimental-enable-v2v3: /v2\n\
@@ -458,7 +506,7 @@ mod tests {
                 _ => None,
             })
             .collect();
-        assert!(lines.iter().any(|line| line.contains("the v2 API is not supported")), "{lines:?}");
+        assert!(lines.iter().any(|line| line.contains("use --enable-v2")), "{lines:?}");
         assert!(!lines.iter().any(|line| line.starts_with("proxy in")), "{lines:?}");
         let ignored = notices.iter().find_map(|notice| match notice {
             Notice::IgnoredKeys { keys, .. } => Some(keys.clone()),

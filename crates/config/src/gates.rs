@@ -1,6 +1,7 @@
-//! Feature gates: which there are, what opens them, which have an effect here.
+//! etcd's feature gates: their names, defaults, and the parser of `--feature-gates`.
 //!
-//! *Invariants.* A gate that is named keeps its own value, whatever its class is set to.
+//! *Invariants.* A gate that is set by name keeps its value, regardless of `AllAlpha` and
+//! `AllBeta`.
 //!
 //! *Contract.* `pkg/featuregate` and `server/features` of etcd v3.7.
 
@@ -8,7 +9,7 @@ use super::Config;
 
 macro_rules! gates {
     ($($gate:ident $stage:ident $default:literal;)*) => {
-        /// A feature gate of etcd 3.7, by its own name.
+        /// A feature gate of etcd 3.7.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[expect(missing_docs, reason = "named as in etcd")]
         pub enum Gate {
@@ -16,24 +17,25 @@ macro_rules! gates {
         }
 
         impl Gate {
-            /// All of them.
+            /// Every feature gate.
             pub const ALL: &[Self] = &[$(Self::$gate),*];
 
-            /// Its name, as flags have it.
+            /// The gate's name in `--feature-gates`.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$gate => stringify!($gate),)*
                 }
             }
 
-            /// Its maturity in etcd; all gates of one stage can be opened at once.
+            /// The gate's maturity in etcd, `ALPHA` or `BETA`. `AllAlpha` and `AllBeta` set all
+            /// gates of a stage.
             pub const fn stage(self) -> &'static str {
                 match self {
                     $(Self::$gate => stringify!($stage),)*
                 }
             }
 
-            const fn is_open_by_default(self) -> bool {
+            const fn is_enabled_by_default(self) -> bool {
                 match self {
                     $(Self::$gate => $default,)*
                 }
@@ -62,22 +64,18 @@ impl Gate {
     }
 }
 
-/// Gates that change nothing here, the value without effect, and why.
+/// Gate settings that have no effect in Quorate: the gate, the value, and the reason.
 const WITHOUT_EFFECT: [(Gate, bool, &str); 3] = [
-    (
-        Gate::StopGRPCServiceOnDefrag,
-        true,
-        "defragmenting stops nothing, so that there is nothing to keep clients from",
-    ),
+    (Gate::StopGRPCServiceOnDefrag, true, "defragmentation does not block requests"),
     (
         Gate::PriorityRequest,
         true,
-        "requests that revoke leases are refused at the same backlog as all others",
+        "lease revocations have the same backlog limit as other requests",
     ),
-    (Gate::TxnModeWriteWithSharedBuffer, false, "a transaction copies no buffer"),
+    (Gate::TxnModeWriteWithSharedBuffer, false, "transactions never copy a read buffer"),
 ];
 
-/// Reads `NAME=true,NAME=false` on top of earlier values.
+/// Parses `NAME=true,NAME=false` and adds the values to the gates that are already set.
 pub(crate) fn set_feature_gates(config: &mut Config, text: &str) -> Result<(), String> {
     let mut named = Vec::new();
     for item in text.split(',').filter(|item| !item.is_empty()) {
@@ -109,13 +107,13 @@ pub(crate) fn set_feature_gates(config: &mut Config, text: &str) -> Result<(), S
 }
 
 impl Config {
-    /// Whether a feature gate is open: by its flag, or by default.
+    /// Whether a feature gate is enabled, explicitly or by default.
     pub fn gate(&self, gate: Gate) -> bool {
         let named = self.feature_gates.get(gate.name());
-        named.copied().unwrap_or_else(|| gate.is_open_by_default())
+        named.copied().unwrap_or_else(|| gate.is_enabled_by_default())
     }
 
-    /// Gates that were asked for and change nothing here: the gate as it was set, and why.
+    /// The explicit gate settings that have no effect in Quorate, as `NAME=value` and the reason.
     pub fn gates_without_effect(&self) -> impl Iterator<Item = (String, &'static str)> {
         WITHOUT_EFFECT.iter().filter_map(|&(gate, value, why)| {
             let asked = self.feature_gates.get(gate.name()) == Some(&value);
@@ -137,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_opens_what_was_not_named_itself() {
+    fn all_alpha_and_all_beta_set_only_the_gates_that_are_not_named() {
         let all = gates(&["AllAlpha=true,InitialCorruptCheck=false"]);
         assert!(all.gate(Gate::CompactHashCheck) && all.gate(Gate::SetMemberLocalAddr));
         assert!(!all.gate(Gate::InitialCorruptCheck));

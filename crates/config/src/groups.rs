@@ -1,14 +1,14 @@
-//! Groups of flags: TLS of one kind of port, the discovery service, the HTTP proxy.
+//! Settings that belong together: TLS, the discovery service and the HTTP proxy.
 
 use std::time::Duration;
 
-/// TLS of the client ports, or of the peer ports. Paths are empty when they were not given.
+/// The TLS settings of the client ports or of the peer ports. A path that is not set is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "fields are named as their flags")]
 pub struct Tls {
     pub cert_file: String,
     pub key_file: String,
-    /// What is presented where this member is the client.
+    /// The certificate that this member presents when it opens a connection.
     pub client_cert_file: String,
     pub client_key_file: String,
     pub client_cert_auth: bool,
@@ -20,7 +20,7 @@ pub struct Tls {
     pub skip_client_san_verification: bool,
 }
 
-/// How etcd's v3 discovery service is reached.
+/// The settings for connecting to a v3 discovery service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "fields are named as their flags")]
 pub struct Discovery {
@@ -62,15 +62,15 @@ impl Default for Discovery {
 /// Whether this process is an HTTP proxy instead of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProxyMode {
-    /// A member.
+    /// The process is a member.
     Off,
-    /// A proxy.
+    /// The process is a proxy that forwards all requests.
     On,
-    /// Requests that may change something are refused.
+    /// The process is a proxy that rejects requests that could change data.
     ReadOnly,
 }
 
-/// The HTTP proxy. Times are in milliseconds; 0 is without limit.
+/// The settings of the HTTP proxy. Times are in milliseconds; a timeout of 0 means no timeout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "fields are named as their flags")]
 pub struct Proxy {

@@ -1,4 +1,4 @@
-//! What `-h` prints.
+//! The text of `--help`, and suggestions for misspelt flags.
 
 use std::fmt::Write as _;
 
@@ -17,32 +17,34 @@ const GROUPS: [(Group, &str); 10] = [
     (Group::Proxy, "HTTP proxy"),
 ];
 
-/// How to call the server; also printed after a flag that cannot be read.
-pub fn usage() -> &'static str {
-    "Usage:
+/// The usage lines and the list of commands. `program` is the name by which the binary was called.
+pub fn usage(program: &str) -> String {
+    format!(
+        "Usage:
 
-  quorate [flags]
-    Run a member. Every flag can also be given as ETCD_*: --data-dir as ETCD_DATA_DIR.
+  {program} [flags]
+    Run a member. Each flag has an environment variable: ETCD_DATA_DIR sets --data-dir.
+    Sizes and times may have units, such as 8GiB, 500ms or 10m.
 
-  quorate --version
-    Print the version.
+  {program} --config-file FILE
+    Run a member from a YAML or JSON file, ignoring other flags and variables.
+    SIGHUP reloads the file.
 
-  quorate -h | --help
-    Print every flag.
+  {program} COMMAND [arguments]
 
-  quorate --config-file FILE
-    Run a member as a file in YAML or JSON says. Other flags and variables do not count then.
-    Durations are whole nanoseconds there: 600000000000 for 10m. SIGHUP reads the file again.
-
-  quorate ctl ...
-    Talk to a member.
-
-  quorate utl ...
-    Work on the files of a member that does not run: restore snapshots, look for damage.
+Commands:
+  ctl          Read and write keys, and manage a running cluster (replaces etcdctl)
+  utl          Restore snapshots and inspect the files of a stopped member (replaces etcdutl)
+  bench        Generate load and measure a cluster (replaces etcd's benchmark)
+  gateway      Forward TCP connections to the members of a cluster
+  grpc-proxy   Run a proxy that caches reads and shares watches
+  help         Show this help with all flags, or the help of a command (also -h, --help)
+  version      Print the version (also --version)
 "
+    )
 }
 
-/// Every flag, by group.
+/// Lists the flags by group, with their defaults and descriptions.
 pub fn flag_listing() -> String {
     let mut text = String::new();
     for (group, title) in GROUPS {
@@ -52,4 +54,35 @@ pub fn flag_listing() -> String {
         }
     }
     text
+}
+
+/// The candidate that `typed` most likely stands for: the one with the fewest typos, or else the
+/// first that begins with `typed`. Case, `-` and `_` are ignored.
+pub(crate) fn suggest<'a>(
+    typed: &str,
+    candidates: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
+    let letters = |name: &str| name.to_lowercase().replace(['-', '_'], "");
+    let typed = letters(typed);
+    let typos_max = (typed.len() / 3).min(3);
+    let rank = |candidate: &'a str| {
+        let name = letters(candidate);
+        let typos = edit_distance(typed.as_bytes(), name.as_bytes());
+        let is_abbreviation = typed.len() >= 4 && name.starts_with(&typed);
+        (typos <= typos_max || is_abbreviation).then_some((typos.min(typos_max + 1), candidate))
+    };
+    candidates.filter_map(rank).min_by_key(|(typos, _)| *typos).map(|(_, candidate)| candidate)
+}
+
+/// The Levenshtein distance between two words.
+fn edit_distance(a: &[u8], b: &[u8]) -> usize {
+    let mut row: Vec<usize> = (0..=b.len()).collect();
+    for (i, x) in a.iter().enumerate() {
+        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
+        for (j, y) in b.iter().enumerate() {
+            let best = (diagonal + usize::from(x != y)).min(row[j].min(row[j + 1]) + 1);
+            diagonal = std::mem::replace(&mut row[j + 1], best);
+        }
+    }
+    row[b.len()]
 }

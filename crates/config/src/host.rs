@@ -1,4 +1,4 @@
-//! The machine's own address, for URLs that were left at their defaults.
+//! Finds the machine's IP address, to advertise it instead of the default `localhost`.
 //!
 //! *Contract.* `Config.UpdateDefaultClusterFromName` in `server/embed/config.go` and
 //! `pkg/netutil` of etcd v3.7.
@@ -10,16 +10,17 @@ use net::Url;
 
 use super::Config;
 
-/// Where Linux shows its routes.
+/// The IPv4 routing table of Linux.
 const ROUTES: &str = "/proc/net/route";
 
-/// Stands in for a default route without a gateway; nothing is sent there.
+/// A documentation address, used to select the default route when that has no gateway. No packet is
+/// sent to it.
 const REMOTE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const REMOTE_IPV6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
 
 impl Config {
-    /// Replaces the host of URLs to advertise that are the defaults, while the port to listen on
-    /// is open at every address of the machine. Returns the host if one was replaced.
+    /// Replaces a default advertised URL with the machine's address if the member listens on
+    /// `0.0.0.0`. Returns the address if a URL was replaced.
     pub fn advertise_default_host(&mut self) -> Result<Option<IpAddr>, String> {
         let is_default = |urls: &[Url], default: &str, listen: &[Url]| {
             matches!(urls, [url] if url.to_string() == default)
@@ -54,7 +55,7 @@ impl Config {
     }
 }
 
-/// The address that the default route sends from: of IPv4, if there is a route for it.
+/// The source address of the default route. IPv4 is preferred to IPv6.
 fn default_host() -> Result<IpAddr, String> {
     let routes = fs::read_to_string(ROUTES).map_err(|error| format!("{ROUTES}: {error}"))?;
     match default_gateway(&routes) {
@@ -65,8 +66,8 @@ fn default_host() -> Result<IpAddr, String> {
     }
 }
 
-/// Which of its addresses the machine sends from. Connecting a datagram socket sends nothing; it
-/// makes the kernel choose.
+/// The source address that the kernel would use to reach `other`. Connecting a UDP socket selects
+/// the address without sending a packet.
 fn address_towards(other: IpAddr) -> Result<IpAddr, String> {
     let any: IpAddr = match other {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -79,7 +80,7 @@ fn address_towards(other: IpAddr) -> Result<IpAddr, String> {
     chosen.map(|address| address.ip()).map_err(|error| error.to_string())
 }
 
-/// The gateway of the default route in a table of routes; unspecified when it needs none.
+/// The gateway of the default route in `/proc/net/route`; `0.0.0.0` if the route has no gateway.
 fn default_gateway(routes: &str) -> Option<Ipv4Addr> {
     const ANY: &str = "00000000";
     routes.lines().skip(1).find_map(|line| {
@@ -89,8 +90,8 @@ fn default_gateway(routes: &str) -> Option<Ipv4Addr> {
         (destination == ANY && mask == ANY)
             .then(|| u32::from_str_radix(gateway, 16).ok())
             .flatten()
-            // The kernel prints the four bytes as one number of the machine's, which is little
-            // endian on every machine that etcd supports but one.
+            // The kernel prints the address as a native-endian number. This code assumes little
+            // endian, which holds for all of etcd's platforms except s390x.
             .map(|number| Ipv4Addr::from(number.swap_bytes()))
     })
 }
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_that_were_chosen_stay() {
+    fn explicit_urls_are_not_replaced() {
         let mut config = Config::default();
         assert_eq!(config.advertise_default_host(), Ok(None), "it listens on localhost alone");
         config.listen_peer_urls = Url::parse_list("http://0.0.0.0:1").expect("valid");

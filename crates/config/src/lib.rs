@@ -1,15 +1,16 @@
-//! The configuration of a server: flags, environment or a file, and the checks on them.
+//! Reads and validates the server's configuration: flags, environment variables or a file.
 //!
 //! ```text
 //!  arguments ─► parse ─► Config ─► check ─► the member, the listeners, the log
 //!  ETCD_*    ─►   ▲ one table of flags (`flags`), one of removed flags (`removed`)
-//!  a file    ─► file ─► keys (one table) ─► the same; SIGHUP: read again (`reload`)
+//!  a file    ─► file ─► keys (mapped to flags) ─► Config; on SIGHUP: `reload`
 //! ```
 //!
-//! *Invariants.* 1. A flag that etcd 3.7 has is either honoured or refused by name; one without
-//! effect here is logged at the start. 2. Texts and exit codes of refusals are etcd's.
+//! *Invariants.* 1. Every flag of etcd 3.7 is either supported or rejected by name. A flag that has
+//! no effect in Quorate is logged at startup. 2. An invalid setting gives etcd's exit code and,
+//! except for type errors in a file, etcd's error text.
 //!
-//! *Absent.* What TLS, discovery, logs and tracing do with their settings.
+//! *Absent.* Using the settings: TLS, discovery, logging and tracing are in other crates.
 //!
 //! *Contract.* `server/etcdmain/config.go` and `server/embed/config.go` of etcd v3.7.
 
@@ -49,15 +50,15 @@ pub use reload::Reloaded;
 pub use secret::shown_words;
 pub use value::parse_duration;
 
-/// The name of a member that is given none.
+/// The member name that is used when `--name` is not set.
 pub const DEFAULT_NAME: &str = "default";
-/// Why a client port needs an address to advertise.
+/// etcd's error for a client listener that has no URL to advertise.
 pub const ADVERTISE_MISSING: &str =
     "--advertise-client-urls is required when --listen-client-urls is set explicitly";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 const RAFT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Everything that a flag can set. Fields are named as their flags.
+/// All settings of a member. Each field is named after its flag; `--help` describes the flags.
 #[derive(Debug, Clone)]
 #[expect(missing_docs, reason = "fields are named as their flags")]
 pub struct Config {
@@ -74,40 +75,40 @@ pub struct Config {
     pub listen_client_http_urls: Vec<Url>,
     pub listen_metrics_urls: Vec<Url>,
     pub initial_advertise_peer_urls: Vec<Url>,
-    /// Empty when it was not given but `listen_client_urls` was, which is refused.
+    /// Empty if only `listen_client_urls` was set. [`Config::check`] rejects that.
     pub advertise_client_urls: Vec<Url>,
     pub initial_cluster: String,
     pub initial_cluster_state: ClusterState,
     pub initial_cluster_token: String,
     pub discovery: Discovery,
-    /// `--discovery`.
+    /// The v2 discovery URL (`--discovery`).
     pub discovery_url: String,
     pub discovery_proxy: String,
     pub discovery_srv: String,
     pub discovery_srv_name: String,
-    /// `exit` or `proxy`.
+    /// What to do if the cluster of the discovery URL is full: `exit` or `proxy`.
     pub discovery_fallback: String,
     pub proxy: Proxy,
-    /// The name that the certificates of other members must have, where they are found by the SRV
-    /// records of that domain and no CA is configured. No flag: set at the start.
+    /// The name that peer certificates must contain when peers are found through SRV records and no
+    /// CA is configured. This field has no flag; SRV discovery sets it at startup.
     pub peer_server_name: Option<String>,
     pub strict_reconfig_check: bool,
     pub pre_vote: bool,
     pub auto_move_leader: bool,
     pub memory_mlock: bool,
-    /// In bytes; 0 is without limit.
+    /// The memory limit in bytes; 0 means the limit of the process's cgroup, if there is one.
     pub memory_limit: u64,
     pub socket_reuse_port: bool,
     pub socket_reuse_address: bool,
     pub enable_grpc_gateway: bool,
     pub enable_v2: bool,
-    /// `--v2-deprecation=write-only-drop-data`.
+    /// Whether `--v2-deprecation` is `write-only-drop-data`.
     pub drops_v2_data: bool,
     pub raft_read_timeout: Duration,
     pub raft_write_timeout: Duration,
     pub max_snapshots: u64,
     pub max_wals: u64,
-    /// As given: 0 is the default, negative is without limit.
+    /// The space quota in bytes; 0 selects the default, and a negative value disables the quota.
     pub quota_backend_bytes: i64,
     pub auto_disarm_nospace: bool,
     pub backend_batch_interval: Duration,
@@ -120,21 +121,21 @@ pub struct Config {
     pub grpc_keepalive_timeout: Duration,
     pub auto_compaction_mode: String,
     pub auto_compaction_retention: String,
-    /// Whether that was set explicitly, even if to the default.
+    /// Whether `auto_compaction_retention` was set explicitly, even to its default value.
     pub is_retention_given: bool,
     pub compaction_batch_limit: u64,
     pub compaction_sleep_interval: Duration,
     pub client_tls: Tls,
     pub peer_tls: Tls,
-    /// In years.
+    /// How long a generated certificate is valid, in years.
     pub self_signed_cert_validity: u64,
     pub cipher_suites: Vec<String>,
     pub tls_min_version: String,
     pub tls_max_version: String,
-    /// `simple`, or `jwt` with its options.
+    /// The token type: `simple`, or `jwt` followed by its options.
     pub auth_token: String,
     pub bcrypt_cost: u64,
-    /// In seconds.
+    /// The TTL of an authentication token, in seconds.
     pub auth_token_ttl: u64,
     pub audit_log_path: String,
     pub audit_policy: String,
@@ -142,54 +143,54 @@ pub struct Config {
     pub limits: String,
     pub cors: BTreeSet<String>,
     pub host_whitelist: BTreeSet<String>,
-    /// `--log-outputs` and its like.
+    /// The logging flags, such as `--log-outputs` and `--log-level`.
     pub log: telemetry::log::Settings,
     pub enable_pprof: bool,
-    /// `basic` or `extensive`.
+    /// The detail of the metrics: `basic` or `extensive`.
     pub metrics: String,
     pub tracing: telemetry::trace::Settings,
     pub watch_progress_notify_interval: Duration,
     pub warning_apply_duration: Duration,
     pub warning_unary_request_duration: Duration,
     pub max_learners: u64,
-    /// Zero is never.
+    /// The interval between corruption checks; zero disables them.
     pub corrupt_check_time: Duration,
     pub compact_hash_check_time: Duration,
-    /// Zero is never.
+    /// Accepted for compatibility with etcd, and only logged.
     pub downgrade_check_time: Duration,
     pub force_new_cluster: bool,
     pub unsafe_no_fsync: bool,
     pub bootstrap_defrag_threshold_megabytes: u64,
-    /// Gates that were named, with what was asked of them.
+    /// The feature gates that were set explicitly, by name.
     pub feature_gates: BTreeMap<String, bool>,
-    /// Flags that were given on the command line or in the environment.
+    /// The names of the flags that were set explicitly.
     pub given: BTreeSet<&'static str>,
-    /// The configuration file; empty when there is none.
+    /// The path of the configuration file; empty if there is none.
     pub config_file: String,
     /// The values of the configuration file, by key.
     pub file_values: BTreeMap<String, serde_json::Value>,
-    /// An invalid initial cluster state of the configuration file.
+    /// The file's `initial-cluster-state` if that is invalid, for [`Config::check`] to report.
     pub unknown_state: Option<String>,
-    /// Why the first flag that is not supported here is refused.
+    /// The error for the first unsupported flag, for [`Config::check`] to report.
     pub unsupported: Option<String>,
 }
 
-/// Whether there is a flag of this name.
+/// Whether the server has a flag with this name, given without dashes in front.
 pub fn is_flag(name: &str) -> bool {
     flags::find(name).is_some()
 }
 
-/// Whether the member founds its cluster or was added to one.
+/// Whether the member creates a new cluster or joins an existing one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterState {
-    /// It founds it, alone or with others.
+    /// The member creates a cluster, alone or with other founding members.
     New,
-    /// It was added to it.
+    /// The member joins a running cluster to which it was added.
     Existing,
 }
 
 impl ClusterState {
-    /// As the flag has it.
+    /// The value of `--initial-cluster-state` for this state.
     pub const fn text(self) -> &'static str {
         match self {
             Self::New => "new",
@@ -297,7 +298,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The space quota in bytes; `None` is without limit.
+    /// The space quota in bytes; `None` means unlimited.
     pub fn quota(&self) -> Option<u64> {
         match self.quota_backend_bytes {
             0 => Some(limits::QUOTA_DEFAULT_BYTES),
@@ -310,35 +311,35 @@ impl Config {
         self.enable_pprof || self.log.level == "debug"
     }
 
-    /// Whether calls are measured one by one, which `--metrics extensive` asks for.
+    /// Whether gRPC latency histograms are recorded (`--metrics extensive`).
     pub fn times_calls(&self) -> bool {
         self.metrics == "extensive"
     }
 
-    /// How long the server lets a request wait: 5 s and two elections.
+    /// The server-side timeout of a request: 5 s plus two election timeouts.
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * Duration::from_millis(self.election_timeout_ms)
     }
 
-    /// How long reaching another member may take.
+    /// The timeout for connecting to another member.
     pub fn peer_dial_timeout(&self) -> Duration {
         peer::limits::DIAL_TIMEOUT_EXTRA + Duration::from_millis(self.election_timeout_ms)
     }
 
-    /// Ticks without a leader until an election.
+    /// The election timeout as a number of heartbeat intervals.
     pub fn election_ticks(&self) -> u64 {
         self.election_timeout_ms / self.heartbeat_interval_ms
     }
 
-    /// The largest gRPC message that is read.
+    /// The size in bytes of the largest gRPC message that the server accepts.
     pub fn receive_bytes_max(&self) -> usize {
         usize::try_from(self.max_request_bytes)
             .unwrap_or(usize::MAX)
             .saturating_add(limits::GRPC_OVERHEAD_BYTES)
     }
 
-    /// Fills in what follows from other values: URLs to advertise from the machine's address, the
-    /// initial cluster from the name, the data directory from the name.
+    /// Fills in defaults that depend on other settings: advertised URLs from the machine's address,
+    /// and the initial cluster and the data directory from the member's name.
     pub fn derive(&mut self) -> Derived {
         let default_cluster = format!("{DEFAULT_NAME}={DEFAULT_PEER_URL}");
         let host = self.advertise_default_host();
@@ -358,12 +359,12 @@ impl Config {
     }
 }
 
-/// What [`Config::derive`] has filled in, for the log.
+/// The defaults that [`Config::derive`] filled in, so that the caller can log them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Derived {
-    /// Whether the data directory follows from the name.
+    /// Whether the data directory was derived from the member's name.
     pub data_dir: bool,
-    /// The machine's address, where it is advertised; the reason why it was not found.
+    /// The machine's address if it is now advertised, or the reason why it could not be found.
     pub host: Result<Option<IpAddr>, String>,
 }
 

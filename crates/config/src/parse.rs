@@ -8,16 +8,16 @@ use base::go::format_duration;
 use telemetry::log::Level;
 use thiserror::Error;
 
-use super::flags::{Effect, FLAGS, Flag, find};
-use super::removed::{self, Applied, find_removed};
-use super::secret::shown;
-use super::value::parse_bool;
-use super::{Config, RAFT_TIMEOUT};
+use super::flags::{Effect, FLAGS, Flag, find, similar, variable};
+use super::removed::{Applied, REMOVED, RemovedFlag, find_removed};
+use super::secret::redact;
+use super::value::{Form, parse_bool};
+use super::{Config, ProxyMode, RAFT_TIMEOUT};
 
-/// What the command line asks for.
+/// The action that the command line requests.
 #[derive(Debug)]
 pub enum Outcome {
-    /// Run a member. The notices are to be logged.
+    /// Run a member with this configuration, after logging the notices.
     Serve(Box<Config>, Vec<Notice>),
     /// Print the version.
     Version,
@@ -25,16 +25,16 @@ pub enum Outcome {
     Help,
 }
 
-/// A line for the log about where the configuration comes from.
+/// A message about the source of a setting, to be logged once logging is set up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "named as the lines that are logged")]
 pub enum Notice {
-    /// Passwords are not shown.
+    /// An environment variable was applied. A secret value is hidden.
     Used {
         name: String,
         value: String,
     },
-    /// The same.
+    /// An unknown `ETCD_*` variable, as `NAME=value`. A secret value is hidden.
     Unrecognized(String),
     Special {
         name: String,
@@ -51,27 +51,38 @@ pub enum Notice {
     Warning(String),
 }
 
-/// Why nothing is run.
+/// Why a configuration is rejected. Each variant is reported as etcd reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// A flag that cannot be read: printed on stderr with the usage; exit code 2.
+    /// A flag is unknown or has an invalid value. Printed to stderr; exit code 2. The first line is
+    /// etcd's, and a second line may give a hint.
     #[error("{0}")]
     Syntax(String),
-    /// An invalid URL in the configuration file: printed on stderr; exit code 1.
+    /// The configuration file contains an invalid URL. Printed to stderr; exit code 1.
     #[error("{0}")]
     Plain(String),
-    /// An invalid configuration: logged; exit code 1.
+    /// The settings are invalid or contradict each other. Logged; exit code 1.
     #[error("{0}")]
     Config(String),
-    /// A flag was also given by its variable: logged; exit code 1.
+    /// The configuration file is invalid. Logged; exit code 1.
+    #[error("{}: {reason}", super::file::location(.path, *.line))]
+    File {
+        /// The path of the file.
+        path: String,
+        /// The line of the invalid key, counted from 1, if the error concerns one key.
+        line: Option<usize>,
+        /// What is wrong, and the expected form of the value.
+        reason: String,
+    },
+    /// This environment variable and its flag are both set. Logged; exit code 1.
     #[error(
         "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))"
     )]
     Shadowed(String),
 }
 
-/// Reads `arguments` (without the program's name), then `environment`, or instead of both the
-/// configuration file that one of them names.
+/// Builds the configuration from `arguments` (without the program name) and `environment`. If
+/// either names a configuration file, only that file is used.
 pub fn from_command_line(
     arguments: &[String],
     environment: &[(String, String)],
@@ -93,16 +104,13 @@ pub fn from_command_line(
         config.config_file.clone_from(path);
     }
     let read = if config.config_file.is_empty() {
-        let has_discovery_flag = !config.discovery_url.is_empty();
-        read_environment(&mut config, environment, &mut notices)
-            .map(|()| {
-                finish_flags(&mut config, &mut notices);
-                if !has_discovery_flag {
-                    drop_leftover_discovery(&mut config, &mut notices);
-                }
-            })
-            .and_then(|()| check(&config))
-            .map(|()| config)
+        let flags = config.given.clone();
+        read_environment(&mut config, environment, &mut notices).and_then(|()| {
+            finish_flags(&mut config, &mut notices);
+            let source = |flag: &str| (!flags.contains(flag)).then(|| variable(flag));
+            review_v2_settings(&mut config, source, &mut notices);
+            check(&config).map(|()| config)
+        })
     } else {
         notices.clear();
         from_file(&config, &mut notices)
@@ -113,32 +121,48 @@ pub fn from_command_line(
     }
 }
 
-/// Reads the configuration file instead of what was given beside it.
+/// Reads the configuration file that `given` names.
 fn from_file(given: &Config, notices: &mut Vec<Notice>) -> Result<Config, Refusal> {
     let mut config = Config::from_file(&given.config_file, notices)?;
-    // They have no key, and etcd takes them from the command line all the same.
+    // The raft timeouts have no key in the file, so etcd takes them from the command line.
     config.raft_read_timeout = given.raft_read_timeout.max(RAFT_TIMEOUT);
     config.raft_write_timeout = given.raft_write_timeout.max(RAFT_TIMEOUT);
-    drop_leftover_discovery(&mut config, notices);
-    check(&config)?;
     notices.insert(0, Notice::Loaded { path: given.config_file.clone() });
     Ok(config)
 }
 
-/// Ignores a discovery URL from a variable or a file if the members are named in another way too.
-/// etcd 3.7 does not read it there, so such a configuration starts.
-fn drop_leftover_discovery(config: &mut Config, notices: &mut Vec<Notice>) {
+/// Handles `discovery` and `proxy` where they come from a variable or a file. etcd 3.7 ignores them
+/// there, so they may be leftovers of an older installation. `source` names the variable or key
+/// that set a flag, and returns `None` for the command line.
+pub(crate) fn review_v2_settings(
+    config: &mut Config,
+    source: impl Fn(&str) -> Option<String>,
+    notices: &mut Vec<Notice>,
+) {
     let has_other_way = !config.initial_cluster.is_empty()
         || !config.discovery_srv.is_empty()
         || !config.discovery.endpoints.is_empty();
-    if has_other_way && !std::mem::take(&mut config.discovery_url).is_empty() {
-        let line = "ignored the setting `discovery`, because another setting names the members: \
-                    remove it";
-        notices.push(Notice::Warning(line.to_owned()));
+    if let Some(source) = source("discovery").filter(|_| !config.discovery_url.is_empty()) {
+        let warning = if has_other_way {
+            config.discovery_url.clear();
+            format!("{source} is ignored, because another setting lists the members; remove it")
+        } else {
+            format!(
+                "{source} makes a new member look for its cluster at a v2 discovery URL, whereas \
+                 etcd 3.7 ignores this setting; remove it if it is a leftover"
+            )
+        };
+        notices.push(Notice::Warning(warning));
+    }
+    if let Some(source) = source("proxy").filter(|_| config.proxy.mode != ProxyMode::Off) {
+        notices.push(Notice::Warning(format!(
+            "{source} starts an HTTP proxy instead of a new member, whereas etcd 3.7 ignores this \
+             setting; to run a member, remove it and the `proxy` directory in the data directory"
+        )));
     }
 }
 
-/// What follows from which flags were given.
+/// Adjusts the settings that depend on which flags were set.
 fn finish_flags(config: &mut Config, notices: &mut Vec<Notice>) {
     let given = |flag: &str| config.given.contains(flag);
     let is_missing = given("listen-client-urls") && !given("advertise-client-urls");
@@ -158,9 +182,9 @@ fn finish_flags(config: &mut Config, notices: &mut Vec<Notice>) {
     }
 }
 
-/// The checks of a configuration that has been read.
+/// Validates a configuration that has been parsed.
 pub(crate) fn check(config: &Config) -> Result<(), Refusal> {
-    // etcd panics here, with the exit code of a flag that cannot be read.
+    // etcd panics on an unknown log level, so the exit code is 2, as for a syntax error.
     if config.log.logger == "zap" && Level::parse(&config.log.level).is_none() {
         let message = format!("unrecognized level: {:?} (--log-level)", config.log.level);
         return Err(Refusal::Syntax(message));
@@ -201,84 +225,52 @@ fn read_arguments(
             Some((name, value)) => (name, Some(value)),
             None => (body, None),
         };
-        let Some(known) = AnyFlag::of(name) else {
+        let (current, removed) = (find(name), find_removed(name));
+        let Some(form) = current.map(Flag::form).or(removed.map(RemovedFlag::form)) else {
             if matches!(name, "h" | "help") {
                 return Ok(Request::Help);
             }
-            return Err(format!("flag provided but not defined: -{name}"));
+            let hint = similar(name).map(|flag| format!("\nDid you mean --{flag}?"));
+            let hint = hint.unwrap_or_default();
+            return Err(format!("flag provided but not defined: -{name}{hint}"));
         };
-        let is_switch = known.is_switch();
         let value = match value {
-            Some(value) => value.to_owned(),
-            None if is_switch => "true".to_owned(),
-            None => rest.next().ok_or_else(|| format!("flag needs an argument: -{name}"))?.clone(),
+            Some(value) => value,
+            None if form == Form::Bool => "true",
+            None => rest.next().ok_or_else(|| format!("flag needs an argument: -{name}"))?,
         };
-        let set = known.set(config, &value, notices).map_err(|reason| {
-            if is_switch {
-                format!("invalid boolean value {value:?} for -{name}: {reason}")
-            } else {
-                format!("invalid value {value:?} for flag -{name}: {reason}")
+        let invalid = |reason: String| {
+            let hint = expectation("\nExpected", form);
+            match form {
+                Form::Bool => {
+                    format!("invalid boolean value {value:?} for -{name}: {reason}{hint}")
+                }
+                _ => format!("invalid value {value:?} for flag -{name}: {reason}{hint}"),
             }
-        })?;
-        version = set.unwrap_or(version);
+        };
+        if let Some(flag) = current {
+            flag.set(config, value).map_err(invalid)?;
+            config.given.insert(flag.name);
+            if matches!(flag.effect, Effect::Version) {
+                version = parse_bool(value) == Ok(true);
+            }
+        } else if let Some(flag) = removed {
+            match flag.set(config, value).map_err(invalid)? {
+                Applied::Warning(line) => notices.push(Notice::Warning(line)),
+                Applied::Unsupported(reason) => {
+                    config.unsupported.get_or_insert(reason);
+                }
+                Applied::Silent => {}
+            }
+        }
     }
     Ok(if version { Request::Version } else { Request::Serve { stray: None } })
 }
 
-/// A current or a removed flag.
-enum AnyFlag {
-    Current(&'static Flag),
-    Removed(&'static removed::RemovedFlag),
-}
-
-impl AnyFlag {
-    fn of(name: &str) -> Option<Self> {
-        find(name).map(Self::Current).or_else(|| find_removed(name).map(Self::Removed))
-    }
-
-    fn is_switch(&self) -> bool {
-        match self {
-            Self::Current(flag) => flag.is_switch(),
-            Self::Removed(flag) => flag.is_switch(),
-        }
-    }
-
-    /// Gives the flag its value. Returns whether the version was asked for, if this was about it.
-    fn set(
-        &self,
-        config: &mut Config,
-        value: &str,
-        notices: &mut Vec<Notice>,
-    ) -> Result<Option<bool>, String> {
-        match self {
-            Self::Current(flag) => {
-                let set = set(config, flag, value)?;
-                config.given.insert(flag.name);
-                Ok(set)
-            }
-            Self::Removed(flag) => {
-                match flag.set(config, value)? {
-                    Applied::Warning(line) => notices.push(Notice::Warning(line)),
-                    Applied::Unsupported(reason) => {
-                        config.unsupported.get_or_insert(reason);
-                    }
-                    Applied::Silent => {}
-                }
-                Ok(None)
-            }
-        }
-    }
-}
-
-/// Gives `flag` its value. Returns whether the version was asked for, if this was about it.
-fn set(config: &mut Config, flag: &Flag, value: &str) -> Result<Option<bool>, String> {
-    match flag.effect {
-        Effect::Value(set) => set(config, value)?,
-        Effect::Switch(set) => set(config, parse_bool(value)?),
-        Effect::Ignored => {}
-        Effect::Version => return parse_bool(value).map(Some),
-    }
-    Ok(None)
+/// Describes the valid values of `form` after `prefix`. Empty for free text, such as URLs, whose
+/// parsers give a precise reason themselves.
+fn expectation(prefix: &str, form: Form) -> String {
+    if form == Form::Text { String::new() } else { format!("{prefix} {}", form.expected()) }
 }
 
 fn read_environment(
@@ -293,27 +285,30 @@ fn read_environment(
         notices.push(Notice::Special { name, value });
     }
     let on_command_line: BTreeSet<String> =
-        FLAGS.iter().filter(|f| config.given.contains(f.name)).map(Flag::variable).collect();
+        config.given.iter().map(|flag| variable(flag)).collect();
     let mut flags: Vec<_> = FLAGS.iter().filter(|f| !matches!(f.effect, Effect::Version)).collect();
     flags.sort_by_key(|flag| flag.name);
     let mut used = BTreeSet::from(["ETCD_VERSION".to_owned()]);
     let mut refused = None;
     for flag in flags {
-        let name = flag.variable();
+        let name = variable(flag.name);
         let Some(value) = values.get(name.as_str()).filter(|value| !value.is_empty()) else {
             continue;
         };
         if on_command_line.contains(&name) {
             continue;
         }
-        match set(config, flag, value) {
-            Ok(_) => {
+        match flag.set(config, value) {
+            Ok(()) => {
                 config.given.insert(flag.name);
-                let value = shown(&name, value).to_owned();
+                let value = redact(&name, value).to_owned();
                 notices.push(Notice::Used { name: name.clone(), value });
             }
-            // As in etcd, the last one is reported.
-            Err(reason) => refused = Some(format!("invalid value {value:?} for {name}: {reason}")),
+            // Like etcd, report only the last invalid variable.
+            Err(reason) => {
+                let hint = expectation("; expected", flag.form());
+                refused = Some(format!("invalid value {value:?} for {name}: {reason}{hint}"));
+            }
         }
         used.insert(name);
     }
@@ -325,36 +320,31 @@ fn read_environment(
         if on_command_line.contains(name) {
             return Err(Refusal::Shadowed(name.clone()));
         }
-        if name.starts_with("ETCD_") {
-            notices.push(Notice::Unrecognized(format!("{name}={}", shown(name, value))));
+        let Some(flag) = name.strip_prefix("ETCD_") else { continue };
+        notices.push(Notice::Unrecognized(format!("{name}={}", redact(name, value))));
+        if let Some(meant) = similar(flag).map(variable).filter(|meant| meant != name) {
+            notices.push(Notice::Warning(format!("{name} is unknown; did you mean {meant}?")));
         }
     }
     refused.map_or(Ok(()), |reason| Err(Refusal::Config(reason)))
 }
 
-/// Old variables, which 3.7 does not recognize: one that is not supported is ignored.
+/// Applies the variables of removed flags. etcd 3.7 ignores them, so an invalid or unsupported
+/// value only causes a warning.
 fn read_old_environment(
     config: &mut Config,
     values: &BTreeMap<&str, &str>,
     used: &mut BTreeSet<String>,
     notices: &mut Vec<Notice>,
 ) {
-    for flag in removed::all() {
-        let name = flag.variable();
+    for flag in REMOVED {
+        let name = variable(flag.name);
         let Some(value) = values.get(name.as_str()).filter(|value| !value.is_empty()) else {
             continue;
         };
-        let warning = match flag.set(config, value) {
-            Ok(Applied::Silent) => continue,
-            Ok(Applied::Warning(line)) => format!("{name}={value}: {line}"),
-            Ok(Applied::Unsupported(line)) => {
-                format!("{name} is passed over, as by etcd 3.7: {line}")
-            }
-            Err(reason) => {
-                format!("{name} is passed over, as by etcd 3.7: invalid value {value:?}: {reason}")
-            }
-        };
-        notices.push(Notice::Warning(warning));
-        used.insert(name);
+        if let Some(warning) = flag.set_leniently(config, value, &format!("{name}={value}")) {
+            notices.push(Notice::Warning(warning));
+            used.insert(name);
+        }
     }
 }

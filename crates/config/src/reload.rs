@@ -1,17 +1,17 @@
-//! Reads the configuration file again, and finds what has changed.
+//! Reloads the configuration file and finds the keys that have changed.
 //!
-//! *Invariants.* A file whose values a start would refuse changes nothing. What a start checks
-//! besides (certificates, ports, the log's outputs, the data directory) is not checked here.
+//! *Invariants.* A file with invalid values changes nothing. Certificates, ports, log outputs and
+//! the data directory are checked only at startup, not on reload.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::parse::{Notice, check};
+use super::parse::Notice;
 use super::removed::find_removed;
 use super::{Config, keys};
 
-/// Keys whose new values take effect at once.
+/// The keys whose new values take effect without a restart.
 const LIVE: [&str; 6] = [
     "auto-compaction-mode",
     "auto-compaction-retention",
@@ -21,7 +21,7 @@ const LIVE: [&str; 6] = [
     "warning-unary-request-duration",
 ];
 
-/// One key, as it was and as it is.
+/// A changed key with its old and new value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     pub key: String,
@@ -29,26 +29,25 @@ pub struct Change {
     pub to: String,
 }
 
-/// What reading the file again has found.
+/// The result of reloading the configuration file.
 #[derive(Debug)]
 pub struct Reloaded {
-    /// The configuration as the file has it now.
+    /// The configuration that the file describes now.
     pub config: Config,
-    /// What takes effect at once.
+    /// The changes that take effect immediately.
     pub live: Vec<Change>,
-    /// Keys whose new values take effect with the next start.
+    /// The changed keys that take effect only after a restart.
     pub at_restart: Vec<String>,
-    /// Warnings about keys without effect.
+    /// Warnings about keys that are deprecated or ignored.
     pub notices: Vec<Notice>,
 }
 
 impl Config {
-    /// Reads the configuration file again. The error is why a start would refuse it.
+    /// Reads the configuration file again. Fails if a member could not start with the file.
     pub fn reload(&self) -> Result<Reloaded, String> {
         let mut notices = Vec::new();
-        let mut config = Self::from_file(&self.config_file, &mut notices)
-            .and_then(|config| check(&config).map(|()| config))
-            .map_err(|refusal| refusal.to_string())?;
+        let mut config =
+            Self::from_file(&self.config_file, &mut notices).map_err(|error| error.to_string())?;
         config.retention()?;
         let (mut live, mut at_restart) = (Vec::new(), Vec::new());
         let keys: BTreeSet<_> = self.file_values.keys().chain(config.file_values.keys()).collect();
@@ -63,7 +62,8 @@ impl Config {
                 at_restart.push(key.clone());
             }
         }
-        // Until then they have their old values, and are reported again if they are changed again.
+        // Keep the old values of keys that need a restart, so that the next reload reports them
+        // again.
         for key in &at_restart {
             match self.file_values.get(key) {
                 Some(value) => config.file_values.insert(key.clone(), value.clone()),
@@ -73,7 +73,7 @@ impl Config {
         Ok(Reloaded { config, live, at_restart, notices })
     }
 
-    /// Takes over what takes effect at once.
+    /// Copies the settings that take effect without a restart from `reloaded`.
     pub fn adopt(&mut self, reloaded: &Self) {
         self.auto_compaction_mode.clone_from(&reloaded.auto_compaction_mode);
         self.auto_compaction_retention.clone_from(&reloaded.auto_compaction_retention);
@@ -86,27 +86,24 @@ impl Config {
     }
 }
 
-/// Whether a key, or the current one that an old key sets, takes effect at once.
+/// Whether a key takes effect without a restart. A removed key behaves like its replacement.
 fn is_live(key: &str) -> bool {
-    let is_old = || {
-        find_removed(key)
-            .is_some_and(|removed| removed.sets().is_some_and(|today| LIVE.contains(&today)))
-    };
-    LIVE.contains(&key) || is_old()
+    let replacement = find_removed(key).and_then(|removed| removed.replacement());
+    LIVE.contains(&replacement.map_or(key, |flag| flag.name))
 }
 
-/// The configuration with this key alone: a value that is written out and is the default changes
-/// nothing.
+/// Describes the configuration that results from this key alone. Comparing descriptions instead of
+/// values ignores edits that only spell out a default or change a unit.
 fn effect(key: &str, value: Option<&Value>) -> String {
     let mut config = Config::default();
     let values = value.map(|value| (key.to_owned(), value.clone())).into_iter().collect();
-    if let (Some(_), Some(value)) = (find_removed(key), value) {
-        config.read_removed(key, value);
+    if let (Some(removed), Some(value)) = (find_removed(key), value) {
+        config.apply_removed(removed, value);
     }
-    // It ignores old keys.
+    // `keys::apply` skips removed keys, which were applied above.
     match keys::apply(&values, &mut config) {
         Ok((texts, without_effect)) => format!("{config:?}{texts:?}{without_effect:?}"),
-        Err(reason) => reason,
+        Err(error) => error.to_string(),
     }
 }
 

@@ -1,18 +1,19 @@
-//! Flags that etcd 3.7 no longer has, and that old unit files and configuration files carry.
+//! Flags that etcd 3.7 has removed, but that old unit files and configuration files still contain.
 //!
-//! *Invariants.* 1. A flag of 3.4 to 3.6 whose function lives on under another name sets that one,
-//! unless it was given itself. 2. A flag whose function is not supported is refused on the command
-//! line, as 3.7 refuses it. In the environment and in a file it is ignored, as by 3.7, with a
-//! warning.
+//! *Invariants.* 1. A flag of etcd 3.4 to 3.6 that was renamed sets its replacement, unless the
+//! replacement is set too. 2. An unsupported flag is rejected on the command line, as in etcd 3.7.
+//! In the environment or a file it is ignored, as in etcd 3.7, but with a warning.
 //!
 //! *Contract.* `server/etcdmain/config.go` of etcd v3.4.23 and v3.6.16.
 
-use super::Config;
-use super::flags::{Effect, Flag, find};
-use super::gates::set_feature_gates;
-use super::value::parse_bool;
+use Meaning::{Gate, Renamed, Stable};
 
-/// A removed flag, and what it means today.
+use super::Config;
+use super::flags::{Flag, find};
+use super::gates::set_feature_gates;
+use super::value::{Form, parse_bool};
+
+/// A removed flag and its meaning in Quorate.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RemovedFlag {
     pub name: &'static str,
@@ -21,241 +22,155 @@ pub(crate) struct RemovedFlag {
 
 #[derive(Debug, Clone, Copy)]
 enum Meaning {
-    /// It is called so now.
+    /// The flag has lost its `experimental-` prefix.
+    Stable,
+    /// The flag has this name now.
     Renamed(&'static str),
-    /// It is a feature gate now.
+    /// This feature gate has replaced the flag.
     Gate(&'static str),
-    /// These values ask for nothing; others for the function that is named here.
-    Unsupported { values: Values, harmless: &'static str, what: &'static str },
-    /// It changes nothing here, for this reason.
-    NoEffect { values: Values, why: &'static str },
-    /// `--debug`.
+    /// `--experimental-enable-v2v3`, which is not supported.
+    V2OnV3,
+    /// `--log-package-levels`, which has no effect.
+    PackageLevels,
+    /// `--debug`, which sets the log level.
     Debug,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Values {
-    Any,
-    Bool,
-}
-
-/// How a removed flag was applied.
+/// The result of setting a removed flag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Applied {
-    /// It has effect; the warning is to be logged.
+    /// The flag is accepted, and this warning should be logged.
     Warning(String),
-    /// Its function is not supported: the reason to refuse it.
+    /// The flag is not supported; this is the error message.
     Unsupported(String),
-    /// Nothing to log.
+    /// The flag is accepted without a warning.
     Silent,
 }
 
-/// Old flags that are not `experimental-` with a name of today.
-const REMOVED: &[RemovedFlag] = &[
-    removed("experimental-enable-v2v3", unsupported(Values::Any, "", "the v2 API")),
+/// Every removed flag.
+#[rustfmt::skip]
+pub(crate) const REMOVED: &[RemovedFlag] = &[
+    removed("experimental-enable-v2v3", Meaning::V2OnV3),
     removed("debug", Meaning::Debug),
-    removed(
-        "log-package-levels",
-        Meaning::NoEffect {
-            values: Values::Any,
-            why: "all packages have the level of --log-level",
-        },
-    ),
-    removed("log-output", Meaning::Renamed("log-outputs")),
-    removed("experimental-snapshot-catch-up-entries", Meaning::Renamed("snapshot-catchup-entries")),
-    removed("experimental-stop-grpc-service-on-defrag", Meaning::Gate("StopGRPCServiceOnDefrag")),
-    removed("experimental-initial-corrupt-check", Meaning::Gate("InitialCorruptCheck")),
-    removed("experimental-compact-hash-check-enabled", Meaning::Gate("CompactHashCheck")),
-    removed(
-        "experimental-txn-mode-write-with-shared-buffer",
-        Meaning::Gate("TxnModeWriteWithSharedBuffer"),
-    ),
-    removed("experimental-enable-lease-checkpoint", Meaning::Gate("LeaseCheckpoint")),
-    removed(
-        "experimental-enable-lease-checkpoint-persist",
-        Meaning::Gate("LeaseCheckpointPersist"),
-    ),
-    removed(
-        "experimental-backend-bbolt-freelist-type",
-        Meaning::Renamed("backend-bbolt-freelist-type"),
-    ),
-    removed(
-        "experimental-bootstrap-defrag-threshold-megabytes",
-        Meaning::Renamed("bootstrap-defrag-threshold-megabytes"),
-    ),
-    removed("experimental-compact-hash-check-time", Meaning::Renamed("compact-hash-check-time")),
-    removed("experimental-compaction-batch-limit", Meaning::Renamed("compaction-batch-limit")),
-    removed(
-        "experimental-compaction-sleep-interval",
-        Meaning::Renamed("compaction-sleep-interval"),
-    ),
-    removed("experimental-corrupt-check-time", Meaning::Renamed("corrupt-check-time")),
-    removed(
-        "experimental-distributed-tracing-address",
-        Meaning::Renamed("distributed-tracing-address"),
-    ),
-    removed(
-        "experimental-distributed-tracing-instance-id",
-        Meaning::Renamed("distributed-tracing-instance-id"),
-    ),
-    removed(
-        "experimental-distributed-tracing-sampling-rate",
-        Meaning::Renamed("distributed-tracing-sampling-rate"),
-    ),
-    removed(
-        "experimental-distributed-tracing-service-name",
-        Meaning::Renamed("distributed-tracing-service-name"),
-    ),
-    removed("experimental-downgrade-check-time", Meaning::Renamed("downgrade-check-time")),
-    removed(
-        "experimental-enable-distributed-tracing",
-        Meaning::Renamed("enable-distributed-tracing"),
-    ),
-    removed("experimental-max-learners", Meaning::Renamed("max-learners")),
-    removed("experimental-memory-mlock", Meaning::Renamed("memory-mlock")),
-    removed(
-        "experimental-peer-skip-client-san-verification",
-        Meaning::Renamed("peer-skip-client-san-verification"),
-    ),
-    removed("experimental-snapshot-catchup-entries", Meaning::Renamed("snapshot-catchup-entries")),
-    removed("experimental-warning-apply-duration", Meaning::Renamed("warning-apply-duration")),
-    removed(
-        "experimental-warning-unary-request-duration",
-        Meaning::Renamed("warning-unary-request-duration"),
-    ),
-    removed(
-        "experimental-watch-progress-notify-interval",
-        Meaning::Renamed("watch-progress-notify-interval"),
-    ),
+    removed("log-package-levels", Meaning::PackageLevels),
+    removed("log-output", Renamed("log-outputs")),
+    removed("experimental-snapshot-catch-up-entries", Renamed("snapshot-catchup-entries")),
+    removed("experimental-stop-grpc-service-on-defrag", Gate("StopGRPCServiceOnDefrag")),
+    removed("experimental-initial-corrupt-check", Gate("InitialCorruptCheck")),
+    removed("experimental-compact-hash-check-enabled", Gate("CompactHashCheck")),
+    removed("experimental-txn-mode-write-with-shared-buffer", Gate("TxnModeWriteWithSharedBuffer")),
+    removed("experimental-enable-lease-checkpoint", Gate("LeaseCheckpoint")),
+    removed("experimental-enable-lease-checkpoint-persist", Gate("LeaseCheckpointPersist")),
+    removed("experimental-backend-bbolt-freelist-type", Stable),
+    removed("experimental-bootstrap-defrag-threshold-megabytes", Stable),
+    removed("experimental-compact-hash-check-time", Stable),
+    removed("experimental-compaction-batch-limit", Stable),
+    removed("experimental-compaction-sleep-interval", Stable),
+    removed("experimental-corrupt-check-time", Stable),
+    removed("experimental-distributed-tracing-address", Stable),
+    removed("experimental-distributed-tracing-instance-id", Stable),
+    removed("experimental-distributed-tracing-sampling-rate", Stable),
+    removed("experimental-distributed-tracing-service-name", Stable),
+    removed("experimental-downgrade-check-time", Stable),
+    removed("experimental-enable-distributed-tracing", Stable),
+    removed("experimental-max-learners", Stable),
+    removed("experimental-memory-mlock", Stable),
+    removed("experimental-peer-skip-client-san-verification", Stable),
+    removed("experimental-snapshot-catchup-entries", Stable),
+    removed("experimental-warning-apply-duration", Stable),
+    removed("experimental-warning-unary-request-duration", Stable),
+    removed("experimental-watch-progress-notify-interval", Stable),
 ];
 
 const fn removed(name: &'static str, meaning: Meaning) -> RemovedFlag {
     RemovedFlag { name, meaning }
 }
 
-const fn unsupported(values: Values, harmless: &'static str, what: &'static str) -> Meaning {
-    Meaning::Unsupported { values, harmless, what }
-}
-
-/// The removed flag of this name.
 pub(crate) fn find_removed(name: &str) -> Option<&'static RemovedFlag> {
     REMOVED.iter().find(|removed| removed.name == name)
 }
 
-/// Every removed flag.
-pub(crate) fn all() -> &'static [RemovedFlag] {
-    REMOVED
-}
-
-impl Values {
-    fn check(self, value: &str) -> Result<(), String> {
-        match self {
-            Self::Any => Ok(()),
-            Self::Bool => parse_bool(value).map(drop),
-        }
-    }
-}
-
 impl RemovedFlag {
-    /// The flag of today that it sets.
-    pub(crate) fn today(&self) -> Option<&'static Flag> {
+    /// The current flag that this flag sets, if there is one.
+    pub(crate) fn replacement(&self) -> Option<&'static Flag> {
         match self.meaning {
-            Meaning::Renamed(name) => find(name),
-            _ => None,
+            Stable => find(self.name.strip_prefix("experimental-")?),
+            Renamed(name) => find(name),
+            Meaning::Debug => find("log-level"),
+            Gate(_) | Meaning::V2OnV3 | Meaning::PackageLevels => None,
         }
     }
 
-    /// The name of what it sets today.
-    pub(crate) fn sets(&self) -> Option<&'static str> {
+    pub(crate) fn form(&self) -> Form {
         match self.meaning {
-            Meaning::Renamed(name) => Some(name),
-            Meaning::Debug => Some("log-level"),
-            Meaning::Gate(_) | Meaning::Unsupported { .. } | Meaning::NoEffect { .. } => None,
+            Gate(_) | Meaning::Debug => Form::Bool,
+            _ => self.replacement().map_or(Form::Text, Flag::form),
         }
     }
 
-    /// Whether the flag needs no value.
-    pub(crate) fn is_switch(&self) -> bool {
-        match self.meaning {
-            Meaning::Renamed(_) => self.today().is_some_and(Flag::is_switch),
-            Meaning::Gate(_) | Meaning::Debug => true,
-            Meaning::Unsupported { values, .. } | Meaning::NoEffect { values, .. } => {
-                values == Values::Bool
-            }
-        }
-    }
-
-    /// Its name in the environment.
-    pub(crate) fn variable(&self) -> String {
-        super::flags::variable(self.name)
-    }
-
-    /// Applies the flag. The error is the reason after `invalid value …`.
+    /// Applies the flag to `config`. The error is the reason after `invalid value …`.
     pub(crate) fn set(&self, config: &mut Config, value: &str) -> Result<Applied, String> {
         let name = self.name;
-        match self.meaning {
-            Meaning::Renamed(today) => {
-                self.set_today(config, value)?;
-                Ok(Applied::Warning(deprecated(name, &format!("--{today}"))))
-            }
-            Meaning::Gate(gate) => {
-                let on = parse_bool(value)?;
+        let deprecated = |replacement: &str| {
+            format!(
+                "--{name} is deprecated in v3.6 and will be decommissioned in v3.7. Use \
+                 '--{replacement}' instead."
+            )
+        };
+        Ok(Applied::Warning(match self.meaning {
+            Stable | Renamed(_) => deprecated(self.set_replacement(config, value)?),
+            Gate(gate) => {
+                let setting = format!("{gate}={}", parse_bool(value)?);
                 if !config.feature_gates.contains_key(gate) {
-                    set_feature_gates(config, &format!("{gate}={on}"))?;
+                    set_feature_gates(config, &setting)?;
                 }
-                Ok(Applied::Warning(deprecated(name, &format!("--feature-gates={gate}={on}"))))
+                deprecated(&format!("feature-gates={setting}"))
             }
-            Meaning::Unsupported { values, harmless, what } => {
-                values.check(value)?;
-                let is_harmless = match values {
-                    Values::Bool => !parse_bool(value)?,
-                    _ => value == harmless,
-                };
-                if is_harmless {
-                    return Ok(Applied::Warning(format!(
-                        "--{name} was removed in etcd 3.7: without effect"
-                    )));
-                }
-                Ok(Applied::Unsupported(format!(
-                    "--{name}={value}: {what} is not supported by this version of quorate"
-                )))
+            Meaning::V2OnV3 if value.is_empty() => {
+                format!("--{name} has no effect: etcd 3.7 removed it")
             }
-            Meaning::NoEffect { values, why } => {
-                values.check(value)?;
-                Ok(Applied::Warning(format!("--{name} is without effect: {why}")))
+            Meaning::V2OnV3 => {
+                return Ok(Applied::Unsupported(format!(
+                    "--{name}={value}: storing v2 keys in the v3 key space is not supported; use \
+                     --enable-v2 to serve the v2 API"
+                )));
+            }
+            Meaning::PackageLevels => {
+                format!("--{name} has no effect: --log-level applies to all packages")
             }
             Meaning::Debug if parse_bool(value)? => {
-                if !config.given.contains("log-level") {
-                    config.log.level = "debug".to_owned();
-                }
-                Ok(Applied::Warning(
-                    "--debug was removed in etcd 3.5: use --log-level=debug".to_owned(),
-                ))
+                self.set_replacement(config, "debug")?;
+                "--debug was removed in etcd 3.5: use --log-level=debug".to_owned()
             }
-            Meaning::Debug => Ok(Applied::Silent),
-        }
+            Meaning::Debug => return Ok(Applied::Silent),
+        }))
     }
 
-    fn set_today(&self, config: &mut Config, value: &str) -> Result<(), String> {
-        let Some(flag) = self.today() else { return Ok(()) };
-        let mut spare = config.clone();
-        // The new name wins in any order; the value must be valid all the same.
-        let target = if config.given.contains(flag.name) { &mut spare } else { config };
-        match flag.effect {
-            Effect::Value(set) => set(target, value),
-            Effect::Switch(set) => {
-                set(target, parse_bool(value)?);
-                Ok(())
-            }
-            Effect::Ignored | Effect::Version => Ok(()),
-        }
+    /// Applies the flag from a variable or a file, which `source` names, and returns the warning to
+    /// log. An invalid or unsupported value is ignored.
+    pub(crate) fn set_leniently(
+        &self,
+        config: &mut Config,
+        value: &str,
+        source: &str,
+    ) -> Option<String> {
+        let reason = match self.set(config, value) {
+            Ok(Applied::Silent) => return None,
+            Ok(Applied::Warning(line)) => return Some(format!("{source}: {line}")),
+            Ok(Applied::Unsupported(reason)) => reason,
+            Err(reason) => format!("invalid value {value:?}: {reason}"),
+        };
+        Some(format!("{source} is ignored, as in etcd 3.7: {reason}"))
     }
-}
 
-fn deprecated(name: &str, today: &str) -> String {
-    format!(
-        "--{name} is deprecated in v3.6 and will be decommissioned in v3.7. Use '{today}' instead."
-    )
+    /// Sets the current flag that replaces this flag, and returns its name.
+    fn set_replacement(&self, config: &mut Config, value: &str) -> Result<&'static str, String> {
+        let flag = self.replacement().expect("the table names current flags");
+        // If both names are set, the new name wins in any order, but both values must be valid.
+        let mut discarded = Config::default();
+        flag.set(if config.given.contains(flag.name) { &mut discarded } else { config }, value)?;
+        Ok(flag.name)
+    }
 }
 
 #[cfg(test)]
@@ -265,15 +180,15 @@ mod tests {
     #[test]
     fn every_removed_flag_that_was_renamed_has_a_current_one() {
         for removed in REMOVED {
-            if let Meaning::Renamed(today) = removed.meaning {
-                assert!(removed.today().is_some(), "{today}");
+            if let Stable | Renamed(_) | Meaning::Debug = removed.meaning {
+                assert!(removed.replacement().is_some(), "{}", removed.name);
             }
             assert!(find(removed.name).is_none(), "{} is a current flag", removed.name);
         }
     }
 
     #[test]
-    fn todays_name_wins() {
+    fn the_new_name_wins() {
         let mut config = Config::default();
         config.given.insert("max-learners");
         config.max_learners = 3;

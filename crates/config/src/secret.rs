@@ -1,37 +1,37 @@
-//! Hides the secrets of the command line and the environment in logs.
+//! Hides passwords and other secrets when flags and environment variables are logged.
 
-/// Shown instead of a value.
+/// The placeholder that is logged instead of a secret.
 const HIDDEN: &str = "***";
 
-/// What a name contains whose value is secret.
-const MARKS: [&str; 3] = ["PASSWORD", "SECRET", "TOKEN"];
+/// A setting is secret if its name contains one of these words.
+const SECRET_WORDS: [&str; 3] = ["PASSWORD", "SECRET", "TOKEN"];
 
-/// What is secret without such a name: a user may come with a password.
+/// Other secret settings. The discovery user may have the form `name:password`.
 const SECRET: [&str; 1] = ["DISCOVERY_USER"];
 
-/// What has such a name and is not secret.
-const OPEN: [&str; 4] =
+/// Settings that are not secret although their names contain `TOKEN`.
+const NOT_SECRET: [&str; 4] =
     ["INITIAL_CLUSTER_TOKEN", "AUTH_TOKEN", "AUTH_TOKEN_TTL", "DISCOVERY_TOKEN"];
 
-/// The value of a flag or a variable, as it may be shown.
-pub(crate) fn shown<'a>(name: &str, value: &'a str) -> &'a str {
+/// The value of a flag or variable for the log: a placeholder if the value is secret.
+pub(crate) fn redact<'a>(name: &str, value: &'a str) -> &'a str {
     let name = name.trim_start_matches('-').replace('-', "_").to_uppercase();
     let name = name.strip_prefix("ETCD_").unwrap_or(&name);
     let is_secret = SECRET.contains(&name)
-        || !OPEN.contains(&name) && MARKS.iter().any(|mark| name.contains(mark));
+        || !NOT_SECRET.contains(&name) && SECRET_WORDS.iter().any(|mark| name.contains(mark));
     if is_secret { HIDDEN } else { value }
 }
 
-/// The words of a command line, as they may be shown.
+/// The arguments of a command line for the log, with secrets replaced by a placeholder.
 pub fn shown_words(words: impl Iterator<Item = String>) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
-    // The flag without a value before this word.
+    // The previous argument, if it was a flag whose value may be the current argument.
     let mut before: Option<String> = None;
     for word in words {
         let shown_word = match (before.take(), word.split_once('=')) {
-            (Some(flag), _) if shown(&flag, "") == HIDDEN => HIDDEN.to_owned(),
+            (Some(flag), _) if redact(&flag, "") == HIDDEN => HIDDEN.to_owned(),
             (_, Some((flag, value))) if flag.starts_with('-') => {
-                format!("{flag}={}", shown(flag, value))
+                format!("{flag}={}", redact(flag, value))
             }
             _ => {
                 before = word.starts_with('-').then(|| word.clone());
@@ -62,7 +62,7 @@ mod tests {
             ("ETCD_DISCOVERY_TOKEN", false),
             ("ETCD_NAME", false),
         ] {
-            assert_eq!(shown(name, "x") == HIDDEN, is_hidden, "{name}");
+            assert_eq!(redact(name, "x") == HIDDEN, is_hidden, "{name}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The parser against what real etcd prints.
+//! Compares the parser's results and errors with those of real etcd.
 
 use node::requests::compactor::Retention;
 
@@ -68,7 +68,110 @@ fn invalid_flags_are_refused_in_gos_words() {
             "invalid value \"Foo=true\" for flag -feature-gates: unrecognized feature gate: Foo",
         ),
     ] {
-        assert_eq!(read(arguments, &[]).err(), Some(Refusal::Syntax(expected.to_owned())));
+        let Err(Refusal::Syntax(error)) = read(arguments, &[]) else { panic!("{arguments:?}") };
+        assert_eq!(error.lines().next(), Some(expected));
+    }
+}
+
+#[test]
+fn a_second_line_suggests_the_flag_or_the_form_of_the_value() {
+    for (argument, hint) in [
+        ("--datadir=d", Some("Did you mean --data-dir?")),
+        ("--data_dir=d", Some("Did you mean --data-dir?")),
+        ("--listen-client-url=u", Some("Did you mean --listen-client-urls?")),
+        ("--electoin-timeout=1", Some("Did you mean --election-timeout?")),
+        ("--quota=1", Some("Did you mean --quota-backend-bytes?")),
+        ("--nosuch", None),
+        ("-x", None),
+        ("--initial-cluster-state=old", Some("Expected new or existing")),
+        (
+            "--corrupt-check-time=5",
+            Some("Expected a duration with a unit, such as 500ms, 30s or 10m"),
+        ),
+        (
+            "--election-timeout=1500us",
+            Some("Expected whole milliseconds, such as 500, 500ms or 2s"),
+        ),
+    ] {
+        let error = read(&[argument], &[]).expect_err(argument).to_string();
+        assert_eq!(error.lines().nth(1), hint, "{argument}");
+    }
+    let (_, notices) = read(&[], &[("ETCD_DATADIR", "d"), ("ETCD_PORT", "1")]).expect("valid");
+    let hint = "ETCD_DATADIR is unknown; did you mean ETCD_DATA_DIR?";
+    assert_eq!((notices.len(), &notices[1]), (3, &Notice::Warning(hint.to_owned())));
+}
+
+#[test]
+fn sizes_and_times_may_have_units() {
+    let flags = [
+        "--quota-backend-bytes=8GB",
+        "--max-request-bytes=4MiB",
+        "--bootstrap-defrag-threshold-megabytes=1GiB",
+        "--election-timeout=1.5s",
+        "--proxy-failure-wait=1m",
+    ];
+    let variables = [("ETCD_HEARTBEAT_INTERVAL", "50ms"), ("ETCD_AUTH_TOKEN_TTL", "1h")];
+    let (given, _) = read(&flags, &variables).expect("valid");
+    assert_eq!((given.quota(), given.max_request_bytes), (Some(8_000_000_000), 4 << 20));
+    assert_eq!(given.bootstrap_defrag_threshold_megabytes, 1024);
+    assert_eq!((given.election_timeout_ms, given.heartbeat_interval_ms), (1_500, 50));
+    assert_eq!((given.proxy.failure_wait_ms, given.auth_token_ttl), (60_000, 3_600));
+    // This is a hexadecimal number in etcd, not a number of bytes with the unit B.
+    assert_eq!(config(&["--max-request-bytes=0x1B"]).max_request_bytes, 27);
+    for flag in ["quota-backend-bytes=9999999TiB", "max-request-bytes=08", "auth-token-ttl=-1s"] {
+        assert!(read(&[&format!("--{flag}")], &[]).is_err(), "{flag}");
+    }
+}
+
+#[test]
+fn variables_that_etcd_ignores_take_effect_with_a_warning() {
+    let warnings = |notices: Vec<Notice>| -> Vec<String> {
+        let text = |notice| if let Notice::Warning(line) = notice { Some(line) } else { None };
+        notices.into_iter().filter_map(text).collect()
+    };
+    let (proxy, notices) = read(&[], &[("ETCD_PROXY", "on")]).expect("valid");
+    assert_eq!(proxy.proxy.mode, ProxyMode::On);
+    assert!(warnings(notices)[0].starts_with("ETCD_PROXY starts an HTTP proxy instead of"));
+    let (member, notices) = read(&[], &[("ETCD_DISCOVERY", "http://a:1/b")]).expect("valid");
+    assert_eq!(member.discovery_url, "http://a:1/b");
+    assert!(warnings(notices)[0].starts_with("ETCD_DISCOVERY makes a new member look for"));
+    for (flags, variables) in [
+        (&["--proxy=on", "--discovery=http://a:1/b"][..], &[][..]),
+        (&[], &[("ETCD_PROXY", "off")]),
+    ] {
+        assert_eq!(warnings(read(flags, variables).expect("valid").1), [""; 0]);
+    }
+}
+
+#[test]
+fn the_example_file_is_valid_with_and_without_its_optional_settings() {
+    let example = include_str!("../../../deploy/quorate.yaml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("quorate.yaml");
+    // In the example, `#` marks an optional setting and `##` an explanation.
+    let all_settings = example.replace("\n##", "\n #").replace("\n#", "\n");
+    for (text, has_tls) in [(example, false), (&all_settings, true)] {
+        std::fs::write(&path, text).unwrap();
+        let mut notices = Vec::new();
+        let config = Config::from_file(path.to_str().unwrap(), &mut notices).expect("valid");
+        assert_eq!(notices, []);
+        assert_eq!(config.client_tls.client_cert_auth, has_tls);
+        assert!(config.retention().expect("valid").is_some());
+        let cluster = InitialCluster::parse(&config.initial_cluster).expect("valid");
+        assert_eq!(cluster.check_founding(&config), Ok(()));
+    }
+}
+
+#[test]
+fn the_help_lists_all_commands_and_describes_each_flag_differently() {
+    let usage = usage("etcd");
+    assert!(usage.contains("\n  etcd [flags]\n") && !usage.contains("quorate"), "{usage}");
+    for command in ["ctl", "utl", "bench", "gateway", "grpc-proxy", "help", "version"] {
+        assert!(usage.contains(&format!("\n  {command}  ")), "{command}");
+    }
+    let mut seen = BTreeSet::new();
+    for flag in flags::FLAGS.iter().filter(|flag| flag.group != flags::Group::Hidden) {
+        assert!(seen.insert(flag.help), "--{} repeats a description", flag.name);
     }
 }
 
@@ -135,7 +238,7 @@ fn invalid_configurations_are_refused_in_etcds_words() {
         (&["--log-outputs=a,default"], "multi logoutput for \"default\" is not supported yet"),
         (
             &["--auth-token=basic"],
-            "--auth-token=basic: auth: invalid auth options: the kind is neither simple nor jwt",
+            "--auth-token=basic: auth: invalid auth options: the token type must be simple or jwt",
         ),
         (&["--compact-hash-check-time=0"], "--compact-hash-check-time must be >0 (set to 0s)"),
     ] {
@@ -148,7 +251,10 @@ fn unsupported_flags_are_refused_by_name_and_defaults_are_not() {
     let refused =
         |arguments: &[&str]| read(arguments, &[]).err().map(|refusal| refusal.to_string());
     let flag = "--experimental-enable-v2v3=/v2";
-    let expected = format!("{flag}: the v2 API is not supported by this version of quorate");
+    let expected = format!(
+        "{flag}: storing v2 keys in the v3 key space is not supported; use --enable-v2 to serve \
+         the v2 API"
+    );
     assert_eq!(refused(&[flag]), Some(expected));
     for argument in [
         "--cert-file=",
@@ -179,7 +285,7 @@ fn unsupported_flags_are_refused_by_name_and_defaults_are_not() {
 }
 
 #[test]
-fn old_names_lead_to_the_flags_of_today() {
+fn removed_flags_set_their_replacements() {
     let (config, notices) = read(
         &["--experimental-corrupt-check-time=3s", "--experimental-initial-corrupt-check"],
         &[("ETCD_EXPERIMENTAL_MAX_LEARNERS", "4"), ("ETCD_EXPERIMENTAL_ENABLE_V2V3", "/v2")],
@@ -202,8 +308,9 @@ fn old_names_lead_to_the_flags_of_today() {
              v3.7. Use '--corrupt-check-time' instead.",
             "--experimental-initial-corrupt-check is deprecated in v3.6 and will be decommissioned \
              in v3.7. Use '--feature-gates=InitialCorruptCheck=true' instead.",
-            "ETCD_EXPERIMENTAL_ENABLE_V2V3 is passed over, as by etcd 3.7: \
-             --experimental-enable-v2v3=/v2: the v2 API is not supported by this version of quorate",
+            "ETCD_EXPERIMENTAL_ENABLE_V2V3=/v2 is ignored, as in etcd 3.7: \
+             --experimental-enable-v2v3=/v2: storing v2 keys in the v3 key space is not supported; \
+             use --enable-v2 to serve the v2 API",
             "ETCD_EXPERIMENTAL_MAX_LEARNERS=4: --experimental-max-learners is deprecated in v3.6 \
              and will be decommissioned in v3.7. Use '--max-learners' instead.",
         ]
@@ -213,7 +320,7 @@ fn old_names_lead_to_the_flags_of_today() {
 }
 
 #[test]
-fn a_file_counts_alone() {
+fn a_file_overrides_all_flags_and_variables() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("etcd.yml");
     std::fs::write(&path, "name: from-file\n").unwrap();
@@ -242,7 +349,7 @@ fn short_timeouts_between_members_are_raised() {
 }
 
 #[test]
-fn values_arrive() {
+fn flags_set_their_fields() {
     let given = config(&[
         "-name",
         "m1",
@@ -294,7 +401,7 @@ fn the_environment_is_read_and_logged() {
         [
             Notice::Used { name: "ETCD_SNAPSHOT_COUNT".to_owned(), value: "7".to_owned() },
             Notice::Unrecognized("ETCD_FOO=1".to_owned()),
-            // An empty value is unset, but etcd complains of it all the same.
+            // An empty variable counts as unset, but etcd still logs it as unrecognized.
             Notice::Unrecognized("ETCD_DATA_DIR=".to_owned()),
         ]
     );
@@ -305,7 +412,9 @@ fn the_environment_is_read_and_logged() {
     assert_eq!(
         read(&[], &[("ETCD_SNAPSHOT_COUNT", "abc")]).err(),
         Some(Refusal::Config(
-            "invalid value \"abc\" for ETCD_SNAPSHOT_COUNT: parse error".to_owned()
+            "invalid value \"abc\" for ETCD_SNAPSHOT_COUNT: parse error; expected a non-negative \
+             64-bit integer"
+                .to_owned()
         ))
     );
 }
@@ -352,7 +461,7 @@ fn the_initial_cluster_must_have_this_member_and_its_urls() {
         format!("--initial-cluster={}", items.join(","))
     };
     let own = |urls: &[&str]| format!("--initial-advertise-peer-urls={}", urls.join(","));
-    // What etcd 3.7 prints for the same.
+    // The expected errors were recorded from etcd 3.7.
     for (cluster, own, expected) in [
         (cluster(&[one]), own(&[one, one]), None),
         (cluster(&[one, other]), own(&[other, one]), None),

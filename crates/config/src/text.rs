@@ -1,16 +1,16 @@
-//! Decodes the text of a configuration file, in any form that editors save.
+//! Decodes a configuration file from any encoding that editors commonly save.
 //!
 //! ```text
-//!  bytes ─► UTF-8 or UTF-16, by the mark in front ─► lines that end as here ─► YAML
+//!  bytes ─► UTF-8 or UTF-16, by the byte-order mark ─► Unix line ends ─► YAML
 //! ```
 //!
-//! *Invariants.* No control characters come out, but tabs and line ends: a file in UTF-16 without a
-//! mark is no text, and is not taken for one.
+//! *Invariants.* The decoded text has no control characters except tabs and line ends. UTF-16
+//! without a byte-order mark is therefore rejected instead of being misread.
 //!
-//! *Contract.* What `go.yaml.in/yaml/v2` takes for characters and for ends of lines.
+//! *Contract.* The characters and line ends that `go.yaml.in/yaml/v2` accepts.
 
-/// The text with `\n` at the end of each line; the reason, as YAML's readers word it, why there is
-/// none.
+/// Decodes `bytes` and converts all line ends to a line feed. Errors use the wording of Go's YAML
+/// parser.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes)?,
@@ -29,7 +29,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
             u32::from(found)
         ));
     }
-    // Those of old Macs and of mainframes, too.
+    // YAML 1.1 also treats a lone CR (classic Mac OS) and NEL (mainframes) as line ends.
     Ok(text.replace("\r\n", "\n").replace(['\r', '\u{85}'], "\n"))
 }
 
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused() {
+    fn invalid_text_is_rejected() {
         for (bytes, expected) in [
             (&b"a: \xe9"[..], "invalid UTF-8 at byte 3"),
             (b"\xff\xfea", "incomplete UTF-16 character"),
