@@ -1,9 +1,9 @@
-//! Loads a cluster of three members in one process, below gRPC: what a request costs there.
+//! Measures the cost of a request without gRPC, on three members in one process.
 //!
 //! `cargo run --release -p member --example load -- get|put [CLIENTS] [REQUESTS] [BESIDE]`
 //!
-//! BESIDE is what each request costs in its client's thread, in microseconds: as HTTP does, it
-//! makes the members share the processors with work that is not theirs.
+//! BESIDE is the CPU time in microseconds that a client spends on each request. It simulates HTTP
+//! handling, which competes with the members for the CPU.
 
 #![expect(clippy::expect_used, clippy::print_stdout, reason = "a tool for developers")]
 
@@ -100,7 +100,7 @@ fn config(dir: PathBuf, name: &str, members: &[InitialMember], network: Network)
     }
 }
 
-/// Starts the members, each with a thread for the others, and waits until they serve.
+/// Starts the members, each with a thread for its peer connections, and waits until they are ready.
 fn start(root: &Path) -> (Vec<Member>, Vec<Executors>) {
     let threads: Vec<_> =
         (0..MEMBERS).map(|_| Executors::start_named("peer", 1).expect("a thread")).collect();
@@ -187,7 +187,7 @@ fn load(members: &[Member], is_put: bool, sizes: [usize; 3]) -> Vec<Duration> {
     times
 }
 
-/// CPU microseconds, waits and system calls that write, by the name of the thread.
+/// The CPU microseconds, context switches and write system calls of each thread, by thread name.
 fn threads() -> BTreeMap<String, [f64; 3]> {
     let mut threads = BTreeMap::new();
     for task in std::fs::read_dir("/proc/self/task").expect("Linux").flatten() {
@@ -201,7 +201,7 @@ fn threads() -> BTreeMap<String, [f64; 3]> {
         let figures = [cpu, field("status", "voluntary_ctxt_switches:"), field("io", "syscw:")];
         let name = read("comm").trim().to_owned();
         if name.is_empty() {
-            // It has ended meanwhile.
+            // The thread has exited in the meantime.
             continue;
         }
         let sum: &mut [f64; 3] = threads.entry(name).or_default();

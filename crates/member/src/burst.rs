@@ -1,30 +1,32 @@
-//! Requests that one thread has for the pump at the same time notify it once.
+//! Wakes the pump once for a burst of requests from one thread, instead of once per request.
 //!
-//! Handlers run one after another on their executor's thread. The first of them that has something
-//! for the pump starts a task that notifies it: that runs after all handlers that are ready now.
+//! Handlers run one after another on their executor's thread. The first handler that queues a
+//! request spawns a task to wake the pump. That task runs after all handlers that are ready now.
 //!
-//! *Invariants.* Whoever has queued something has notified the pump, or a task of the same thread
-//! is about to.
+//! *Invariants.* For each queued request, either the pump has been woken or a task on the same
+//! thread is about to wake it.
 
 use std::cell::Cell;
 use std::sync::Arc;
 
 use super::Links;
 
-/// Requests of one thread after which the pump is notified at once: it works beside the others.
+/// After this many requests the pump is woken immediately, so that it works in parallel with the
+/// remaining handlers.
 const REQUESTS_MAX: u32 = 32;
 
 thread_local! {
-    /// The member whose pump is about to be notified, by the address of its links, and of how many
-    /// requests.
+    /// The member whose pump this thread is about to wake, identified by the address of its `Links`
+    /// (0: none), and the number of requests queued for it so far.
     static PENDING: Cell<(usize, u32)> = const { Cell::new((0, 0)) };
 }
 
-/// Notifies the pump of what was queued, now or with what this thread queues next.
+/// Wakes the pump, either now or after the other handlers that are ready on this thread have run.
 pub(super) fn notify(links: &Arc<Links>) {
     let member = Arc::as_ptr(links).addr();
     match PENDING.get() {
-        // Elsewhere tasks move between threads.
+        // Outside of an executor, tasks can move between threads, which breaks the thread-local
+        // state.
         _ if !net::is_on_executor() => links.inbox.notify(),
         (0, _) => {
             PENDING.set((member, 1));

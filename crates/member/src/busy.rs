@@ -1,14 +1,14 @@
-//! How long a worker has been writing to the disk.
+//! Measures how long a worker's current disk write has taken.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::Moment;
 
-/// No work is under way; one that began at the clock's very start counts as a nanosecond later.
+/// Marks that no write is in progress. A write that starts at time 0 is recorded as 1 ns.
 const IDLE: u64 = 0;
 
-/// One worker's writes.
+/// The start time of a worker's current disk write.
 #[derive(Debug, Default)]
 pub(super) struct Busy(AtomicU64);
 
@@ -21,7 +21,7 @@ impl Busy {
         self.0.store(IDLE, Ordering::Relaxed);
     }
 
-    /// How long the work under way has taken so far.
+    /// How long the current write has taken so far; zero if there is none.
     pub(super) fn so_far(&self, now: Moment) -> Duration {
         match self.0.load(Ordering::Relaxed) {
             IDLE => Duration::ZERO,

@@ -1,15 +1,15 @@
-//! The machine's clocks.
+//! The real clock, as opposed to the simulator's.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use base::{Clock, Moment};
 
-/// Time since the process began, and the wall clock.
+/// Provides monotonic time since the clock was created, and the wall-clock time.
 #[derive(Debug)]
 pub struct SystemClock(Instant);
 
 impl SystemClock {
-    /// A clock that begins now.
+    /// Creates a clock whose monotonic time starts now.
     pub fn start() -> Self {
         Self(Instant::now())
     }

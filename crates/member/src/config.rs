@@ -17,19 +17,19 @@ use worker::bootstrap::{self, FileOptions, Forced, Identity, InitialMember, Role
 use super::threads::restore;
 use super::{Network, SERVER_VERSION};
 
-/// How a member is created whose directory has no log. Ignored when there is one.
+/// How a new member gets its cluster. Ignored if the data directory already has a log.
 #[derive(Debug, Clone)]
 pub enum Beginning {
-    /// It founds a cluster, alone or with others.
+    /// The member creates a cluster, alone or with other founding members.
     Found {
         /// All founding members.
         members: Vec<InitialMember>,
-        /// What keeps clusters with equal URLs apart.
+        /// The cluster token, which gives clusters with the same URLs different IDs.
         token: String,
     },
-    /// It was added to a cluster that runs.
+    /// The member joins a running cluster to which it was added.
     Join(Identity),
-    /// There is a log.
+    /// The member already has a log and continues from it.
     Resume,
 }
 
@@ -38,57 +38,57 @@ pub enum Beginning {
 pub struct MemberConfig {
     /// The data directory.
     pub dir: DataDir,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Where clients reach it.
+    /// The URLs that the member advertises to clients.
     pub client_urls: Vec<String>,
-    /// How it begins when its directory is new.
+    /// How the member gets its cluster if the data directory is new.
     pub beginning: Beginning,
-    /// Whether it becomes a cluster of its own (`--force-new-cluster`).
+    /// Whether the member removes all other members and continues alone (`--force-new-cluster`).
     pub force_new_cluster: bool,
-    /// Whether all other members are known to be newer than etcd 3.4. Without that, the directory
-    /// of an older cluster is refused with [`StartError::PeersUnconfirmed`].
+    /// Whether all other members are known to be newer than etcd 3.4. If not, the data directory of
+    /// an older cluster is rejected with [`StartError::PeersUnconfirmed`].
     pub are_peers_confirmed: bool,
-    /// How other members are reached; `None` for a member that has none.
+    /// The settings for connecting to other members; `None` for a member without a network.
     pub network: Option<Network>,
-    /// How files are written.
+    /// The options for the write-ahead log and the database.
     pub files: FileOptions,
-    /// The length of a tick.
+    /// The heartbeat interval, which is the length of a raft tick.
     pub heartbeat: Duration,
-    /// Ticks without a leader before an election.
+    /// The election timeout, in ticks.
     pub election_ticks: u32,
     /// Whether a candidate asks for pre-votes first.
     pub pre_vote: bool,
-    /// Whether a leader that is badly off hands leadership over by itself.
+    /// Whether a leader with a stalled disk or slow links transfers leadership automatically.
     pub hands_over: bool,
-    /// Applied entries between two snapshots on disk.
+    /// The number of applied entries between two raft snapshots.
     pub snapshot_count: u64,
-    /// Applied entries retained in memory.
+    /// The number of applied entries that are kept in memory for slow followers.
     pub catchup_entries: u64,
-    /// When changes of the database are committed.
+    /// The limits that trigger a database commit.
     pub commit_pace: CommitPace,
-    /// The space quota; `None` for none.
+    /// The space quota; `None` means unlimited.
     pub quota_bytes: Option<u64>,
-    /// The largest encoded request.
+    /// The maximum size of an encoded request.
     pub request_bytes_max: usize,
-    /// Rows that one slice of a compaction looks at.
+    /// The number of rows that a compaction examines in one batch.
     pub compaction_batch: usize,
-    /// The pause between two slices; without one the worker yields between them.
+    /// The pause between two compaction batches; with `None` the worker only yields.
     pub compaction_pause: Option<Duration>,
-    /// Old log segments and snapshots that are retained; 0 is no bound.
+    /// How many old log segments and how many snapshots to keep; 0 means all.
     pub retained: (usize, usize),
-    /// Learners that the cluster may have.
+    /// The maximum number of learners in the cluster.
     pub learners_max: usize,
-    /// How long a simple token lives after its last use.
+    /// How long a simple token stays valid after its last use.
     pub token_ttl: Duration,
     /// Whether the v2 API is served.
     pub serves_v2: bool,
-    /// Whether the v2 keys of an older etcd are deleted, unless they are served.
+    /// Whether to delete the v2 keys of an older etcd if the v2 API is not served.
     pub drops_v2: bool,
 }
 
 impl MemberConfig {
-    /// The shortest lease, in seconds: one and a half election timeouts, rounded up.
+    /// The minimum lease TTL in seconds: one and a half election timeouts, rounded up.
     pub(super) fn min_lease_ttl(&self) -> i64 {
         let ticks = 3 * self.election_ticks / 2;
         let millis = (self.heartbeat * ticks).as_millis();
@@ -99,7 +99,7 @@ impl MemberConfig {
         self.heartbeat * self.election_ticks
     }
 
-    /// Opens the directory, and creates it before if it is new.
+    /// Opens the data directory, after creating it if the member is new.
     pub(super) fn open(
         &self,
         disk: &Arc<dyn Disk>,
@@ -126,7 +126,7 @@ impl MemberConfig {
             defers_long_rows: true,
             serves_v2: self.serves_v2,
             drops_v2: self.drops_v2,
-            join: restore::at_once,
+            join: restore::run_in_parallel,
         };
         let role = match (self.force_new_cluster, self.are_peers_confirmed) {
             (true, _) => Role::Leaver,
@@ -151,7 +151,7 @@ impl MemberConfig {
             observer.dropping_v2(census);
         }
         if let Some(census) = opened.migrate_v2(clock.now())? {
-            observer.took_up(census);
+            observer.v2_keys_imported(census);
         }
         Ok(opened)
     }
@@ -170,72 +170,72 @@ impl MemberConfig {
             catchup_entries: self.catchup_entries,
             commit_pace: self.commit_pace,
             server_version: SERVER_VERSION,
-            // Raft adds the member's id, so that founders who start in the same millisecond draw
-            // different times.
+            // Raft mixes in the member's ID, so members that start in the same millisecond still
+            // get different election timeouts.
             seed: clock.unix_ms(),
         }
     }
 }
 
-/// Receives the events of the member's threads, for logs and metrics. Must be quick.
+/// Receives events from the member's threads, for logs and metrics. The methods must not block.
 pub trait Observer: Send + Sync {
-    /// The log was synced, and before that the waiting entries were written.
+    /// A batch of entries was written to the log and synced.
     fn wal_synced(&self, took: Duration);
     /// The database was committed.
     fn database_committed(&self, took: Duration);
-    /// An entry is applied.
+    /// An entry was applied.
     fn applied(&self, applied: &Applied, entry: &Entry, took: Duration);
-    /// A snapshot is on disk.
+    /// A raft snapshot was saved to disk.
     fn snapshot_saved(&self, saved: Saved);
-    /// A database that another member sends is on disk.
+    /// A database received from another member was saved to disk.
     fn database_received(&self, _took: Duration) {}
-    /// One slice of a compaction is done.
+    /// A compaction finished one batch of rows.
     fn slice_swept(&self, _swept: Swept, _took: Duration) {}
-    /// A request that this member made by itself is applied.
+    /// A request that this member proposed internally was applied.
     fn own_request(&self, _operation: Operation, _took: Duration) {}
-    /// This member leads, and has proposed to revoke an expired lease.
+    /// This member, as the leader, proposed to revoke an expired lease.
     fn lease_expired(&self, _lease: LeaseId) {}
-    /// A change of the members that another member asked for was dropped.
+    /// A membership change that another member proposed was dropped.
     fn change_dropped(&self, _dropped: DroppedChange) {}
-    /// So many heartbeats of this leader left too late, and by how much.
+    /// The leader sent `count` heartbeats late, the latest of them by `exceeded`.
     fn heartbeats_late(&self, _count: u64, _exceeded: Duration) {}
     /// A compaction has removed its rows.
     fn compaction_finished(&self, revision: i64, took: Duration);
-    /// Raft logs a line.
+    /// Raft has produced a log message.
     fn consensus_line(&self, _line: &raft::LogLine) {}
-    /// Another member's log lacks what that member has acknowledged.
+    /// Another member's log is missing entries that the member had acknowledged.
     fn log_lost(&self, _lost: &raft::Lost) {}
-    /// Another member leads, or none.
+    /// The leader has changed. `MemberId::NONE` means that there is no leader.
     fn leader_changed(&self, leader: MemberId, term: u64);
-    /// This member led, its disk did not answer, and it asked another member to lead.
+    /// This member is transferring leadership because its disk has stalled.
     fn disk_stalled(&self) {}
-    /// This member led, and asked another one to lead that is nearer to a quorum.
+    /// This member is transferring leadership to a member with lower latency to a quorum.
     fn relocated(&self, _relocation: &Relocation) {}
-    /// The database is damaged, and another member is asked for its own.
+    /// The database is corrupt, and a copy is being requested from another member.
     fn damaged(&self, _what: &str) {}
-    /// Another member's database has replaced the damaged one; the last entry that it has.
+    /// Another member's database has replaced the corrupt one. `index` is its last applied entry.
     fn repaired(&self, _index: u64) {}
-    /// A torn end was cut off the log.
+    /// A torn write was truncated from the end of the log.
     fn wal_repaired(&self, what: &str);
-    /// One of the two meta pages of the database is damaged; the other was used.
+    /// One of the database's two meta pages is corrupt, and the other was used.
     fn meta_page_damaged(&self, what: &str);
     /// A snapshot is about to replace all state.
     fn installing(&self, _index: u64, _term: u64) {}
     /// The snapshot has replaced all state.
     fn installed(&self, _index: u64, _term: u64, _took: Duration) {}
-    /// A database that was received before the last end was installed at this start.
+    /// Startup finished installing a database that was received before the last exit.
     fn recovered(&self, _before: u64, _snapshot: u64) {}
-    /// The member was made a cluster of its own.
+    /// `--force-new-cluster` has removed all other members.
     fn forced(&self, _identity: Identity, _what: Forced) {}
-    /// The keys that an older etcd had for the v2 API are migrated.
-    fn took_up(&self, _what: Census) {}
+    /// The v2 keys of an older etcd were imported.
+    fn v2_keys_imported(&self, _what: Census) {}
     /// The v2 keys of an older etcd are about to be deleted.
     fn dropping_v2(&self, _what: Census) {}
-    /// An event of the connection with another member.
+    /// Something happened on the connection to another member.
     fn peer_event(&self, _event: &peer::Event) {}
-    /// The number of messages of other members that were dropped since the start.
+    /// Messages from other members were dropped; `count` is the total since startup.
     fn messages_dropped(&self, _count: u64) {}
-    /// Whether events of that level are logged.
+    /// Whether peer events of this level are logged.
     fn wants_peer_events(&self, _level: peer::Level) -> bool {
         false
     }

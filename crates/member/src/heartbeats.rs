@@ -1,4 +1,4 @@
-//! Whether a leader's heartbeats leave in time.
+//! Detects when the leader sends its heartbeats late.
 //!
 //! *Contract.* `contention.TimeoutDetector` of etcd v3.7, as its `raftNode` uses it.
 
@@ -8,32 +8,31 @@ use std::time::Duration;
 use base::{MemberId, Moment};
 use proto::raftpb::{Message, MessageType};
 
-/// When a heartbeat left last, for each member.
+/// The time of the last heartbeat sent to each member.
 #[derive(Debug)]
 pub(super) struct Heartbeats {
-    /// How long after one of them the next may leave.
+    /// A heartbeat is late if more than this time has passed since the previous one.
     pause_max: Duration,
-    left: BTreeMap<MemberId, Moment>,
+    last_sent: BTreeMap<MemberId, Moment>,
 }
 
 impl Heartbeats {
-    /// None has left yet.
     pub(super) fn new(heartbeat: Duration) -> Self {
-        Self { pause_max: 2 * heartbeat, left: BTreeMap::new() }
+        Self { pause_max: 2 * heartbeat, last_sent: BTreeMap::new() }
     }
 
-    /// Leadership has changed: earlier heartbeats do not count any more.
+    /// Forgets earlier heartbeats, after the leader has changed.
     pub(super) fn forget(&mut self) {
-        self.left.clear();
+        self.last_sent.clear();
     }
 
-    /// Notes what leaves now; how many heartbeats are too late, and by how much the latest is.
-    pub(super) fn leave(&mut self, messages: &[Message], now: Moment) -> (u64, Duration) {
+    /// Records the heartbeats in `messages`. Returns how many are late, and the largest delay.
+    pub(super) fn record_sent(&mut self, messages: &[Message], now: Moment) -> (u64, Duration) {
         let (mut late, mut exceeded) = (0, Duration::ZERO);
         let heartbeat = Some(MessageType::MsgHeartbeat.into());
         for message in messages.iter().filter(|message| message.r#type == heartbeat) {
             let to = MemberId(message.to());
-            let Some(before) = self.left.insert(to, now) else { continue };
+            let Some(before) = self.last_sent.insert(to, now) else { continue };
             let pause = now.since(before);
             if pause > self.pause_max {
                 late += 1;
@@ -58,12 +57,12 @@ mod tests {
         let at = |millis: u64| Moment::from_nanos(millis * 1_000_000);
         let mut heartbeats = Heartbeats::new(Duration::from_millis(100));
         let both = [to(1, MessageType::MsgHeartbeat), to(2, MessageType::MsgHeartbeat)];
-        assert_eq!(heartbeats.leave(&both, at(0)).0, 0);
-        assert_eq!(heartbeats.leave(&both[..1], at(200)).0, 0);
-        // Appends are no heartbeats.
-        assert_eq!(heartbeats.leave(&[to(2, MessageType::MsgApp)], at(201)).0, 0);
-        assert_eq!(heartbeats.leave(&both, at(250)), (1, Duration::from_millis(50)));
+        assert_eq!(heartbeats.record_sent(&both, at(0)).0, 0);
+        assert_eq!(heartbeats.record_sent(&both[..1], at(200)).0, 0);
+        // An append message does not count as a heartbeat.
+        assert_eq!(heartbeats.record_sent(&[to(2, MessageType::MsgApp)], at(201)).0, 0);
+        assert_eq!(heartbeats.record_sent(&both, at(250)), (1, Duration::from_millis(50)));
         heartbeats.forget();
-        assert_eq!(heartbeats.leave(&both, at(9_000)).0, 0);
+        assert_eq!(heartbeats.record_sent(&both, at(9_000)).0, 0);
     }
 }

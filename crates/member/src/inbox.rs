@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// The result of an offer.
+/// Whether the inbox accepted an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Offered {
     Taken,
@@ -18,13 +18,7 @@ struct State<T> {
     is_closed: bool,
 }
 
-impl<T> Default for State<T> {
-    fn default() -> Self {
-        Self { items: Vec::new(), is_waiting: false, is_closed: false }
-    }
-}
-
-/// Many senders, one reader.
+/// A queue with many senders and one reader.
 pub(super) struct Inbox<T> {
     state: Mutex<State<T>>,
     arrived: Condvar,
@@ -32,12 +26,13 @@ pub(super) struct Inbox<T> {
 
 impl<T> Default for Inbox<T> {
     fn default() -> Self {
-        Self { state: Mutex::default(), arrived: Condvar::new() }
+        let state = State { items: Vec::new(), is_waiting: false, is_closed: false };
+        Self { state: Mutex::new(state), arrived: Condvar::new() }
     }
 }
 
 impl<T> Inbox<T> {
-    /// Adds an item, unless `max` wait already, and notifies the reader.
+    /// Adds an item and wakes the reader, unless `max` items are already queued.
     pub(super) fn offer(&self, item: T, max: usize) -> Offered {
         let offered = self.offer_quietly(item, max);
         if offered == Offered::Taken {
@@ -46,7 +41,7 @@ impl<T> Inbox<T> {
         offered
     }
 
-    /// Notifies the reader if it waits although there is something.
+    /// Wakes the reader if it is waiting and the queue is not empty.
     pub(super) fn notify(&self) {
         let mut state = self.state.lock();
         if state.is_waiting && !state.items.is_empty() {
@@ -56,7 +51,7 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// Adds an item, unless `max` wait already. [`Self::notify`] must follow.
+    /// Adds an item unless `max` items are already queued. The caller must call [`Self::notify`].
     pub(super) fn offer_quietly(&self, item: T, max: usize) -> Offered {
         let mut state = self.state.lock();
         if state.is_closed {
@@ -69,19 +64,19 @@ impl<T> Inbox<T> {
         Offered::Taken
     }
 
-    /// Adds an item whose number is bounded by its sender: receipts by effects, effects by the
-    /// node's limits. Dropped when the reader is gone.
+    /// Adds an item without a limit, for senders that are bounded in another way: there is one
+    /// receipt per effect, and the node limits its effects. A closed inbox drops the item.
     pub(super) fn push(&self, item: T) {
         self.offer(item, usize::MAX);
     }
 
-    /// How many items wait.
+    /// The number of queued items.
     pub(super) fn len(&self) -> usize {
         self.state.lock().items.len()
     }
 
-    /// Takes everything, and waits for `timeout` at most when there is nothing. `None` when the
-    /// inbox is closed and empty.
+    /// Takes all items, waiting up to `timeout` if there are none. Returns `None` once the inbox is
+    /// closed and empty.
     pub(super) fn take(&self, timeout: Option<Duration>) -> Option<Vec<T>> {
         let mut state = self.state.lock();
         if state.items.is_empty() && !state.is_closed {
@@ -100,7 +95,7 @@ impl<T> Inbox<T> {
         Some(std::mem::take(&mut state.items))
     }
 
-    /// Takes nothing new; the reader ends when it has read the rest.
+    /// Rejects new items. The reader still receives the items that are already queued.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;

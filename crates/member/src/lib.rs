@@ -10,12 +10,12 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A thread takes everything that waits in its inbox at once: so one sync serves all requests
-//!    that came during the one before.
-//! 2. Handlers never block: a full inbox refuses.
-//! 3. After a fatal error nothing is answered any more; the process logs the line and ends.
+//! 1. A thread takes all items in its inbox at once, so one sync covers all requests that arrived
+//!    during the previous sync.
+//! 2. Request handlers never block: a full inbox rejects the request.
+//! 3. After a fatal error no request is answered; the process logs the error and exits.
 //!
-//! *Absent.* Any decision: the node's. Any protocol: the handlers'.
+//! *Absent.* Decisions, which `node` makes, and protocols, which the request handlers implement.
 
 mod burst;
 mod busy;
@@ -24,6 +24,7 @@ mod config;
 mod heartbeats;
 mod inbox;
 mod network;
+mod pre_vote_log;
 mod threads;
 mod timeline;
 mod waiters;
@@ -60,39 +61,100 @@ use timeline::Timeline;
 pub use timeline::{Spent, Steps};
 use waiters::{Gone, Waiters};
 
-/// Major and minor of the etcd version that this server announces.
+/// The major and minor etcd version that this server announces.
 const SERVER_VERSION: (u64, u64) = base::etcd::LINE;
 
-/// How long a change of the members is waited for if the client sets no earlier deadline. etcd
-/// does not apply the request timeout to it.
+/// How long to wait for a membership change if the client sets no earlier deadline. etcd does not
+/// apply the request timeout to membership changes.
 const CONF_CHANGE_WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// Withdraws a proposal when its caller gives up. It would otherwise take effect once the cluster
-/// has a leader again.
-struct Unanswered<'a>(&'a Links, RequestId);
+/// Withdraws a proposal when its caller gives up. Otherwise the proposal would take effect once the
+/// cluster has a leader again.
+struct WithdrawOnDrop<'a>(&'a Links, RequestId);
 
-impl Unanswered<'_> {
-    fn answer<T>(self, result: T) -> T {
+impl WithdrawOnDrop<'_> {
+    fn answered<T>(self, result: T) -> T {
         std::mem::forget(self);
         result
     }
 }
 
-impl Drop for Unanswered<'_> {
+impl Drop for WithdrawOnDrop<'_> {
     fn drop(&mut self) {
         self.0.inbox.push(Input::Withdraw { id: self.1 });
     }
 }
 
-/// What is added to the election timeout for reaching another member.
-const DIAL_EXTRA: Duration = peer::limits::DIAL_TIMEOUT_EXTRA;
-
-/// Requests that may wait for the pump; more are refused with "too many requests".
+/// The number of requests that may wait for the pump; more are rejected with "too many requests".
 const INBOX_MAX: usize = 65_536;
 
+/// A request that has been applied.
+#[derive(Debug)]
+pub struct AppliedRequest {
+    /// The response. Only the revision in its header is filled in.
+    pub response: Response,
+    /// When the request was committed and applied.
+    pub steps: Steps,
+}
+
+/// A handle to a running member. Cloning it is cheap.
+#[derive(Clone)]
+pub struct Member(Arc<Inner>);
+
+struct Inner {
+    id: MemberId,
+    cluster: ClusterId,
+    store: Arc<Shared>,
+    transport: Option<Transport>,
+    ids: Arc<RequestIds>,
+    request_bytes_max: usize,
+    request_timeout: Duration,
+    election: Duration,
+    tickets: AtomicU64,
+    links: Arc<Links>,
+    threads: Mutex<Vec<std::thread::JoinHandle<()>>>,
+}
+
+/// The state that the member's threads share with its handles.
+struct Links {
+    inbox: Inbox<Input>,
+    proposals: Waiters<Result<AppliedRequest, Rejected>>,
+    conf_changes: Waiters<Result<Vec<store::Member>, Rejected>>,
+    tickets: Waiters<Result<(), Rejected>>,
+    progress: Waiters<Option<Progress>>,
+    /// The requests for physical compactions that have been applied but are still removing rows.
+    /// The number of requests bounds this set.
+    removing: Mutex<BTreeSet<RequestId>>,
+    status: Mutex<Status>,
+    /// Copies of two status fields, so that each request can read them without the lock.
+    is_learner: AtomicBool,
+    term: AtomicU64,
+    /// Whether linearizable reads can skip the read index; see [`Status::is_alone`].
+    is_alone: AtomicBool,
+    /// The database as of its last commit.
+    committed: Mutex<bolt::View>,
+    /// The time of the pump's last turn, in nanoseconds of the member's clock.
+    ticked: AtomicU64,
+    /// Track the log write and the database commit that are in progress.
+    logging: Busy,
+    committing: Busy,
+    /// Counters for the messages from other members.
+    received: Received,
+    /// The number of append messages sent to other members.
+    appends_sent: AtomicU64,
+    timeline: Timeline,
+    /// When this member last became the leader.
+    elected: Mutex<Option<Instant>>,
+    published: watch::Sender<bool>,
+    /// Whether this member has been removed from the cluster.
+    removed: watch::Sender<bool>,
+    stopped: watch::Sender<bool>,
+    fatal: watch::Sender<Option<String>>,
+}
+
 impl Links {
-    /// A reader of the database has found damage: another member is asked for its database, or this
-    /// one ends with that line.
+    /// Reports database corruption that a reader has found. The node then requests another member's
+    /// database, or fails with this error.
     fn damaged(&self, damage: impl fmt::Display) {
         let what = format!("database: {damage}");
         self.inbox.push(Input::Damaged { by: Finder::Reader, what });
@@ -136,38 +198,9 @@ impl Links {
             fatal: watch::Sender::new(None),
         }
     }
-}
 
-/// An applied request.
-#[derive(Debug)]
-pub struct AppliedRequest {
-    /// Its outcome; the header has the revision only.
-    pub response: Response,
-    /// When it was committed and applied.
-    pub steps: Steps,
-}
-
-/// A handle on a running member. Clones are cheap.
-#[derive(Clone)]
-pub struct Member(Arc<Inner>);
-
-struct Inner {
-    id: MemberId,
-    cluster: ClusterId,
-    store: Arc<Shared>,
-    transport: Option<Transport>,
-    ids: Arc<RequestIds>,
-    request_bytes_max: usize,
-    request_timeout: Duration,
-    election: Duration,
-    tickets: AtomicU64,
-    links: Arc<Links>,
-    threads: Mutex<Vec<std::thread::JoinHandle<()>>>,
-}
-
-impl Links {
-    /// Publishes the status.
-    fn show(&self, status: Status) {
+    /// Makes the node's status visible to request handlers.
+    fn publish_status(&self, status: Status) {
         self.term.store(status.term.get(), Ordering::Relaxed);
         self.is_alone.store(status.is_alone, Ordering::Release);
         self.is_learner.store(status.is_learner, Ordering::Relaxed);
@@ -175,45 +208,8 @@ impl Links {
     }
 }
 
-/// What the threads and the handles share.
-struct Links {
-    inbox: Inbox<Input>,
-    proposals: Waiters<Result<AppliedRequest, Rejected>>,
-    conf_changes: Waiters<Result<Vec<store::Member>, Rejected>>,
-    tickets: Waiters<Result<(), Rejected>>,
-    progress: Waiters<Option<Progress>>,
-    /// Physical compactions that are applied and still remove rows: no more than there were
-    /// requests for them.
-    removing: Mutex<BTreeSet<RequestId>>,
-    status: Mutex<Status>,
-    /// Of the status, for every call.
-    is_learner: AtomicBool,
-    term: AtomicU64,
-    /// Reads need no index: see [`Status::is_alone`].
-    is_alone: AtomicBool,
-    /// The database as of its last commit.
-    committed: Mutex<bolt::View>,
-    /// When the last turn of the pump was, in nanoseconds of the clock.
-    ticked: AtomicU64,
-    /// The log and the database, while they are written.
-    logging: Busy,
-    committing: Busy,
-    /// What waits in the inbox from other members.
-    received: Received,
-    /// Messages with entries that left for other members.
-    appends_sent: AtomicU64,
-    timeline: Timeline,
-    /// When this member was elected last.
-    elected: Mutex<Option<Instant>>,
-    published: watch::Sender<bool>,
-    /// This member was removed from the cluster.
-    removed: watch::Sender<bool>,
-    stopped: watch::Sender<bool>,
-    fatal: watch::Sender<Option<String>>,
-}
-
 impl Member {
-    /// Opens the directory, or makes it, and starts the threads.
+    /// Opens or creates the data directory, and starts the member's threads.
     pub fn start(
         config: MemberConfig,
         disk: Arc<dyn Disk>,
@@ -247,7 +243,7 @@ impl Member {
                 version: network.version,
                 min_cluster_version: peer::Version::OLDEST_PEER,
                 dial: network.dial,
-                dial_timeout: config.election() + DIAL_EXTRA,
+                dial_timeout: config.election() + peer::limits::DIAL_TIMEOUT_EXTRA,
                 timeouts: network.timeouts,
                 runtime: network.runtime,
             };
@@ -276,12 +272,12 @@ impl Member {
         })))
     }
 
-    /// Its id.
+    /// The ID of this member.
     pub fn id(&self) -> MemberId {
         self.0.id
     }
 
-    /// Its cluster.
+    /// The ID of this member's cluster.
     pub fn cluster_id(&self) -> ClusterId {
         self.0.cluster
     }
@@ -291,22 +287,22 @@ impl Member {
         &self.0.store
     }
 
-    /// The same, to hold on to.
+    /// A shared reference to the replicated state, for callers that need to keep it.
     pub fn store_arc(&self) -> Arc<Shared> {
         Arc::clone(&self.0.store)
     }
 
-    /// The status of raft.
+    /// The member's current raft status.
     pub fn status(&self) -> Status {
         *self.0.links.status.lock()
     }
 
-    /// Whether it has no vote.
+    /// Whether this member is a learner, which does not vote.
     pub fn is_learner(&self) -> bool {
         self.0.links.is_learner.load(Ordering::Relaxed)
     }
 
-    /// The header of an answer.
+    /// Builds a response header with this revision.
     pub fn header(&self, revision: Revision) -> ResponseHeader {
         ResponseHeader {
             cluster_id: self.0.cluster.get(),
@@ -316,12 +312,12 @@ impl Member {
         }
     }
 
-    /// The connections with other members; `None` for a member without a network.
+    /// The connections to other members; `None` for a member without a network.
     pub fn transport(&self) -> Option<&Transport> {
         self.0.transport.as_ref()
     }
 
-    /// Sends requests to other members that are not raft's.
+    /// A client for requests to other members outside of raft; `None` without a network.
     pub fn peers(&self) -> Option<peer::Client> {
         self.0.transport.as_ref().map(Transport::client)
     }
@@ -331,12 +327,12 @@ impl Member {
         self.0.links.inbox.push(Input::MemberVersions { versions });
     }
 
-    /// Notifies the node that renewals of leases wait for the log.
+    /// Notifies the node that lease renewals are waiting to be written to the log.
     pub fn report_renewals(&self) {
         self.0.links.inbox.push(Input::LeasesRenewed);
     }
 
-    /// Passes the round trips that other members have measured to the node, with this member's own.
+    /// Passes the round-trip times measured by other members and by this member to the node.
     pub fn report_round_trips(
         &self,
         others: impl Iterator<Item = (MemberId, BTreeMap<MemberId, Duration>)>,
@@ -348,7 +344,7 @@ impl Member {
         self.0.links.inbox.push(Input::RoundTrips(reports));
     }
 
-    /// A request has found this damage in the database: the member is repaired, or ends.
+    /// Reports database corruption that a request has found. The member repairs itself or fails.
     pub fn report_damage(&self, damage: &str) {
         self.0.links.damaged(damage);
     }
@@ -358,46 +354,47 @@ impl Member {
         self.0.links.inbox.push(Input::Connected);
     }
 
-    /// Messages of other members that were dropped.
+    /// The number of messages from other members that were dropped because the inbox was full.
     pub fn messages_dropped(&self) -> u64 {
         self.0.links.received.dropped()
     }
 
-    /// Messages with entries: that came from leaders, and that left for followers.
+    /// The numbers of append messages received and sent.
     pub fn appends(&self) -> (u64, u64) {
         let counters = [&self.0.links.received.appends, &self.0.links.appends_sent];
         let [received, sent] = counters.map(|counter| counter.load(Ordering::Relaxed));
         (received, sent)
     }
 
-    /// How much waits for the pump.
+    /// The number of inputs that are waiting for the pump.
     pub fn inbox_depth(&self) -> usize {
         self.0.links.inbox.len()
     }
 
-    /// The timeout of requests.
+    /// The server-side timeout of a request.
     pub fn request_timeout(&self) -> Duration {
         self.0.request_timeout
     }
 
-    /// The time that each step took of a proposal that was offered then, and has ended now.
+    /// How long each step took for a proposal that was submitted at `offered` and finished at
+    /// `now`.
     pub fn spent(&self, offered: Moment, steps: Option<Steps>, now: Moment) -> Spent {
         self.0.links.timeline.spent(offered, steps, now)
     }
 
-    /// How many proposals wait for their response.
+    /// The number of proposals that are waiting for their response.
     pub fn proposals_pending(&self) -> usize {
         self.0.links.proposals.len()
     }
 
-    /// Puts a request into the log and waits until it is applied here. Encodes before it waits,
-    /// so that the wait does not carry the request around.
+    /// Proposes a request and waits until this member has applied it. The request is encoded first,
+    /// so that the returned future does not have to store it.
     pub fn propose(
         &self,
         mut request: InternalRaftRequest,
     ) -> impl Future<Output = Result<AppliedRequest, Rejected>> + Send + '_ {
         let id = self.0.ids.next();
-        // The caller sets the user name.
+        // Keep the rest of the header, in which the caller has set the user name.
         let author = request.header.take().unwrap_or_default();
         request.header = Some(RequestHeader { id: id.get(), ..author });
         let data = Bytes::from(request.encode_to_vec());
@@ -415,41 +412,41 @@ impl Member {
         let links = &self.0.links;
         let mut waiting = links.proposals.wait(id.get());
         self.send(Input::Propose { id, data })?;
-        let unanswered = Unanswered(links, id);
+        let pending = WithdrawOnDrop(links, id);
         match tokio::time::timeout(self.0.request_timeout, &mut waiting).await {
-            Ok(Ok(result)) => return unanswered.answer(result),
+            Ok(Ok(result)) => return pending.answered(result),
             Ok(Err(Gone)) => return Err(Rejected::Stopped),
             Err(_) => {}
         }
-        // The number is taken from there, so that the wait need not carry it twice.
+        // Read the ID back from the waiter, so that the future does not store it twice.
         let id = RequestId(waiting.number());
-        drop((waiting, unanswered));
+        drop((waiting, pending));
         if self.0.links.removing.lock().contains(&id) {
-            // In a box, so that no other future grows by its size.
-            return Box::pin(self.removed_rows(id)).await;
+            // Box this rare path, so that it does not enlarge the future of every proposal.
+            return Box::pin(self.wait_for_compaction(id)).await;
         }
-        // etcd's proposal waits for a leader where there is no better error.
+        // Without a leader, etcd's proposal blocks until the deadline, so report that error.
         let has_leader = self.status().leader != MemberId::NONE;
-        // Not held during the wait, whose future is to stay small.
+        // Compute the start time now instead of storing it, to keep the future small.
         let (now, waited) = (Instant::now(), self.0.request_timeout);
         let begun = now.checked_sub(waited).unwrap_or(now);
         Err(if has_leader { self.timeout(begun) } else { Rejected::DeadlineExceeded })
     }
 
-    /// Waits for a compaction that is applied and removes rows. That has no timeout of its own: the
-    /// caller sets one.
-    async fn removed_rows(&self, id: RequestId) -> Result<AppliedRequest, Rejected> {
+    /// Waits until an applied physical compaction has removed its rows. There is no server-side
+    /// timeout; only the caller's deadline applies.
+    async fn wait_for_compaction(&self, id: RequestId) -> Result<AppliedRequest, Rejected> {
         let links = &self.0.links;
         let waiting = links.proposals.wait(id.get());
-        // The answering thread takes the number out before: if it is there, the answer is still to
-        // come.
+        // The apply thread removes the ID before it responds. If the ID is still in the set, the
+        // response is yet to come.
         if !links.removing.lock().contains(&id) {
             return Err(Rejected::Timeout);
         }
         waiting.await.unwrap_or(Err(Rejected::Stopped))
     }
 
-    /// Why a proposal that was made then may have been lost.
+    /// Chooses the timeout error that best explains why a proposal made at `begun` was lost.
     fn timeout(&self, begun: Instant) -> Rejected {
         let lost = |elected: Instant| elected.checked_sub(2 * self.0.election).unwrap_or(elected);
         let elected = *self.0.links.elected.lock();
@@ -471,8 +468,8 @@ impl Member {
         if is_fine { Rejected::Timeout } else { Rejected::TimeoutConnectionLost }
     }
 
-    /// Puts a change of the members into the log, with an id of its own, waits until it is applied
-    /// here, and returns the members after it.
+    /// Proposes a membership change under a new request ID, waits until this member has applied it,
+    /// and returns the resulting members.
     pub async fn propose_conf_change(
         &self,
         mut change: ConfChange,
@@ -482,15 +479,15 @@ impl Member {
         let begun = Instant::now();
         let waiting = self.0.links.conf_changes.wait(id.get());
         self.send(Input::ProposeConfChange { id, change })?;
-        let unanswered = Unanswered(&self.0.links, id);
+        let pending = WithdrawOnDrop(&self.0.links, id);
         match tokio::time::timeout(CONF_CHANGE_WAIT_MAX, waiting).await {
-            Ok(Ok(result)) => unanswered.answer(result),
+            Ok(Ok(result)) => pending.answered(result),
             Ok(Err(Gone)) => Err(Rejected::Stopped),
             Err(_) => Err(self.timeout(begun)),
         }
     }
 
-    /// Hands leadership to that member, and waits until it leads. Only the leader can.
+    /// Transfers leadership to `to`, and waits until that member leads. Works only on the leader.
     pub async fn transfer_leader(&self, to: MemberId) -> Result<(), Rejected> {
         match self.ask(|ticket| Input::TransferLeader { to, ticket }).await {
             Err(Rejected::Timeout) => Err(Rejected::LeaderTransferTimeout),
@@ -498,7 +495,7 @@ impl Member {
         }
     }
 
-    /// The progress of each member; `None` when this member does not lead.
+    /// The replication progress of each member; `None` if this member is not the leader.
     pub async fn progress(&self) -> Result<Option<Progress>, Rejected> {
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let waiting = self.0.links.progress.wait(ticket);
@@ -506,19 +503,19 @@ impl Member {
         waiting.await.map_err(|Gone| Rejected::Stopped)
     }
 
-    /// How long ago the last turn of the pump was: long when the process was stopped for a while.
+    /// The time since the pump's last turn. A long time means that the process was paused.
     pub fn since_tick(&self, now: Moment) -> Duration {
         now.since(Moment::from_nanos(self.0.links.ticked.load(Ordering::Relaxed)))
     }
 
-    /// How long the disk has not responded: the longer one of a write of the log and a commit of
-    /// the database that are under way.
+    /// How long the disk has been unresponsive: the duration so far of the current log write or
+    /// database commit, whichever is longer.
     pub fn disk_busy(&self, now: Moment) -> Duration {
         let links = &self.0.links;
         links.logging.so_far(now).max(links.committing.so_far(now))
     }
 
-    /// Whether this member leads.
+    /// Whether this member is the leader.
     pub fn is_leader(&self) -> bool {
         self.status().leader == self.0.id
     }
@@ -546,30 +543,30 @@ impl Member {
         }
     }
 
-    /// Waits until the published view is at least as new as the cluster was at the call.
+    /// Waits until the published view includes every write that was committed before this call.
     pub async fn read_index(&self) -> Result<(), Rejected> {
-        // An answer leaves after the view that has its write is published. While no other member
-        // could have answered, the view has everything.
+        // A write is answered only after its view is published. If no other member can have
+        // answered a write, the view is therefore already up to date.
         if self.0.links.is_alone.load(Ordering::Acquire) {
             return Ok(());
         }
         self.ask(|ticket| Input::ReadIndex { ticket }).await
     }
 
-    /// Brings everything that is applied into the database, and returns its state.
+    /// Commits all applied changes to the database, and returns a view of the database.
     pub async fn commit_now(&self) -> Result<bolt::View, Rejected> {
         self.ask(|ticket| Input::CommitDatabase { ticket }).await?;
         Ok(self.0.links.committed.lock().clone())
     }
 
-    /// Waits until the cluster knows this member's name and addresses: it can serve.
+    /// Waits until the cluster knows this member's name and URLs, after which it can serve clients.
     pub async fn published(&self) {
         let mut published = self.0.links.published.subscribe();
-        // Fails only when the threads are gone: then `fatal` or `stop` returns.
+        // This fails only if the threads have exited, which `fatal` or `stop` reports.
         let _ended = published.wait_for(|published| *published).await;
     }
 
-    /// Waits for an error after which the process must not go on, and returns its line.
+    /// Waits for an error after which the process must exit, and returns its message.
     pub async fn fatal(&self) -> String {
         let mut fatal = self.0.links.fatal.subscribe();
         match fatal.wait_for(Option::is_some).await {
@@ -586,8 +583,8 @@ impl Member {
         }
     }
 
-    /// Hands leadership to the member that has been connected for the longest time, if this one
-    /// leads, and waits for an election's time at most.
+    /// If this member is the leader, transfers leadership to the voter that has been connected the
+    /// longest. Waits for at most one election timeout.
     pub async fn hand_over(&self) {
         if !self.is_leader() {
             return;
@@ -596,12 +593,12 @@ impl Member {
             |id: MemberId| self.0.store.member(id).is_some_and(|member| !member.is_learner);
         let voter = self.connected().into_iter().find(|(id, _)| is_voter(*id));
         let Some((to, _)) = voter else { return };
-        // Without success the others elect a leader.
+        // If the transfer fails, the other members elect a leader themselves.
         let transfer = self.transfer_leader(to);
         drop(tokio::time::timeout(self.0.election, transfer).await);
     }
 
-    /// Hands leadership to another member if it can, takes nothing new, brings everything into the
+    /// Stops the member: transfers leadership if possible, rejects new requests, commits the
     /// database and closes the files.
     pub async fn stop(&self) {
         let connected = self.connected().into_iter().map(|(id, _)| id).collect();
@@ -614,15 +611,16 @@ impl Member {
         let threads = std::mem::take(&mut *self.0.threads.lock());
         let join = move || {
             for thread in threads {
-                // A thread that panicked has logged that already.
+                // A thread that panicked has already logged its panic.
                 let _panicked = thread.join();
             }
         };
-        // Only the end of the process prevents it.
+        // The task fails only if the process is exiting.
         let _ended = tokio::task::spawn_blocking(join).await;
     }
 
-    /// The other members that respond, and since when; those that have for the longest time first.
+    /// The other members that are connected, each with the time since when, oldest connection
+    /// first.
     pub fn connected(&self) -> Vec<(MemberId, Instant)> {
         let Some(transport) = &self.0.transport else { return Vec::new() };
         let others = self.0.store.members().into_iter().filter(|member| member.id != self.0.id);

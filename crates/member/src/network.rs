@@ -1,18 +1,18 @@
-//! Between the node and the other members: what comes in, and what goes out.
+//! Passes messages and snapshots between the node and the transport to other members.
 //!
 //! ```text
 //!  transport ─► Mailbox ─► Inbox ─► pump             message, unreachable, snapshot sent
 //!            ─► Mailbox ─► tmp* ─► %016x.snap.db ─► Inbox          snapshot received
 //!  pump ─► PeerSender ─► transport                   messages, snapshots with their pages
-//!  apply thread ─► PeerSender ─► transport           who the members are
+//!  apply thread ─► PeerSender ─► transport           the list of members
 //! ```
 //!
 //! *Invariants.*
-//! 1. What comes in is bounded in number and bytes; what does not fit is dropped and counted,
-//!    which raft expects of a network.
+//! 1. Incoming messages are bounded in number and in bytes. Excess messages are dropped and
+//!    counted; raft tolerates lost messages.
 //! 2. A received database is complete, durable and verified before the node gets its snapshot.
 //!
-//! *Absent.* Bytes on the wire: `peer`'s. Order: the node's.
+//! *Absent.* The wire format, which is in `peer`, and the order of messages, which `node` decides.
 //!
 //! *Contract.* `server/etcdserver/api/snap/db.go` and `EtcdServer.Process` of etcd v3.7.
 
@@ -39,44 +39,45 @@ use worker::DataFiles;
 use super::inbox::Offered;
 use super::{INBOX_MAX, Links, Observer, SERVER_VERSION};
 
-/// Messages of other members that may wait beside all that clients may have waiting (etcd: 4096
-/// proposals and 4096 others).
+/// The inbox capacity for messages from other members, in addition to the capacity for client
+/// requests. etcd queues 4096 proposals and 4096 other messages.
 const MESSAGES_MAX: usize = 8_192;
 
-/// Bytes of entries in messages that wait for the pump; one message is always taken.
+/// The total size of the entries in queued messages. An empty queue accepts a message of any size.
 const MESSAGES_BYTES_MAX: usize = 128 << 20;
 
-/// How often dropped messages are reported.
+/// The minimum interval between two reports of dropped messages.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Pieces of a snapshot between the socket and the disk.
+/// The number of snapshot chunks buffered between the socket and the disk.
 const PIECES_MAX: usize = 4;
 
-/// Bytes of a received snapshot that may wait for the disk. All of it at once would make the syncs
-/// of every log on that disk wait for the complete database.
+/// A received snapshot is synced after this many bytes. A single sync at the end would block the
+/// write-ahead logs on the same disk until the whole database is written.
 const UNSYNCED_MAX: u64 = 1 << 20;
 
-/// This many bytes are not taken in less time than this, 200 MiB a second: a faster transfer takes
-/// processors and memory from the requests that the leader answers meanwhile.
+/// The minimum time for receiving [`UNSYNCED_MAX`] bytes, which limits a transfer to 200 MiB/s. A
+/// faster transfer would take CPU and memory from the requests that the leader is serving.
 const UNSYNCED_MIN_TIME: Duration = Duration::from_millis(5);
 
-/// After each sync as much time is left to the logs on the same disk, up to this.
+/// After each sync, the writer pauses for as long as the sync took, up to this limit, so that
+/// write-ahead logs on the same disk can make progress.
 const SYNC_PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// The connections with other members.
+/// The settings for connections to other members.
 #[derive(Clone)]
 pub struct Network {
-    /// The listener for other members.
+    /// The peer URLs that this member advertises.
     pub urls: Vec<Url>,
-    /// How others are reached.
+    /// Opens connections to other members.
     pub dial: Arc<dyn Dial>,
-    /// How long another member may send nothing and read nothing.
+    /// The read and write timeouts of peer connections.
     pub timeouts: peer::ConnectionTimeouts,
-    /// Where connections are served; a runtime that clients do not use.
+    /// The runtime that serves peer connections. Client connections use other runtimes.
     pub runtime: Handle,
-    /// The members as far as known, while the member's own database does not have them.
+    /// The members learned during bootstrap, used until this member's database contains them.
     pub known: Vec<(MemberId, Vec<String>)>,
-    /// What this server announces to others.
+    /// The version that this server announces to other members.
     pub version: peer::Version,
 }
 
@@ -92,37 +93,37 @@ pub(super) struct Mailbox {
     pub(super) store: Arc<Shared>,
     pub(super) files: DataFiles,
     pub(super) observer: Arc<dyn Observer>,
-    /// Numbers files that are being received.
+    /// A counter that gives each incoming snapshot a unique temporary file name.
     pub(super) receiving: Arc<AtomicU64>,
-    /// When dropped messages were reported last.
+    /// When dropped messages were last reported.
     pub(super) reported_at: Mutex<Option<Instant>>,
 }
 
-/// Entries of a message that wait in memory.
-pub(super) fn weight(message: &Message) -> usize {
+/// The total size of the entries in a message.
+pub(super) fn entry_bytes(message: &Message) -> usize {
     message.entries.iter().map(|entry| entry.data().len()).sum()
 }
 
-/// Counts the messages that bring entries.
+/// Adds the number of append messages in `messages` to `counter`.
 pub(super) fn count_appends(counter: &AtomicU64, messages: &[Message]) {
     let appends = messages.iter().filter(|message| message.r#type() == MessageType::MsgApp);
     counter.fetch_add(appends.count() as u64, Ordering::Relaxed);
 }
 
-/// What other members have waiting for the pump.
+/// Counters for the messages from other members.
 #[derive(Debug, Default)]
 pub(super) struct Received {
     bytes: AtomicUsize,
-    /// Messages that were dropped.
+    /// The number of dropped messages.
     dropped: AtomicU64,
-    /// Entries that leaders have sent, by message.
+    /// The number of append messages received.
     pub(super) appends: AtomicU64,
 }
 
 impl Received {
-    /// The pump has taken a message.
+    /// Releases the bytes of a message that the pump has taken from the inbox.
     pub(super) fn taken(&self, message: &Message) {
-        self.bytes.fetch_sub(weight(message), Ordering::Relaxed);
+        self.bytes.fetch_sub(entry_bytes(message), Ordering::Relaxed);
     }
 
     pub(super) fn dropped(&self) -> u64 {
@@ -131,7 +132,7 @@ impl Received {
 }
 
 impl Mailbox {
-    /// A bounded offer: reports are small, and messages count by their entries.
+    /// Queues an input for the pump unless the inbox is full. Returns whether it was queued.
     fn offer(&self, input: Input) -> bool {
         let max = INBOX_MAX + MESSAGES_MAX;
         match self.links.inbox.offer(input, max) {
@@ -140,7 +141,7 @@ impl Mailbox {
                 self.drop_one();
                 false
             }
-            // The member stops.
+            // The member is stopping.
             Offered::Closed => false,
         }
     }
@@ -158,14 +159,14 @@ impl Mailbox {
 impl Handler for Mailbox {
     fn message(&self, message: Message) {
         count_appends(&self.links.received.appends, std::slice::from_ref(&message));
-        let (received, weight) = (&self.links.received, weight(&message));
-        let before = received.bytes.fetch_add(weight, Ordering::Relaxed);
-        let fits = before == 0 || before.saturating_add(weight) <= MESSAGES_BYTES_MAX;
+        let (received, entry_bytes) = (&self.links.received, entry_bytes(&message));
+        let before = received.bytes.fetch_add(entry_bytes, Ordering::Relaxed);
+        let fits = before == 0 || before.saturating_add(entry_bytes) <= MESSAGES_BYTES_MAX;
         if !fits {
             self.drop_one();
         }
         if !fits || !self.offer(Input::Message(Box::new(message))) {
-            received.bytes.fetch_sub(weight, Ordering::Relaxed);
+            received.bytes.fetch_sub(entry_bytes, Ordering::Relaxed);
         }
     }
 
@@ -174,7 +175,7 @@ impl Handler for Mailbox {
     }
 
     fn snapshot_sent(&self, member: MemberId, ok: bool) {
-        // Must not be lost: the node counts those under way, and bounds them.
+        // Bypass the inbox limit: the node limits snapshots in flight, so it must see each one end.
         self.links.inbox.push(Input::SnapshotSent { member, ok });
     }
 
@@ -193,7 +194,9 @@ impl Handler for Mailbox {
         Box::pin(async move {
             let index = worker::pump::snapshot_index(&message);
             if index == LogIndex(0) {
-                return Err(ReceiveError::Save("the snapshot is of no entry".to_owned()));
+                return Err(ReceiveError::Save(
+                    "the snapshot is invalid: its log index is 0".to_owned(),
+                ));
             }
             if let Some(Err(error)) = message.snapshot.as_ref().map(worker::check_snapshot) {
                 return Err(ReceiveError::Save(error.to_string()));
@@ -230,24 +233,26 @@ impl Handler for Mailbox {
     }
 }
 
-/// Gives the node a snapshot whose database is on disk.
+/// Passes a snapshot message to the node after its database has been saved.
 fn pass_on(links: &Links, message: Message) -> Result<(), ReceiveError> {
     let input = Input::SnapshotReceived { message: Box::new(message) };
     match links.inbox.offer(input, INBOX_MAX + MESSAGES_MAX) {
         Offered::Taken => Ok(()),
-        Offered::Full => Err(ReceiveError::Process("too many messages wait".to_owned())),
+        Offered::Full => {
+            Err(ReceiveError::Process("the queue of incoming raft messages is full".to_owned()))
+        }
         Offered::Closed => Err(ReceiveError::Process("raft: stopped".to_owned())),
     }
 }
 
-/// The data that the connection passes to the writer.
+/// A message from the connection to the thread that writes a snapshot.
 enum Piece {
     Data(Bytes),
-    /// All has come. Without it the sender has disconnected.
+    /// The snapshot is complete. If the channel closes without `End`, the sender has disconnected.
     End,
 }
 
-/// Brings the database of a snapshot to the disk.
+/// Receives the database of a snapshot and saves it to disk.
 async fn save(
     files: DataFiles,
     index: LogIndex,
@@ -260,7 +265,7 @@ async fn save(
     let mut wanted = true;
     while wanted && let Some(piece) = body.next().await {
         match piece {
-            // Refused only when the writer has failed; then it returns why.
+            // Sending fails only if the writer has failed, and the writer returns the error.
             Ok(bytes) => wanted = pieces.send(Piece::Data(bytes)).await.is_ok(),
             Err(error) => {
                 broken = Some(error.to_string());
@@ -290,13 +295,13 @@ fn write(
     let describe = |error: io::Error| format!("{}: {error}", path.display());
     let received = files.dir.received(index);
     let saved = match fill(disk, &path, arriving) {
-        // The same snapshot came before; etcd retains the former one, too. It may be about to be
-        // installed: it must not be opened now.
+        // This snapshot was already received. Keep the earlier file, as etcd does, and do not open
+        // it, because it may be about to be installed.
         Ok(true) if disk.exists(&received).map_err(describe)? => Ok(false),
         Ok(true) => worker::verify_received(files, &path, index, SERVER_VERSION)
             .map(|()| true)
             .map_err(|error| error.to_string()),
-        Ok(false) => Err("the sender went away".to_owned()),
+        Ok(false) => Err("the sender disconnected before the snapshot was complete".to_owned()),
         Err(error) => Err(describe(error)),
     };
     match saved {
@@ -305,13 +310,14 @@ fn write(
         }
         Ok(false) => disk.remove(&path).map_err(describe),
         Err(error) => {
-            remove(disk, &path);
+            // If the removal fails, the next startup removes the file.
+            drop(disk.remove(&path));
             Err(error)
         }
     }
 }
 
-/// Writes a file until its end has come, durably. False when the end does not come.
+/// Writes the chunks to a file and syncs it. Returns false if the sender disconnects early.
 fn fill(disk: &dyn Disk, path: &Path, mut arriving: mpsc::Receiver<Piece>) -> io::Result<bool> {
     let file = disk.open(path, Open::Truncate)?;
     let (mut offset, mut synced, mut begun) = (0, 0, Instant::now());
@@ -337,15 +343,10 @@ fn fill(disk: &dyn Disk, path: &Path, mut arriving: mpsc::Receiver<Piece>) -> io
     Ok(true)
 }
 
-/// Removes a file that is not needed; if that fails the next start does it.
-fn remove(disk: &dyn Disk, path: &Path) {
-    drop(disk.remove(path));
-}
-
-/// The pages of a view, for a snapshot that is sent.
+/// Reads the pages of a database view for an outgoing snapshot.
 struct Pages {
     image: bolt::Image,
-    /// Where damage is reported.
+    /// Receives reports of corrupt pages.
     links: Arc<Links>,
 }
 
@@ -372,15 +373,15 @@ pub(super) struct PeerSender {
 }
 
 impl PeerSender {
-    /// Sends messages.
+    /// Sends raft messages; does nothing on a member without a network.
     pub(super) fn send(&self, messages: Vec<Message>) {
         if let Some(transport) = &self.transport {
             transport.send(messages);
         }
     }
 
-    /// Sends a snapshot with its pages. False when it cannot: then its end is not reported
-    /// elsewhere.
+    /// Sends a snapshot with its database pages. Returns false if the transfer cannot start; the
+    /// caller must then report the failure to the node.
     pub(super) fn send_snapshot(
         &self,
         message: Message,
@@ -398,8 +399,8 @@ impl PeerSender {
         let Some(transport) = &self.transport else { return };
         let mut members: Vec<_> =
             store.members().into_iter().map(|member| (member.id, member.peer_urls)).collect();
-        // While a new member catches up, the log has members that were there before those which
-        // send it.
+        // While a new member catches up, its store lists only past members. Add the members from
+        // the bootstrap, because one of them is sending the log.
         let is_listed = |id: &MemberId| members.iter().any(|(listed, _)| listed == id);
         let known = self.known.iter().filter(|(id, _)| !is_listed(id) && !store.is_removed(*id));
         let known: Vec<_> = known.cloned().collect();

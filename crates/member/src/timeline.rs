@@ -1,51 +1,54 @@
-//! What the member's threads did when, coarsely, to find out where the time of a slow request went.
+//! Records roughly when the member's threads were active, to explain where a slow request spent its
+//! time.
 //!
 //! ```text
-//!  offered ── queue ──► taken by the pump ── sync ──► on the own disk ── quorum ──► committed
+//!  offered ── queue ──► taken by the pump ── sync ──► on the local disk ── quorum ──► committed
 //!          ── apply ──► applied
 //! ```
 //!
-//! *Invariants.* 1. The fast path pays a clock's reading and a few stores a batch. A request
-//! carries its [`Steps`] with its answer, and looks here only when it was slow. 2. What is shorter
-//! than [`GRAIN`] is not distinguished. 3. Each list has one writer, a fixed length, and drops the
-//! oldest.
+//! *Invariants.* 1. The fast path costs one clock read and a few stores per batch. A response
+//! carries its [`Steps`], and the timeline is searched only for slow requests. 2. Times shorter
+//! than [`GRAIN`] are not resolved. 3. Each list of spans has one writer and a fixed length, and
+//! overwrites its oldest span.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base::Moment;
 
-/// What is shorter counts as nothing.
+/// The resolution of the timeline, in nanoseconds.
 const GRAIN: u64 = 1_000_000;
 
-/// Spans that are remembered: 4 s at least, since each lasts or follows a pause of [`GRAIN`].
+/// The number of spans kept. They cover at least 4 s, because each span or the gap before it lasts
+/// at least [`GRAIN`].
 const SPANS_MAX: usize = 4_096;
 
-/// Moments of a request that the apply thread notes with its answer.
+/// The times that the apply thread records in the response to a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Steps {
-    /// The entry was committed, and handed to the apply thread.
+    /// When the entry was committed and handed to the apply thread.
     pub committed: Moment,
-    /// It is applied.
+    /// When the entry was applied.
     pub applied: Moment,
 }
 
-/// The time of a proposal by step. `None`: it did not come so far, or that is forgotten.
+/// The duration of each step of a proposal. A step is `None` if the proposal did not reach it, or
+/// if the timeline no longer covers it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Spent {
-    /// Waiting for the pump.
+    /// The time spent waiting for the pump.
     pub queue: Option<Duration>,
-    /// Until it was on this member's own disk.
+    /// The time until the entry was synced to this member's disk.
     pub sync: Option<Duration>,
-    /// From then on until a quorum had it.
+    /// The time from the local sync until a quorum had the entry.
     pub quorum: Option<Duration>,
-    /// Until it was applied.
+    /// The time from the commit until the entry was applied.
     pub apply: Option<Duration>,
-    /// From then on.
+    /// The time from applying the entry until the response was ready.
     pub send: Option<Duration>,
 }
 
-/// The spans that the threads note.
+/// The periods in which the pump and the log thread were active.
 #[derive(Default)]
 pub(super) struct Timeline {
     taken: Spans,
@@ -53,7 +56,7 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    /// The pump took everything that waited.
+    /// Records that the pump has emptied its inbox.
     pub(super) fn note_taken(&self, now: Moment) {
         let now = now.as_nanos();
         if now.saturating_sub(self.taken.last_end()) < GRAIN {
@@ -63,7 +66,7 @@ impl Timeline {
         }
     }
 
-    /// The log thread was writing.
+    /// Records a write of the log thread.
     pub(super) fn note_logged(&self, begun: Moment, ended: Moment) {
         let (begun, ended) = (begun.as_nanos(), ended.as_nanos());
         if ended.saturating_sub(begun) >= GRAIN {
@@ -71,7 +74,8 @@ impl Timeline {
         }
     }
 
-    /// The steps of a proposal that was offered then, and ended now.
+    /// Splits the time of a proposal that was submitted at `offered` and finished at `now` into
+    /// steps.
     pub(super) fn spent(&self, offered: Moment, steps: Option<Steps>, now: Moment) -> Spent {
         let committed = steps.map_or(now, |steps| steps.committed);
         let mut spent = Spent {
@@ -89,7 +93,7 @@ impl Timeline {
     }
 }
 
-/// Spans of time, in order.
+/// A ring buffer of time spans in chronological order.
 struct Spans {
     begins: Box<[AtomicU64]>,
     ends: Box<[AtomicU64]>,
@@ -123,7 +127,7 @@ impl Spans {
         self.count.store(next + 1, Ordering::Release);
     }
 
-    /// Every span that is remembered, the oldest first.
+    /// The spans that are still in the buffer, oldest first.
     fn all(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let count = self.count.load(Ordering::Acquire);
         (count.saturating_sub(SPANS_MAX)..count).map(|index| {
@@ -133,7 +137,8 @@ impl Spans {
         })
     }
 
-    /// The first moment of a span that is not before `at`.
+    /// The earliest time from `at` on that lies in a span. `None` if there is none, or if the
+    /// buffer no longer reaches back to `at`.
     fn first_from(&self, at: u64) -> Option<u64> {
         let is_forgotten = self.count.load(Ordering::Acquire) > SPANS_MAX
             && self.all().next().is_some_and(|(begin, _)| begin > at);
@@ -143,14 +148,15 @@ impl Spans {
         self.all().find(|(_, end)| *end >= at).map(|(begin, _)| begin.max(at))
     }
 
-    /// When the span was over that began after `at`, and the one that was under way then.
+    /// When an entry that was queued at `at` was synced: after the write that was in progress at
+    /// `at`, and after the write that directly followed it.
     fn done_from(&self, at: u64) -> u64 {
         let mut done = at;
         for (begin, end) in self.all().filter(|(_, end)| *end > at) {
             if begin <= at {
                 done = end;
             } else {
-                // The first one that began later; it is this one's if it did so at once.
+                // The first later write includes the entry only if it began without a gap.
                 return if begin - done < GRAIN { end } else { done };
             }
         }
@@ -185,16 +191,17 @@ mod tests {
         timeline.note_taken(ms(400));
         timeline.note_logged(ms(401), ms(402));
 
-        // Offered at 20, taken at 100; a sync was under way till 150, its own till 300.
+        // Offered at 20 and taken at 100. An earlier sync ran until 150, the entry's sync until
+        // 300.
         let spent = timeline.spent(ms(20), steps(450, 500), ms(510));
         assert_eq!(spans(spent), [Some(80), Some(200), Some(150), Some(50), Some(10)]);
-        // Without a quorum nothing comes after it.
+        // Without a quorum, the later steps never happen.
         let spent = timeline.spent(ms(20), None, ms(900));
         assert_eq!(spans(spent), [Some(80), Some(200), Some(600), None, None]);
-        // Committed before the own disk had it.
+        // The entry was committed before this member's disk had it.
         let spent = timeline.spent(ms(20), steps(200, 200), ms(200));
         assert_eq!(spans(spent), [Some(80), Some(100), Some(0), Some(0), Some(0)]);
-        // It is never taken.
+        // The pump never took the proposal.
         let spent = timeline.spent(ms(500), None, ms(900));
         assert_eq!(spans(spent), [None; 5]);
     }

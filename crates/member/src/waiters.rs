@@ -1,7 +1,7 @@
-//! The callers that wait for a response, by number.
+//! Tracks the callers that are waiting for a response, by request number.
 //!
-//! *Invariants.* A number is waited for once at a time. Bounded by the requests under way: a caller
-//! that gives up removes its number.
+//! *Invariants.* Each number has at most one waiter. The requests in progress bound the size,
+//! because a caller that gives up removes its entry.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -10,16 +10,16 @@ use std::task::{Context, Poll};
 use net::{TaskWaker, Wakes};
 use parking_lot::Mutex;
 
-/// Spreads the numbers, so that handlers on all cores and the responding thread rarely meet.
+/// The map is sharded, so that handlers and the responding thread rarely contend for a lock.
 const SHARDS: usize = 16;
 
-/// Waiters for responses of one kind, by number.
+/// The callers that wait for responses of type `T`, by request number.
 pub(super) struct Waiters<T> {
     shards: [Mutex<BTreeMap<u64, Slot<T>>>; SHARDS],
 }
 
 enum Slot<T> {
-    /// The task is known once it has asked.
+    /// No response yet. The waker is set once the caller has polled.
     Waiting(Option<TaskWaker>),
     Done(T),
 }
@@ -35,16 +35,16 @@ impl<T> Waiters<T> {
         &self.shards[(number % SHARDS as u64) as usize]
     }
 
-    /// Registers for the response with that number.
+    /// Registers a waiter for the response with this number.
     pub(super) fn wait(&self, number: u64) -> Waiting<'_, T> {
         self.shard(number).lock().insert(number, Slot::Waiting(None));
         Waiting { waiters: self, number }
     }
 
-    /// Passes the response to its waiter, whose task is woken with `wakes`.
+    /// Delivers a response, and adds the waiter's task to `wakes`.
     pub(super) fn respond(&self, number: u64, response: T, wakes: &mut Wakes) {
         let mut shard = self.shard(number).lock();
-        // The waiter may have gone away meanwhile.
+        // The caller may have given up in the meantime.
         let Some(slot) = shard.get_mut(&number) else { return };
         let before = std::mem::replace(slot, Slot::Done(response));
         drop(shard);
@@ -53,7 +53,7 @@ impl<T> Waiters<T> {
         }
     }
 
-    /// Lets all waiters go without a response.
+    /// Wakes all waiters with [`Gone`] instead of a response.
     pub(super) fn clear(&self) {
         for shard in &self.shards {
             let slots = std::mem::take(&mut *shard.lock());
@@ -65,7 +65,7 @@ impl<T> Waiters<T> {
         }
     }
 
-    /// How many wait.
+    /// The number of registered waiters.
     pub(super) fn len(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().len()).sum()
     }
@@ -75,14 +75,14 @@ impl<T> Waiters<T> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Gone;
 
-/// A registered waiter.
+/// A future for a response. Dropping it unregisters the waiter.
 pub(super) struct Waiting<'a, T> {
     waiters: &'a Waiters<T>,
     number: u64,
 }
 
 impl<T> Waiting<'_, T> {
-    /// The number it waits for.
+    /// The request number that this future waits for.
     pub(super) const fn number(&self) -> u64 {
         self.number
     }
@@ -126,11 +126,11 @@ mod tests {
     }
 
     #[test]
-    fn a_response_comes_once_and_only_to_who_waits() {
+    fn a_response_is_delivered_once_and_only_to_its_waiter() {
         let (waiters, mut wakes) = (Waiters::default(), Wakes::default());
         let (mut one, mut two) = (waiters.wait(1), waiters.wait(2));
         assert_eq!(poll(&mut one), Poll::Pending);
-        // One has asked before the response came, the other asks after.
+        // The first waiter polled before its response arrived; the second polls afterwards.
         waiters.respond(1, 'a', &mut wakes);
         waiters.respond(2, 'b', &mut wakes);
         waiters.respond(3, 'c', &mut wakes);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn who_goes_away_is_forgotten() {
+    fn a_dropped_waiter_is_unregistered() {
         let waiters = Waiters::<()>::default();
         let waiting = waiters.wait(1);
         assert_eq!(waiters.len(), 1);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn all_go_when_the_member_stops() {
+    fn all_waiters_are_released_when_the_member_stops() {
         let waiters = Waiters::<()>::default();
         let mut waiting = waiters.wait(1);
         assert_eq!(poll(&mut waiting), Poll::Pending);

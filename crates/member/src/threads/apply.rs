@@ -16,7 +16,7 @@ use super::Context;
 use crate::Steps;
 use crate::network::PeerSender;
 
-/// Works until the queue is closed and empty.
+/// Applies committed entries until the queue is closed and empty.
 pub(super) fn run(
     mut worker: ApplyWorker,
     mut responder: Responder,
@@ -37,23 +37,23 @@ pub(super) fn run(
     }
 }
 
-/// Callers that are woken together: few enough that the first does not notice that it waits for the
-/// last.
+/// The number of callers that are woken together. It is small, so that batching adds no noticeable
+/// latency for the first caller.
 const WAKES_MAX: usize = 32;
 
-/// Responds to the callers, from the apply thread itself.
+/// Delivers responses to their callers directly from the apply thread.
 pub(super) struct Responder {
     context: Context,
-    /// Callers that have their response and are not woken yet.
+    /// The callers that have a response but have not been woken yet.
     wakes: Wakes,
     peers: PeerSender,
     shared: Arc<Shared>,
     member: MemberId,
-    /// This member's attributes in the cluster.
+    /// The name and client URLs that this member publishes.
     attributes: Attributes,
-    /// When the entry or snapshot under way was started.
+    /// When work on the current entry or snapshot began.
     begun: Moment,
-    /// When it was queued.
+    /// When the current entry or snapshot was queued for the apply thread.
     committed: Moment,
 }
 
@@ -99,7 +99,7 @@ impl Listener for Responder {
 
     fn answer(&mut self, id: RequestId, result: Result<Response, ApplyError>) {
         let links = &self.context.links;
-        // Noted just before, when the entry was applied.
+        // `applied` has just set `begun` to the time at which this entry was applied.
         let steps = Steps { committed: self.committed, applied: self.begun };
         let answer = result.map(|response| crate::AppliedRequest { response, steps });
         if matches!(answer, Ok(crate::AppliedRequest { response: Response::Compaction(_), .. })) {
@@ -125,7 +125,8 @@ impl Listener for Responder {
     }
 
     fn installed(&mut self, snapshot: &Snapshot) {
-        // The entry that published this member may be in there: then the node never sees it.
+        // If the snapshot covers the entry that published this member, the node never sees that
+        // entry.
         if self.is_published() {
             self.context.links.published.send_replace(true);
         }
@@ -151,7 +152,7 @@ impl Listener for Responder {
     }
 }
 
-/// Index and term of a snapshot.
+/// The index and the term of a snapshot.
 fn position(snapshot: &Snapshot) -> (u64, u64) {
     let metadata = snapshot.metadata.as_ref();
     metadata.map_or((0, 0), |metadata| (metadata.index(), metadata.term()))

@@ -1,6 +1,6 @@
-//! The thread that commits the database and looks for damage in it.
+//! The thread that commits the database and scans it for corruption.
 //!
-//! It runs at the priority of the process, because writes wait for it when it falls behind.
+//! The thread runs at normal priority, because writes have to wait when it falls behind.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use worker::{CommitWorker, Fatal};
 
 use super::{Context, pause};
 
-/// How long after a commit its changes are freed, unless another one comes before: by then the new
-/// view is published.
+/// The changes of a commit are freed after this delay or at the next commit, whichever is first. By
+/// then the new view has been published.
 const FREE_DELAY: Duration = Duration::from_millis(20);
 
-/// Works until the queue is closed and empty.
+/// Commits the database until the queue is closed and empty.
 pub(super) fn run(mut worker: CommitWorker, context: &Context) -> Result<(), Fatal> {
     let Context { links, queues, clock, observer } = context;
     let mut next_scrub = clock.now() + limits::SCRUB_PAUSE_MAX;

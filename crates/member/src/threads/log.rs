@@ -1,11 +1,11 @@
-//! The thread that writes the log: one sync for everything that waits.
+//! The thread that writes the log, with one sync for all queued entries.
 
 use node::Input;
 use worker::{Fatal, LogWorker};
 
 use super::Context;
 
-/// Works until the queue is closed and empty, and closes the log.
+/// Writes the log until the queue is closed and empty, and then closes the log.
 pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal> {
     let Context { links, queues, clock, observer } = context;
     while let Some(effects) = queues.log.take(None) {

@@ -1,4 +1,4 @@
-//! The four threads of a member, and one that helps it to start.
+//! The four threads of a member, and a temporary thread that helps to load the database.
 //!
 //! ```text
 //!  Links::inbox ─► pump ─┬─► Queues::log ────► log thread ─────┐
@@ -7,7 +7,7 @@
 //!        └─────────────────────────────────────────────────────┘
 //! ```
 //!
-//! *Invariants.* An error in which one of them ends is published, and ends the others.
+//! *Invariants.* If a thread fails, its error is published and the other threads exit.
 //!
 //! *Absent.* Decisions about order: see [`worker::pump`].
 
@@ -19,7 +19,6 @@ mod ports;
 pub(super) mod restore;
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
@@ -34,6 +33,7 @@ use worker::{ApplyOptions, ApplyWorker, CommitWorker, DataFiles, Exchange, Fatal
 use super::heartbeats::Heartbeats;
 use super::inbox::Inbox;
 use super::network::PeerSender;
+use super::pre_vote_log::PreVoteLog;
 use super::{Links, MemberConfig, Observer};
 use apply::Responder;
 use ports::Ports;
@@ -53,13 +53,13 @@ pub(super) struct Parts {
 #[derive(Default)]
 struct Queues {
     log: Inbox<LogEffect>,
-    /// Each with the moment when it was queued.
+    /// Each effect comes with the time at which it was queued.
     apply: Inbox<(Moment, ApplyEffect)>,
     commit: Inbox<CommitEffect>,
 }
 
 impl Queues {
-    /// The workers end when their queues are empty.
+    /// Closes all queues. Each worker exits once its queue is empty.
     fn close(&self) {
         self.log.close();
         self.apply.close();
@@ -76,7 +76,7 @@ struct Context {
     observer: Arc<dyn Observer>,
 }
 
-/// Starts the threads. They end after [`Input::Stop`], or after a fatal error.
+/// Starts the threads. They exit after [`Input::Stop`] or after a fatal error.
 pub(super) fn spawn(
     parts: Parts,
     ids: Arc<RequestIds>,
@@ -93,12 +93,11 @@ pub(super) fn spawn(
         damage: opened.damage,
         now: clock.now(),
     };
-    let wal_dir: PathBuf = config.dir.wal().into();
     let log = LogWorker::new(
         opened.wal,
         opened.snapshots,
         Arc::clone(&files.disk),
-        wal_dir,
+        config.dir.wal().into(),
         config.retained,
         Arc::clone(clock),
     );
@@ -121,6 +120,7 @@ pub(super) fn spawn(
         context: context.clone(),
         member: node.member,
         heartbeats: Heartbeats::new(node.heartbeat),
+        pre_votes: PreVoteLog::default(),
         peers,
         wakes: Wakes::default(),
     };
@@ -145,12 +145,12 @@ pub(super) fn spawn(
 /// The body of a thread.
 type Run = Box<dyn FnOnce(&Context) -> Result<(), Fatal> + Send>;
 
-/// Starts one thread.
+/// Starts a thread whose failure stops the whole member.
 fn start(name: &str, run: Run, context: Context) -> io::Result<JoinHandle<()>> {
     let body = move || {
         if let Err(error) = run(&context) {
             let Context { links, queues, .. } = &context;
-            // The first line counts: what fails after it is a consequence.
+            // Keep only the first error, because later errors are its consequences.
             links.fatal.send_if_modified(|line| {
                 let is_first = line.is_none();
                 if is_first {
@@ -166,7 +166,7 @@ fn start(name: &str, run: Run, context: Context) -> io::Result<JoinHandle<()>> {
     thread::Builder::new().name(name.to_owned()).spawn(body)
 }
 
-/// Gives the node everything that has arrived, until it has stopped. Profiles name this function.
+/// Feeds all inputs to the node until the node stops. Never inlined, so that profiles show it.
 #[inline(never)]
 fn pump(mut pump: Pump, mut ports: Ports, context: &Context) -> Result<(), Fatal> {
     let Context { links, queues, clock, .. } = context;

@@ -1,8 +1,8 @@
-//! Lets requests run between the steps of a commit, within a budget of time.
+//! Yields the CPU to requests between the steps of a commit, within a time budget.
 //!
-//! A request gives the processor back within microseconds. A busy process keeps it for a whole time
+//! A request gives the CPU back within microseconds. A busy process keeps it for a whole time
 //! slice, so a commit that always yielded would wait milliseconds for each page. Writes wait for a
-//! commit that falls too far behind, so that delay must be bounded.
+//! commit that falls too far behind, so this delay must be bounded.
 //!
 //! *Invariants.* 1. A commit stops yielding once its yields have taken [`BUDGET`]. 2. Only the
 //! commit thread has a budget; other threads that write the database never yield.
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const BUDGET: Duration = Duration::from_millis(25);
 
 thread_local! {
-    /// What remains of this thread's budget.
+    /// The remainder of this thread's budget.
     static REMAINING: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
@@ -43,7 +43,7 @@ mod tests {
 
     const STEPS: u32 = 1_000;
 
-    /// How often a commit yields when others keep the processor that long each time.
+    /// How often a commit yields if each yield takes the time `others`.
     fn yields(others: Duration) -> u32 {
         let (clock, yields) = (Cell::new(Instant::now()), Cell::new(0));
         let yield_now = || {

@@ -1,4 +1,4 @@
-//! The outputs of a server's pump: the workers' queues, the transport, and the callers.
+//! Delivers the pump's outputs to the workers' queues, the transport and the callers.
 
 use std::time::Instant;
 
@@ -12,25 +12,27 @@ use worker::pump::{Outputs, Report};
 use super::Context;
 use crate::heartbeats::Heartbeats;
 use crate::network::{PeerSender, count_appends};
+use crate::pre_vote_log::PreVoteLog;
 
-/// The [`Outputs`] of a member on threads.
+/// The [`Outputs`] of a real member, as opposed to a simulated one.
 pub(super) struct Ports {
     pub(super) context: Context,
     pub(super) member: MemberId,
     pub(super) heartbeats: Heartbeats,
+    pub(super) pre_votes: PreVoteLog,
     pub(super) peers: PeerSender,
-    /// Callers that have their response, until the turn of the pump is over.
+    /// The callers that have a response; they are woken at the end of the pump's turn.
     pub(super) wakes: Wakes,
 }
 
 impl Outputs for Ports {
     fn publish(&mut self, status: Status) {
-        self.context.links.show(status);
+        self.context.links.publish_status(status);
     }
 
     fn send(&mut self, messages: Vec<Message>) {
         let Context { links, clock, observer, .. } = &self.context;
-        let (late, exceeded) = self.heartbeats.leave(&messages, clock.now());
+        let (late, exceeded) = self.heartbeats.record_sent(&messages, clock.now());
         if late > 0 {
             observer.heartbeats_late(late, exceeded);
         }
@@ -88,16 +90,19 @@ impl Outputs for Ports {
             Completion::Removed => {
                 links.removed.send_replace(true);
             }
-            // The pump ends, then the log thread, which logs that.
+            // The log thread reports the stop, after the pump has exited and the log is closed.
             Completion::Stopped => {}
         }
     }
 
     fn report(&mut self, report: Report) {
-        let Context { links, observer, .. } = &self.context;
+        let Context { links, clock, observer, .. } = &self.context;
         match report {
             Report::LeaderChanged(leader, term) => {
                 self.heartbeats.forget();
+                if leader != MemberId::NONE {
+                    self.pre_votes = PreVoteLog::default();
+                }
                 if leader == self.member {
                     *links.elected.lock() = Some(Instant::now());
                 }
@@ -106,7 +111,11 @@ impl Outputs for Ports {
             Report::DiskStalled => observer.disk_stalled(),
             Report::Relocated(relocation) => observer.relocated(&relocation),
             Report::ChangeDropped(dropped) => observer.change_dropped(dropped),
-            Report::Line(line) => observer.consensus_line(&line),
+            Report::Line(line) => {
+                if let Some(line) = self.pre_votes.filter(line, clock.now()) {
+                    observer.consensus_line(&line);
+                }
+            }
             Report::LogLost(lost) => observer.log_lost(&lost),
             Report::OwnRequest(operation, took) => observer.own_request(operation, took),
             Report::LeaseExpired(lease) => observer.lease_expired(lease),

@@ -1,4 +1,4 @@
-//! A member on its threads, from its creation through restarts.
+//! Tests a member with real threads, from its creation through restarts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -116,7 +116,7 @@ fn a_member_keeps_its_data_through_restarts() {
                 expected += 1;
                 assert_eq!(revision(&answer.response), expected);
             }
-            // The version is decided beside the first requests.
+            // The cluster version is decided concurrently with the first requests.
             assert_eq!(member.store().cluster_version().as_deref(), Some("3.7.0"));
             member.read_index().await.unwrap();
             let mut rows = Vec::new();
@@ -163,7 +163,11 @@ fn a_physical_compaction_is_answered_when_its_rows_are_gone() {
         member.propose(request).await.unwrap();
         let view = member.commit_now().await.unwrap();
         let rows = view.scan(b"key", &[]).count();
-        assert_eq!(rows, 201 - 150 + 1, "the newest at the revision, and what came after");
+        assert_eq!(
+            rows,
+            201 - 150 + 1,
+            "the newest row at the compacted revision and all later rows remain"
+        );
         member.stop().await;
     });
 }
@@ -178,7 +182,7 @@ fn a_member_whose_quota_is_used_up_raises_the_alarm() {
         member.published().await;
         assert!(!member.store().is_raised(AlarmType::Nospace));
         assert_eq!(member.propose(put("k", "v")).await.unwrap_err(), Rejected::NoSpace);
-        // Applied after the alarm, which this member has proposed before it answered.
+        // This request is applied after the alarm, which the member proposed before it responded.
         let lease_grant = Some(LeaseGrantRequest { ttl: 9, id: 7 });
         let grant = InternalRaftRequest { lease_grant, ..InternalRaftRequest::default() };
         drop(member.propose(grant).await);
@@ -188,7 +192,7 @@ fn a_member_whose_quota_is_used_up_raises_the_alarm() {
 }
 
 #[test]
-fn a_failed_sync_ends_the_member_with_a_line() {
+fn a_failed_sync_is_a_fatal_error() {
     let sim_disk = SimDisk::new(1);
     let disk: Arc<dyn Disk> = Arc::new(sim_disk.clone());
     let member = start(&disk).unwrap();
@@ -200,7 +204,7 @@ fn a_failed_sync_ends_the_member_with_a_line() {
             answer = member.propose(put("k", "lost")) => answer.is_err(),
             () = tokio::time::sleep(Duration::from_millis(200)) => true,
         };
-        assert!(refused, "what is not on disk was acknowledged");
+        assert!(refused, "a write was acknowledged before it was synced");
         let line = member.fatal().await;
         assert!(line.contains("sync"), "{line}");
         assert!(!line.contains('\n'));

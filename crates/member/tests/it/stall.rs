@@ -1,4 +1,4 @@
-//! A disk that stops responding: the member reports how long it has waited.
+//! Tests that a member reports how long its disk has been stalled.
 
 use std::io;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use storage::disk::{Disk, File, Lock, Open, SimDisk};
 
 use crate::member::{block_on, put, start_on};
 
-/// Whether syncs wait.
+/// Blocks disk syncs while it is closed.
 #[derive(Default)]
 struct Gate {
     is_closed: Mutex<bool>,
@@ -34,7 +34,7 @@ impl Gate {
     }
 }
 
-/// A disk whose syncs wait at the gate.
+/// A disk whose syncs block while the gate is closed.
 struct Stalling {
     disk: SimDisk,
     gate: Arc<Gate>,
@@ -101,13 +101,13 @@ impl File for StallingFile {
     }
 }
 
-/// Long enough for any machine.
+/// A timeout that is long enough for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn wait_until(mut is_so: impl FnMut() -> bool) {
+fn wait_until(mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "it never came");
+    while !condition() {
+        assert!(begun.elapsed() < PATIENCE, "the condition was not met before the timeout");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
