@@ -1,10 +1,10 @@
-# Three members in containers, each with a volume of its own:
+# Three members in containers, each with its own volume:
 #
 #   docker compose -f deploy/compose.yaml up --build
 #   etcdctl --endpoints localhost:2379,localhost:22379,localhost:32379 endpoint status -w table
 #
-# The members find each other by the names of their services; clients outside reach them by the
-# published ports. Without TLS: for trying, not for a network that others use.
+# The members find each other by their service names, and clients on the host use the published
+# ports. There is no TLS, so use this only for experiments and not on a shared network.
 
 x-member: &member
   build:
@@ -12,7 +12,7 @@ x-member: &member
     dockerfile: deploy/Containerfile
   image: quorate
   restart: unless-stopped
-  # A leader hands over before it ends; that takes a moment.
+  # Give a leader time to transfer leadership before it exits.
   stop_grace_period: 20s
   healthcheck:
     test: ["CMD", "etcdctl", "endpoint", "health"]

@@ -1,6 +1,6 @@
 # The static pod of a control plane, with the flags, mounts and probes that kubeadm writes (1.32 and
-# newer). On a node that kubeadm made, only `image` and `securityContext` of
-# /etc/kubernetes/manifests/etcd.yaml change; one node after the other.
+# newer). On an existing kubeadm node, change only `image` and `securityContext` in
+# /etc/kubernetes/manifests/etcd.yaml. Update one node at a time.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -21,7 +21,7 @@ spec:
     - name: etcd
       image: quorate:latest
       imagePullPolicy: IfNotPresent
-      # The image's link `etcd` is the server.
+      # In the image, `etcd` is a link to the Quorate binary.
       command:
         - etcd
         - --advertise-client-urls=https://10.0.0.1:2379

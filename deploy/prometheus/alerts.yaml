@@ -1,9 +1,8 @@
-# Alerts for clusters of Quorate, of etcd, and of both together.
+# Alerts for clusters of Quorate members, etcd members, or both.
 #
-# A cluster is one scrape job, whose name has "etcd" or "quorate" in it. Whoever scrapes several
-# clusters in one job gives each a job of its own, or adds the label that tells them apart to every
-# "by (job, ...)" here. Each alert is tested on the fault it is for, and all of them on a cluster
-# that is well: compat/alerts_test.go.
+# The rules assume one scrape job per cluster, with "etcd" or "quorate" in the job's name. If a job
+# covers several clusters, add the label that distinguishes them to every "by (job, ...)" below.
+# compat/alerts_test.go checks that each alert fires on its fault, and none on a healthy cluster.
 groups:
   - name: members
     rules:
@@ -14,7 +13,7 @@ groups:
           severity: warning
         annotations:
           summary: "Member {{ $labels.instance }} of {{ $labels.job }} does not answer."
-          description: "It is down, or cannot be reached. While a majority runs, the cluster serves."
+          description: "The member is down or unreachable. The cluster keeps working while a majority is up."
 
       - alert: etcdInsufficientMembers
         expr: >-
@@ -25,7 +24,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} has no majority: {{ $value }} members answer."
-          description: "Nothing can be written, and nothing read but serializably."
+          description: "Writes and linearizable reads fail until a majority is back; only serializable reads work."
 
       - alert: etcdNoLeader
         expr: etcd_server_has_leader == 0
@@ -33,8 +32,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Member {{ $labels.instance }} of {{ $labels.job }} knows no leader."
-          description: "It is cut off from the others, or there is no majority of them."
+          summary: "Member {{ $labels.instance }} of {{ $labels.job }} sees no leader."
+          description: "The member cannot reach the others, or fewer than a majority are running."
 
       - alert: etcdHighNumberOfLeaderChanges
         expr: max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) >= 4
@@ -42,7 +41,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has changed its leader {{ $value | humanize }} times in 15 minutes."
-          description: "Slow disks, a bad network or want of processors let leaders be late."
+          description: "Leaders miss their heartbeats. Check disk latency, the network and CPU usage."
 
       - alert: etcdHeartbeatsLate
         expr: increase(etcd_server_heartbeat_send_failures_total[15m]) > 10
@@ -50,7 +49,7 @@ groups:
           severity: warning
         annotations:
           summary: "The leader {{ $labels.instance }} of {{ $labels.job }} sends its heartbeats too late."
-          description: "It wants for processors, or waits for its disk; elections are near."
+          description: "The leader lacks CPU time or waits for its disk. This can soon cause an election."
 
       - alert: etcdMemberCommunicationSlow
         expr: >-
@@ -60,7 +59,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "From {{ $labels.instance }} to {{ $labels.To }} and back takes {{ $value | humanizeDuration }}."
+          summary: "A round trip from {{ $labels.instance }} to {{ $labels.To }} takes {{ $value | humanizeDuration }}."
           description: "Every write of {{ $labels.job }} waits for a round trip to a majority."
 
   - name: requests
@@ -71,7 +70,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value | humanize }} writes through {{ $labels.instance }} of {{ $labels.job }} have failed in 15 minutes."
-          description: "They timed out: without a leader, while it changed, or on slow disks."
+          description: "The writes timed out. Look for a missing leader, leader changes or slow disks."
 
       - alert: etcdHighNumberOfFailedGRPCRequests
         expr: >-
@@ -88,7 +87,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} fail at {{ $labels.instance }} of {{ $labels.job }}."
-          description: "Only failures of the server count, not those of requests that are wrong."
+          description: "Only server-side failures are counted, not invalid requests."
 
   - name: disk
     rules:
@@ -101,7 +100,7 @@ groups:
           severity: warning
         annotations:
           summary: "The disk of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizeDuration }} for a sync."
-          description: "Every write waits for one. 10 milliseconds are usual."
+          description: "Every write waits for a log sync, which normally takes about 10 milliseconds."
 
       - alert: etcdHighFsyncDurations
         expr: >-
@@ -112,7 +111,7 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizeDuration }} for a sync."
-          description: "That is an election timeout: the member cannot lead."
+          description: "A sync takes as long as the default election timeout, so this member cannot act as leader."
 
       - alert: etcdHighCommitDurations
         expr: >-
@@ -123,7 +122,7 @@ groups:
           severity: warning
         annotations:
           summary: "A commit of the database of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizeDuration }}."
-          description: "The disk is slow. In etcd, requests wait meanwhile."
+          description: "The disk is slow. On etcd members, requests wait for the commit."
 
       - alert: quorateDiskStalled
         expr: quorate_disk_stalled_seconds > 2
@@ -131,10 +130,10 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} of {{ $labels.job }} has not answered for {{ $value | humanizeDuration }}."
-          description: "A write or a sync is stuck. A leader hands leadership over; the member catches up if the disk comes back."
+          description: "A write or a sync is stuck. A leader transfers leadership; the member catches up when the disk recovers."
 
   - name: space
-    # What counts against the quota is the length of the file in etcd, and what is in use in Quorate.
+    # etcd counts the database's file size against the quota; Quorate counts only the bytes in use.
     rules:
       - alert: etcdDatabaseQuotaLowSpace
         expr: >-
@@ -145,7 +144,7 @@ groups:
           severity: warning
         annotations:
           summary: "The database of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its quota."
-          description: "When it is full, writes are refused: compact, and defragment members of etcd, or raise the quota."
+          description: "Writes are rejected at the quota. Compact the history and defragment any etcd members, or raise the quota."
 
       - alert: etcdDatabaseQuotaLowSpace
         expr: >-
@@ -156,7 +155,7 @@ groups:
           severity: critical
         annotations:
           summary: "The database of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its quota."
-          description: "Writes are about to be refused: compact, and defragment members of etcd, or raise the quota."
+          description: "Writes will be rejected soon. Compact the history and defragment any etcd members, or raise the quota."
 
       - alert: etcdNoSpaceAlarm
         expr: max by (job, server_id) (etcd_debugging_server_alarms{alarm_type="NOSPACE"}) > 0
@@ -164,10 +163,11 @@ groups:
           severity: critical
         annotations:
           summary: "Member {{ $labels.server_id }} of {{ $labels.job }} is out of space: all writes are refused."
-          description: "Compact, defragment members of etcd, then: etcdctl alarm disarm."
+          description: "Compact the history, defragment any etcd members, and then run etcdctl alarm disarm."
 
       - alert: etcdDatabaseHighFragmentationRatio
-        # Quorate uses free pages again, which its quota does not count, and gives most of them back.
+        # Quorate members are excluded: free pages do not count against their quota, and most of
+        # that space returns to the file system automatically.
         expr: >-
           (etcd_mvcc_db_total_size_in_bytes - etcd_mvcc_db_total_size_in_use_in_bytes > 67108864
           and etcd_mvcc_db_total_size_in_use_in_bytes / etcd_mvcc_db_total_size_in_bytes < 0.5)
@@ -177,7 +177,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value | humanize1024 }}B of the database of {{ $labels.instance }} of {{ $labels.job }} are free, and count against its quota."
-          description: "etcdctl defrag gives them back. In etcd, that member answers nothing meanwhile."
+          description: "Run etcdctl defrag to release the space. An etcd member serves no requests while it defragments."
 
       - alert: etcdFileDescriptorsLow
         expr: >-
@@ -188,7 +188,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} has {{ $value | humanizePercentage }} of its file descriptors in use."
-          description: "Beyond them, clients cannot connect: raise the limit (LimitNOFILE), or look who connects."
+          description: "At the limit, clients cannot connect. Raise LimitNOFILE, or find the client that opens the connections."
 
   - name: data
     rules:
@@ -197,11 +197,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Member {{ $labels.server_id }} of {{ $labels.job }} has other data than the others."
-          description: "Nothing is served until it is cleared. Replace the member that differs, and keep its directory until the others accept writes."
+          summary: "Member {{ $labels.server_id }} of {{ $labels.job }} has data that differs from the other members."
+          description: "Requests are rejected until the alarm is cleared. Replace the member that differs, and keep its directory until the others accept writes."
 
       - alert: etcdSnapshotTransferFailed
-        # The first failure makes the series, so that an increase would not see it.
+        # The series first appears with a failure, so increase() would miss that failure.
         expr: >-
           etcd_network_snapshot_send_failures
           - (etcd_network_snapshot_send_failures offset 15m or 0 * etcd_network_snapshot_send_failures) > 0
@@ -209,7 +209,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} could not send a snapshot to {{ $labels.To }}."
-          description: "A member that lags far behind cannot catch up without one."
+          description: "A member that lags far behind cannot catch up without a snapshot."
 
       - alert: etcdDefragmentationLong
         expr: etcd_disk_defrag_inflight > 0
@@ -218,4 +218,4 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} has been defragmenting for more than 10 minutes."
-          description: "In etcd, that member answers nothing meanwhile. In Quorate, nobody waits for it."
+          description: "An etcd member serves no requests while it defragments. A Quorate member keeps serving."
