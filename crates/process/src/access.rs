@@ -1,4 +1,4 @@
-//! Who may call from a browser: `--cors` and `--host-whitelist`.
+//! Controls access from web browsers: `--cors` and `--host-whitelist`.
 
 use std::collections::BTreeSet;
 
@@ -8,12 +8,12 @@ use grpc::plain::response;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
 use telemetry::log;
 
-/// The rules of a client port without TLS.
+/// The allowed origins and host names of a client port.
 #[derive(Debug)]
 pub struct Access {
-    /// `None` is everyone.
+    /// The allowed origins; `None` allows all.
     origins: Option<BTreeSet<String>>,
-    /// `None` is every name.
+    /// The allowed `Host` headers; `None` allows all.
     hosts: Option<BTreeSet<String>>,
 }
 
@@ -26,8 +26,8 @@ impl Access {
         Self { origins: some(&config.cors), hosts: some(&config.host_whitelist) }
     }
 
-    /// The refusal of a request for a host name that is not ours: a foreign page may have made its
-    /// own name resolve to this address.
+    /// Returns an error response if the request's host name is not allowed. This prevents DNS
+    /// rebinding, where an attacker's page makes its own name resolve to this member.
     pub fn refuse(&self, headers: &HeaderMap, uri: &Uri) -> Option<Response<Body>> {
         let hosts = self.hosts.as_ref()?;
         let given = header_text(headers, header::HOST).or(uri.host()).unwrap_or_default();
@@ -47,7 +47,7 @@ impl Access {
         Some(response::error(StatusCode::MISDIRECTED_REQUEST, &text))
     }
 
-    /// Adds the headers by which a browser decides whose pages may read the response.
+    /// Adds the CORS headers that tell a browser whether the requesting page may read the response.
     pub fn allow(&self, request: &HeaderMap, response: &mut HeaderMap) {
         let origin = match &self.origins {
             None => Some(HeaderValue::from_static("*")),
@@ -69,7 +69,7 @@ impl Access {
     }
 }
 
-/// A header's value as text; nothing when it is absent or no text.
+/// A header's value; `None` if the header is missing or is not visible ASCII.
 fn header_text(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
 }

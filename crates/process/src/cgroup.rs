@@ -1,12 +1,12 @@
-//! The memory that the control groups of this process allow, by both versions of their interface.
+//! Reads the memory limit of this process from cgroup v1 or v2.
 
 use std::fs;
 use std::path::Path;
 
-/// Version 1 has no word for "no limit", but a number that no machine has.
-const ENDLESS_MIN: u64 = 1 << 60;
+/// cgroup v1 expresses "no limit" as a huge number. Values from this one up mean unlimited.
+const UNLIMITED_MIN: u64 = 1 << 60;
 
-/// The lowest limit of the groups that this process is in; `None` without one.
+/// The lowest memory limit among the cgroups of this process; `None` if there is no limit.
 pub fn memory_limit() -> Option<u64> {
     limit_below(Path::new("/"))
 }
@@ -16,8 +16,9 @@ fn limit_below(root: &Path) -> Option<u64> {
     groups.lines().filter_map(|line| limit_of(root, line)).min()
 }
 
-/// The limit of a line `ID:CONTROLLERS:PATH`. In a container the path may be the host's, and only
-/// the top of the tree be visible, which is the container's group then.
+/// The lowest limit of the cgroup in a line `ID:CONTROLLERS:PATH` and of its ancestors. Inside a
+/// container, `PATH` may be the host's path while only the root of the tree is visible; that root
+/// is then the container's own cgroup.
 fn limit_of(root: &Path, line: &str) -> Option<u64> {
     let mut parts = line.splitn(3, ':');
     let (id, controllers, path) = (parts.next()?, parts.next()?, parts.next()?);
@@ -48,14 +49,14 @@ fn version_1_limit(group: &Path) -> Option<u64> {
 }
 
 fn parse(limit: &str) -> Option<u64> {
-    limit.trim().parse().ok().filter(|bytes| *bytes < ENDLESS_MIN)
+    limit.trim().parse().ok().filter(|bytes| *bytes < UNLIMITED_MIN)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The limit where `/proc/self/cgroup` and these files are so.
+    /// The limit found in a fake file system with this `/proc/self/cgroup` and these cgroup files.
     fn limit(groups: &str, files: &[(&str, &str)]) -> Option<u64> {
         let root = tempfile::tempdir().expect("a directory");
         let write = |path: &str, text: &str| {
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_on_the_way_up_counts() {
+    fn the_lowest_limit_among_the_ancestors_applies() {
         let files = [("a/b/memory.max", "max\n"), ("a/memory.max", "1000000\n")];
         assert_eq!(limit("0::/a/b\n", &files), Some(1_000_000));
         assert_eq!(limit("0::/\n", &files), None);
@@ -100,10 +101,10 @@ mod tests {
         let groups = "9:name=systemd:/x\n4:cpu,memory:/docker/1234\n0::/\n";
         let own = ("memory/memory.limit_in_bytes", "300000000\n");
         assert_eq!(limit(groups, &[own]), Some(300_000_000));
-        let endless = ("memory/memory.limit_in_bytes", "9223372036854771712\n");
-        assert_eq!(limit(groups, &[endless]), None);
+        let unlimited = ("memory/memory.limit_in_bytes", "9223372036854771712\n");
+        assert_eq!(limit(groups, &[unlimited]), None);
         let inner = ("memory/docker/1234/memory.limit_in_bytes", "7000\n");
-        assert_eq!(limit(groups, &[endless, inner]), Some(7_000));
+        assert_eq!(limit(groups, &[unlimited, inner]), Some(7_000));
         assert_eq!(limit("", &[own]), None);
     }
 }

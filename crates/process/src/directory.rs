@@ -1,9 +1,10 @@
-//! Who may read the data directory, and whether this process may write there.
+//! Checks the path and the permissions of the data directory.
 //!
-//! What is made here is for its owner alone (`storage::disk`): 0700, and files 0600. A directory
-//! that was there before is the operator's, and left as it is.
+//! `storage::disk` creates directories with mode 0700 and files with mode 0600. The permissions of
+//! an existing directory are the operator's choice and are never changed.
 //!
-//! *Absent.* etcd's `.touch`: nothing is written before the entire directory has been checked.
+//! *Absent.* etcd's `.touch` probe file: nothing is written before the whole directory has been
+//! checked.
 //!
 //! *Contract.* `CheckDirPermission` and `IsDirWriteable` in `client/pkg/fileutil` of etcd v3.7.
 
@@ -17,13 +18,25 @@ use rustix::io::Errno;
 use storage::datadir::DataDir;
 use telemetry::log;
 
-/// What a data directory should have.
+/// The recommended mode of a data directory.
 const PRIVATE: u32 = 0o700;
 
-/// Logs a warning when others may read a data directory, and fails when this process may not write
-/// to what exists of it.
+/// Warns if other users can read the data directory. Fails if the path is one level too deep, or if
+/// this process cannot write to the directory or to one of its existing subdirectories.
 pub fn check(directory: &DataDir) -> Result<(), String> {
     let root = directory.root();
+    // Without this check, an empty cluster would be created inside the real member's directory.
+    if root.join("snap/db").is_file() && !directory.member().exists() {
+        let real = fs::canonicalize(root).unwrap_or_else(|_| root.to_owned());
+        let remedy = match real.parent().filter(|_| real.ends_with("member")) {
+            Some(parent) => format!("use --data-dir {}", parent.display()),
+            None => "move its contents into a subdirectory named `member`".to_owned(),
+        };
+        return Err(format!(
+            "--data-dir {} is the `member` subdirectory of a data directory; {remedy}",
+            root.display()
+        ));
+    }
     if let Ok(found) = fs::metadata(root)
         && let Some(permission_warning) =
             permission_warning(&root.to_string_lossy(), &found.permissions())
@@ -33,15 +46,18 @@ pub fn check(directory: &DataDir) -> Result<(), String> {
     for path in [root, &directory.member(), &directory.snap(), directory.wal()] {
         match access(path, Access::WRITE_OK | Access::EXEC_OK) {
             Ok(()) | Err(Errno::NOENT) => {}
-            Err(error) => return Err(refusal(path, error)),
+            Err(error) => return Err(not_writable(path, error)),
         }
     }
     Ok(())
 }
 
-fn refusal(path: &Path, error: Errno) -> String {
+fn not_writable(path: &Path, error: Errno) -> String {
     let (path, error) = (path.display(), error_text(&error.into()));
-    format!("cannot access data directory: {path} may not be written: {error}")
+    format!(
+        "cannot access data directory: {path} is not writable: {error}; run as the directory's \
+         owner, or choose another --data-dir"
+    )
 }
 
 fn permission_warning(root: &str, permissions: &Permissions) -> Option<String> {
@@ -50,20 +66,17 @@ fn permission_warning(root: &str, permissions: &Permissions) -> Option<String> {
         format!(
             "directory {root:?} exist, but the permission is {:?}. The recommended permission is \
              {:?} to prevent possible unprivileged access to the data",
-            show("d", mode),
-            show("-", PRIVATE)
+            format_mode(mode),
+            format_mode(PRIVATE)
         )
     })
 }
 
-/// A mode as Go prints it: its kind, special bits where there are any, and three times `rwx`.
-fn show(kind: &str, mode: u32) -> String {
-    let mut text = String::new();
-    let special = [(0o4000, 'u'), (0o2000, 'g'), (0o1000, 't')];
-    if kind == "d" {
-        text.push('d');
-    }
-    text.extend(special.iter().filter(|(bit, _)| mode & bit != 0).map(|(_, letter)| *letter));
+/// Formats a mode as Go does: `d` for a directory, any special bits, and then three `rwx` groups.
+fn format_mode(mode: u32) -> String {
+    let special = [(0o040_000, 'd'), (0o4000, 'u'), (0o2000, 'g'), (0o1000, 't')];
+    let mut text: String =
+        special.iter().filter(|(bit, _)| mode & bit != 0).map(|(_, letter)| *letter).collect();
     if text.is_empty() {
         text.push('-');
     }
@@ -79,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_directory_that_others_may_read_is_reported() {
-        // Seen by starting etcd on directories with these modes.
+        // These strings were recorded by starting etcd on directories with these modes.
         for (mode, shown) in [(0o755, "drwxr-xr-x"), (0o750, "drwxr-x---"), (0o2770, "dgrwxrwx---")]
         {
             let warning = permission_warning("d1", &Permissions::from_mode(0o040_000 | mode));
@@ -93,14 +106,29 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_may_not_be_written_is_refused_as_that() {
+    fn the_member_subdirectory_is_rejected_with_the_right_path() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().canonicalize().unwrap();
+        fs::create_dir_all(root.join("member/snap")).unwrap();
+        fs::write(root.join("member/snap/db"), "").unwrap();
+        assert_eq!(check(&DataDir::new(&root)), Ok(()));
+        let error = check(&DataDir::new(root.join("member/"))).unwrap_err();
+        assert!(error.ends_with(&format!("; use --data-dir {}", root.display())), "{error}");
+        // A member that already lives in the nested directory keeps starting.
+        fs::create_dir(root.join("member/member")).unwrap();
+        assert_eq!(check(&DataDir::new(root.join("member"))), Ok(()));
+    }
+
+    #[test]
+    fn a_directory_that_is_not_writable_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(check(&DataDir::new(directory.path())), Ok(()));
         assert_eq!(check(&DataDir::new(directory.path().join("new"))), Ok(()));
-        // No permissions keep root out, who may run this test.
+        // Root can write to any directory and may run this test, so check the text directly.
         assert_eq!(
-            refusal(Path::new("/d"), Errno::ACCESS),
-            "cannot access data directory: /d may not be written: permission denied"
+            not_writable(Path::new("/d"), Errno::ACCESS),
+            "cannot access data directory: /d is not writable: permission denied; run as the \
+             directory's owner, or choose another --data-dir"
         );
         let closed = Permissions::from_mode(0o500);
         fs::set_permissions(directory.path(), closed).unwrap();

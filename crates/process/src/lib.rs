@@ -1,7 +1,7 @@
-//! What servers and proxies need of the operating system: ports and their TLS by the flags,
-//! signals, descriptors, memory, the data directory's permissions, systemd.
+//! Operating system services for the server and the proxies: ports and their TLS, signals, file
+//! descriptors, memory, permissions of the data directory, and systemd.
 //!
-//! *Absent.* What is served on the ports: `server` and `proxies`.
+//! *Absent.* Serving the ports: see `server` and `proxies`.
 
 mod access;
 pub mod cgroup;
@@ -17,7 +17,7 @@ use std::io::Write;
 
 pub use access::Access;
 
-/// Writes to a terminal or a pipe; errors are ignored, as a closed pipe has no reader.
+/// Writes `text` to a terminal or pipe. Ignores errors, because nobody reads a closed pipe.
 pub fn print(output: &mut dyn Write, text: &str) {
     drop(output.write_all(text.as_bytes()));
 }

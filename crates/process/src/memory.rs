@@ -1,19 +1,19 @@
 //! `--memory-mlock`: keeps the member's memory from being swapped out.
 //!
-//! etcd locks the pages of its database alone; here pages are read into the process's own memory,
-//! so that all of it is locked, each page when it is first used.
+//! etcd locks only its memory-mapped database. Quorate reads pages into the heap, so it locks all
+//! memory of the process, each page on first use.
 
 use std::fs;
 
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, getrlimit};
 
-/// The capability that needs no limit, by its number.
+/// The number of the capability that allows locking unlimited memory.
 const CAP_IPC_LOCK: u32 = 14;
 
-/// Locks what is in memory and what will be. The error names what the process lacks.
+/// Locks the current and future memory of the process. The error names the missing privilege.
 pub fn lock() -> Result<(), String> {
-    // Under a limit the call may succeed, and a later allocation end the process.
+    // With a finite limit, `mlockall` may succeed and a later allocation may abort the process.
     let limit = getrlimit(Resource::Memlock).current;
     let may_lock = fs::read_to_string("/proc/self/status").is_ok_and(|text| may_lock(&text));
     if let (Some(limit), false) = (limit, may_lock) {
@@ -26,7 +26,7 @@ pub fn lock() -> Result<(), String> {
         .map_err(|error| format!("--memory-mlock: the memory cannot be locked: {error}"))
 }
 
-/// Whether a process of this status may lock as much as it wants.
+/// Whether the text of `/proc/self/status` shows the capability `CAP_IPC_LOCK`.
 fn may_lock(status: &str) -> bool {
     let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let effective = effective.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());

@@ -1,4 +1,4 @@
-//! Notifies systemd that the member serves.
+//! Notifies systemd that the member is ready to serve clients.
 //!
 //! *Contract.* sd_notify(3): a datagram to the socket that `NOTIFY_SOCKET` names.
 
@@ -8,17 +8,12 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use telemetry::log;
 
-/// Sends `READY=1` to the service manager, if it asked for it.
+/// Sends `READY=1` to the service manager if `NOTIFY_SOCKET` is set.
 pub fn ready() {
     log::info("notifying init daemon").emit();
-    match std::env::var("NOTIFY_SOCKET").ok().filter(|path| !path.is_empty()) {
-        None => {}
-        Some(path) => {
-            if let Err(error) = send(&path) {
-                log::error("failed to notify systemd for readiness").text("error", &error).emit();
-                return;
-            }
-        }
+    let path = std::env::var("NOTIFY_SOCKET").ok().filter(|path| !path.is_empty());
+    if let Some(Err(error)) = path.as_deref().map(send) {
+        return log::error("failed to notify systemd for readiness").text("error", &error).emit();
     }
     log::info("successfully notified init daemon").emit();
 }

@@ -1,7 +1,7 @@
-//! Binds the ports that the flags name.
+//! Binds the ports of the `--listen-*-urls` flags.
 //!
-//! *Invariants.* An address is listened on once, with and without TLS if it is asked for with both
-//! schemes.
+//! *Invariants.* Each client address is bound once. If it is listed with both `http` and `https`,
+//! that one listener accepts both.
 
 use config::Config;
 use grpc::connection::{Dialect, Limits};
@@ -10,29 +10,55 @@ use telemetry::log;
 
 use crate::tls::Tls;
 
-/// The protocols of a port.
+/// The protocols that a port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Port {
     /// gRPC and HTTP, distinguished by the first bytes.
     Client,
-    /// gRPC alone: HTTP has a port of its own.
+    /// Only gRPC, because HTTP has a separate port.
     Grpc,
-    /// HTTP alone.
+    /// Only HTTP.
     Http,
-    /// Metrics and health.
+    /// Only metrics and health checks.
     Metrics,
 }
 
-/// Everything that a member listens on.
+/// Why the ports cannot be opened. The texts are etcd's.
+#[derive(Debug, thiserror::Error)]
+pub enum PortError {
+    /// The operating system refused to bind an address.
+    #[error(transparent)]
+    Bind(#[from] net::BindError),
+    /// This URL is listed both for gRPC and for HTTP.
+    #[error(
+        "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {0}"
+    )]
+    ListedTwice(String),
+    /// The peer port at this address needs a certificate.
+    #[error("cannot listen on TLS for {0}: KeyFile and CertFile are not presented")]
+    NoPeerCertificate(String),
+    /// This client URL needs a certificate.
+    #[error(
+        "TLS key/cert (--cert-file, --key-file) must be provided for client url {0} with HTTPS scheme"
+    )]
+    NoClientCertificate(String),
+    /// A metrics URL needs a certificate.
+    #[error(
+        "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
+    )]
+    NoMetricsCertificate,
+}
+
+/// All listeners of a member.
 pub struct Bound {
-    /// For other members.
+    /// The listeners for other members.
     pub peers: Vec<Listener>,
-    /// For clients and metrics; each with its protocols.
+    /// The listeners for clients and metrics, each with its protocols.
     pub clients: Vec<(Listener, Port)>,
 }
 
 /// Binds the ports for members and for clients.
-pub fn all(config: &Config, tls: &Tls) -> Result<Bound, String> {
+pub fn all(config: &Config, tls: &Tls) -> Result<Bound, PortError> {
     check(config)?;
     log::info("configuring peer listeners")
         .texts("listen-peer-urls", &config.listen_peer_urls)
@@ -40,18 +66,17 @@ pub fn all(config: &Config, tls: &Tls) -> Result<Bound, String> {
     log::info("configuring client listeners")
         .texts("listen-client-urls", &config.listen_client_urls)
         .emit();
-    let for_peers = |url: &Url| tls.for_peers(listen(config, url)?, url);
+    let for_peers = |url: &Url| tls.secure(listen(config, url)?, url, None);
     let peers = config.listen_peer_urls.iter().map(for_peers).collect::<Result<_, _>>()?;
     Ok(Bound { peers, clients: bind_clients(config, tls)? })
 }
 
-/// Binds the ports for clients alone.
+/// Binds only the client and metrics ports, for a proxy.
 pub fn clients(config: &Config, tls: &Tls) -> Result<Vec<(Listener, Port)>, String> {
-    check(config)?;
-    bind_clients(config, tls)
+    check(config).and_then(|()| bind_clients(config, tls)).map_err(|error| error.to_string())
 }
 
-/// What the flags set for the connections of clients.
+/// The keepalive and stream limits of client connections.
 pub fn connection_limits(config: &Config) -> Limits {
     Limits {
         dialect: Dialect::GrpcGo { ping_interval_min: config.grpc_keepalive_min_time },
@@ -60,24 +85,19 @@ pub fn connection_limits(config: &Config) -> Limits {
     }
 }
 
-fn check(config: &Config) -> Result<(), String> {
-    let is_for_grpc = |url: &&Url| config.listen_client_urls.iter().any(|grpc| is_at(grpc, url));
-    match config.listen_client_http_urls.iter().find(is_for_grpc) {
-        None => Ok(()),
-        Some(url) => Err(format!(
-            "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url \
-             {url}"
-        )),
-    }
+fn check(config: &Config) -> Result<(), PortError> {
+    let is_for_grpc =
+        |url: &&Url| config.listen_client_urls.iter().any(|grpc| is_same_socket(grpc, url));
+    let shared = config.listen_client_http_urls.iter().find(is_for_grpc);
+    shared.map_or(Ok(()), |url| Err(PortError::ListedTwice(url.to_string())))
 }
 
-fn listen(config: &Config, url: &Url) -> Result<Listener, String> {
+fn listen(config: &Config, url: &Url) -> Result<Listener, PortError> {
     let options = BindOptions { reuse_port: config.socket_reuse_port };
-    Listener::bind_with(url, options).map_err(|error| error.to_string())
+    Ok(Listener::bind_with(url, options)?)
 }
 
-fn bind_clients(config: &Config, tls: &Tls) -> Result<Vec<(Listener, Port)>, String> {
-    tls.check_clients(config)?;
+fn bind_clients(config: &Config, tls: &Tls) -> Result<Vec<(Listener, Port)>, PortError> {
     let port = if config.listen_client_http_urls.is_empty() { Port::Client } else { Port::Grpc };
     let asked = [
         (&config.listen_client_urls, port),
@@ -88,15 +108,14 @@ fn bind_clients(config: &Config, tls: &Tls) -> Result<Vec<(Listener, Port)>, Str
     for (urls, port) in asked {
         let mut left: Vec<&Url> = urls.iter().collect();
         while let Some(url) = left.first().copied() {
+            // Take all URLs that share this socket, such as its `http` and its `https` form.
             let here: Vec<&Url> = left
-                .extract_if(.., |other| *other == url || port != Port::Metrics && is_at(url, other))
+                .extract_if(.., |other| {
+                    *other == url || port != Port::Metrics && is_same_socket(url, other)
+                })
                 .collect();
             let secure = here.iter().copied().find(|url| url.scheme().is_tls()).unwrap_or(url);
-            let listener = listen(config, url)?;
-            let listener = match port {
-                Port::Metrics => tls.for_metrics(listener, secure)?,
-                _ => tls.for_clients(listener, secure)?,
-            };
+            let listener = tls.secure(listen(config, url)?, secure, Some(port))?;
             let is_both = here.iter().any(|url| url.scheme().is_tls() != secure.scheme().is_tls());
             clients.push((if is_both { listener.with_plain() } else { listener }, port));
         }
@@ -104,8 +123,8 @@ fn bind_clients(config: &Config, tls: &Tls) -> Result<Vec<(Listener, Port)>, Str
     Ok(clients)
 }
 
-/// Whether two URLs are for the same socket.
-fn is_at(one: &Url, other: &Url) -> bool {
+/// Whether two URLs refer to the same socket.
+fn is_same_socket(one: &Url, other: &Url) -> bool {
     one.scheme().is_unix() == other.scheme().is_unix()
         && one.authority() == other.authority()
         && one.socket_path() == other.socket_path()

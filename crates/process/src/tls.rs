@@ -1,15 +1,14 @@
-//! TLS as the flags describe it: from a configuration to listeners and a dialler, with the lines
-//! that a start logs.
+//! Sets up TLS for listeners and outgoing connections from the flags, and logs the settings.
 //!
-//! *Contract.* `server/embed/etcd.go` and `server/embed/config_logging.go` of etcd v3.7. One
-//! difference: files of the client ports that are missing or broken end the start before anything
-//! is done, and not when the member has already joined its cluster.
+//! *Contract.* `server/embed/etcd.go` and `server/embed/config_logging.go` of etcd v3.7. Unlike in
+//! etcd, a missing or invalid certificate for the client ports fails the start before the member
+//! joins its cluster.
 
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use config::{Config, Tls as Flags};
+use config::Config;
 use net::tls::{
     Algorithms, Client, HANDSHAKES_MAX, Note, Refused, Report, SelfMade, Server, Settings, Version,
     check_ciphers,
@@ -18,44 +17,46 @@ use net::{Dialer, Gate, Gates, Listener, Proxies, RemoteAddress, Url};
 use peer::Dial;
 use telemetry::log::{self, Level};
 
+use crate::ports::{Port, PortError};
+
 /// The ALPN protocols offered to clients.
 const CLIENT_PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
 
-/// What secures the ports of a member, and its way to others. `None` is without certificate.
+/// The TLS state of a member's ports and outgoing connections. A port's server is `None` if the
+/// port has no certificate or does not use TLS.
 pub struct Tls {
     peers: Option<Arc<Server>>,
     clients: Option<Arc<Server>>,
     metrics: Option<Arc<Server>>,
-    /// What other members are reached with.
+    /// The settings for connecting to other members.
     peer: Settings,
-    /// What a proxy reaches their client ports with.
+    /// The settings with which a proxy connects to the members' client ports.
     client: Settings,
     algorithms: Algorithms,
     report: Report,
 }
 
-/// Which port refused a connection.
+/// The kind of port that a connection arrived at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Endpoint {
-    /// For clients.
+    /// A port for clients.
     Client,
-    /// For other members.
+    /// A port for other members.
     Peer,
 }
 
 impl Tls {
-    /// Reads and makes what the flags name. `gates` have the number of connections there can be.
+    /// Loads or generates the certificates. `gates` are the connection limits, which bound the
+    /// number of concurrent handshakes.
     pub fn prepare(config: &Config, gates: &Gates) -> Result<Self, String> {
         let algorithms = algorithms(config)?;
         let report = report();
-        let peer = settings(config, &config.peer_tls, Endpoint::Peer, &report)?;
-        warn_of_plain(config, Endpoint::Peer, &peer);
-        let client = settings(config, &config.client_tls, Endpoint::Client, &report)?;
-        warn_of_plain(config, Endpoint::Client, &client);
+        let peer = settings(config, Endpoint::Peer, &report)?;
+        let client = settings(config, Endpoint::Client, &report)?;
         let text = |error: net::tls::TlsError| error.to_string();
         let is_asked =
             |urls: &[&Vec<Url>]| urls.iter().copied().flatten().any(|url| url.scheme().is_tls());
-        // Half of the slots stay for connections whose handshake is done.
+        // Reserve half of the connection slots for connections that have finished their handshake.
         let handshakes = |gate: &Gate| HANDSHAKES_MAX.min(gate.places() / 2);
         let server = |settings: &Settings, protocols: &[&str], handshakes, is_asked: bool| {
             (is_asked && !settings.is_empty())
@@ -64,7 +65,7 @@ impl Tls {
                 .map(|server| server.map(Arc::new))
                 .map_err(text)
         };
-        // Members speak HTTP/1.1 whatever they offer.
+        // Members always speak HTTP/1.1, so the peer port offers no ALPN protocols.
         let asked = is_asked(&[&config.listen_peer_urls]);
         let peers = server(&peer, &[], handshakes(&gates.peers), asked)?;
         let urls = [&config.listen_client_urls, &config.listen_client_http_urls];
@@ -76,8 +77,8 @@ impl Tls {
         Ok(Self { peers, clients, metrics, peer, client, algorithms, report })
     }
 
-    /// How the client ports of members are reached, to speak one of these protocols. As with etcd,
-    /// the settings for members are used where none are given for clients.
+    /// The dialer for the members' client ports, offering these ALPN protocols. Like etcd, it uses
+    /// the peer TLS settings if there are no client TLS settings.
     pub fn dial_clients(&self, protocols: &[&str]) -> Result<Dialer, String> {
         let is_set = !self.client.is_empty() || !self.client.trusted_ca_file.is_empty();
         let settings = if is_set { &self.client } else { &self.peer };
@@ -86,52 +87,39 @@ impl Tls {
         Ok(Dialer::new(Arc::new(client), None).with_proxies(Proxies::of_environment()))
     }
 
-    /// How other members are reached, once the name is known that their certificates must have.
+    /// The dialer for other members. Call this after SRV discovery has set `peer_server_name`.
     pub fn dial(&self, config: &Config) -> Result<Arc<dyn Dial>, String> {
         let server_name = config.peer_server_name.clone().unwrap_or_default();
         let settings = Settings { server_name, ..self.peer.clone() };
-        // Members speak HTTP/1.1 without being asked.
+        // Members always speak HTTP/1.1, so no ALPN protocol is offered.
         let client = Client::new(&settings, &self.algorithms, &[], &self.report)
             .map_err(|error| error.to_string())?;
         let dialer = Dialer::new(Arc::new(client), local_address(config));
         Ok(Arc::new(dialer.with_proxies(Proxies::of_environment())))
     }
 
-    /// Secures a peer port whose address asks for it.
-    pub fn for_peers(&self, listener: Listener, url: &Url) -> Result<Listener, String> {
-        let missing = format!(
-            "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
-            listener.address()
-        );
-        secured(listener, url, self.peers.as_ref(), || missing)
-    }
-
-    /// Secures a client port whose address asks for it.
-    pub fn for_clients(&self, listener: Listener, url: &Url) -> Result<Listener, String> {
-        secured(listener, url, self.clients.as_ref(), || no_client_certificate(url))
-    }
-
-    /// Secures a port for metrics whose address asks for it.
-    pub fn for_metrics(&self, listener: Listener, url: &Url) -> Result<Listener, String> {
-        secured(listener, url, self.metrics.as_ref(), || {
-            "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
-                .to_owned()
-        })
-    }
-
-    /// Fails when a client port has to be secured and there is no certificate for it.
-    pub fn check_clients(&self, config: &Config) -> Result<(), String> {
-        let urls = [&config.listen_client_urls, &config.listen_client_http_urls];
-        let mut secure = urls.into_iter().flatten().filter(|url| url.scheme().is_tls());
-        match (secure.next(), &self.clients) {
-            (Some(url), None) => Err(no_client_certificate(url)),
-            _ => Ok(()),
+    /// Adds TLS to `listener` if `url` has a secure scheme. `port` is `None` for a peer port. Fails
+    /// if that kind of port has no certificate.
+    pub(crate) fn secure(
+        &self,
+        listener: Listener,
+        url: &Url,
+        port: Option<Port>,
+    ) -> Result<Listener, PortError> {
+        if !url.scheme().is_tls() {
+            return Ok(listener);
         }
+        let (server, missing) = match port {
+            None => (&self.peers, PortError::NoPeerCertificate(listener.address().to_owned())),
+            Some(Port::Metrics) => (&self.metrics, PortError::NoMetricsCertificate),
+            Some(_) => (&self.clients, PortError::NoClientCertificate(url.to_string())),
+        };
+        Ok(listener.with_tls(Arc::clone(server.as_ref().ok_or(missing)?)))
     }
 }
 
-/// From which address other members are reached: with the gate for it, from the first one that this
-/// member advertises and others can reach.
+/// The source address for connections to other members. With the gate `SetMemberLocalAddr`, this is
+/// the first advertised peer IP that is neither loopback nor unspecified.
 fn local_address(config: &Config) -> Option<IpAddr> {
     if !config.gate(config::Gate::SetMemberLocalAddr) {
         return None;
@@ -151,31 +139,11 @@ fn local_address(config: &Config) -> Option<IpAddr> {
     None
 }
 
-fn no_client_certificate(url: &Url) -> String {
-    format!(
-        "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with HTTPS \
-         scheme"
-    )
-}
-
-fn secured(
-    listener: Listener,
-    url: &Url,
-    server: Option<&Arc<Server>>,
-    missing: impl FnOnce() -> String,
-) -> Result<Listener, String> {
-    match (url.scheme().is_tls(), server) {
-        (false, _) => Ok(listener),
-        (true, Some(server)) => Ok(listener.with_tls(Arc::clone(server))),
-        (true, None) => Err(missing()),
-    }
-}
-
 fn algorithms(config: &Config) -> Result<Algorithms, String> {
     let text = |error: net::tls::TlsError| error.to_string();
     let missing = check_ciphers(&config.cipher_suites).map_err(text)?;
     if !missing.is_empty() {
-        log::warn("ignoring TLS cipher suites that rustls does not choose by a list")
+        log::warn("ignoring TLS cipher suites that rustls does not support or cannot restrict")
             .field("cipher-suites", &missing)
             .emit();
     }
@@ -184,13 +152,15 @@ fn algorithms(config: &Config) -> Result<Algorithms, String> {
     Algorithms::new(&config.cipher_suites, min, max).map_err(text)
 }
 
-/// What these flags describe; with a certificate that is made, if they ask for it.
-fn settings(
-    config: &Config,
-    flags: &Flags,
-    endpoint: Endpoint,
-    report: &Report,
-) -> Result<Settings, String> {
+/// Converts TLS flags to settings, and generates a self-signed certificate if auto TLS is on.
+fn settings(config: &Config, endpoint: Endpoint, report: &Report) -> Result<Settings, String> {
+    let (kind, flags, urls): (_, _, Vec<&Url>) = match endpoint {
+        Endpoint::Peer => ("peer", &config.peer_tls, config.listen_peer_urls.iter().collect()),
+        Endpoint::Client => {
+            let urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
+            ("client", &config.client_tls, urls.collect())
+        }
+    };
     let mut settings = Settings {
         cert_file: flags.cert_file.clone(),
         key_file: flags.key_file.clone(),
@@ -205,41 +175,28 @@ fn settings(
         server_name: String::new(),
         trusts_any_server: false,
     };
-    let (kind, urls): (_, Vec<&Url>) = match endpoint {
-        Endpoint::Peer => ("peer", config.listen_peer_urls.iter().collect()),
-        Endpoint::Client => (
-            "client",
-            config.listen_client_urls.iter().chain(&config.listen_client_http_urls).collect(),
-        ),
-    };
     if flags.auto_tls && !settings.is_empty() {
-        log::warn(match endpoint {
-            Endpoint::Peer => "ignoring peer auto TLS since certs given",
-            Endpoint::Client => "ignoring client auto TLS since certs given",
-        })
-        .emit();
+        log::warn(&format!("ignoring {kind} auto TLS since certs given")).emit();
     } else if flags.auto_tls {
         let directory = Path::new(&config.data_dir).join("fixtures").join(kind);
         let named = urls.iter().filter(|url| !url.scheme().is_unix());
         let hosts: Vec<_> = named.map(|url| url.host().to_owned()).collect();
         let years = config.self_signed_cert_validity;
         let made = SelfMade { directory: &directory, hosts: &hosts, years };
-        // It replaces every other setting of certificates.
+        // The generated certificate replaces all other certificate settings.
         settings = made.settings(report).map_err(|error| error.to_string())?;
     }
     if !settings.is_empty() {
-        log::info(match endpoint {
-            Endpoint::Peer => "starting with peer TLS",
-            Endpoint::Client => "starting with client TLS",
-        })
-        .field("tls-info", &shown(&settings))
-        .field("cipher-suites", &config.cipher_suites)
-        .emit();
+        log::info(&format!("starting with {kind} TLS"))
+            .field("tls-info", &shown(&settings))
+            .field("cipher-suites", &config.cipher_suites)
+            .emit();
     }
+    warn_about_plain_urls(&urls, endpoint, &settings);
     Ok(settings)
 }
 
-/// The settings as etcd's lines show them.
+/// Formats the settings as in the `tls-info` field of etcd's log.
 pub fn shown(settings: &Settings) -> String {
     format!(
         "cert = {}, key = {}, client-cert={}, client-key={}, trusted-ca = {}, client-cert-auth = \
@@ -254,40 +211,26 @@ pub fn shown(settings: &Settings) -> String {
     )
 }
 
-/// Warns of ports without TLS though certificates were given.
-fn warn_of_plain(config: &Config, endpoint: Endpoint, settings: &Settings) {
-    let (urls, flag, texts): (Vec<&Url>, _, _) = match endpoint {
-        Endpoint::Peer => (
-            config.listen_peer_urls.iter().collect(),
-            "peer-url",
-            [
-                "scheme is HTTP while key and cert files are present; ignoring key and cert files",
-                "scheme is HTTP while --peer-client-cert-auth is enabled; ignoring client cert \
-                 auth for this URL",
-            ],
-        ),
-        Endpoint::Client => (
-            config.listen_client_urls.iter().chain(&config.listen_client_http_urls).collect(),
-            "client-url",
-            [
-                "scheme is http or unix while key and cert files are present; ignoring key and \
-                 cert files",
-                "scheme is http or unix while --client-cert-auth is enabled; ignoring client cert \
-                 auth for this URL",
-            ],
-        ),
+/// Warns about URLs without TLS although certificates are configured.
+fn warn_about_plain_urls(urls: &[&Url], endpoint: Endpoint, settings: &Settings) {
+    let (scheme, field, flag) = match endpoint {
+        Endpoint::Peer => ("HTTP", "peer-url", "--peer-client-cert-auth"),
+        Endpoint::Client => ("http or unix", "client-url", "--client-cert-auth"),
     };
-    for url in urls.into_iter().filter(|url| !url.scheme().is_tls()) {
+    for url in urls.iter().filter(|url| !url.scheme().is_tls()) {
+        let warn = |conflict: &str| {
+            log::warn(&format!("scheme is {scheme} while {conflict}")).text(field, url).emit();
+        };
         if !settings.is_empty() {
-            log::warn(texts[0]).text(flag, url).emit();
+            warn("key and cert files are present; ignoring key and cert files");
         }
         if settings.client_cert_auth {
-            log::warn(texts[1]).text(flag, url).emit();
+            warn(&format!("{flag} is enabled; ignoring client cert auth for this URL"));
         }
     }
 }
 
-/// Logs what happens to certificates while the process runs.
+/// A callback that logs certificate events, such as a failed reload.
 pub fn report() -> Report {
     Arc::new(log_note)
 }
@@ -298,17 +241,12 @@ fn log_note(note: Note) {
     note.fields.iter().fold(line, |line, (name, value)| line.field(name, value)).emit();
 }
 
-/// Logs a connection that was refused.
+/// Logs a connection that was rejected during the TLS handshake.
 pub fn log_refused(endpoint: Endpoint, peer: RemoteAddress, refused: &Refused) {
-    // A connection without a byte is a port scan or a health check.
+    // A connection that sent no data is a port scan or a health check, and not worth a warning.
     let level = if refused.is_eof { Level::Debug } else { Level::Warn };
-    let line = log::line(
-        level,
-        match endpoint {
-            Endpoint::Client => "rejected connection on client endpoint",
-            Endpoint::Peer => "rejected connection on peer endpoint",
-        },
-    );
+    let kind = if endpoint == Endpoint::Peer { "peer" } else { "client" };
+    let line = log::line(level, &format!("rejected connection on {kind} endpoint"));
     let line = line.text("remote-addr", &peer).field("server-name", &refused.server_name);
     let line = match &refused.names {
         None => line,

@@ -1,65 +1,223 @@
-//! Runs a member as a process: signals, systemd, process-wide settings and the exit code.
+//! Runs a member as a process: the command line, signals, systemd, process-wide settings and the
+//! exit code.
 //!
-//! *Invariants.* After a fatal error nothing is written any more: one log line, exit code 1.
+//! *Invariants.* After a fatal error the process logs one line and exits with code 1, without
+//! writing to the data directory again.
 //!
-//! *Absent.* The member itself, which `run` starts and stops.
+//! *Absent.* Starting and stopping the member itself: see `run`.
 //!
 //! *Contract.* `server/etcdmain/etcd.go` of etcd v3.7.
 
+use std::ffi::OsString;
+use std::io::{IsTerminal, stderr, stdout};
+use std::path::Path;
 use std::process::ExitCode;
 
-use config::{Config, shown_words};
+use config::{Config, Notice, Outcome, Refusal, shown_words};
 use process::signals::{End, Hangups, Signals, signalled};
-use process::{descriptors, notify};
+use process::{descriptors, notify, print};
 use proxies::httpproxy;
 use telemetry::{log, profiles, trace};
 use tokio::sync::{Notify, oneshot};
 
-use crate::run::{self, Control, Ended, Stage};
+use crate::library::StartError;
+use crate::run::{self, Control, Ended, Stage, classify};
 use crate::{Capacities, startup};
 
+/// etcd's log message after it has loaded a configuration file.
+const LOADED: &str = "loaded server configuration, other configuration command line flags and \
+                      environment variables will be ignored if provided";
+
+/// The exit code for an unknown flag or an invalid flag value.
+const EXIT_USAGE: u8 = 2;
+
+/// Runs the server with these arguments (without the program name), and returns the exit code.
+pub fn main(words: Vec<OsString>) -> ExitCode {
+    log::start();
+    let arguments = match to_utf8(words) {
+        Ok(arguments) => arguments,
+        Err(reason) => {
+            print(&mut stderr(), &format!("{reason}\n"));
+            return ExitCode::from(EXIT_USAGE);
+        }
+    };
+    let variable = |(name, value): (OsString, OsString)| {
+        (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
+    };
+    let environment: Vec<_> = std::env::vars_os().map(variable).collect();
+    let code = match config::from_command_line(&arguments, &environment) {
+        Ok(Outcome::Serve(config, notices)) => {
+            log_notices(&notices);
+            match log::configure(&config.log) {
+                Ok(()) => {
+                    startup::log_warnings(&config);
+                    run(*config)
+                }
+                Err(reason) => log_refusal(&Refusal::Config(reason)),
+            }
+        }
+        Ok(Outcome::Version) => {
+            print(&mut stdout(), &version());
+            ExitCode::SUCCESS
+        }
+        Ok(Outcome::Help) => {
+            print(&mut stdout(), &(config::usage(&program()) + &config::flag_listing()));
+            ExitCode::SUCCESS
+        }
+        Err((Refusal::Plain(reason), _)) => {
+            print(&mut stderr(), &format!("{reason}\n"));
+            ExitCode::FAILURE
+        }
+        Err((Refusal::Syntax(reason), _)) => {
+            // On a terminal, the full usage would push the error out of sight.
+            let help = match stderr().is_terminal() {
+                true => format!("Run `{} --help` for all flags and commands.\n", program()),
+                false => config::usage(&program()),
+            };
+            print(&mut stderr(), &format!("{reason}\n{help}"));
+            ExitCode::from(EXIT_USAGE)
+        }
+        Err((refusal, notices)) => {
+            log_notices(&notices);
+            log_refusal(&refusal)
+        }
+    };
+    log::flush();
+    code
+}
+
+/// Converts the arguments to UTF-8. A lossy conversion could turn a path into that of another file.
+fn to_utf8(words: Vec<OsString>) -> Result<Vec<String>, String> {
+    let text = |word: OsString| {
+        word.into_string().map_err(|word| format!("argument {word:?} is not UTF-8"))
+    };
+    words.into_iter().map(text).collect()
+}
+
+/// The output of `--version`, in etcd's format, because tools parse its first and last line.
+fn version() -> String {
+    format!(
+        "etcd Version: {}\nGit SHA: quorate-{}\nGo Version: none (Rust)\nGo OS/Arch: {}/{}\n",
+        base::etcd::VERSION,
+        env!("CARGO_PKG_VERSION"),
+        std::env::consts::OS,
+        startup::go_arch()
+    )
+}
+
+pub(crate) fn log_notices(notices: &[Notice]) {
+    for notice in notices {
+        match notice {
+            Notice::Used { name, value } => log::info("recognized and used environment variable")
+                .field("variable-name", name)
+                .field("variable-value", value)
+                .emit(),
+            Notice::Unrecognized(variable) => log::warn("unrecognized environment variable")
+                .field("environment-variable", variable)
+                .emit(),
+            Notice::Special { name, value } => log::warn("cannot set special environment variable")
+                .field("key", name)
+                .field("value", value)
+                .emit(),
+            Notice::Loaded { path } => log::info(LOADED).field("path", path).emit(),
+            Notice::IgnoredKeys { path, keys } => {
+                log::warn("keys of the configuration file are without effect")
+                    .field("path", path)
+                    .field("keys", keys)
+                    .emit();
+            }
+            Notice::Info(line) => log::info(line).emit(),
+            Notice::Warning(line) => log::warn(line).emit(),
+        }
+    }
+}
+
+fn log_refusal(refusal: &Refusal) -> ExitCode {
+    let reason = refusal.to_string();
+    match refusal {
+        Refusal::Shadowed(variable) => {
+            log::fatal(&reason).field("environment-variable", variable).emit();
+        }
+        _ => {
+            log::warn("failed to verify flags").field("error", &reason).emit();
+            if reason == config::ADVERTISE_MISSING {
+                log::warn("advertise client URLs are not set").field("error", &reason).emit();
+            }
+        }
+    }
+    let error = StartError::Config(match refusal {
+        Refusal::Shadowed(variable) => format!("{variable} and its flag are both set; remove one"),
+        _ => reason,
+    });
+    explain("cannot start", &error.to_string(), error.remedy())
+}
+
+/// The name by which the binary was called, such as `quorate` or `etcd`.
+fn program() -> String {
+    let path = std::env::args_os().next().unwrap_or_default();
+    Path::new(&path).file_name().map_or("quorate".into(), |name| name.to_string_lossy().into())
+}
+
+/// Follows the log of a failure with one plain line if a person is watching. Output to a pipe or a
+/// file stays pure JSON.
+fn explain(headline: &str, cause: &str, remedy: &str) -> ExitCode {
+    log::flush();
+    if stderr().is_terminal() {
+        let cause = cause.trim_end_matches('.').replace('\n', " ");
+        print(&mut stderr(), &format!("{}: {headline}: {cause}. {remedy}\n", program()));
+    }
+    ExitCode::FAILURE
+}
+
 /// Runs a member with this configuration until it exits.
-pub(crate) fn run(mut config: Config) -> ExitCode {
+fn run(mut config: Config) -> ExitCode {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     log::info("Running: ").field("args", &shown_words(words)).emit();
     startup::log_derived(&config.derive(), &config);
     descriptors::raise_limit();
-    // Before data is loaded, which takes most of a member's memory.
+    // Start the heap profile before loading the data, which takes most of a member's memory.
     if config.serves_profiles() {
         profiles::begin_heap_profile();
     }
     if config.memory_mlock
         && let Err(reason) = process::memory::lock()
     {
-        return fail(&reason);
+        return fail(&StartError::System(reason));
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
-        Err(error) => return fail(&error.to_string()),
+        Err(error) => return fail(&StartError::System(error.to_string())),
     };
     let ended = runtime.block_on(serve(&mut config));
     // A thread that is blocked on a disk must not delay the exit.
     runtime.shutdown_background();
-    let ended = if let Ok(End::Proxy) = ended { httpproxy::run(&mut config) } else { ended };
+    let ended = match ended {
+        Ok(End::Proxy) => httpproxy::run(&mut config).map_err(classify(StartError::Config)),
+        ended => ended,
+    };
     match ended {
         Ok(End::Signal(number)) => end_by_signal(number),
         Ok(End::Removed | End::Proxy) => ExitCode::SUCCESS,
         Ok(End::Fatal(line)) => {
             log::fatal("the member cannot go on").field("error", &line).emit();
-            ExitCode::FAILURE
+            explain("stopped", &line, "Remove the cause, and then restart the member.")
         }
-        Err(reason) => fail(&reason),
+        Err(error) => fail(&error),
     }
 }
 
-/// Logs a failed start. etcd uses this message for every cause.
-fn fail(reason: &str) -> ExitCode {
-    log::fatal("discovery failed").field("error", reason).emit();
-    ExitCode::FAILURE
+/// Logs a failed start. etcd says `discovery failed` for every cause; here that message is kept for
+/// the causes that it describes.
+fn fail(error: &StartError) -> ExitCode {
+    let is_discovery = matches!(error, StartError::Discovery(_));
+    let message = if is_discovery { "discovery failed" } else { "failed to start" };
+    log::fatal(message).text("error", error).emit();
+    explain("cannot start", &error.to_string(), error.remedy())
 }
 
-/// Exits as if the signal had never been handled. A container's first process cannot do that.
+/// Exits by the signal, as if no handler were installed. PID 1 in a container cannot be killed that
+/// way, so it exits with code 0.
 fn end_by_signal(number: i32) -> ExitCode {
     log::flush();
     if std::process::id() != 1 {
@@ -69,14 +227,14 @@ fn end_by_signal(number: i32) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Runs the member, and passes signals on to it. The first SIGTERM or SIGINT stops the member in
-/// order; a second one exits at once.
-async fn serve(config: &mut Config) -> Result<End, String> {
-    let mut signals = Signals::new().map_err(|error| error.to_string())?;
+/// Runs the member and handles signals. The first SIGTERM or SIGINT stops the member gracefully; a
+/// second one exits immediately.
+async fn serve(config: &mut Config) -> Result<End, StartError> {
+    let mut signals = Signals::new().map_err(classify(StartError::System))?;
     if startup::is_for_proxy(config)? {
         return Ok(End::Proxy);
     }
-    let mut hangups = Hangups::listen().map_err(|error| error.to_string())?;
+    let mut hangups = Hangups::listen().map_err(classify(StartError::System))?;
     let tracing = config.tracing.clone();
     let mut report = |stage| match stage {
         Stage::Bootstrapped => trace::start(&tracing),
@@ -110,4 +268,19 @@ async fn serve(config: &mut Config) -> Result<End, String> {
         Ended::Fatal(line) => End::Fatal(line),
         Ended::Proxy => End::Proxy,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::ffi::OsStringExt;
+
+    use super::*;
+
+    #[test]
+    fn an_argument_that_is_not_utf8_is_refused_by_name() {
+        assert_eq!(to_utf8(vec!["--name=\u{e4}".into()]), Ok(vec!["--name=\u{e4}".to_owned()]));
+        let word = OsString::from_vec(b"--data-dir=/a\xff".to_vec());
+        let message = "argument \"--data-dir=/a\\xFF\" is not UTF-8";
+        assert_eq!(to_utf8(vec!["--name=a".into(), word]), Err(message.to_owned()));
+    }
 }

@@ -17,13 +17,56 @@ use tokio::sync::oneshot;
 use crate::Capacities;
 use crate::run::{self, Control, Ended, Stage, Started};
 
-/// How long a member that has failed gets to close its files.
+/// How long a failed member may take to close its files.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The member could not start. The text names the cause.
+/// Why a member could not start. Each variant holds the message that describes the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct StartError(String);
+#[non_exhaustive]
+pub enum StartError {
+    /// A setting is invalid, or a policy or key file that it names cannot be loaded.
+    #[error("{0}")]
+    Config(String),
+    /// A certificate is missing or invalid.
+    #[error("{0}")]
+    Tls(String),
+    /// An address cannot be bound, usually because it is in use.
+    #[error("{0}")]
+    Listen(String),
+    /// The member cannot find, create or join its cluster.
+    #[error("{0}")]
+    Discovery(String),
+    /// Another process has the data directory open.
+    #[error("{0}")]
+    DataDirInUse(String),
+    /// The data directory is inaccessible, incomplete or corrupt.
+    #[error("{0}")]
+    DataDir(String),
+    /// The operating system refused a resource, such as a thread or locked memory.
+    #[error("{0}")]
+    System(String),
+}
+
+impl StartError {
+    /// What the operator should check, in addition to any advice in the message itself.
+    pub const fn remedy(&self) -> &'static str {
+        match self {
+            Self::Config(_) => "Correct the setting; --help describes all flags.",
+            Self::Tls(_) => "Check the certificate and key flags; every https URL needs both.",
+            Self::Listen(_) => {
+                "Choose a free port on an address of this machine in the --listen-*-urls flags, or \
+                 stop the process that uses the port."
+            }
+            Self::Discovery(_) => {
+                "Check that --name, --initial-advertise-peer-urls and the --initial-cluster or \
+                 --discovery flags agree, and that the other members are reachable."
+            }
+            Self::DataDirInUse(_) => "Stop the other member, or choose another --data-dir.",
+            Self::DataDir(_) => "Check --data-dir and --wal-dir, and copy them before any repair.",
+            Self::System(_) => "Check the resource limits of the process (ulimit -a).",
+        }
+    }
+}
 
 /// Why a member that has started is not serving.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -53,13 +96,13 @@ pub enum ServeError {
 pub struct Server;
 
 impl Server {
-    /// Binds the ports and starts a member on threads of its own. Blocks until the data directory
-    /// is open, but does not wait for other members to form a quorum.
+    /// Binds the ports and starts a member on its own threads. Blocks until the data directory is
+    /// open, but does not wait for other members to form a quorum.
     pub fn start(config: Config) -> Result<Handle, StartError> {
         Self::start_with(config, Capacities::default())
     }
 
-    /// Like [`Server::start`], with other sizes of pools and budgets.
+    /// Like [`Server::start`], with custom sizes for thread pools and memory budgets.
     pub fn start_with(config: Config, capacities: Capacities) -> Result<Handle, StartError> {
         let (stop, stop_requested) = oneshot::channel();
         let shared = Arc::new(Shared::default());
@@ -67,15 +110,11 @@ impl Server {
         let thread = std::thread::Builder::new()
             .name("server".to_owned())
             .spawn(move || run(config, capacities, stop_requested, &reporter))
-            .map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
+            .map_err(|error| StartError::System(format!("cannot start a thread: {error}")))?;
         let mut state = shared.state.lock();
         shared.changed.wait_while(&mut state, |it| it.addresses.is_none() && it.result.is_none());
-        let Some((clients, peers)) = state.addresses.clone() else {
-            return Err(StartError(match state.result.take() {
-                Some(Err(ServeError::Fatal(reason))) => reason,
-                _ => "the member stopped while it was starting".to_owned(),
-            }));
-        };
+        let panicked = || Err(StartError::System("the server's thread panicked".to_owned()));
+        let (clients, peers) = state.addresses.take().unwrap_or_else(panicked)?;
         drop(state);
         Ok(Handle { clients, peers, shared, running: Some((stop, thread)) })
     }
@@ -115,7 +154,7 @@ impl Handle {
         }
     }
 
-    /// Stops the member in order, and blocks until its ports and files are closed. Fails if the
+    /// Stops the member gracefully, and blocks until its ports and files are closed. Fails if the
     /// member had already stopped by itself.
     pub fn stop(mut self) -> Result<(), ServeError> {
         self.join();
@@ -137,19 +176,23 @@ impl Drop for Handle {
     }
 }
 
-/// What the server's thread reports to the handle.
+/// The state that the server's thread shares with the handle.
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
     changed: Condvar,
 }
 
+/// The bound client addresses and peer addresses.
+type Addresses = (Vec<String>, Vec<String>);
+
 #[derive(Debug, Default)]
 struct State {
-    /// For clients and for peers; set when the member has started.
-    addresses: Option<(Vec<String>, Vec<String>)>,
+    /// The client and peer addresses once the member has started, or the reason why it could not
+    /// start.
+    addresses: Option<Result<Addresses, StartError>>,
     is_ready: bool,
-    /// Set when the member has stopped.
+    /// The outcome of the run; set when the member has stopped.
     result: Option<Result<(), ServeError>>,
 }
 
@@ -184,15 +227,15 @@ fn run(
         Stage::Bootstrapped => {}
         Stage::Started(member) => {
             let addresses = (member.client_addresses.clone(), member.peer_addresses.clone());
-            reporter.update(|state| state.addresses = Some(addresses));
+            reporter.update(|state| state.addresses = Some(Ok(addresses)));
             started = Some(member);
         }
         Stage::Ready => reporter.update(|state| state.is_ready = true),
     };
     config.derive();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let ended = config.check().and_then(|()| {
-        let runtime = runtime.as_ref().map_err(ToString::to_string)?;
+    let ended = config.check().map_err(StartError::Config).and_then(|()| {
+        let runtime = runtime.as_ref().map_err(run::classify(StartError::System))?;
         let control = Control { stop, reload: Arc::default(), report: &mut report };
         runtime.block_on(run::serve(&mut config, capacities, control))
     });
@@ -205,13 +248,47 @@ fn run(
         drop(runtime);
         started.executors.iter().for_each(|executors| executors.stop());
     }
-    let result = match ended {
-        Ok(Ended::Stopped) => Ok(()),
-        Ok(Ended::Removed) => Err(ServeError::Removed),
-        Ok(Ended::Fatal(reason)) | Err(reason) => Err(ServeError::Fatal(reason)),
-        Ok(Ended::Proxy) => Err(ServeError::Fatal(
-            "the discovery URL's cluster is full; only the command can fall back to a proxy".into(),
-        )),
-    };
-    reporter.update(|state| state.result = Some(result));
+    reporter.update(|state| match ended {
+        Ok(Ended::Stopped) => state.result = Some(Ok(())),
+        Ok(Ended::Removed) => state.result = Some(Err(ServeError::Removed)),
+        Ok(Ended::Fatal(reason)) => state.result = Some(Err(ServeError::Fatal(reason))),
+        Ok(Ended::Proxy) => {
+            let reason = "the cluster of the discovery URL is full, and an embedded server cannot \
+                          fall back to a proxy";
+            state.addresses = Some(Err(StartError::Discovery(reason.to_owned())));
+        }
+        Err(error) => state.addresses = Some(Err(error)),
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use net::Url;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_start_reports_the_kind_of_its_cause() {
+        let (used, empty) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let urls = |text: &str| Url::parse_list(text).unwrap();
+        let config = |directory: &std::path::Path| Config {
+            data_dir: directory.to_str().unwrap().to_owned(),
+            listen_client_urls: urls("http://127.0.0.1:0"),
+            listen_peer_urls: urls("http://127.0.0.1:0"),
+            ..Config::default()
+        };
+        let running = Server::start(config(used.path())).unwrap();
+        let error = |config| Server::start(config).unwrap_err();
+        let new = || config(empty.path());
+
+        assert!(matches!(error(config(used.path())), StartError::DataDirInUse(_)));
+        assert!(matches!(error(config(&used.path().join("member"))), StartError::DataDir(_)));
+        assert!(matches!(error(Config { election_timeout_ms: 0, ..new() }), StartError::Config(_)));
+        let listen_peer_urls = urls(&format!("http://{}", running.peer_addresses()[0]));
+        assert!(matches!(error(Config { listen_peer_urls, ..new() }), StartError::Listen(_)));
+        let listen_client_urls = urls("https://127.0.0.1:0");
+        assert!(matches!(error(Config { listen_client_urls, ..new() }), StartError::Tls(_)));
+        let initial_cluster = "other=http://127.0.0.1:1".to_owned();
+        assert!(matches!(error(Config { initial_cluster, ..new() }), StartError::Discovery(_)));
+    }
 }

@@ -1,15 +1,15 @@
 //! Reloads the configuration file on SIGHUP.
 //!
 //! ```text
-//!  SIGHUP ─► Config::reload ─┬─ refused ────► one line, nothing changes
-//!                            ├─ live ───────► Live, the log, the store's quota: a line each
-//!                            └─ the rest ───► a line each: with the next start
+//!  SIGHUP ─► Config::reload ─┬─ invalid ────► a warning; nothing changes
+//!                            ├─ live ───────► applied to Live, the log level and the quota; logged
+//!                            └─ the rest ───► logged; applied at the next start
 //! ```
 //!
-//! *Invariants.* A file whose values a start would refuse changes nothing at all. What a start
-//! checks besides (certificates, ports, the log's outputs, the data directory) is not checked.
+//! *Invariants.* A file with invalid values changes nothing. Certificates, ports, log outputs and
+//! the data directory are checked only at startup, not on reload.
 //!
-//! *Absent.* Certificates and keys: those are reloaded automatically when their files change.
+//! *Absent.* Certificates and keys, which are reloaded automatically when their files change.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -22,16 +22,15 @@ use telemetry::log::{self, Level};
 use telemetry::trace::slow::Thresholds;
 use tokio::sync::{Notify, watch};
 
-use crate::log_notices;
+use crate::command::log_notices;
 
-/// The threshold of slow requests where the configuration has 0 (etcd:
-/// `DefaultWarningUnaryRequestDuration`).
+/// The slow-request threshold if the flag is 0 (etcd's `DefaultWarningUnaryRequestDuration`).
 const SLOW_REQUEST: Duration = Duration::from_millis(300);
 
 /// The settings that may change while the member runs.
 #[derive(Debug)]
 pub(crate) struct Live {
-    /// The thresholds of slow requests.
+    /// The durations above which a request is logged as slow.
     pub(crate) thresholds: Arc<Thresholds>,
     quota_backend_bytes: AtomicI64,
     retention: watch::Sender<Option<Retention>>,
@@ -39,7 +38,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// By the configuration. Fails when the retention is invalid.
+    /// Takes the initial values from `config`. Fails if the compaction retention is invalid.
     pub(crate) fn of(config: &Config) -> Result<Self, String> {
         let live = Self {
             thresholds: Arc::default(),
@@ -60,31 +59,27 @@ impl Live {
         self.thresholds.set(config.warning_apply_duration, slow_request);
         self.quota_backend_bytes.store(config.quota_backend_bytes, Ordering::Relaxed);
         self.is_retention_given.store(config.is_retention_given, Ordering::Relaxed);
-        self.retention.send_if_modified(|now| {
-            let is_other = *now != retention;
-            *now = retention;
-            is_other
-        });
+        self.retention.send_if_modified(|now| std::mem::replace(now, retention) != retention);
         Ok(())
     }
 
-    /// The space quota as it was given: 0 is the default.
+    /// The value of `--quota-backend-bytes`; 0 means the default quota.
     pub(crate) fn quota_backend_bytes(&self) -> i64 {
         self.quota_backend_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether the operator has decided how much history to keep, even if that is all of it.
+    /// Whether `--auto-compaction-retention` was set explicitly, even if it keeps all history.
     pub(crate) fn is_retention_given(&self) -> bool {
         self.is_retention_given.load(Ordering::Relaxed)
     }
 
-    /// The retention of the history, now and after each change.
+    /// Subscribes to the retention setting of automatic compaction.
     pub(crate) fn retention(&self) -> watch::Receiver<Option<Retention>> {
         self.retention.subscribe()
     }
 }
 
-/// Reads the file of `running` again whenever that is requested.
+/// Reloads the configuration file each time `requested` is notified.
 pub(crate) async fn follow(
     requested: Arc<Notify>,
     mut running: Config,
@@ -98,7 +93,7 @@ pub(crate) async fn follow(
             continue;
         }
         let asked = running.clone();
-        // The file may be on a disk that blocks.
+        // Use the blocking pool, because the file may be on a stalled disk.
         let Ok(reloaded) = tokio::task::spawn_blocking(move || asked.reload()).await else {
             continue;
         };
@@ -116,8 +111,8 @@ pub(crate) async fn follow(
     }
 }
 
-/// Logs what changed, and sets the log level, such that the lines are written under the more
-/// verbose of both.
+/// Logs the changes and sets the new log level. The lines are written while the more verbose of the
+/// old and the new level is in effect.
 fn log_changes(running: &Config, reloaded: &Reloaded) {
     log_notices(&reloaded.notices);
     let level = Level::parse(&running.log.level);

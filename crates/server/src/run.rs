@@ -1,4 +1,4 @@
-//! Starts a member, serves until it is asked to stop or fails, and stops it in order.
+//! Starts a member, serves until it is asked to stop or fails, and then shuts it down gracefully.
 //!
 //! ```text
 //!  config ─► data directory ─► listeners bound ─► members found (bootstrap) ─► Member::start
@@ -6,7 +6,7 @@
 //!         ─► leadership transferred, streams ended ─► connections closed ─► Member::stop
 //! ```
 //!
-//! *Invariants.* A client's connection is accepted only when the member can serve it.
+//! *Invariants.* A client connection is accepted only when the member can serve it.
 //!
 //! *Absent.* Everything process-wide (signals, exit codes, systemd): see `command`.
 //!
@@ -24,66 +24,61 @@ use member::clock::SystemClock;
 use member::{Member, MemberConfig, Network};
 use net::{Executors, Gate, Gates, Listener};
 use process::directory;
-use process::ports::{self, Bound, Port};
+use process::ports::{self, Bound, Port, PortError};
 use process::tls::Tls;
 use storage::datadir::DataDir;
 use storage::disk::Real;
+use storage::{bolt, wal};
 use telemetry::log;
 use telemetry::metrics::{Measured, Metrics};
 use telemetry::observer::Reporter;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use worker::bootstrap::StartError;
+use worker::bootstrap::StartError as OpenError;
 
 use crate::acceptor::Acceptor;
 use crate::api::{Api, Guards};
 use crate::connection::Service;
 use crate::core::{Core, Notifications, Options, Phase};
 use crate::damage::DamageReporter;
+use crate::library::StartError;
 use crate::peer_port::{self, PeerPort};
 use crate::reload::{self, Live};
-use crate::ticker::Ticker;
-use crate::{
-    Capacities, background, cluster, compaction, corruption, limits, memory, native, reclaim,
-    startup,
-};
+use crate::{Capacities, cluster, corruption, memory, startup, tasks};
 
-/// How long a member whose start has failed may take to close its files.
+/// How long a member may take to close its files after a failed start.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 
-/// Polls without a leader after which streams that want one are ended.
-const LEADERLESS_POLLS: u32 = 3;
-
-/// How often to look for the cluster's version, and for how long.
+/// How often, and for how long, a starting member checks whether the cluster version is decided.
 const VERSION_POLL: Duration = Duration::from_millis(1);
 const VERSION_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// etcd's error for a member whose data directory is useless now.
+/// etcd's error for a member that has been removed from its cluster.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 /// How the caller of [`serve`] controls and observes the member.
 pub(crate) struct Control<'a> {
     /// The member stops when the sender is dropped.
     pub(crate) stop: oneshot::Receiver<Infallible>,
-    /// Makes the member read its configuration file again.
+    /// A notification makes the member reload its configuration file.
     pub(crate) reload: Arc<Notify>,
-    /// Called when the member reaches a stage.
+    /// Called when the member reaches a stage of its start.
     pub(crate) report: &'a mut dyn FnMut(Stage),
 }
 
-/// The stages of a start, in their order.
+/// The stages of a member's start, in order.
 pub(crate) enum Stage {
-    /// The member knows its cluster.
+    /// The member knows which cluster it belongs to.
     Bootstrapped,
-    /// Its data directory is open and its threads run.
+    /// The data directory is open and the member's threads are running.
     Started(Started),
-    /// It serves clients.
+    /// The member serves clients.
     Ready,
 }
 
-/// A member that has started, and what has to be closed after it.
+/// A started member, its addresses, and the executors that must be stopped after it.
 pub(crate) struct Started {
     pub(crate) member: Member,
-    /// For clients and for peers.
+    /// The executors of client connections and of peer connections.
     pub(crate) executors: [Arc<Executors>; 2],
     pub(crate) client_addresses: Vec<String>,
     pub(crate) peer_addresses: Vec<String>,
@@ -91,22 +86,22 @@ pub(crate) struct Started {
 
 /// Why [`serve`] has returned.
 pub(crate) enum Ended {
-    /// The caller asked for it.
+    /// The caller asked the member to stop.
     Stopped,
     /// The member was removed from the cluster.
     Removed,
-    /// The member cannot continue after this error. It has not been stopped in order.
+    /// The member cannot continue after this error. It has not been shut down gracefully.
     Fatal(String),
-    /// The cluster is full, and the configuration asks for a proxy in that case.
+    /// The cluster of the discovery URL is full, and `--discovery-fallback` asks for a proxy.
     Proxy,
 }
 
-/// Runs a member. The error is the reason why it could not start.
+/// Runs a member until it stops. Fails only if the member cannot start.
 pub(crate) async fn serve(
     config: &mut Config,
     capacities: Capacities,
     mut control: Control<'_>,
-) -> Result<Ended, String> {
+) -> Result<Ended, StartError> {
     let prepared = tokio::select! {
         prepared = Prepared::prepare(config) => prepared?,
         _ = &mut control.stop => return Ok(Ended::Stopped),
@@ -120,7 +115,9 @@ pub(crate) async fn serve(
             Err(NotJoined::Full(_)) if config.discovery_fallback == "proxy" => {
                 return Ok(Ended::Proxy);
             }
-            Err(NotJoined::Full(reason) | NotJoined::Failed(reason)) => return Err(reason),
+            Err(NotJoined::Full(reason) | NotJoined::Failed(reason)) => {
+                return Err(StartError::Discovery(reason));
+            }
         },
         _ = &mut control.stop => return Ok(Ended::Stopped),
     };
@@ -134,18 +131,18 @@ pub(crate) async fn serve(
     Ok(running.run(config, control).await)
 }
 
-/// What is prepared before a member starts: its directory, its ports.
+/// The resources that are set up before the member starts, such as its directory and ports.
 struct Prepared {
     directory: DataDir,
     is_initialized: bool,
     live: Arc<Live>,
     guards: Guards,
-    /// The slots of clients' connections.
+    /// Limits the number of client connections.
     gate: Gate,
     clients: Vec<(Listener, Port)>,
     peer_port: Arc<PeerPort>,
     peer_addresses: Vec<String>,
-    /// The executors of other members' connections.
+    /// The executors that serve connections from other members.
     peer_executors: Executors,
     network: Network,
     failed: mpsc::Sender<String>,
@@ -153,33 +150,40 @@ struct Prepared {
 }
 
 impl Prepared {
-    /// Checks the directory, binds all ports, finds the other members and accepts their
-    /// connections.
-    async fn prepare(config: &mut Config) -> Result<Self, String> {
-        let text = |error: &dyn std::fmt::Display| error.to_string();
+    /// Checks the data directory, binds all ports, resolves SRV records, and starts accepting
+    /// connections from other members.
+    async fn prepare(config: &mut Config) -> Result<Self, StartError> {
         let directory = startup::directory(config);
-        let live = Arc::new(Live::of(config)?);
-        directory::check(&directory)?;
-        let gates = Gates::from_descriptor_limit().map_err(|error| text(&error))?;
-        let tls = Tls::prepare(config, &gates)?;
-        let Bound { peers, clients } = ports::all(config, &tls)?;
-        let is_initialized = startup::is_initialized(&Real, &directory)?;
+        let live = Arc::new(Live::of(config).map_err(StartError::Config)?);
+        directory::check(&directory).map_err(StartError::DataDir)?;
+        let gates = Gates::from_descriptor_limit().map_err(classify(StartError::System))?;
+        let tls = Tls::prepare(config, &gates).map_err(StartError::Tls)?;
+        let Bound { peers, clients } = ports::all(config, &tls).map_err(|error| match error {
+            PortError::Bind(_) | PortError::ListedTwice(_) => StartError::Listen(error.to_string()),
+            _ => StartError::Tls(error.to_string()),
+        })?;
+        let is_initialized = startup::is_initialized(&directory)?;
         if !is_initialized {
-            startup::check_new(&Real, &directory, config)?;
+            // Reject an unusable directory before other members learn of this one.
+            worker::bootstrap::check_new(&Real, &directory, &startup::files(config))
+                .map_err(|error| open_error(&error, config.force_new_cluster))?;
         }
-        let guards = Guards::new(config)?;
-        discovery::prepare(config, is_initialized, directory.wal()).await?;
+        let guards = Guards::new(config).map_err(classify(StartError::Config))?;
+        discovery::prepare(config, is_initialized, directory.wal())
+            .await
+            .map_err(classify(StartError::Discovery))?;
         startup::log_start(config, &directory, is_initialized);
         let (failed, failures) = mpsc::channel(1);
-        let peer_executors = Executors::start_named("peer", 1).map_err(|error| text(&error))?;
+        let peer_executors =
+            Executors::start_named("peer", 1).map_err(classify(StartError::System))?;
         let peer_port = Arc::new(PeerPort::new(gates.questions, startup::peer_timeouts(config)));
         let peer_addresses = peers.iter().map(|peer| peer.address().to_owned()).collect();
         for listener in peers {
             let executor = peer_executors.next().clone();
             peer_port.accept(listener, gates.peers.clone(), executor, failed.clone());
         }
-        let network =
-            startup::network(config, tls.dial(config)?, peer_executors.next().handle().clone());
+        let dial = tls.dial(config).map_err(StartError::Tls)?;
+        let network = startup::network(config, dial, peer_executors.next().handle().clone());
         Ok(Self {
             directory,
             is_initialized,
@@ -196,7 +200,7 @@ impl Prepared {
         })
     }
 
-    /// Starts the member and its background tasks. `None` if a stop was requested before that.
+    /// Starts the member and its background tasks. Returns `None` if a stop was requested first.
     async fn start(
         self,
         config: &Config,
@@ -204,9 +208,9 @@ impl Prepared {
         bootstrapped: Bootstrapped,
         client: &peer::Client,
         stop: &mut oneshot::Receiver<Infallible>,
-    ) -> Result<Option<Running>, String> {
+    ) -> Result<Option<Running>, StartError> {
         let executors =
-            Executors::start(capacities.executors).map_err(|error| error.to_string())?;
+            Executors::start(capacities.executors).map_err(classify(StartError::System))?;
         let directory = self.directory.clone();
         let plan = startup::member(config, self.directory, bootstrapped, self.network);
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
@@ -235,7 +239,7 @@ impl Prepared {
         let (phase, phases) = watch::channel(Phase::Serving);
         let (leaderless, lost) = watch::channel(0);
         let options = Options::of(config, capacities.clone(), self.live);
-        let election = options.election_timeout;
+
         let notifications = Notifications { leaderless: lost, phase: phases, rights };
         let (damage, damages) = DamageReporter::new();
         let core =
@@ -247,33 +251,20 @@ impl Prepared {
             executors.all(),
         ));
         let service = Arc::new(Service::new(Arc::clone(&api), config));
-        tokio::spawn(watch_leader(member.clone(), leaderless, election));
-        tokio::spawn(background::hasten_election(member.clone(), config.clone()));
-        tokio::spawn(background::ask_versions(member.clone()));
         cluster::start(&core, config);
-        if config.auto_disarm_nospace {
-            let file = DataDir::new(&config.data_dir).quota_alarm();
-            tokio::spawn(reclaim::run(Arc::clone(&core), file));
-        }
-        corruption::start(&core, config);
-        if let Some(limits) = &api.limits {
-            limits::start(limits, &core);
-        }
-        if config.enable_v2 {
-            native::start(&api.native, &core);
-        }
+        tasks::start(&api, config, leaderless);
         let has_data = self.is_initialized && !member.status().is_damaged;
         if has_data
             && config.gate(config::Gate::InitialCorruptCheck)
             && let Err(reason) = corruption::check_before_serving(&core).await
         {
-            // Closes the files, for a program that goes on after a failed start.
+            // Close the files, because a program that embeds the server keeps running.
             let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
-            return Err(reason);
+            return Err(classify(StartError::DataDir)(reason));
         }
         if self.is_initialized {
             let failed = self.failed.clone();
-            tokio::spawn(background::detect_foreign_cluster(member, config.clone(), failed));
+            tokio::spawn(tasks::peers::detect_foreign_cluster(member, config.clone(), failed));
         }
         let (open, all_closed) = mpsc::channel(1);
         let (gate, failed) = (self.gate, self.failed);
@@ -294,22 +285,44 @@ impl Prepared {
     }
 }
 
-/// Starts the member. If its directory belongs to a cluster from before etcd 3.5, that happens only
-/// after the other members have reported newer versions.
+/// Starts the member. If the data directory comes from etcd 3.4 or older, first waits until all
+/// other members report a newer version.
 async fn start_member(
     plan: MemberConfig,
-    start: impl Fn(MemberConfig) -> Result<Member, StartError>,
+    start: impl Fn(MemberConfig) -> Result<Member, OpenError>,
     client: &peer::Client,
     peer_port: &PeerPort,
-) -> Result<Member, String> {
+) -> Result<Member, StartError> {
+    let is_forced = plan.force_new_cluster;
+    let failed = |error| open_error(&error, is_forced);
     let others = match start(plan.clone()) {
-        Err(StartError::PeersUnconfirmed(others)) => others,
-        result => return result.map_err(|error| error.to_string()),
+        Err(OpenError::PeersUnconfirmed(others)) => others,
+        result => return result.map_err(failed),
     };
     let others: Vec<_> = others.into_iter().map(|other| (other.id, other.peer_urls)).collect();
     peer_port.report_version();
-    old_peers::confirm(client, &others).await?;
-    start(MemberConfig { are_peers_confirmed: true, ..plan }).map_err(|error| error.to_string())
+    old_peers::confirm(client, &others).await.map_err(classify(StartError::Discovery))?;
+    start(MemberConfig { are_peers_confirmed: true, ..plan }).map_err(failed)
+}
+
+/// Wraps the text of any error in the given variant of [`StartError`].
+pub(crate) fn classify<E: ToString>(variant: fn(String) -> StartError) -> impl Fn(E) -> StartError {
+    move |error| variant(error.to_string())
+}
+
+/// Classifies a failure to open the data directory. `is_forced` is `--force-new-cluster`.
+fn open_error(error: &OpenError, is_forced: bool) -> StartError {
+    let text = error.to_string();
+    match error {
+        OpenError::Log(wal::Error::Locked { .. })
+        | OpenError::Database(bolt::Error::Locked { .. }) => StartError::DataDirInUse(text),
+        OpenError::NotAMember(_) | OpenError::DuplicateMember => StartError::Discovery(text),
+        // etcd detects this state only with the flag, so the text begins with etcd's.
+        OpenError::LogBehind { .. } if is_forced => StartError::DataDir(format!(
+            "adjusted commit index is ahead of the last WAL entry: {text}"
+        )),
+        _ => StartError::DataDir(text),
+    }
 }
 
 /// A member that has started.
@@ -319,9 +332,9 @@ struct Running {
     clients: Vec<(Listener, Port)>,
     failures: mpsc::Receiver<String>,
     phase: watch::Sender<Phase>,
-    /// Closes with the last connection of a client.
+    /// This channel closes when the last client connection has closed.
     all_closed: mpsc::Receiver<()>,
-    /// Damage that requests have found in the database.
+    /// Reports of database corruption that requests have found.
     damages: mpsc::Receiver<String>,
     peer_addresses: Vec<String>,
     peer_executors: Arc<Executors>,
@@ -338,21 +351,22 @@ impl Running {
         }
     }
 
-    /// Serves until there is a reason to stop, and then stops in order.
+    /// Serves until the member has to stop, and then shuts it down gracefully.
     async fn run(mut self, config: &Config, mut control: Control<'_>) -> Ended {
         let member = self.api.member.clone();
-        let is_early = |(_, port): &(Listener, Port)| *port == Port::Metrics;
+        // Metrics and health checks are served even while the member waits for a quorum.
+        let is_metrics = |(_, port): &(Listener, Port)| *port == Port::Metrics;
         let (metrics, clients): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.clients).into_iter().partition(is_early);
+            std::mem::take(&mut self.clients).into_iter().partition(is_metrics);
         for (listener, port) in metrics {
             self.acceptor.accept(listener, port);
         }
         self.clients = clients;
-        let mut is_settled = false;
+        let mut is_ready = false;
         let end = loop {
             tokio::select! {
-                () = wait_published(&member), if !is_settled => {
-                    is_settled = true;
+                () = wait_published(&member), if !is_ready => {
+                    is_ready = true;
                     self.open(config);
                     (control.report)(Stage::Ready);
                 }
@@ -364,7 +378,7 @@ impl Running {
             }
         };
         let Self { api, acceptor, phase, mut all_closed, .. } = self;
-        // Requests in progress end on them.
+        // Keep the executors alive, because requests in progress still run on them.
         let _executors = Arc::clone(&acceptor.executors);
         drop(acceptor);
         if let Ended::Fatal(_) = end {
@@ -382,7 +396,7 @@ impl Running {
                 }
                 startup::log_closing(config, "closed etcd server");
             }
-            // A worker that failed does not report that it has stopped.
+            // A worker that fails during the shutdown never reports that it has stopped.
             line = member.fatal() => return Ended::Fatal(line),
         }
         end
@@ -399,26 +413,27 @@ impl Running {
             startup::log_serving(&listener, port);
             self.acceptor.accept(listener, port);
         }
-        tokio::spawn(compaction::run(Arc::clone(&self.api), self.api.options.live.retention()));
+        tokio::spawn(tasks::compaction::run(Arc::clone(&self.api.core)));
     }
 }
 
-/// Transfers leadership, ends streams, waits for requests, closes the member's files.
+/// Transfers leadership, closes streams, waits for open requests, and closes the member's files.
 async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>, member: &Member) {
     phase.send_replace(Phase::Stopping);
-    // Nothing is ever sent: the channel closes with the last connection. Open requests get as long
-    // as in etcd.
+    // Nothing is sent on this channel; it closes with the last connection. Open requests get the
+    // same grace period as in etcd.
     let drained = tokio::time::timeout(member.request_timeout(), all_closed.recv());
-    // At the same time, so that the cluster need not wait for this member's clients.
+    // Transfer leadership concurrently, so that the cluster need not wait for this member's
+    // clients.
     let (drained, ()) = tokio::join!(drained, member.hand_over());
     if drained.is_err() {
-        log::warn("connections are cut off: their requests did not end in time").emit();
+        log::warn("closing client connections whose requests did not finish in time").emit();
     }
     member.stop().await;
 }
 
-/// Waits until this member is published and, if that comes soon, the cluster version is decided:
-/// then the first client gets the same version as all later ones.
+/// Waits until the cluster knows this member's name and URLs. Also waits briefly for the cluster
+/// version, so that the first client sees the same version as later clients.
 async fn wait_published(member: &Member) {
     member.published().await;
     let version = async {
@@ -426,20 +441,6 @@ async fn wait_published(member: &Member) {
             tokio::time::sleep(VERSION_POLL).await;
         }
     };
-    // Without it the member serves all the same, as etcd does.
+    // Like etcd, serve clients even if the version is still undecided.
     let _undecided = tokio::time::timeout(VERSION_WAIT_MAX, version).await;
-}
-
-/// Counts the polls without a leader, and notifies streams that require one.
-async fn watch_leader(member: Member, leaderless: watch::Sender<u64>, election: Duration) {
-    let mut polls = 0;
-    let ticker = Ticker::every(election);
-    loop {
-        ticker.tick().await;
-        let has_leader = member.status().leader != base::MemberId::NONE;
-        polls = if has_leader { 0 } else { polls + 1 };
-        if polls >= LEADERLESS_POLLS {
-            leaderless.send_modify(|times| *times += 1);
-        }
-    }
 }

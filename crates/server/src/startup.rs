@@ -1,4 +1,4 @@
-//! Turns a configuration into the member's, and logs the lines of a start.
+//! Converts the server's configuration to a `MemberConfig`, and writes the startup log lines.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,26 +15,30 @@ use node::requests::compactor::Retention;
 use peer::{ConnectionTimeouts, Dial};
 use process::ports::Port;
 use storage::datadir::DataDir;
-use storage::disk::{Disk, Real};
+use storage::disk::Real;
 use storage::{bolt, wal};
 use telemetry::log;
 use tokio::runtime::Handle;
-use worker::bootstrap::{self, FileOptions};
+use worker::bootstrap::FileOptions;
 
+use crate::library::StartError;
 use crate::memory;
 
-/// Bytes of a segment of the log.
+/// The size of a write-ahead log segment.
 const SEGMENT_BYTES: u64 = 64_000_000;
 
-/// The page size of a database that is made here.
+/// The page size of a new database.
 const PAGE_SIZE: u32 = 4096;
 
-/// Revisions that a compaction removes at a time, where the flag is 0.
+/// The batch size of a compaction if `--compaction-batch-limit` is 0.
 const COMPACTION_BATCH: u64 = 100;
 
-/// A quota above this is logged, and a request limit above that.
+/// A quota or a request limit above these values causes a warning, as in etcd.
 const QUOTA_SUGGESTED_MAX: u64 = 8 << 30;
 const REQUEST_SUGGESTED_MAX: u64 = 10 << 20;
+
+/// A lower `--memory-limit` causes a warning, because its unit was probably forgotten.
+const MEMORY_PLAUSIBLE_MIN: u64 = 1 << 20;
 
 /// The member's data directory.
 pub(crate) fn directory(config: &Config) -> DataDir {
@@ -42,32 +46,34 @@ pub(crate) fn directory(config: &Config) -> DataDir {
     if config.wal_dir.is_empty() { directory } else { directory.with_wal(&config.wal_dir) }
 }
 
-/// Whether this process is an HTTP proxy: the contents of the data directory decide before the
-/// flags.
-pub(crate) fn is_for_proxy(config: &Config) -> Result<bool, String> {
+/// Whether this process should run as an HTTP proxy. The contents of the data directory take
+/// precedence over the flags.
+pub(crate) fn is_for_proxy(config: &Config) -> Result<bool, StartError> {
     let root = &config.data_dir;
-    let (is_member, is_proxy) = children(root)?;
-    // etcd 3.4 leaves a database behind that has no log, and then does not start again.
-    let is_begun = is_member && (!is_proxy || is_initialized(&Real, &directory(config))?);
-    if is_begun && is_proxy {
-        return Err("invalid datadir; both member and proxy directories exist".to_owned());
+    let (is_member, is_proxy) = children(root).map_err(StartError::DataDir)?;
+    // A proxy of etcd 3.4 can leave a `member` directory with a database but no log. Such a
+    // directory does not count as a member's.
+    let has_member_data = is_member && (!is_proxy || is_initialized(&directory(config))?);
+    if has_member_data && is_proxy {
+        let reason = "invalid datadir; both member and proxy directories exist";
+        return Err(StartError::DataDir(reason.to_owned()));
     }
-    let (msg, kind) = match (is_begun, is_proxy) {
+    let (msg, kind) = match (has_member_data, is_proxy) {
         (true, _) => ("server has already been initialized", "member"),
         (_, true) => ("server has already been initialized", "proxy"),
         _ => ("Initialize and start etcd server", "empty"),
     };
     log::info(msg).field("data-dir", root).field("dir-type", kind).emit();
     let is_asked = config.proxy.mode != ProxyMode::Off;
-    if is_asked && is_begun {
-        log::warn("--proxy is without effect: the data directory is that of a member")
+    if is_asked && has_member_data {
+        log::warn("--proxy is without effect: the data directory belongs to a member")
             .field("data-dir", root)
             .emit();
     }
-    Ok(!is_begun && (is_proxy || is_asked))
+    Ok(!has_member_data && (is_proxy || is_asked))
 }
 
-/// Whether the data directory contains that of a member, and that of a proxy.
+/// Whether the data directory contains a `member` entry, and whether it contains a `proxy` entry.
 fn children(root: &str) -> Result<(bool, bool), String> {
     let names = match fs::read_dir(root) {
         Ok(entries) => entries.filter_map(Result::ok).map(|entry| entry.file_name()),
@@ -88,23 +94,16 @@ fn children(root: &str) -> Result<(bool, bool), String> {
     Ok((is_member, is_proxy))
 }
 
-/// Whether the member has a log, so that it is not new.
-pub(crate) fn is_initialized(disk: &dyn Disk, directory: &DataDir) -> Result<bool, String> {
-    wal::exists(disk, directory.wal())
-        .map_err(|error| format!("{}: cannot look for a log: {error}", directory.wal().display()))
+/// Whether the member has a write-ahead log, which means that this is not its first start.
+pub(crate) fn is_initialized(directory: &DataDir) -> Result<bool, StartError> {
+    wal::exists(&Real, directory.wal()).map_err(|error| {
+        let path = directory.wal().display();
+        StartError::DataDir(format!("{path}: cannot read the write-ahead log directory: {error}"))
+    })
 }
 
-/// Refuses a directory without a log that is not usable for a new member, before others know of it.
-pub(crate) fn check_new(
-    disk: &dyn Disk,
-    directory: &DataDir,
-    config: &Config,
-) -> Result<(), String> {
-    bootstrap::check_new(disk, directory, &files(config)).map_err(|error| error.to_string())
-}
-
-/// How files are written.
-fn files(config: &Config) -> FileOptions {
+/// The options for the write-ahead log and the database.
+pub(crate) fn files(config: &Config) -> FileOptions {
     let sync = !config.unsafe_no_fsync;
     FileOptions {
         wal: wal::Options { segment_bytes: SEGMENT_BYTES, sync },
@@ -117,7 +116,7 @@ fn files(config: &Config) -> FileOptions {
     }
 }
 
-/// The configuration of the member.
+/// Builds the configuration of the `member` crate from the flags and the bootstrap result.
 pub(crate) fn member(
     config: &Config,
     dir: DataDir,
@@ -146,10 +145,7 @@ pub(crate) fn member(
         quota_bytes: config.quota(),
         request_bytes_max: size(config.max_request_bytes),
         compaction_batch: size(or(config.compaction_batch_limit, COMPACTION_BATCH)),
-        compaction_pause: match config.compaction_sleep_interval {
-            Duration::ZERO => None,
-            given => Some(given),
-        },
+        compaction_pause: Some(config.compaction_sleep_interval).filter(|pause| !pause.is_zero()),
         retained: (size(config.max_wals), size(config.max_snapshots)),
         learners_max: size(config.max_learners),
         serves_v2: config.enable_v2,
@@ -161,7 +157,7 @@ pub(crate) fn member(
     }
 }
 
-/// When the database is committed.
+/// The time and size limits that trigger a database commit.
 fn commit_pace(config: &Config) -> CommitPace {
     let default = CommitPace::default();
     CommitPace {
@@ -176,12 +172,12 @@ fn commit_pace(config: &Config) -> CommitPace {
     }
 }
 
-/// How long another member may send nothing and read nothing.
+/// The read and write timeouts of connections between members.
 pub(crate) fn peer_timeouts(config: &Config) -> ConnectionTimeouts {
     ConnectionTimeouts::new(config.raft_read_timeout, config.raft_write_timeout)
 }
 
-/// How other members are reached, and the runtime for that.
+/// The settings for connecting to other members; the connections run on `runtime`.
 pub(crate) fn network(config: &Config, dial: Arc<dyn Dial>, runtime: Handle) -> Network {
     Network {
         urls: config.initial_advertise_peer_urls.clone(),
@@ -193,7 +189,7 @@ pub(crate) fn network(config: &Config, dial: Arc<dyn Dial>, runtime: Handle) -> 
     }
 }
 
-/// Logs what was derived from other flags.
+/// Logs the defaults that were derived from other flags.
 pub(crate) fn log_derived(derived: &Derived, config: &Config) {
     match &derived.host {
         Ok(None) => {}
@@ -225,13 +221,13 @@ pub(crate) fn log_started(config: &Config, member: &Member) {
     }
 }
 
-/// The start-up line, with the keys that tools look for.
+/// Logs the configuration in etcd's startup line, whose field names tools depend on.
 pub(crate) fn log_start(config: &Config, directory: &DataDir, is_initialized: bool) {
     let heartbeat = Duration::from_millis(config.heartbeat_interval_ms);
     let election = heartbeat * u32::try_from(config.election_ticks()).unwrap_or(u32::MAX);
     let retention = match config.retention() {
         Ok(Some(Retention::Period(period))) => period,
-        // As etcd logs it.
+        // etcd logs a number of revisions as that many nanoseconds.
         Ok(Some(Retention::Revisions(revisions))) => Duration::from_nanos(revisions.unsigned_abs()),
         _ => Duration::ZERO,
     };
@@ -286,7 +282,7 @@ pub(crate) fn log_start(config: &Config, directory: &DataDir, is_initialized: bo
     log_unusual(config);
 }
 
-/// Warns of values that are allowed and probably not intended.
+/// Warns about values that are valid but probably not intended.
 fn log_unusual(config: &Config) {
     if config.max_request_bytes > REQUEST_SUGGESTED_MAX {
         log::warn("exceeded recommended request limit")
@@ -300,6 +296,12 @@ fn log_unusual(config: &Config) {
             .field("quota-maximum-size-bytes", &QUOTA_SUGGESTED_MAX)
             .emit();
     }
+    if (1..MEMORY_PLAUSIBLE_MIN).contains(&config.memory_limit) {
+        log::warn("--memory-limit is very low; a number without a unit means bytes, not megabytes")
+            .field("limit-bytes", &config.memory_limit)
+            .field("example", "--memory-limit=512MiB")
+            .emit();
+    }
     if config.unsafe_no_fsync {
         log::warn("--unsafe-no-fsync: acknowledged writes are lost when the machine fails").emit();
     }
@@ -308,7 +310,7 @@ fn log_unusual(config: &Config) {
     }
 }
 
-/// The architecture by Go's name.
+/// The CPU architecture under the name that Go uses.
 pub(crate) fn go_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -317,18 +319,12 @@ pub(crate) fn go_arch() -> &'static str {
     }
 }
 
-/// What there is to say about a build that is not the one to install.
+/// A hint about the faster build, unless this binary is that build.
 fn build_hint() -> Option<&'static str> {
     if cfg!(debug_assertions) {
-        Some(
-            "this build is for a first look; one that needs a seventh of the CPU is made by \
-             `cargo xtask dist`",
-        )
+        Some("this is a slow debug build; use `cargo build --release`, or `cargo xtask dist`")
     } else if cfg!(not(feature = "jemalloc")) {
-        Some(
-            "this build is made in minutes; one that needs a third less CPU is made by `cargo \
-             xtask dist`",
-        )
+        Some("`cargo xtask dist` builds a binary that uses about a third less CPU than this one")
     } else {
         None
     }
@@ -379,7 +375,7 @@ pub(crate) fn log_warnings(config: &Config) {
     }
 }
 
-/// Logs that the member is published to its cluster.
+/// Logs that the cluster now knows this member's name and client URLs.
 pub(crate) fn log_published(config: &Config, member: &Member) {
     let urls: Vec<_> = config.advertise_client_urls.iter().map(Url::to_string).collect();
     let attributes = format!("{{Name:{} ClientURLs:[{}]}}", config.name, urls.join(" "));
@@ -407,7 +403,7 @@ pub(crate) fn log_serving(listener: &Listener, port: Port) {
     .emit();
 }
 
-/// Logs the beginning and the end of a stop.
+/// Logs `msg`, which announces the start or the end of a shutdown, with etcd's fields.
 pub(crate) fn log_closing(config: &Config, msg: &str) {
     log::info(msg)
         .field("name", &config.name)
