@@ -88,15 +88,8 @@ pub fn parse(text: &[u8]) -> Result<Duration, String> {
         return Err(format!("transport: timeout string is too long: {:?}", shown()));
     }
     let (digits, unit) = text.split_at(text.len() - 1);
-    let nanos: u64 = match unit {
-        b"H" => 3_600_000_000_000,
-        b"M" => 60_000_000_000,
-        b"S" => 1_000_000_000,
-        b"m" => 1_000_000,
-        b"u" => 1_000,
-        b"n" => 1,
-        _ => return Err(format!("transport: timeout unit is not recognized: {:?}", shown())),
-    };
+    let unrecognized = || format!("transport: timeout unit is not recognized: {:?}", shown());
+    let nanos = unit_nanos(unit[0]).ok_or_else(unrecognized)?;
     let digits = String::from_utf8_lossy(digits).into_owned();
     let bad = || format!("strconv.ParseUint: parsing {digits:?}: invalid syntax");
     if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -104,6 +97,19 @@ pub fn parse(text: &[u8]) -> Result<Duration, String> {
     }
     let amount: u64 = digits.parse().map_err(|_| bad())?;
     Ok(Duration::from_nanos(amount.saturating_mul(nanos)))
+}
+
+/// The length of a `grpc-timeout` unit in nanoseconds, or `None` for an unknown unit.
+pub fn unit_nanos(unit: u8) -> Option<u64> {
+    Some(match unit {
+        b'H' => 3_600_000_000_000,
+        b'M' => 60_000_000_000,
+        b'S' => 1_000_000_000,
+        b'm' => 1_000_000,
+        b'u' => 1_000,
+        b'n' => 1,
+        _ => return None,
+    })
 }
 
 #[cfg(test)]

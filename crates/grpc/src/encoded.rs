@@ -126,18 +126,13 @@ pub struct Rows {
 
 impl Default for Rows {
     fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl Rows {
-    /// Creates an empty collection of rows.
-    pub fn new() -> Self {
         let mut piece = BytesMut::with_capacity(FIRST_PIECE_BYTES);
         piece.put_bytes(0, HEAD_BYTES);
         Self { full: VecDeque::new(), piece, bytes: 0, rows: 0 }
     }
+}
 
+impl Rows {
     /// Adds an encoded `mvccpb.KeyValue`.
     pub fn push(&mut self, row: &[u8]) {
         let needed = framed_len(row.len());
@@ -179,8 +174,11 @@ impl Rows {
         more: bool,
         count: i64,
     ) -> EncodedResponse {
-        let (head, length) = self.enclose(&[], header, more, count);
-        self.close(head, length);
+        let (mut head, length) = self.enclose(&[], header, more, count);
+        let mut prefix = [0; PREFIX];
+        wire::put_prefix(&mut &mut prefix[..], 0, length);
+        head.splice(0..0, prefix);
+        self.put_head(&head);
         EncodedResponse::from_pieces(self.full)
     }
 
@@ -201,22 +199,22 @@ impl Rows {
         range_head(outer, header, self.bytes + tail.len())
     }
 
-    /// Prepends the gRPC prefix for a message of `length` bytes, followed by `head`.
-    fn close(&mut self, mut head: Vec<u8>, length: usize) {
-        let mut prefix = [0; PREFIX];
-        wire::put_prefix(&mut &mut prefix[..], 0, length);
-        head.splice(0..0, prefix);
-        self.put_head(&head);
-    }
-
     /// Finishes the last piece, and prepends `head` to the first piece.
     fn put_head(&mut self, head: &[u8]) {
         self.end_piece();
         let first = self.full.pop_front().unwrap_or_default();
-        let (first, rows) = prepend(first, head);
-        if let Some(rows) = rows {
-            self.full.push_front(rows);
-        }
+        // The head goes into the reserved space, unless it is too long or the piece is shared.
+        let first = match (HEAD_BYTES.checked_sub(head.len()), first.try_into_mut()) {
+            (Some(start), Ok(mut piece)) => {
+                piece[start..HEAD_BYTES].copy_from_slice(head);
+                piece.freeze().slice(start..)
+            }
+            (_, piece) => {
+                let piece = piece.map_or_else(|shared| shared, BytesMut::freeze);
+                self.full.push_front(piece.slice(HEAD_BYTES..));
+                Bytes::copy_from_slice(head)
+            }
+        };
         self.full.push_front(first);
     }
 }
@@ -231,8 +229,7 @@ pub fn range_head(outer: &[u32], header: Option<&ResponseHeader>, rest: usize) -
     let mut length = head.len() + rest;
     for field in outer.iter().rev() {
         let mut wrapped = Vec::with_capacity(2 * HEAD_BYTES);
-        encode_key(*field, WireType::LengthDelimited, &mut wrapped);
-        encode_varint(length as u64, &mut wrapped);
+        put_row_frame(&mut wrapped, *field, length);
         length += wrapped.len();
         wrapped.append(&mut head);
         head = wrapped;
@@ -244,30 +241,12 @@ pub fn range_head(outer: &[u32], header: Option<&ResponseHeader>, rest: usize) -
 pub fn range_tail(more: bool, count: i64) -> Bytes {
     let mut tail = BytesMut::with_capacity(16);
     if more {
-        encode_key(MORE, WireType::Varint, &mut tail);
-        encode_varint(1, &mut tail);
+        prost::encoding::bool::encode(MORE, &true, &mut tail);
     }
     if count != 0 {
-        encode_key(COUNT, WireType::Varint, &mut tail);
-        encode_varint(count.cast_unsigned(), &mut tail);
+        prost::encoding::int64::encode(COUNT, &count, &mut tail);
     }
     tail.freeze()
-}
-
-/// Writes `head` into the space reserved at the start of the first piece. If `head` does not fit,
-/// or the piece is shared, `head` becomes a separate piece.
-fn prepend(first: Bytes, head: &[u8]) -> (Bytes, Option<Bytes>) {
-    if head.len() > HEAD_BYTES {
-        return (Bytes::copy_from_slice(head), Some(first.slice(HEAD_BYTES..)));
-    }
-    match first.try_into_mut() {
-        Ok(mut piece) => {
-            let start = HEAD_BYTES - head.len();
-            piece[start..HEAD_BYTES].copy_from_slice(head);
-            (piece.freeze().slice(start..), None)
-        }
-        Err(first) => (Bytes::copy_from_slice(head), Some(first.slice(HEAD_BYTES..))),
-    }
 }
 
 #[cfg(test)]
@@ -298,7 +277,7 @@ mod tests {
         let header = ResponseHeader { cluster_id: u64::MAX, revision: 3, ..Default::default() };
         for sizes in [vec![], vec![3], vec![100; 20], vec![70_000; 29], vec![400_000, 1, 900_000]] {
             let kvs: Vec<_> = sizes.iter().map(|size| kv(*size)).collect();
-            let mut rows = Rows::new();
+            let mut rows = Rows::default();
             for kv in &kvs {
                 rows.push(&kv.encode_to_vec());
             }

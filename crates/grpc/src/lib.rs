@@ -25,7 +25,7 @@ pub mod encoded;
 mod fuzz;
 mod item;
 pub mod method;
-pub mod percent;
+
 pub mod plain;
 mod request;
 mod response;

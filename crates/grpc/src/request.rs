@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use base::percent;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Version, header};
 use http_body::Body as _;
 use http2::Head;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::percent;
 use crate::source::Source;
 
 /// A header that marks a request from a gateway or proxy, whose certificate does not identify the
@@ -17,6 +18,18 @@ pub const BY_GATEWAY: http::HeaderName = http::HeaderName::from_static("grpcgate
 /// The header in which etcd's Go client library sends its version.
 pub const CLIENT_API_VERSION: http::HeaderName =
     http::HeaderName::from_static("client-api-version");
+
+/// The bytes that are percent-encoded in an invalid path.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'/')
+    .remove(b'?')
+    .remove(b'&')
+    .remove(b'=')
+    .remove(b'%');
 
 /// An HTTP/2 request.
 pub struct Request {
@@ -65,14 +78,7 @@ impl Request {
 fn path(text: &str) -> PathAndQuery {
     let given = if text.starts_with('/') { PathAndQuery::try_from(text).ok() } else { None };
     given.unwrap_or_else(|| {
-        let mut escaped = "/".to_owned();
-        for byte in text.trim_start_matches('/').bytes() {
-            if byte.is_ascii_alphanumeric() || b"-._~/?&=%".contains(&byte) {
-                escaped.push(char::from(byte));
-            } else {
-                escaped.push_str(&format!("%{byte:02X}"));
-            }
-        }
+        let escaped = format!("/{}", utf8_percent_encode(text.trim_start_matches('/'), ESCAPED));
         PathAndQuery::try_from(escaped).unwrap_or_else(|_| PathAndQuery::from_static("/"))
     })
 }
@@ -82,7 +88,7 @@ mod tests {
     use super::path;
 
     #[test]
-    fn any_path_is_one() {
+    fn any_text_becomes_a_valid_path() {
         for (given, expected) in [
             ("/v3/kv/range?a=b", "/v3/kv/range?a=b"),
             ("/", "/"),

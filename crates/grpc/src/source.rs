@@ -1,6 +1,5 @@
 //! The source of a request body: a connection, or the gateway in this process.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -30,16 +29,9 @@ pub enum Source {
 }
 
 /// The client has reset the stream or closed the connection.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("the client cancelled the request")]
 pub struct Reset;
-
-impl fmt::Display for Reset {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the client has ended the request")
-    }
-}
-
-impl std::error::Error for Reset {}
 
 impl Source {
     /// Returns the next bytes of the body, or `None` at its end. This method is cancel safe.

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http2::Reason;
 use node::requests::{Code, Rejected};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use store::ApplyError;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -31,7 +32,7 @@ impl Status {
 
     /// The numeric value of the code.
     pub fn number(&self) -> usize {
-        usize::try_from(self.code as i32).unwrap_or(2)
+        self.code as usize
     }
 
     /// Adds `grpc-status` and `grpc-message` to headers or trailers.
@@ -88,19 +89,8 @@ impl From<ApplyError> for Status {
 
 /// Encodes a text for `grpc-message`: `%` and all bytes outside printable ASCII become `%XX`.
 fn percent_encode(text: &str) -> Cow<'_, str> {
-    let plain = |byte: u8| (0x20..0x7f).contains(&byte) && byte != b'%';
-    if text.bytes().all(plain) {
-        return Cow::Borrowed(text);
-    }
-    let mut encoded = String::with_capacity(text.len() + 8);
-    for byte in text.bytes() {
-        if plain(byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    Cow::Owned(encoded)
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    utf8_percent_encode(text, ESCAPED).into()
 }
 
 #[cfg(test)]

@@ -40,9 +40,6 @@ const WRONG_FIELDS_MAX: usize = 1_024;
 /// The buffer for an incomplete message is at most this many times as large as its content.
 const GROWTH_FACTOR: usize = 16;
 
-/// The text of the error for a body that ends inside a message.
-const TRUNCATED: &str = "unexpected EOF";
-
 /// The length of the shortest gzip header.
 const GZIP_HEADER: usize = 10;
 
@@ -89,7 +86,12 @@ impl Messages {
     }
 
     /// Returns the next message, or `None` after the client's last message.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    pub fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Status>> + '_ {
+        self.receive(Code::Internal)
+    }
+
+    /// Reads one message. `truncated` is the error code for a body that ends inside a message.
+    async fn receive(&mut self, truncated: Code) -> Result<Option<Bytes>, Status> {
         if !self.fill(PREFIX).await? {
             // As in grpc-go, an incomplete prefix counts as the end.
             return Ok(None);
@@ -103,7 +105,7 @@ impl Messages {
             return Err(Status::new(Code::ResourceExhausted, text));
         }
         if !self.fill(PREFIX + length).await? {
-            return Err(Status::new(Code::Internal, TRUNCATED));
+            return Err(Status::new(truncated, "unexpected EOF"));
         }
         self.rest.advance(PREFIX);
         let message = self.rest.split_to(length);
@@ -124,14 +126,7 @@ impl Messages {
     /// Reads the request of a unary call. As in grpc-go, anything after the message is ignored, and
     /// a truncated body fails with the code `Unknown`.
     pub async fn only(&mut self) -> Result<Bytes, Status> {
-        match self.next().await {
-            Ok(Some(message)) => Ok(message),
-            Ok(None) => Err(Status::new(Code::Unknown, "EOF")),
-            Err(status) if status.message == TRUNCATED => {
-                Err(Status::new(Code::Unknown, TRUNCATED))
-            }
-            Err(status) => Err(status),
-        }
+        self.receive(Code::Unknown).await?.ok_or_else(|| Status::new(Code::Unknown, "EOF"))
     }
 
     /// Reads the single request of a server-streaming call.

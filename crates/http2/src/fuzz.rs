@@ -149,7 +149,7 @@ fn outcome(pieces: &[&[u8]], now: Instant) -> (Vec<String>, Vec<u8>, bool) {
 }
 
 #[test]
-fn no_byte_is_too_much_and_no_cut_matters() {
+fn any_input_gives_the_same_result_however_it_is_split() {
     let now = Instant::now();
     fuzz("HTTP/2 frames", |u| {
         let (mut client, mut bytes) = (Client::default(), opening());

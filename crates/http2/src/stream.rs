@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use crate::frame::MAX_31;
 
 /// The state of an open stream.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Stream {
     /// The caller's token for this stream, which is set when the request is accepted.
     pub(crate) token: Option<usize>,
@@ -29,17 +29,7 @@ pub(crate) struct Stream {
 
 impl Stream {
     pub(crate) fn new(window: u32, expected: Option<u64>, is_received: bool) -> Self {
-        Self {
-            token: None,
-            data: BytesMut::new(),
-            is_received,
-            is_reported: false,
-            expected,
-            window: i64::from(window),
-            consumed: 0,
-            credit: 0,
-            is_blocked: false,
-        }
+        Self { is_received, expected, window: i64::from(window), ..Self::default() }
     }
 
     /// Charges a received frame to the window. Returns false if the frame exceeds the window.

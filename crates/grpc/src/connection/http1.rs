@@ -45,7 +45,7 @@ pub async fn serve<F, B>(
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder.max_buf_size(HEAD_BYTES_MAX).max_headers(http2::FIELDS_MAX);
-    let stream = TokioIo::new(unflushed.stream(stream, requests.end_delay()));
+    let stream = TokioIo::new(unflushed.stream(stream.first, stream.stream, requests.end_delay()));
     let connection = builder.serve_connection(stream, service).with_upgrades();
     let mut connection = pin!(connection);
     tokio::select! {

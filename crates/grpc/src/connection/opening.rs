@@ -4,23 +4,17 @@
 //! disconnected.
 
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use http2::PREFACE;
 use net::Stream;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::io::AsyncReadExt as _;
 
 use super::HEAD_TIMEOUT;
 
 /// The size of the buffer for the bytes that are read before the protocol is known.
 const FIRST_BYTES: usize = 1_024;
-
-/// The maximum size of one HTTP/1 read. Without this cap, hyper doubles a connection's buffer
-/// whenever a read fills it, up to the 1 MiB limit for request headers.
-const READ_BYTES_MAX: usize = 32 * 1_024;
 
 /// A connection whose protocol is known.
 pub enum Opened {
@@ -61,66 +55,15 @@ async fn open_within(mut stream: Stream, limit: Duration) -> io::Result<Opened> 
     })
 }
 
-/// A stream that first replays the bytes that protocol detection has read.
+/// An HTTP/1 stream, with the bytes that protocol detection has already read from it.
 pub struct Rewound {
-    first: Bytes,
-    stream: Stream,
+    pub(super) first: Bytes,
+    pub(super) stream: Stream,
 }
 
 impl From<Stream> for Rewound {
     fn from(stream: Stream) -> Self {
         Self { first: Bytes::new(), stream }
-    }
-}
-
-impl AsyncRead for Rewound {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.first.is_empty() {
-            let length = buffer.remaining().min(READ_BYTES_MAX);
-            let mut part = ReadBuf::new(buffer.initialize_unfilled_to(length));
-            std::task::ready!(Pin::new(&mut self.stream).poll_read(context, &mut part))?;
-            let count = part.filled().len();
-            buffer.advance(count);
-            return Poll::Ready(Ok(()));
-        }
-        let count = self.first.len().min(buffer.remaining());
-        buffer.put_slice(&self.first[..count]);
-        self.first.advance(count);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for Rewound {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 
@@ -159,7 +102,8 @@ mod tests {
                     None
                 }
                 Ok(Opened::Http2(..)) => Some(true),
-                Ok(Opened::Http1(mut rewound)) => {
+                Ok(Opened::Http1(Rewound { first, stream })) => {
+                    let mut rewound = (&first[..]).chain(stream);
                     let mut received = vec![0; sent.len()];
                     rewound.read_exact(&mut received).await.expect("what was sent");
                     assert_eq!(received, sent);

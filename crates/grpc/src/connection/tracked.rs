@@ -21,13 +21,22 @@ use super::half_close::{Answering, EndDelay};
 /// A body yields no more data while this many bytes are unflushed.
 const UNFLUSHED_BYTES_MAX: usize = 128 * 1_024;
 
+/// The maximum size of one read. Without this cap, hyper doubles a connection's buffer whenever a
+/// read fills it, up to the 1 MiB limit for request headers.
+const READ_BYTES_MAX: usize = 32 * 1_024;
+
 /// Counts the body bytes that were given to hyper since the connection was last flushed.
 #[derive(Clone, Default)]
 pub(super) struct Unflushed(Arc<AtomicUsize>);
 
 impl Unflushed {
-    pub(super) fn stream<I>(&self, inner: I, end_delay: EndDelay) -> TrackedStream<I> {
-        TrackedStream { inner, unflushed: Arc::clone(&self.0), end_delay }
+    pub(super) fn stream<I>(
+        &self,
+        first: Bytes,
+        inner: I,
+        end_delay: EndDelay,
+    ) -> TrackedStream<I> {
+        TrackedStream { first, inner, unflushed: Arc::clone(&self.0), end_delay }
     }
 
     pub(super) fn body<B>(&self, inner: B, answering: Option<Answering>) -> TrackedBody<B> {
@@ -38,6 +47,8 @@ impl Unflushed {
 /// A stream that resets the count of unflushed bytes on each flush. The same task polls the stream
 /// and the bodies.
 pub(super) struct TrackedStream<I> {
+    /// The bytes that protocol detection has read, which are returned before those of `inner`.
+    first: Bytes,
     inner: I,
     unflushed: Arc<AtomicUsize>,
     end_delay: EndDelay,
@@ -91,11 +102,19 @@ impl<I: AsyncRead + Unpin> AsyncRead for TrackedStream<I> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let room = buffer.remaining();
-        ready!(Pin::new(&mut self.inner).poll_read(context, buffer))?;
-        if room > 0 && buffer.remaining() == room {
+        if !self.first.is_empty() {
+            let count = self.first.len().min(buffer.remaining());
+            buffer.put_slice(&self.first.split_to(count));
+            return Poll::Ready(Ok(()));
+        }
+        let room = buffer.remaining().min(READ_BYTES_MAX);
+        let mut part = ReadBuf::new(buffer.initialize_unfilled_to(room));
+        ready!(Pin::new(&mut self.inner).poll_read(context, &mut part))?;
+        let count = part.filled().len();
+        if room > 0 && count == 0 {
             ready!(self.end_delay.poll(context));
         }
+        buffer.advance(count);
         Poll::Ready(Ok(()))
     }
 }
@@ -147,7 +166,8 @@ mod tests {
     fn a_body_waits_for_the_flush() {
         let mut context = Context::from_waker(Waker::noop());
         let unflushed = Unflushed::default();
-        let mut stream = unflushed.stream(tokio::io::sink(), Requests::default().end_delay());
+        let mut stream =
+            unflushed.stream(Bytes::new(), tokio::io::sink(), Requests::default().end_delay());
         let [mut first, mut second] = [(); 2]
             .map(|()| unflushed.body(Full::new(Bytes::from(vec![0; UNFLUSHED_BYTES_MAX])), None));
         assert!(Pin::new(&mut first).poll_frame(&mut context).is_ready());

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::etcdserverpb::ResponseHeader;
 
 use super::{EncodedResponse, HEADER, IN_TXN, PREFIX, Rows, wire};
@@ -51,8 +50,7 @@ impl TxnRows {
         let mut fields = Vec::with_capacity(64);
         prost::encoding::message::encode(HEADER, header, &mut fields);
         if succeeded {
-            encode_key(SUCCEEDED, WireType::Varint, &mut fields);
-            encode_varint(1, &mut fields);
+            prost::encoding::bool::encode(SUCCEEDED, &true, &mut fields);
         }
         let length = fields.len() + self.bytes;
         let room = if length <= SINGLE_BYTES_MAX { length } else { fields.len() };

@@ -1,6 +1,6 @@
 //! Parses the query string of a request.
 
-use crate::percent;
+use base::percent;
 
 /// The names and values of the query parameters, in order.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Builds small responses with the same headers and bodies as Go's `net/http`.
 
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderValue, Response, StatusCode, header};
 
 use crate::Body;
 
@@ -9,8 +9,6 @@ use crate::Body;
 pub const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// The content type of plain text.
 pub const PLAIN: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
-const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
-const CONTENT_TYPE_OPTIONS: HeaderName = HeaderName::from_static("x-content-type-options");
 
 /// A 200 response with this content type and body.
 pub fn with_type(kind: HeaderValue, text: impl Into<Bytes>) -> Response<Body> {
@@ -19,11 +17,20 @@ pub fn with_type(kind: HeaderValue, text: impl Into<Bytes>) -> Response<Body> {
     response
 }
 
+/// A JSON response with this status.
+pub fn json(code: StatusCode, text: impl Into<Bytes>) -> Response<Body> {
+    let mut response = with_type(JSON, text);
+    *response.status_mut() = code;
+    response
+}
+
 /// A plain-text response with the `nosniff` header, so that browsers do not guess another type.
 pub fn text(code: StatusCode, text: String) -> Response<Body> {
     let mut response = with_type(PLAIN, text);
     *response.status_mut() = code;
-    response.headers_mut().insert(CONTENT_TYPE_OPTIONS, NOSNIFF);
+    response
+        .headers_mut()
+        .insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Buf;
 
-use super::fault::{Fault, broken};
+use super::fault::{Fault, connection_error};
 use super::{Connection, Event, SENT_PAYLOAD_BYTES_MAX, SHUTDOWN_PING, Shutdown};
 use crate::flood::STREAMS_PER_COST;
 use crate::frame::{self, Head, Kind, MAX_31, PAYLOAD_BYTES, Reason, flag, setting};
@@ -26,7 +26,7 @@ impl Connection {
     /// a call whose deadline expired before its HEADERS were sent.
     pub(super) fn reset(&mut self, id: u32, payload: &[u8]) -> Result<(), Fault> {
         if payload.len() != 4 {
-            return Err(broken(Reason::FRAME_SIZE_ERROR));
+            return Err(connection_error(Reason::FRAME_SIZE_ERROR));
         }
         self.forget(id);
         Ok(())
@@ -34,7 +34,7 @@ impl Connection {
 
     pub(super) fn settings(&mut self, head: Head, payload: &[u8]) -> Result<(), Fault> {
         if head.has(flag::ACK) && !payload.is_empty() || !payload.len().is_multiple_of(6) {
-            return Err(broken(Reason::FRAME_SIZE_ERROR));
+            return Err(connection_error(Reason::FRAME_SIZE_ERROR));
         }
         if head.has(flag::ACK) {
             return Ok(());
@@ -51,9 +51,11 @@ impl Connection {
     fn set(&mut self, number: u16, value: u32) -> Result<(), Fault> {
         match number {
             setting::HEADER_TABLE_SIZE => self.encoder.resize(value),
-            setting::ENABLE_PUSH if value > 1 => self.violation(broken(Reason::PROTOCOL_ERROR))?,
+            setting::ENABLE_PUSH if value > 1 => {
+                self.violation(connection_error(Reason::PROTOCOL_ERROR))?
+            }
             setting::INITIAL_WINDOW_SIZE if value > MAX_31 => {
-                return Err(broken(Reason::FLOW_CONTROL_ERROR));
+                return Err(connection_error(Reason::FLOW_CONTROL_ERROR));
             }
             setting::INITIAL_WINDOW_SIZE => {
                 self.peer.has_window_grown |= value > self.peer.stream_window;
@@ -62,7 +64,7 @@ impl Connection {
             setting::MAX_FRAME_SIZE if (PAYLOAD_BYTES..1 << 24).contains(&(value as usize)) => {
                 self.peer.payload_bytes = (value as usize).min(SENT_PAYLOAD_BYTES_MAX);
             }
-            setting::MAX_FRAME_SIZE => self.violation(broken(Reason::PROTOCOL_ERROR))?,
+            setting::MAX_FRAME_SIZE => self.violation(connection_error(Reason::PROTOCOL_ERROR))?,
             _ => {}
         }
         Ok(())
@@ -81,9 +83,14 @@ impl Connection {
         }
     }
 
-    pub(super) fn pinged(&mut self, head: Head, payload: &[u8], now: Instant) -> Result<(), Fault> {
+    pub(super) fn handle_ping(
+        &mut self,
+        head: Head,
+        payload: &[u8],
+        now: Instant,
+    ) -> Result<(), Fault> {
         if payload.len() != SHUTDOWN_PING.len() {
-            return Err(broken(Reason::FRAME_SIZE_ERROR));
+            return Err(connection_error(Reason::FRAME_SIZE_ERROR));
         }
         if head.has(flag::ACK) {
             if payload == SHUTDOWN_PING && self.shutdown == Shutdown::Announced {
@@ -103,16 +110,16 @@ impl Connection {
 
     pub(super) fn window_update(&mut self, id: u32, mut payload: &[u8]) -> Result<(), Fault> {
         if payload.len() != 4 {
-            return Err(broken(Reason::FRAME_SIZE_ERROR));
+            return Err(connection_error(Reason::FRAME_SIZE_ERROR));
         }
         let more = payload.get_u32() & MAX_31;
         if id == 0 {
             if more == 0 {
-                return Err(broken(Reason::PROTOCOL_ERROR));
+                return Err(connection_error(Reason::PROTOCOL_ERROR));
             }
             self.room = self.room.saturating_add(i64::from(more));
             if self.room > i64::from(MAX_31) {
-                self.violation(broken(Reason::FLOW_CONTROL_ERROR))?;
+                self.violation(connection_error(Reason::FLOW_CONTROL_ERROR))?;
             }
             // Responses that wait for the connection's window may continue.
             self.written(0);
@@ -122,7 +129,7 @@ impl Connection {
             return Err(Fault::Stream(id, Reason::PROTOCOL_ERROR));
         }
         if id > self.newest {
-            return self.violation(broken(Reason::PROTOCOL_ERROR));
+            return self.violation(connection_error(Reason::PROTOCOL_ERROR));
         }
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
         let is_in_range = stream.allow(more, self.peer.stream_window);

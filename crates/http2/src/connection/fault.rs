@@ -9,6 +9,6 @@ pub(super) enum Fault {
     Stream(u32, Reason),
 }
 
-pub(super) fn broken(reason: Reason) -> Fault {
+pub(super) fn connection_error(reason: Reason) -> Fault {
     Fault::Connection(reason, b"")
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use http::{HeaderMap, StatusCode, header};
 
-use super::fault::{Fault, broken};
+use super::fault::{Fault, connection_error};
 use super::{Connection, Event, RECENT_MAX, Shutdown};
 use crate::Dialect;
 use crate::flood::FRAME_COST;
@@ -31,7 +31,7 @@ impl Connection {
         payload: &[u8],
         now: Instant,
     ) -> Result<(), Fault> {
-        let too_short = broken(Reason::FRAME_SIZE_ERROR);
+        let too_short = connection_error(Reason::FRAME_SIZE_ERROR);
         let (padding, mut list) = match head.has(flag::PADDED) {
             true => payload.split_first().ok_or(too_short)?,
             false => (&0, payload),
@@ -60,11 +60,11 @@ impl Connection {
         now: Instant,
     ) -> Result<(), Fault> {
         let list = self.input.fields.take().filter(|list| list.stream == head.stream);
-        let mut list = list.ok_or(broken(Reason::PROTOCOL_ERROR))?;
+        let mut list = list.ok_or(connection_error(Reason::PROTOCOL_ERROR))?;
         // As in Go, the frame that crosses the limit is still decoded, so that only its request
         // fails. A further frame ends the connection.
         if list.bytes.len() > self.limits.fields_bytes_max as usize && !payload.is_empty() {
-            return Err(broken(Reason::PROTOCOL_ERROR));
+            return Err(connection_error(Reason::PROTOCOL_ERROR));
         }
         list.bytes.extend_from_slice(payload);
         if head.has(flag::END_HEADERS) {
@@ -93,7 +93,7 @@ impl Connection {
             return Err(Fault::Stream(id, Reason::PROTOCOL_ERROR));
         }
         if id.is_multiple_of(2) {
-            return Err(broken(Reason::PROTOCOL_ERROR));
+            return Err(connection_error(Reason::PROTOCOL_ERROR));
         }
         self.newest = id;
         if let Shutdown::After(last) = self.shutdown
@@ -166,7 +166,7 @@ impl Connection {
         let mut fields = Fields::new();
         self.decoder
             .decode(list, |field, size| fields.add(field, size, size_max))
-            .map_err(|_| broken(Reason::COMPRESSION_ERROR))?;
+            .map_err(|_| connection_error(Reason::COMPRESSION_ERROR))?;
         Ok(fields)
     }
 
@@ -178,7 +178,7 @@ impl Connection {
         let Some(stream) = self.streams.get_mut(&id) else {
             return match self.reset.contains(&id) {
                 true => Ok(()),
-                false => Err(broken(Reason::STREAM_CLOSED)),
+                false => Err(connection_error(Reason::STREAM_CLOSED)),
             };
         };
         if stream.is_received {

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use bytes::{Buf, BytesMut};
 
-use super::fault::{Fault, broken};
+use super::fault::{Fault, connection_error};
 use super::headers::List;
 use super::{Connection, Event};
 use crate::Dialect;
@@ -33,7 +33,7 @@ impl Connection {
             let rest = &PREFACE[self.input.preface..];
             let taken = rest.len().min(bytes.len());
             if bytes[..taken] != rest[..taken] {
-                return Err(broken(Reason::PROTOCOL_ERROR));
+                return Err(connection_error(Reason::PROTOCOL_ERROR));
             }
             self.input.preface += taken;
             bytes.advance(taken);
@@ -117,7 +117,7 @@ impl Connection {
         let Some((head, payload)) = frame.split_first_chunk::<HEAD_BYTES>() else { return Ok(()) };
         let head = Head::read(*head);
         if self.input.fields.is_some() && head.kind != Kind::Continuation {
-            return Err(broken(Reason::PROTOCOL_ERROR));
+            return Err(connection_error(Reason::PROTOCOL_ERROR));
         }
         let is_of_stream = match head.kind {
             Kind::Settings | Kind::Ping | Kind::GoAway => Some(false),
@@ -125,7 +125,7 @@ impl Connection {
             _ => Some(true),
         };
         if is_of_stream.is_some_and(|is_of_stream| is_of_stream != (head.stream != 0)) {
-            return Err(broken(Reason::PROTOCOL_ERROR));
+            return Err(connection_error(Reason::PROTOCOL_ERROR));
         }
         // Requests and flow control are not charged to the flood budget, so a client may send them
         // at any rate.
@@ -144,9 +144,9 @@ impl Connection {
             Kind::Priority => self.priority(head.stream, payload),
             Kind::ResetStream => self.reset(head.stream, payload),
             Kind::Settings => self.settings(head, payload),
-            Kind::Ping => self.pinged(head, payload, now),
+            Kind::Ping => self.handle_ping(head, payload, now),
             Kind::WindowUpdate => self.window_update(head.stream, payload),
-            Kind::PushPromise => self.violation(broken(Reason::PROTOCOL_ERROR)),
+            Kind::PushPromise => self.violation(connection_error(Reason::PROTOCOL_ERROR)),
             // After its GOAWAY, a client closes the connection itself once it has all responses.
             Kind::GoAway | Kind::Unknown(_) => Ok(()),
         }
@@ -155,7 +155,7 @@ impl Connection {
     fn data_head(&mut self, head: Head, payload: &[u8], now: Instant) -> Result<(), Fault> {
         let is_last = head.has(flag::END_STREAM);
         if head.stream > self.newest {
-            self.violation(broken(Reason::PROTOCOL_ERROR))?;
+            self.violation(connection_error(Reason::PROTOCOL_ERROR))?;
         }
         if head.length == 0 && !is_last {
             self.budget.charge(FRAME_COST, now);
@@ -194,7 +194,7 @@ impl Connection {
     fn receive_of_connection(&mut self, bytes: usize) -> Result<(), Fault> {
         self.window -= bytes as i64;
         if self.window < 0 {
-            return Err(broken(Reason::FLOW_CONTROL_ERROR));
+            return Err(connection_error(Reason::FLOW_CONTROL_ERROR));
         }
         self.consumed += bytes as u32;
         if self.consumed >= self.limits.connection_window / 2 {
@@ -239,7 +239,7 @@ fn wanted(bytes: &[u8], payload_bytes_max: usize) -> Result<usize, Fault> {
     let Some(head) = bytes.first_chunk::<HEAD_BYTES>() else { return Ok(HEAD_BYTES) };
     let head = Head::read(*head);
     if head.length > payload_bytes_max {
-        return Err(broken(Reason::FRAME_SIZE_ERROR));
+        return Err(connection_error(Reason::FRAME_SIZE_ERROR));
     }
     // Unpadded data is passed on as it arrives, so only its head is needed.
     let is_streamed = head.kind == Kind::Data && !head.has(flag::PADDED);
@@ -248,7 +248,8 @@ fn wanted(bytes: &[u8], payload_bytes_max: usize) -> Result<usize, Fault> {
 
 /// Strips the pad length and the padding from a payload.
 fn unpadded(payload: &[u8]) -> Result<&[u8], Fault> {
-    let (padding, rest) = payload.split_first().ok_or(broken(Reason::FRAME_SIZE_ERROR))?;
+    let (padding, rest) =
+        payload.split_first().ok_or(connection_error(Reason::FRAME_SIZE_ERROR))?;
     let length = rest.len().checked_sub(usize::from(*padding));
-    Ok(&rest[..length.ok_or(broken(Reason::PROTOCOL_ERROR))?])
+    Ok(&rest[..length.ok_or(connection_error(Reason::PROTOCOL_ERROR))?])
 }

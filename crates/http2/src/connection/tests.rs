@@ -101,7 +101,7 @@ fn a_call_and_its_response() {
 }
 
 #[test]
-fn the_same_fields_are_the_same_head() {
+fn identical_header_lists_share_a_cached_head() {
     let mut pair = Pair::new();
     let mut heads = Vec::new();
     // A field is added to the HPACK table twice, and is later referenced by its index.
@@ -149,7 +149,7 @@ fn data_waits_for_both_windows() {
 }
 
 #[test]
-fn output_that_is_not_read_stops_the_rest() {
+fn unwritten_output_blocks_further_data() {
     let mut pair = Pair::new();
     pair.send(&frame(Kind::WindowUpdate, 0, 0, &(1_u32 << 30).to_be_bytes()));
     let settings = [&[0, 4][..], &(1_u32 << 30).to_be_bytes()].concat();
@@ -203,7 +203,7 @@ fn a_client_that_sends_more_than_allowed_loses_the_stream() {
     assert_eq!(pair.read(), ["0 window 100010", "1 reset 3"]);
     assert_eq!(pair.events(), [Event::Received(1), Event::Reset { stream: 1, token: 1 }]);
     pair.send(&frame(Kind::Data, flag::END_STREAM, 1, &[0; 10]));
-    assert_eq!(pair.read(), Vec::<String>::new(), "it may not know yet");
+    assert_eq!(pair.read(), Vec::<String>::new(), "the client may not have seen the reset");
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn header_lists_beyond_the_limit_are_refused() {
     let flags = flag::END_HEADERS | flag::END_STREAM;
     let many = [POST, &vec![0x84 + 12; 500]].concat();
     pair.send(&frame(Kind::Headers, flags, 1, &many));
-    assert_eq!(pair.read(), ["1 headers 431 end"], "few bytes that stand for many");
+    assert_eq!(pair.read(), ["1 headers 431 end"], "the limit applies to the decoded size");
 
     let mut pair = Pair::with(GRPC_GO);
     pair.send(&frame(Kind::Headers, flags, 1, &many));
@@ -391,7 +391,7 @@ fn a_client_that_pings_too_often_is_cut_off() {
 }
 
 #[test]
-fn a_shutdown_serves_what_was_under_way() {
+fn a_shutdown_finishes_requests_in_flight() {
     let mut pair = Pair::new();
     pair.ask(1, flag::END_STREAM);
     pair.server.shut_down();

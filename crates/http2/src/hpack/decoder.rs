@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_forgets_what_has_no_room() {
+    fn the_table_evicts_entries_that_do_not_fit() {
         let mut decoder = Decoder::default();
         // Resize the table to hold one 37-byte entry, then insert `a: bcd1` and `a: bcd2`.
         assert!(shown(&mut decoder, "3f06 40016104 62636431 40016104 62636432").is_ok());
@@ -217,17 +217,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_is_refused() {
+    fn invalid_header_lists_are_rejected() {
         for list in [
-            "80",                     // number 0
-            "ff80808080808080808000", // a number without an end
+            "80",                     // index 0
+            "ff80808080808080808000", // an integer that is too long
             "c6",                     // no such entry
-            "400161016220",           // a new size behind a field
+            "400161016220",           // a size update after a field
             "3fe21f",                 // a size above the limit: 4097
             "4005616263",             // a name that is cut off
             "410fff",                 // a value that is cut off
             "418400000000",           // padding with zeros
-            "5f",                     // nothing behind a number
+            "5f",                     // a truncated integer
         ] {
             assert_eq!(shown(&mut Decoder::default(), list), Err(Malformed), "{list}");
         }

@@ -35,7 +35,7 @@ pub struct Encoder {
     /// The fields that were added to the client's table, oldest first.
     remembered: Vec<(HeaderName, HeaderValue)>,
     /// Whether the client's table is smaller than the default. No fields are added to it then.
-    is_plain: bool,
+    is_table_unused: bool,
     /// Whether the next header list must start with a table size update.
     is_size_due: bool,
 }
@@ -43,8 +43,8 @@ pub struct Encoder {
 impl Encoder {
     /// Applies the table size from the client's SETTINGS.
     pub fn resize(&mut self, bytes: u32) {
-        if (bytes as usize) < TABLE_BYTES && !self.is_plain {
-            self.is_plain = true;
+        if (bytes as usize) < TABLE_BYTES && !self.is_table_unused {
+            self.is_table_unused = true;
             self.is_size_due = true;
             self.remembered.clear();
         }
@@ -87,7 +87,7 @@ impl Encoder {
         }
         let bytes = name.as_str().len() + value.len();
         let is_remembered = repeats
-            && !self.is_plain
+            && !self.is_table_unused
             && self.remembered.len() < REMEMBERED_MAX
             && bytes <= REMEMBERED_BYTES_MAX;
         out.put_u8(if is_remembered { 0x40 } else { 0 });
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_and_repeats_are_short() {
+    fn lists_round_trip_and_repeated_fields_are_indexed() {
         let long = "x".repeat(300);
         let fields: Vec<(&'static str, String)> =
             ["content-type", "grpc-status", "a", "b", "c", "d", "e", "f", "g", "h"]
@@ -155,8 +155,12 @@ mod tests {
             let mut encoder = Encoder::default();
             encoder.resize(limit);
             let lists = lists(&mut encoder, &fields);
-            let is_plain = limit < TABLE_BYTES as u32;
-            assert_eq!(lists[1].len() == lists[0].len() - 1, is_plain, "but for the size");
+            let is_table_unused = limit < TABLE_BYTES as u32;
+            assert_eq!(
+                lists[1].len() == lists[0].len() - 1,
+                is_table_unused,
+                "only the size update differs"
+            );
             let mut decoder = Decoder::new(limit as usize);
             for list in lists {
                 let mut read = Vec::new();

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn every_byte_is_read_and_no_other_padding() {
+    fn every_byte_round_trips_and_invalid_padding_is_rejected() {
         for byte in 0..=255 {
             assert_eq!(decoded(&encode(&[byte; 3])), Some(vec![byte; 3]));
         }
@@ -168,8 +168,8 @@ mod tests {
         assert_eq!(decoded(&encode(&all)), Some(all));
         assert_eq!(decoded(&[0xff; 3]), None, "padding of more than a byte");
         assert_eq!(decoded(&[0xff]), None, "a byte of padding");
-        assert_eq!(decoded(&[0xff; 4]), None, "the end of a text");
-        assert_eq!(decoded(&[0xff; 12]), None, "the same, and more");
+        assert_eq!(decoded(&[0xff; 4]), None, "the EOS symbol");
+        assert_eq!(decoded(&[0xff; 12]), None, "the EOS symbol followed by more bits");
         assert_eq!(decoded(&[0b0000_0000]), None, "padding with zeros");
         assert_eq!(decoded(&[]), Some(vec![]));
     }

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use http2::Received;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::source::Reset;
 
@@ -76,11 +76,7 @@ impl Feed {
             state.data.push_back(received.data);
         }
         state.is_complete |= received.is_last;
-        let reader = state.reader.take();
-        drop(state);
-        if let Some(reader) = reader {
-            reader.wake();
-        }
+        wake_reader(state);
     }
 
     /// Returns the number of bytes that the handler has read since the last call.
@@ -93,10 +89,13 @@ impl Drop for Feed {
     fn drop(&mut self) {
         let mut state = self.0.lock();
         state.is_reset = true;
-        let reader = state.reader.take();
-        drop(state);
-        if let Some(reader) = reader {
-            reader.wake();
-        }
+        wake_reader(state);
     }
+}
+
+/// Releases the lock and then wakes the handler, if it is waiting.
+fn wake_reader(mut state: MutexGuard<'_, State>) {
+    let reader = state.reader.take();
+    drop(state);
+    reader.into_iter().for_each(Waker::wake);
 }

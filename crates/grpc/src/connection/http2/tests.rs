@@ -205,7 +205,7 @@ async fn plain_responses_have_a_date_and_a_length_and_head_has_no_body() {
 }
 
 #[tokio::test]
-async fn a_response_that_is_not_read_stops_no_other() {
+async fn an_unread_response_does_not_block_other_responses() {
     let (client, _server) = connect(double, std::future::pending()).await;
     let mut unread = Vec::new();
     // Two unread responses fill their stream windows, but not the client's connection window.
@@ -262,7 +262,7 @@ async fn a_request_ends_with_its_client() {
 }
 
 #[tokio::test]
-async fn a_stop_serves_what_has_come() {
+async fn a_shutdown_finishes_requests_that_have_arrived() {
     let (stop, stopping) = oneshot::channel::<()>();
     let go_on = Arc::new(Notify::new());
     let waiting = Arc::clone(&go_on);
