@@ -115,11 +115,11 @@ fn show_guards(
     Box::new(move |page| {
         memory.show(page);
         if let Some(auditor) = &auditor {
-            let help = "Operations that the audit log is missing.";
+            let help = "Audit log lines that were lost.";
             page.count("quorate_audit_lines_lost_total", help, &[], auditor.lost());
         }
         if let Some(limits) = &limits {
-            let help = "Requests refused by a limit of their user or of a prefix.";
+            let help = "Requests rejected by a user's rate limit or a prefix's storage limit.";
             page.counter("quorate_requests_limited_total", help, &limits.refused);
             limits.each_account(|user, requests| {
                 let help = "Requests charged to a user with a limit.";
@@ -129,7 +129,7 @@ fn show_guards(
                 let labels = [("prefix", prefix)];
                 let (name, help) = ("quorate_prefix_keys", "Keys under a prefix with a limit.");
                 page.sample(name, help, Kind::Gauge, &labels, keys as f64);
-                let (name, help) = ("quorate_prefix_bytes", "Bytes of keys and values under it.");
+                let (name, help) = ("quorate_prefix_bytes", "Bytes under a prefix with a limit.");
                 page.sample(name, help, Kind::Gauge, &labels, bytes as f64);
             });
         }

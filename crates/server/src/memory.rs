@@ -195,7 +195,7 @@ impl Memory {
     }
 
     /// The memory that the limit leaves for clients if the member itself uses `own_bytes`.
-    fn left_beside(&self, own_bytes: usize) -> usize {
+    fn left_for_clients(&self, own_bytes: usize) -> usize {
         let Some(limit) = self.limit_bytes else { return usize::MAX };
         let needed =
             own_bytes + page_cache_bytes(Some(limit as u64)) + self.store.index_size().bytes();
@@ -203,7 +203,7 @@ impl Memory {
     }
 
     fn budget_bytes(&self) -> usize {
-        self.left_beside(MEMORY_OWN_BYTES).min(self.budget_bytes_max)
+        self.left_for_clients(MEMORY_OWN_BYTES).min(self.budget_bytes_max)
     }
 
     /// Recomputes the shares, because the budget shrinks as the key index grows.
@@ -253,7 +253,7 @@ impl Memory {
 
     /// Waits for memory. Fails only if the amount would exceed the limit even on an idle member.
     pub(crate) async fn reserve(&self, purpose: Purpose, bytes: usize) -> Result<Reserved, Status> {
-        if bytes > self.left_beside(MEMORY_OWN_BYTES_MIN) {
+        if bytes > self.left_for_clients(MEMORY_OWN_BYTES_MIN) {
             return Err(self.refuse(&format!("a response that takes {bytes} bytes of memory")));
         }
         let Some(share) = self.share(purpose) else { return Ok(Reserved::default()) };
@@ -304,10 +304,14 @@ impl Memory {
             ("quorate_memory_limit_bytes", "The memory limit.", limit as f64),
             (
                 "quorate_memory_budget_bytes",
-                "What the memory limit leaves for reads, watchers and snapshots.",
+                "Bytes available for reads, watchers and snapshots under the memory limit.",
                 self.budget_bytes() as f64,
             ),
-            ("quorate_memory_budget_used_bytes", "What is in use of that.", used as f64),
+            (
+                "quorate_memory_budget_used_bytes",
+                "Bytes of the memory budget that are in use.",
+                used as f64,
+            ),
             ("quorate_memory_waiting_requests", "Reads that wait for memory.", waiting),
         ] {
             page.gauge(name, help, value);

@@ -31,9 +31,9 @@ use proto::etcdserverpb::{DowngradeVersionTestRequest, InternalRaftRequest};
 use telemetry::log;
 use tokio::sync::watch;
 
-use crate::background;
 use crate::core::Core;
-use crate::ticker::Ticker;
+use crate::tasks::Ticker;
+use crate::tasks::peers::other_members;
 
 /// The check intervals: while members start, while native requests are unavailable, and while they
 /// are available.
@@ -61,9 +61,10 @@ const PARTLY_MARKED: &str = "only some members have the data of the v2 API: if `
                              run on the others, run it on all members, or replace those members";
 
 /// Whether native requests are available. `Unavailable` carries the reason.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 enum Readiness {
     /// The members have not been checked yet.
+    #[default]
     Pending,
     Ready,
     Unavailable(String),
@@ -78,6 +79,7 @@ struct Answer {
 }
 
 /// Tracks whether native requests are currently accepted.
+#[derive(Default)]
 pub(crate) struct Native {
     readiness: watch::Sender<Readiness>,
     /// The latest answer of each member that supports native requests.
@@ -94,17 +96,6 @@ pub(crate) struct Reserved<'a>(&'a AtomicU64, u64);
 impl Drop for Reserved<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(self.1, Ordering::Relaxed);
-    }
-}
-
-impl Default for Native {
-    fn default() -> Self {
-        Self {
-            readiness: watch::Sender::new(Readiness::Pending),
-            answers: Mutex::default(),
-            preparing: tokio::sync::Mutex::default(),
-            pending_bytes: AtomicU64::default(),
-        }
     }
 }
 
@@ -138,7 +129,7 @@ impl Native {
         if core.store.is_native() && self.unconfirmed(core).is_empty() {
             return Ok(());
         }
-        let mut why = "the members have not answered yet".to_owned();
+        let mut why = "timed out while checking that all members support the v2 API".to_owned();
         let prepare = async {
             let _alone = self.preparing.lock().await;
             loop {
@@ -162,7 +153,7 @@ impl Native {
     /// The members that must be asked before a write. In a marked cluster, a member that is down
     /// does not block writes, because etcd cannot start on that member's directory.
     fn unconfirmed(&self, core: &Core) -> Vec<Address> {
-        let (mut others, is_marked) = (background::others(&core.member), core.store.is_native());
+        let (mut others, is_marked) = (other_members(&core.member), core.store.is_native());
         let answers = self.answers.lock();
         others.retain(|(id, _)| {
             let since = connected_since(core, *id);
@@ -268,7 +259,7 @@ async fn maintain(native: Arc<Native>, core: Arc<Core>) {
         native.set(Readiness::Ready);
     }
     loop {
-        let others = background::others(&core.member);
+        let others = other_members(&core.member);
         let asked = native.ask(&core, &others).await;
         native.answers.lock().retain(|id, _| others.iter().any(|(other, _)| other == id));
         let is_starting = core.now() - begun < START_MAX && !core.store.is_native();
@@ -296,16 +287,16 @@ fn check_versions(id: MemberId, versions: Option<&Versions>) -> Result<(), NotRe
     match versions {
         Some(versions) if versions.quorate >= KNOWS_V2 => Ok(()),
         Some(versions) if versions.quorate > 0 => {
-            let why = format!("member {id} is a Quorate that does not know the v2 API: update it");
+            let why = format!("member {id} runs a Quorate release without the v2 API: update it");
             Err(NotReady::Permanent(why))
         }
         Some(versions) => Err(NotReady::Permanent(format!(
-            "member {id} is an etcd {}, which does not know the v2 API: it is served when all \
-             members are Quorate",
+            "member {id} is an etcd {}, which does not know the v2 API: the API is available \
+             only when all members run Quorate",
             versions.server
         ))),
         None => Err(NotReady::Temporary(format!(
-            "member {id} does not say whether it knows the v2 API: start it, or remove it"
+            "cannot reach member {id} to check its v2 API support: start or remove that member"
         ))),
     }
 }
@@ -331,12 +322,12 @@ async fn mark(core: &Core) -> Result<(), String> {
         }
         tokio::time::sleep(VIEW_INTERVAL).await;
     }
-    Err("this member's directory is not marked yet".to_owned())
+    Err("this member's data directory is not yet marked for the v2 API; try again".to_owned())
 }
 
 /// While this member leads, removes v2 keys whose TTL has expired.
 async fn expire(core: Arc<Core>) {
-    let ticker = Ticker::while_leader(&core.member, EXPIRE_INTERVAL);
+    let mut ticker = Ticker::while_leader(&core.member, EXPIRE_INTERVAL);
     loop {
         ticker.tick().await;
         let now = core.unix_ns();

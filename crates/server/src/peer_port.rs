@@ -16,14 +16,12 @@
 //! *Contract.* `server/embed/etcd.go` and `server/etcdserver/api/etcdhttp/peer.go` of etcd v3.7.
 
 use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 
-use bytes::Bytes;
+use grpc::plain::response::{self, JSON};
 use http::{HeaderValue, Response, StatusCode, header};
-use http_body::{Frame, SizeHint};
+use http_body_util::Either;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -145,7 +143,7 @@ impl PeerPort {
         };
         match transport {
             Some(transport) if Transport::serves(request.uri().path()) => {
-                transport.serve(request).await.map(Body::Raft)
+                transport.serve(request).await.map(Either::Left)
             }
             _ => {
                 if permit.get().is_none() {
@@ -157,7 +155,7 @@ impl PeerPort {
                 let origin = Origin::new(peer, None);
                 plain::serve_peer(pipeline, probes, origin, request.map(grpc::Source::from))
                     .await
-                    .map(Body::Plain)
+                    .map(Either::Right)
             }
         }
     }
@@ -165,7 +163,7 @@ impl PeerPort {
 
 /// A 503 response that closes the connection, so that the peer retries on a new connection.
 fn busy() -> Response<Body> {
-    let mut refusal = Response::new(Body::Plain(grpc::Body::Empty));
+    let mut refusal = Response::new(Either::Right(grpc::Body::Empty));
     *refusal.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     refusal
@@ -175,50 +173,14 @@ fn busy() -> Response<Body> {
 fn early_version() -> Response<Body> {
     let server = peer::Version::ETCD;
     let json = format!(r#"{{"etcdserver":"{server}","etcdcluster":"not_decided"}}"#);
-    let mut response = Response::new(Body::Plain(grpc::Body::Plain(json.into())));
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    let mut response = response::with_type(JSON, json).map(Either::Right);
     // Close the connection, because it holds no permit for non-raft traffic.
-    headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }
 
-/// The body of a response to another member.
-pub(crate) enum Body {
-    /// A response from the raft transport.
-    Raft(peer::Body),
-    /// Any other response.
-    Plain(grpc::Body),
-}
-
-impl http_body::Body for Body {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        match self.get_mut() {
-            Self::Raft(body) => Pin::new(body).poll_frame(context),
-            Self::Plain(body) => Pin::new(body).poll_frame(context),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Raft(body) => body.is_end_stream(),
-            Self::Plain(body) => body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Raft(body) => body.size_hint(),
-            Self::Plain(body) => body.size_hint(),
-        }
-    }
-}
+/// The body of a response to another member, from the raft transport or from a plain HTTP handler.
+type Body = Either<peer::Body, grpc::Body>;
 
 /// Logs that the peer ports are being served.
 pub(crate) fn log_serving(addresses: &[String]) {

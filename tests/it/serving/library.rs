@@ -6,7 +6,7 @@ use base::url::Url;
 use proto::etcdserverpb::RangeRequest;
 use server::{Capacities, ServeError, Server};
 
-use super::{Client, Member, PATIENCE, config};
+use super::{Client, Member, TIMEOUT, config};
 
 async fn value(client: &Client) -> Vec<u8> {
     let request = RangeRequest { key: "k".into(), ..RangeRequest::default() };
@@ -27,7 +27,7 @@ async fn servers_in_one_process_are_independent() {
 async fn a_stopped_server_has_released_its_directory_and_its_sockets() {
     let directory = tempfile::tempdir().unwrap();
     let first = Server::start(config(directory.path())).unwrap();
-    first.wait_ready(PATIENCE).unwrap();
+    first.wait_ready(TIMEOUT).unwrap();
     let address = first.client_addresses()[0].clone();
     Client::connect(&address).await.put("k", b"kept".to_vec()).await;
 
@@ -39,7 +39,7 @@ async fn a_stopped_server_has_released_its_directory_and_its_sockets() {
 
     assert_eq!(first.stop(), Ok(()));
     let second = Server::start(config(directory.path())).unwrap();
-    second.wait_ready(PATIENCE).unwrap();
+    second.wait_ready(TIMEOUT).unwrap();
     assert_eq!(value(&Client::connect(&second.client_addresses()[0]).await).await, b"kept");
 }
 

@@ -443,7 +443,7 @@ async fn responses_that_are_being_read_outlast_the_start_of_a_stop() {
     // timeout.
     let config = server::Config { election_timeout_ms: 30_000, ..super::config(directory.path()) };
     let handle = server::Server::start(config).unwrap();
-    handle.wait_ready(super::PATIENCE).unwrap();
+    handle.wait_ready(super::TIMEOUT).unwrap();
     let client = Client::connect(&handle.client_addresses()[0]).await;
     let rows = fill(&client, 100, 20_000, 1).await;
     let paused = client.begin("Range", "identity", &all()).await;

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use client::Client;
 
 /// How long anything may take before the test counts as hung.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The configuration of a single member on free loopback ports.
 fn config(directory: &Path) -> Config {
@@ -44,7 +44,7 @@ impl Member {
         let mut config = config(directory.path());
         config.memory_limit = memory_limit;
         let handle = Server::start_with(config, capacities).unwrap();
-        handle.wait_ready(PATIENCE).unwrap();
+        handle.wait_ready(TIMEOUT).unwrap();
         Self { handle, _directory: directory }
     }
 
@@ -74,5 +74,5 @@ impl Member {
 
 /// Fails the test if `work` hangs.
 async fn finishes<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, work).await.expect("it hangs")
+    tokio::time::timeout(TIMEOUT, work).await.expect("the operation hangs")
 }

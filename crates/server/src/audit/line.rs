@@ -4,9 +4,10 @@
 //! Bytes that are not UTF-8 go into a separate base64 field, and characters that some parsers treat
 //! as line breaks are escaped.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use base::grpc::Code;
+use base::time::Timestamp;
 use bytes::Bytes;
 use grpc::method::Method;
 use proto::json::{Form, METHODS, Writer, put_base64};
@@ -15,6 +16,7 @@ use store::auth::Right;
 
 use super::policy::Detail;
 use super::record::{Access, Outcome, Record, Target};
+use crate::auth::right_name;
 
 /// The maximum number of read keys that a line lists; the rest are only counted. Written keys are
 /// always listed.
@@ -67,12 +69,8 @@ impl Object {
     }
 
     fn put_access(&mut self, access: &Access) {
-        let right = match access.right {
-            Right::Read => "read",
-            Right::Write => "write",
-        };
         self.0.push(b'{');
-        self.put("right", right);
+        self.put("right", right_name(access.right));
         match &access.what {
             Target::Lease(lease) => self.put("lease", &format!("{lease:x}")),
             Target::Keys(key, end) => {
@@ -212,8 +210,7 @@ pub(super) fn missing(now: SystemTime, count: u64) -> Bytes {
 }
 
 fn time(at: SystemTime) -> String {
-    let at = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    base::go::timestamp(at, 0)
+    format!("{:.6}", Timestamp::try_from(at).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -221,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_keys_hold_a_line_is_one_object() {
+    fn a_line_is_one_json_object_for_any_key_bytes() {
         let key = |key: &[u8], end: &[u8]| Access {
             right: Right::Write,
             what: Target::Keys(key.into(), end.into()),
@@ -267,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_in_no_request_that_is_written() {
+    fn requests_with_passwords_are_never_logged() {
         let secret: Vec<_> = METHODS
             .iter()
             .filter(|method| {

@@ -39,7 +39,8 @@ pub(crate) use record::{Name, Outcome, Record, Source};
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// The error for operations that strict mode rejects.
-const REFUSAL: &str = "etcdserver: the audit log takes no more lines";
+const REFUSAL: &str = "etcdserver: the audit log takes no more lines, so --audit-strict rejects \
+                       requests; check the disk that holds --audit-log-path";
 
 /// Writes the audit log.
 pub(crate) struct Auditor {
@@ -59,7 +60,7 @@ impl Auditor {
                 ("--audit-strict", config.audit_strict),
             ];
             return match set.iter().find(|(_, is_set)| *is_set) {
-                Some((flag, _)) => Err(refuse(flag, "there is no --audit-log-path")),
+                Some((flag, _)) => Err(refuse(flag, "this flag requires --audit-log-path")),
                 None => Ok(None),
             };
         }
@@ -71,8 +72,9 @@ impl Auditor {
             .map_err(|why| refuse("--audit-log-path", &why))?;
         let overflow = if config.audit_strict { Overflow::Retain } else { Overflow::Drop };
         let sink = Box::new(ReportingSink { sink, throttle: Throttle::default() });
-        let output = Output::start(sink, overflow, missing)
-            .ok_or_else(|| refuse("--audit-log-path", "no thread can be started for it"))?;
+        let output = Output::start(sink, overflow, missing).ok_or_else(|| {
+            refuse("--audit-log-path", "cannot start the thread that writes the log")
+        })?;
         Ok(Some(Self {
             policy,
             output,

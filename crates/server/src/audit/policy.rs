@@ -65,7 +65,7 @@ impl Policy {
         let mut rules: Vec<Rule> = Vec::new();
         for node in nodes.map_or(&[][..], Node::items) {
             let Some(rule) = Rule::parse(file, node)? else { continue };
-            if let Some(earlier) = rules.iter().find(|earlier| earlier.hides(&rule)) {
+            if let Some(earlier) = rules.iter().find(|earlier| earlier.shadows(&rule)) {
                 let line = earlier.line;
                 file.warn(node, format!("this rule never applies: move it above line {line}"));
             }
@@ -79,7 +79,7 @@ impl Policy {
     }
 
     fn detail_of(&self, user: &str, name: Name, accesses: &[Access]) -> Detail {
-        let rule = self.0.iter().find(|rule| rule.fits(user, name, accesses));
+        let rule = self.0.iter().find(|rule| rule.matches(user, name, accesses));
         rule.map_or(Detail::Metadata, |rule| rule.detail)
     }
 }
@@ -89,13 +89,14 @@ impl Rule {
     fn parse(file: &RuleFile, node: &Node) -> Result<Option<Self>, String> {
         let [level, users, methods, prefixes] =
             file.fields(node, ["level", "users", "methods", "keyPrefixes"])?;
-        let levels = "use None, Metadata or Request";
-        let level = level.ok_or_else(|| file.message(node, format!("no level: {levels}")))?;
+        let levels = "expected None, Metadata or Request";
+        let level =
+            level.ok_or_else(|| file.message(node, format!("the rule has no level; {levels}")))?;
         let text = file.text(level)?;
         let details = [Detail::None, Detail::Metadata, Detail::Request];
         let detail = details.into_iter().find(|detail| detail.text() == text);
-        let detail =
-            detail.ok_or_else(|| file.message(level, format!("{text:?} is no level: {levels}")))?;
+        let detail = detail
+            .ok_or_else(|| file.message(level, format!("unknown level {text:?}; {levels}")))?;
         // Commenting out the last user of a rule must not extend the rule to all users.
         if let Some(list) =
             [users, methods, prefixes].into_iter().flatten().find(|it| it.is_empty())
@@ -115,9 +116,9 @@ impl Rule {
         let mut numbers = Vec::new();
         for pattern in methods.map_or(&[][..], Node::items) {
             let (text, before) = (file.text(pattern)?, numbers.len());
-            numbers.extend(all_methods().filter(|method| fits(text, *method)));
+            numbers.extend(all_methods().filter(|method| matches(text, *method)));
             if numbers.len() == before {
-                let why = format!("{text:?} is no method: Put, KV/Put or KV/* would be");
+                let why = format!("unknown method {text:?}; use a form like Put, KV/Put or KV/*");
                 return Err(file.message(pattern, why));
             }
         }
@@ -127,7 +128,7 @@ impl Rule {
     }
 
     /// Whether this rule matches every operation that the `later` rule matches.
-    fn hides(&self, later: &Self) -> bool {
+    fn shadows(&self, later: &Self) -> bool {
         let has_method = |method| self.methods.is_empty() || self.methods.contains(&method);
         let is_later_method =
             |method: &(Source, usize)| later.methods.is_empty() || later.methods.contains(method);
@@ -143,16 +144,16 @@ impl Rule {
             && has_keys
     }
 
-    fn fits(&self, user: &str, name: Name, accesses: &[Access]) -> bool {
+    fn matches(&self, user: &str, name: Name, accesses: &[Access]) -> bool {
         self.users.contains(user)
             && (self.methods.is_empty()
                 || self.methods.contains(&(name.source, name.method as usize)))
-            && (self.prefixes.is_empty() || self.fits_keys(accesses))
+            && (self.prefixes.is_empty() || self.matches_keys(accesses))
     }
 
     /// Whether the accessed keys match the rule's prefixes. The lease of a put is ignored, because
     /// the put changes no other key of that lease.
-    fn fits_keys(&self, accesses: &[Access]) -> bool {
+    fn matches_keys(&self, accesses: &[Access]) -> bool {
         let ranges = accesses.iter().filter_map(|access| match &access.what {
             Target::Keys(key, end) => Some((&**key, &**end)),
             Target::Lease(_) => None,
@@ -163,7 +164,7 @@ impl Rule {
         };
         match self.detail {
             Detail::None => ranges.peek().is_some() && ranges.all(under(covers)),
-            _ => ranges.any(under(meets)),
+            _ => ranges.any(under(overlaps)),
         }
     }
 }
@@ -175,7 +176,7 @@ fn all_methods() -> impl Iterator<Item = (Source, usize)> {
 }
 
 /// Whether a pattern matches a method. The forms are `Put`, `KV/Put`, `v2/Put` and `KV/*`.
-fn fits(pattern: &str, (source, method): (Source, usize)) -> bool {
+fn matches(pattern: &str, (source, method): (Source, usize)) -> bool {
     let info = &METHODS[method];
     let (service, name) = match pattern.rsplit_once('/') {
         Some((service, name)) => (Some(service.trim_start_matches('/')), name),
@@ -199,7 +200,7 @@ fn covers(prefix: &str, key: &[u8], end: &[u8]) -> bool {
 }
 
 /// Whether the range can contain a key that starts with the prefix.
-fn meets(prefix: &str, key: &[u8], end: &[u8]) -> bool {
+fn overlaps(prefix: &str, key: &[u8], end: &[u8]) -> bool {
     let prefix = prefix.as_bytes();
     key.starts_with(prefix) || !end.is_empty() && key <= prefix && (end == [0] || end > prefix)
 }
@@ -260,7 +261,7 @@ mod tests {
         assert_eq!(
             detail("ann", Method::Txn, &both),
             Detail::Metadata,
-            "nothing hides beside noise"
+            "a harmless key does not hide the other key"
         );
         assert_eq!(detail("ann", Method::Range, &[keys("/", "0")]), Detail::Metadata);
         assert_eq!(detail("ann", Method::Compact, &[]), Detail::Metadata);
@@ -269,10 +270,10 @@ mod tests {
     #[test]
     fn an_invalid_policy_is_refused_with_the_reason() {
         for (text, part) in [
-            ("rules:\n- level: RequestResponse", "policy:2: \"RequestResponse\" is no level"),
+            ("rules:\n- level: RequestResponse", "policy:2: unknown level \"RequestResponse\""),
             ("rules:\n- level: None\n  verbs: [get]", "policy:3: unknown key \"verbs\""),
-            ("rules: [{level: None, methods: [Get]}]", "policy:1: \"Get\" is no method"),
-            ("rules: [{users: [a]}]", "policy:1: no level"),
+            ("rules: [{level: None, methods: [Get]}]", "policy:1: unknown method \"Get\""),
+            ("rules: [{users: [a]}]", "policy:1: the rule has no level"),
         ] {
             let why = parse(text).unwrap_err();
             assert!(why.starts_with(part), "{why}");

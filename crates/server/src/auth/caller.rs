@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(token(&[(TOKEN, "a.1")]), given("a.1"));
         assert_eq!(token(&[(header::AUTHORIZATION, "Bearer a.1")]), given("a.1"));
         assert_eq!(token(&[(header::AUTHORIZATION, "x"), (TOKEN, "a.1")]), given("a.1"));
-        assert_eq!(token(&[(TOKEN, "")]), given(""), "which is none that counts");
+        assert_eq!(token(&[(TOKEN, "")]), given(""), "an empty token is present but invalid");
     }
 
     #[test]
@@ -117,6 +117,9 @@ mod tests {
         let accept = [(BY_GATEWAY, "*/*")];
         assert_eq!(caller(false, &[]).certificate().map(|name| &**name), Some("ann"));
         assert_eq!(caller(false, &accept).certificate(), None);
-        assert!(caller(true, &accept).certificate().is_some(), "here it is the client's own");
+        assert!(
+            caller(true, &accept).certificate().is_some(),
+            "the own gateway passes on the client's certificate"
+        );
     }
 }

@@ -3,8 +3,8 @@
 
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::{
-    AuthEnableRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest,
-    AuthenticateResponse, InternalAuthenticateRequest, InternalRaftRequest,
+    AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest, AuthenticateResponse,
+    InternalAuthenticateRequest, InternalRaftRequest,
 };
 use store::auth::{AuthAnswer, password};
 use store::{ApplyError, Response};
@@ -19,22 +19,23 @@ const TRIES_MAX: usize = 256;
 
 /// The alphabet for the random part of a simple token. The entry's log index follows that part.
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
-const WORD_LETTERS: usize = 16;
+const TOKEN_LETTERS: usize = 16;
 
 /// The error when enabling authentication would lock everybody out. etcd has no such check.
-const ROOT_LOCKED_OUT: &str = "etcdserver: root user has no password, and this member takes no \
-                               name from a certificate: nobody could change anything any more";
+const ROOT_LOCKED_OUT: &str = "etcdserver: root user has no password, and certificates do not log \
+                               in without --client-cert-auth; set a password for root before \
+                               enabling authentication";
 
 /// Generates the random part of a simple token.
-fn word() -> String {
+fn random_letters() -> String {
     // 208 is 4 * 52, so bytes below it map evenly onto the 52 letters.
-    const FAIR: u8 = 208;
-    let mut word = String::with_capacity(WORD_LETTERS);
-    while word.len() < WORD_LETTERS {
-        let bytes = passwords::random::<{ 2 * WORD_LETTERS }>();
-        let letters = bytes.iter().filter(|byte| **byte < FAIR);
+    const UNBIASED_END: u8 = 208;
+    let mut word = String::with_capacity(TOKEN_LETTERS);
+    while word.len() < TOKEN_LETTERS {
+        let bytes = passwords::random::<{ 2 * TOKEN_LETTERS }>();
+        let letters = bytes.iter().filter(|byte| **byte < UNBIASED_END);
         let letters = letters.map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]));
-        word.extend(letters.take(WORD_LETTERS - word.len()));
+        word.extend(letters.take(TOKEN_LETTERS - word.len()));
     }
     word
 }
@@ -67,11 +68,9 @@ impl Authenticator {
         }
         Ok(())
     }
-}
 
-impl Authenticator {
     /// Refuses to enable authentication if root would be unable to log in.
-    pub(crate) fn check_enable(&self, core: &Core, _: &AuthEnableRequest) -> Result<(), Rejected> {
+    pub(crate) fn check_enable(&self, core: &Core) -> Result<(), Rejected> {
         let is_usable = self.takes_certificates
             || core.store.auth().read(|auth| {
                 auth.is_enabled() || !auth.has_user(store::auth::ROOT) || auth.root_has_password()
@@ -103,7 +102,7 @@ impl Authenticator {
         for _ in 0..TRIES_MAX {
             let checked = self.check_password(core, &name, password.clone()).await?;
             let simple_token = match &self.tokens {
-                Tokens::Simple => word(),
+                Tokens::Simple => random_letters(),
                 Tokens::Signed(_) => String::new(),
                 Tokens::None => return Err(Rejected::AuthFailed),
             };
@@ -116,7 +115,7 @@ impl Authenticator {
                 InternalRaftRequest { authenticate: Some(login), ..InternalRaftRequest::default() };
             let response = core.propose(entry).await?;
             let Response::Auth(AuthAnswer::LoggedIn { user, token, revision }) = response else {
-                return Err(unknown("answered with something else than a login"));
+                return Err(unknown("internal error: unexpected response to a login"));
             };
             // A signed token holds the auth revision, so a change after the login also makes it
             // stale.
@@ -171,9 +170,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_of_letters_and_none_comes_twice() {
-        let (one, other) = (word(), word());
-        assert!(one.len() == WORD_LETTERS && one.bytes().all(|byte| byte.is_ascii_alphabetic()));
+    fn tokens_consist_of_random_letters() {
+        let (one, other) = (random_letters(), random_letters());
+        assert!(one.len() == TOKEN_LETTERS && one.bytes().all(|byte| byte.is_ascii_alphabetic()));
         assert_ne!(one, other);
     }
 }

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use config::Config;
 use net::RemoteAddress;
 use node::requests::{Code, Rejected};
-use store::auth::Identity;
+use store::auth::{Identity, Right};
 use telemetry::log;
 
 use crate::core::Core;
@@ -88,7 +88,7 @@ impl Authenticator {
         Ok(Self {
             tokens,
             takes_certificates: config.client_tls.client_cert_auth,
-            passwords: Passwords::start(config.bcrypt_cost)?,
+            passwords: Passwords::new(config.bcrypt_cost),
             log_throttle: Throttle::default(),
         })
     }
@@ -115,9 +115,7 @@ impl Authenticator {
             line.emit();
         }
     }
-}
 
-impl Authenticator {
     /// Determines the user of a call. The user name is empty if the call has no credentials.
     pub(crate) async fn identify(
         &self,
@@ -186,6 +184,14 @@ impl Authenticator {
             .field("needs", need)
             .text("error", error);
         self.log_throttled(line, &what);
+    }
+}
+
+/// The name of a permission in the logs.
+pub(crate) fn right_name(right: Right) -> &'static str {
+    match right {
+        Right::Read => "read",
+        Right::Write => "write",
     }
 }
 

@@ -14,8 +14,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read as _;
-use std::sync::{Arc, Weak, mpsc};
-use std::thread;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use node::requests::Rejected;
@@ -25,15 +24,16 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use sha2::{Digest as _, Sha256};
 use store::auth::password;
 use telemetry::log;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
 use super::unknown;
+use crate::pool::Pool;
 
 /// The maximum number of waiting requests. Further requests are rejected.
 const WAITING_MAX: usize = 65_536;
 
 /// The maximum number of cached results, for correct and wrong passwords together.
-const REMEMBERED_MAX: usize = 65_536;
+const CACHED_MAX: usize = 65_536;
 
 /// The minimum number of threads. A CPU quota below two cores is reported as one core, but Go runs
 /// two threads under such a quota.
@@ -42,18 +42,17 @@ const THREADS_MIN: usize = 2;
 /// The error text of Go's bcrypt library for a password that is too long.
 const TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
 
-type Job = Box<dyn FnOnce() + Send>;
-type Print = [u8; 32];
+type Fingerprint = [u8; 32];
 
 pub(super) struct Passwords {
     cost: u32,
-    queue: mpsc::SyncSender<Job>,
+    pool: Pool,
     /// The random secret that is mixed into each digest in `checked`.
-    key: Print,
-    checked: Arc<Mutex<BTreeMap<Print, bool>>>,
+    key: Fingerprint,
+    checked: Arc<Mutex<BTreeMap<Fingerprint, bool>>>,
     threads: usize,
     /// The queue slots of each user whose password is being checked, keyed by the stored hash.
-    places: Mutex<BTreeMap<Bytes, Weak<Semaphore>>>,
+    slots: Mutex<BTreeMap<Bytes, Weak<Semaphore>>>,
     waiting: Semaphore,
 }
 
@@ -73,7 +72,7 @@ fn random_by<const N: usize>(getrandom: impl Fn(&mut [u8]) -> Result<usize, Errn
 }
 
 impl Passwords {
-    pub(super) fn start(cost: u64) -> Result<Self, String> {
+    pub(super) fn new(cost: u64) -> Self {
         let allowed = u64::from(password::COST_MIN)..=u64::from(password::COST_MAX);
         let cost = if allowed.contains(&cost) {
             cost as u32
@@ -86,51 +85,21 @@ impl Passwords {
                 .emit();
             password::COST_DEFAULT
         };
-        let (queue, jobs) = mpsc::sync_channel::<Job>(WAITING_MAX);
-        let jobs = Arc::new(Mutex::new(jobs));
         let threads = net::cores().max(THREADS_MIN);
-        for _ in 0..threads {
-            let jobs = Arc::clone(&jobs);
-            let work = move || {
-                loop {
-                    let job = jobs.lock().recv();
-                    // The channel closes when `Passwords` is dropped at shutdown.
-                    let Ok(job) = job else { return };
-                    job();
-                }
-            };
-            let started = thread::Builder::new().name("passwords".to_owned()).spawn(work);
-            started.map_err(|error| format!("cannot start a thread: {error}"))?;
-        }
-        let (checked, places, waiting) =
+        let (checked, slots, waiting) =
             (Arc::default(), Mutex::default(), Semaphore::new(WAITING_MAX));
-        Ok(Self { cost, queue, key: random(), checked, threads, places, waiting })
+        let pool = Pool::new("passwords", threads);
+        Self { cost, pool, key: random(), checked, threads, slots, waiting }
     }
 
-    fn places_of(&self, stored: &Bytes) -> Arc<Semaphore> {
-        let mut all = self.places.lock();
+    fn slots_of(&self, stored: &Bytes) -> Arc<Semaphore> {
+        let mut all = self.slots.lock();
         all.get(stored).and_then(Weak::upgrade).unwrap_or_else(|| {
-            all.retain(|_, places| places.strong_count() > 0);
-            let places = Arc::new(Semaphore::new(self.threads));
-            all.insert(stored.clone(), Arc::downgrade(&places));
-            places
+            all.retain(|_, slots| slots.strong_count() > 0);
+            let slots = Arc::new(Semaphore::new(self.threads));
+            all.insert(stored.clone(), Arc::downgrade(&slots));
+            slots
         })
-    }
-
-    /// Runs `work` on a password thread and waits for the result.
-    async fn work<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Rejected> {
-        let (sender, done) = oneshot::channel();
-        let job = move || {
-            // Skip the work if the caller has stopped waiting.
-            if !sender.is_closed() {
-                drop(sender.send(work()));
-            }
-        };
-        self.queue.try_send(Box::new(job)).map_err(|_| Rejected::TooManyRequests)?;
-        done.await.map_err(|_| Rejected::Stopped)
     }
 
     /// Hashes a password for storage.
@@ -139,30 +108,32 @@ impl Passwords {
             return Err(unknown(TOO_LONG));
         }
         let (cost, salt) = (self.cost, random());
-        let hashed = self.work(move || password::hash(&clear, cost, salt)).await?;
-        hashed.ok_or_else(|| unknown(TOO_LONG))
+        let _waiting = self.waiting.try_acquire().map_err(|_| Rejected::TooManyRequests)?;
+        let hashed = self.pool.run(move || password::hash(&clear, cost, salt)).await;
+        hashed.map_err(|_| Rejected::Stopped)?.ok_or_else(|| unknown(TOO_LONG))
     }
 
     /// Whether a password matches the stored hash.
     pub(super) async fn check(&self, clear: String, stored: Bytes) -> Result<bool, Rejected> {
         let digest =
             Sha256::new().chain_update(self.key).chain_update((stored.len() as u64).to_be_bytes());
-        let print: Print = digest.chain_update(&stored).chain_update(&clear).finalize().into();
-        if let Some(is_right) = self.checked.lock().get(&print) {
+        let fingerprint: Fingerprint =
+            digest.chain_update(&stored).chain_update(&clear).finalize().into();
+        if let Some(is_right) = self.checked.lock().get(&fingerprint) {
             return Ok(*is_right);
         }
         let _waiting = self.waiting.try_acquire().map_err(|_| Rejected::TooManyRequests)?;
-        let (places, checked) = (self.places_of(&stored), Arc::clone(&self.checked));
-        let _place = places.acquire().await;
-        self.work(move || {
+        let (slots, checked) = (self.slots_of(&stored), Arc::clone(&self.checked));
+        let _slot = slots.acquire().await;
+        let verified = self.pool.run(move || {
             // A concurrent request with the same password may have cached the result by now.
-            let known = checked.lock().get(&print).copied();
+            let known = checked.lock().get(&fingerprint).copied();
             if let Some(is_right) = known {
                 return is_right;
             }
             let is_right = password::verify(&clear, &stored);
             let mut checked = checked.lock();
-            if checked.len() >= REMEMBERED_MAX {
+            if checked.len() >= CACHED_MAX {
                 // Evict every other entry. The digests are random, so this is random eviction.
                 let mut is_retained = false;
                 checked.retain(|_, _| {
@@ -170,10 +141,10 @@ impl Passwords {
                     is_retained
                 });
             }
-            checked.insert(print, is_right);
+            checked.insert(fingerprint, is_right);
             is_right
-        })
-        .await
+        });
+        verified.await.map_err(|_| Rejected::Stopped)
     }
 }
 
@@ -189,7 +160,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_logins_of_one_user_do_not_hold_up_another() {
-        let passwords = Arc::new(Passwords::start(u64::from(password::COST_MIN)).unwrap());
+        let passwords = Arc::new(Passwords::new(u64::from(password::COST_MIN)));
         let ann = passwords.hash("a".to_owned()).await.unwrap();
         let bob = passwords.hash("b".to_owned()).await.unwrap();
         let flood = 20 * passwords.threads;
@@ -206,7 +177,7 @@ mod tests {
 
     #[tokio::test]
     async fn passwords_are_checked_once() {
-        let passwords = Passwords::start(u64::from(password::COST_MIN)).unwrap();
+        let passwords = Passwords::new(u64::from(password::COST_MIN));
         let stored = passwords.hash("secret".to_owned()).await.unwrap();
         assert_ne!(stored, passwords.hash("secret".to_owned()).await.unwrap(), "each has its salt");
         for _ in 0..2 {

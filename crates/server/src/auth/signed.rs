@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::parse_duration;
@@ -12,6 +12,7 @@ use parking_lot::RwLock;
 use telemetry::log;
 
 use super::AuthInfo;
+use crate::tasks;
 
 /// The default TTL of a token.
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
@@ -20,10 +21,10 @@ const TTL_DEFAULT: Duration = Duration::from_secs(300);
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of verified tokens that are cached to avoid checking their signature again.
-const KNOWN_MAX: usize = 65_536;
+const VERIFIED_MAX: usize = 65_536;
 
 /// The length of the longest token that is cached.
-const KNOWN_BYTES_MAX: usize = 16 * 1024;
+const VERIFIED_BYTES_MAX: usize = 16 * 1024;
 
 /// The options of `--auth-token=jwt,…`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,8 +42,8 @@ impl Options {
         let mut given = BTreeMap::new();
         for option in text.split(',').filter(|_| !text.is_empty()) {
             let pair = option.split_once('=').filter(|(_, value)| !value.contains('='));
-            let (name, value) =
-                pair.ok_or_else(|| refuse(format!("{option:?} is no name=value")))?;
+            let (name, value) = pair
+                .ok_or_else(|| refuse(format!("invalid option {option:?}; expected name=value")))?;
             if given.insert(name.trim(), value.trim()).is_some() {
                 return Err(refuse(format!("{name} is given twice")));
             }
@@ -58,7 +59,9 @@ impl Options {
             log::warn("unknown JWT options").texts("keys", &unknown).emit();
         }
         let found = Method::find(&method);
-        let method = found.ok_or_else(|| refuse(format!("sign-method {method:?} is none")))?;
+        let expected = "expected HS, RS, PS or ES followed by 256, 384 or 512, or EdDSA";
+        let method =
+            found.ok_or_else(|| refuse(format!("unknown sign-method {method:?}; {expected}")))?;
         Ok(Self { method, public, private, ttl })
     }
 
@@ -82,14 +85,14 @@ impl Options {
 }
 
 /// A cache of verified tokens, each with its user and its claims.
-type Known = BTreeMap<Box<str>, (Arc<str>, Claims)>;
+type Verified = BTreeMap<Box<str>, (Arc<str>, Claims)>;
 
 /// Signs and checks tokens.
 pub(super) struct Signed {
     options: Options,
     keys: RwLock<Arc<Keys>>,
     /// The cache of verified tokens. It is cleared when the keys change.
-    known: RwLock<Known>,
+    verified: RwLock<Verified>,
 }
 
 impl Signed {
@@ -98,8 +101,9 @@ impl Signed {
         let options = Options::parse(options)?;
         let keys = options.read().map_err(|why| format!("--auth-token: {why}"))?;
         let keys = RwLock::new(Arc::new(keys));
-        let signed = Arc::new(Self { options, keys, known: RwLock::default() });
-        tokio::spawn(follow(Arc::downgrade(&signed)));
+        let paths = vec![options.public.clone(), options.private.clone()];
+        let signed = Arc::new(Self { options, keys, verified: RwLock::default() });
+        tasks::on_file_change(&signed, paths, CHECK_INTERVAL, Self::reload);
         Ok(signed)
     }
 
@@ -112,63 +116,48 @@ impl Signed {
     /// Returns the user of a token, or `None` if the token is invalid or expired.
     pub(super) fn check(&self, token: &str, now: u64) -> Option<AuthInfo> {
         let auth_info = |user: Arc<str>, claims: &Claims| {
-            let is_good = claims.expires.is_none_or(|at| now < at);
-            is_good.then_some(AuthInfo { user, revision: claims.revision, is_signed: true })
+            let is_valid = claims.expires.is_none_or(|at| now < at);
+            is_valid.then_some(AuthInfo { user, revision: claims.revision, is_signed: true })
         };
-        if let Some((user, claims)) = self.known.read().get(token) {
+        if let Some((user, claims)) = self.verified.read().get(token) {
             return auth_info(Arc::clone(user), claims);
         }
         let keys = Arc::clone(&self.keys.read());
         let claims = keys.check(token, now).ok()?;
         let user = Arc::from(claims.user.as_str());
-        if token.len() > KNOWN_BYTES_MAX {
+        if token.len() > VERIFIED_BYTES_MAX {
             return auth_info(user, &claims);
         }
-        let mut known = self.known.write();
-        if known.len() >= KNOWN_MAX {
-            known.retain(|_, (_, claims)| claims.expires.is_none_or(|at| now < at));
+        let mut verified = self.verified.write();
+        if verified.len() >= VERIFIED_MAX {
+            verified.retain(|_, (_, claims)| claims.expires.is_none_or(|at| now < at));
         }
         // Cache the token only if the keys were not replaced during the check.
-        if known.len() < KNOWN_MAX && Arc::ptr_eq(&keys, &self.keys.read()) {
-            known.insert(token.into(), (Arc::clone(&user), claims.clone()));
+        if verified.len() < VERIFIED_MAX && Arc::ptr_eq(&keys, &self.keys.read()) {
+            verified.insert(token.into(), (Arc::clone(&user), claims.clone()));
         }
         auth_info(user, &claims)
     }
 
-    fn adopt(&self, keys: Keys) {
-        let mut known = self.known.write();
-        *self.keys.write() = Arc::new(keys);
-        known.clear();
-    }
-}
-
-/// Reloads the keys when their files change. If the new keys are invalid, the old keys stay in use.
-async fn follow(signed: Weak<Signed>) {
-    let mut before = None;
-    loop {
-        let Some(options) = signed.upgrade().map(|signed| signed.options.clone()) else { return };
-        let look = move || {
-            let seen = [&options.public, &options.private].map(|path| fs::read(path).ok());
-            (seen.clone(), options.read(), options)
-        };
-        // The blocking task fails only when the runtime shuts down.
-        let Ok((seen, read, options)) = tokio::task::spawn_blocking(look).await else { return };
-        let is_other = before.as_ref().is_some_and(|before| *before != seen);
-        before = Some(seen);
-        if is_other && let Some(signed) = signed.upgrade() {
-            let files = [&options.public, &options.private].map(String::as_str);
-            match read {
-                Ok(keys) => {
-                    signed.adopt(keys);
-                    log::info("read the keys of tokens again").texts("files", &files).emit();
-                }
-                Err(why) => log::warn("the keys of tokens are refused; nothing is changed")
-                    .texts("files", &files)
-                    .field("error", &why)
-                    .emit(),
+    /// Reads the key files again. If the new keys are invalid, the old keys stay in use.
+    fn reload(&self) {
+        let files = [&self.options.public, &self.options.private].map(String::as_str);
+        match self.options.read() {
+            Ok(keys) => {
+                self.adopt(keys);
+                log::info("read the keys of tokens again").texts("files", &files).emit();
             }
+            Err(why) => log::warn("the keys of tokens are refused; nothing is changed")
+                .texts("files", &files)
+                .field("error", &why)
+                .emit(),
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+
+    fn adopt(&self, keys: Keys) {
+        let mut verified = self.verified.write();
+        *self.keys.write() = Arc::new(keys);
+        verified.clear();
     }
 }
 
@@ -184,10 +173,10 @@ mod tests {
         assert_eq!(given, Options { method: Method::Rs256, public: String::new(), private, ttl });
         assert_eq!(Options::parse("sign-method=EdDSA,other=1").unwrap().ttl, TTL_DEFAULT);
         for (text, part) in [
-            ("", "sign-method \"\" is none"),
-            ("sign-method=none", "sign-method \"none\" is none"),
-            ("sign-method", "\"sign-method\" is no name=value"),
-            ("sign-method=a=b", "\"sign-method=a=b\" is no name=value"),
+            ("", "unknown sign-method \"\"; expected"),
+            ("sign-method=none", "unknown sign-method \"none\"; expected"),
+            ("sign-method", "invalid option \"sign-method\"; expected name=value"),
+            ("sign-method=a=b", "invalid option \"sign-method=a=b\"; expected name=value"),
             ("ttl=1s,ttl=2s", "ttl is given twice"),
             ("sign-method=HS256,ttl=x", "ttl: "),
         ] {
@@ -197,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_is_good_until_its_end_or_other_keys() {
+    async fn a_token_is_valid_until_it_expires_or_the_keys_change() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("secret");
         fs::write(&path, "one").unwrap();

@@ -48,7 +48,7 @@ mod tests {
             |text: &str, after| throttle.is_due_at(text, begun + Duration::from_secs(after));
         assert!(passed("a", 0) && !passed("a", 59) && passed("b", 59) && passed("a", 60));
         let count = (0..2 * TEXTS_MAX).filter(|text| passed(&format!("{text}x"), 61)).count();
-        assert_eq!(count, TEXTS_MAX - 2, "there is a bound");
+        assert_eq!(count, TEXTS_MAX - 2, "the number of texts is bounded");
         assert!(passed("new", 200));
     }
 }

@@ -1,29 +1,25 @@
 //! Lease requests that only the leader can serve: renewals and TTL queries.
 
+use std::time::Duration;
+
 use base::LeaseId;
+use net::Url;
 use node::requests::Rejected;
 use node::requests::lease::{self, KeepAlive};
+use peer::client::LeaseError;
 use proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{RETRY_INTERVAL, client, confirm_leadership, is_silent, leader_urls, wait_applied};
+use super::{RETRY_INTERVAL, client, confirm_leadership, leader_urls, wait_applied, was_paused};
 use crate::core::Core;
-
-/// The result of a renewal at this member.
-pub(crate) enum Renewed {
-    /// The lease's TTL in seconds, or 0 if the lease does not exist.
-    Seconds(i64),
-    /// Another member is the leader.
-    NotPrimary,
-}
 
 /// The fast path of a renewal: returns the new TTL if this member leads, is up to date, and has
 /// nothing to wait for. Otherwise returns `None`; a renewal that must go through the raft log has
 /// then been started.
 pub(crate) fn renew_at_once(core: &Core, id: LeaseId) -> Option<i64> {
     let status = core.member.status();
-    if status.leader != core.member.id() || is_silent(core) {
+    if status.leader != core.member.id() || was_paused(core) {
         return None;
     }
     let is_current = status.applied >= status.committed || core.options.fast_lease_keep_alive;
@@ -61,37 +57,42 @@ pub(crate) async fn renew(core: &Core, id: LeaseId) -> Result<i64, Rejected> {
         if !core.options.fast_lease_keep_alive || !core.store.lessor().exists(id) {
             wait_applied(core).await?;
         }
-        if let Renewed::Seconds(seconds) = renew_here(core, id).await? {
+        if let Some(seconds) = renew_here(core, id).await? {
             return Ok(seconds);
         }
     }
-    let client = client(core)?;
+    let client = &client(core)?;
+    let ttl =
+        ask_leader(core, |url, within| async move { client.lease_renew(&url, id, within).await });
+    Ok(ttl.await?.unwrap_or(0))
+}
+
+/// Sends a lease request to the leader, and retries until the request timeout. Returns `None` if
+/// the lease does not exist.
+async fn ask_leader<T, F: Future<Output = Result<T, LeaseError>>>(
+    core: &Core,
+    ask: impl Fn(Url, Duration) -> F,
+) -> Result<Option<T>, Rejected> {
     let until = Instant::now() + core.options.request_timeout;
     loop {
         for url in leader_urls(core, until).await? {
-            let within = until - Instant::now();
-            match client.lease_renew(&url, id, within).await {
-                Ok(seconds) => return Ok(seconds),
-                Err(peer::client::LeaseError::NotFound) => return Ok(0),
+            match ask(url, until - Instant::now()).await {
+                Ok(response) => return Ok(Some(response)),
+                Err(LeaseError::NotFound) => return Ok(None),
                 Err(_) => {}
             }
         }
-        pause(until).await?;
+        let retry = Instant::now() + RETRY_INTERVAL;
+        tokio::time::sleep_until(retry.min(until)).await;
+        if retry >= until {
+            return Err(Rejected::Timeout);
+        }
     }
-}
-
-/// Waits before the next attempt to reach the leader. Fails with a timeout once `until` is reached.
-async fn pause(until: Instant) -> Result<(), Rejected> {
-    if Instant::now() + RETRY_INTERVAL >= until {
-        tokio::time::sleep_until(until).await;
-        return Err(Rejected::Timeout);
-    }
-    tokio::time::sleep(RETRY_INTERVAL).await;
-    Ok(())
 }
 
 /// Renews a lease in this member's own lessor, and waits if a checkpoint or an expiry is pending.
-pub(crate) async fn renew_here(core: &Core, id: LeaseId) -> Result<Renewed, Rejected> {
+/// Returns the TTL (0 if the lease does not exist), or `None` if another member is the leader.
+pub(crate) async fn renew_here(core: &Core, id: LeaseId) -> Result<Option<i64>, Rejected> {
     let lessor = core.store.lessor();
     let until = Instant::now() + core.options.request_timeout;
     loop {
@@ -100,9 +101,9 @@ pub(crate) async fn renew_here(core: &Core, id: LeaseId) -> Result<Renewed, Reje
                 if response.ttl > 0 {
                     core.metrics.leases_renewed.increment();
                 }
-                return Ok(Renewed::Seconds(response.ttl));
+                return Ok(Some(response.ttl));
             }
-            KeepAlive::NotPrimary => return Ok(Renewed::NotPrimary),
+            KeepAlive::NotPrimary => return Ok(None),
             KeepAlive::Checkpointed { .. } => {
                 wait(until, |waiter| lessor.when_cleared(id, waiter)).await?;
             }
@@ -156,17 +157,11 @@ pub(crate) async fn time_to_live(
             answer => return answer,
         }
     }
-    let (client, id) = (client(core)?, LeaseId(request.id));
-    let until = Instant::now() + core.options.request_timeout;
-    loop {
-        for url in leader_urls(core, until).await? {
-            let within = until - Instant::now();
-            match client.lease_ttl(&url, id, request.keys, within).await {
-                Ok(response) => return Ok(response),
-                Err(peer::client::LeaseError::NotFound) => return Ok(lease::no_lease(id)),
-                Err(_) => {}
-            }
-        }
-        pause(until).await?;
-    }
+    let (client, id, keys) = (&client(core)?, LeaseId(request.id), request.keys);
+    let ttl =
+        ask_leader(
+            core,
+            |url, within| async move { client.lease_ttl(&url, id, keys, within).await },
+        );
+    Ok(ttl.await?.unwrap_or_else(|| lease::no_lease(id)))
 }

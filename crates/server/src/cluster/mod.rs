@@ -35,7 +35,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const APPLY_POLL: Duration = Duration::from_millis(1);
 
 /// A leader that has not ticked for this many heartbeat intervals must confirm its leadership.
-const SILENT_TICKS: u32 = 3;
+const PAUSED_TICKS: u32 = 3;
 
 /// Enables lease checkpoints if their feature gate is on.
 pub(crate) fn start(core: &Core, config: &Config) {
@@ -64,13 +64,13 @@ pub(crate) async fn wait_applied(core: &Core) -> Result<(), Rejected> {
 }
 
 /// Whether this member's threads were paused for so long that it may have missed an election.
-fn is_silent(core: &Core) -> bool {
-    core.member.since_tick(core.now()) >= core.options.heartbeat * SILENT_TICKS
+fn was_paused(core: &Core) -> bool {
+    core.member.since_tick(core.now()) >= core.options.heartbeat * PAUSED_TICKS
 }
 
 /// Confirms that this member, which believes it is the leader, has not been replaced.
 pub(crate) async fn confirm_leadership(core: &Core) -> bool {
-    if !is_silent(core) {
+    if !was_paused(core) {
         return true;
     }
     match core.read_index().await {

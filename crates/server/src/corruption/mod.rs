@@ -30,9 +30,9 @@ use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
 use store::HashKv;
 use telemetry::log;
 
-use crate::background;
 use crate::core::Core;
-use crate::ticker::Ticker;
+use crate::tasks::Ticker;
+use crate::tasks::peers::other_members;
 
 /// How many views are tried if compactions keep invalidating the view that is being hashed.
 const VIEWS_MAX: usize = 10;
@@ -78,7 +78,7 @@ pub(crate) async fn hash(core: &Arc<Core>, at: Revision) -> Result<(HashKv, Revi
 async fn ask_peers(core: &Core, at: Revision) -> Vec<Peer> {
     let Some(client) = core.member.peers() else { return Vec::new() };
     let mut peers = Vec::new();
-    for (member, urls) in background::others(&core.member) {
+    for (member, urls) in other_members(&core.member) {
         if !urls.is_empty() {
             let response = ask(core, &client, &readable(&urls).collect::<Vec<_>>(), at).await;
             peers.push(Peer { member, answer: response });
@@ -154,7 +154,7 @@ async fn check_periodically(core: Arc<Core>, interval: Duration) {
         .text("local-member-id", &core.member.id())
         .duration("interval", interval)
         .emit();
-    let ticker = Ticker::while_leader(&core.member, interval);
+    let mut ticker = Ticker::while_leader(&core.member, interval);
     loop {
         ticker.tick().await;
         if let Err(error) = check_now(&core).await {
@@ -183,7 +183,7 @@ async fn check_now(core: &Arc<Core>) -> Result<(), Rejected> {
 /// compactions.
 async fn check_compactions(core: Arc<Core>, interval: Duration) {
     let mut check = CompactionCheck::default();
-    let ticker = Ticker::while_leader(&core.member, interval);
+    let mut ticker = Ticker::while_leader(&core.member, interval);
     loop {
         ticker.tick().await;
         let own = core.member.id();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use grpc::early::{GRPC_TIMEOUT, unit_nanos};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use net::RemoteAddress;
 use tokio::time::Instant;
@@ -12,7 +13,6 @@ const PREFIX: &str = "grpc-metadata-";
 const PERMANENT_PREFIX: &str = "grpcgateway-";
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 /// Standard HTTP headers that become metadata with the prefix `grpcgateway-`.
 const PERMANENT: &[&str] = &[
@@ -69,7 +69,7 @@ pub(super) fn read(
     host: Option<&str>,
     peer: RemoteAddress,
 ) -> Result<Call, Failure> {
-    let timeout = match headers.get(TIMEOUT) {
+    let timeout = match headers.get(GRPC_TIMEOUT) {
         Some(text) if !text.is_empty() => Some(timeout(text)?),
         _ => None,
     };
@@ -119,28 +119,20 @@ pub(super) fn read(
     let deadline = timeout.flatten().map(|timeout| {
         // A deadline that overflows the clock is treated as no deadline.
         let now = Instant::now();
-        now.checked_add(timeout).unwrap_or(now + FAR)
+        now.checked_add(timeout).unwrap_or(now + NO_DEADLINE)
     });
     Ok(Call { metadata, deadline, takes_trailers })
 }
 
 /// A timeout so long that it acts as no deadline.
-const FAR: Duration = Duration::from_secs(86_400 * 365);
+const NO_DEADLINE: Duration = Duration::from_secs(86_400 * 365);
 
 /// Parses `grpc-timeout`: a signed integer and a unit. Zero means no timeout, and a negative value
 /// expires immediately.
 fn timeout(value: &HeaderValue) -> Result<Option<Duration>, Failure> {
     let text = String::from_utf8_lossy(value.as_bytes());
     let invalid = || Failure::invalid(format!("invalid grpc-timeout: {text}"));
-    let nanos: i64 = match text.as_bytes().last() {
-        Some(b'H') => 3_600_000_000_000,
-        Some(b'M') => 60_000_000_000,
-        Some(b'S') => 1_000_000_000,
-        Some(b'm') => 1_000_000,
-        Some(b'u') => 1_000,
-        Some(b'n') => 1,
-        _ => return Err(invalid()),
-    };
+    let nanos = text.bytes().next_back().and_then(unit_nanos).ok_or_else(invalid)?.cast_signed();
     let amount: i64 = text[..text.len() - 1].parse().map_err(|_| invalid())?;
     let total = amount.wrapping_mul(nanos);
     Ok((total != 0).then(|| Duration::from_nanos(u64::try_from(total).unwrap_or(0))))

@@ -1,7 +1,7 @@
 //! Reads the body of a gateway request, which is an HTTP body or the messages of a websocket.
 
 use bytes::Bytes;
-use grpc::Source;
+use grpc::source::{Reset, Source};
 use proto::json::Values;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -16,16 +16,12 @@ pub(super) enum Input {
     Socket(mpsc::Receiver<Bytes>),
 }
 
-/// The client disconnected before the end of the request body.
-#[derive(Debug)]
-pub(super) struct Broken;
-
 impl Input {
     /// Returns the next bytes of the body, or `None` at its end.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Broken> {
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Reset> {
         match self {
             Self::Socket(messages) => Ok(messages.recv().await),
-            Self::Connection(body) => body.next().await.map_err(|_| Broken),
+            Self::Connection(body) => body.next().await,
         }
     }
 
@@ -46,7 +42,7 @@ impl Input {
     async fn first(&mut self, pipeline: &Pipeline) -> Result<Option<Bytes>, Failure> {
         let bytes_max = bytes_max(pipeline);
         let (mut values, mut first, mut is_over) = (Values::new(), None, false);
-        while let Some(bytes) = self.next().await.map_err(|Broken| Failure::GONE)? {
+        while let Some(bytes) = self.next().await.map_err(|Reset| Failure::GONE)? {
             if first.is_some() || is_over {
                 // Keep reading, as etcd does, so that the client can finish writing.
                 continue;

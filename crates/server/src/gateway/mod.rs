@@ -3,7 +3,7 @@
 //! ```text
 //!  request ─► path ─► routes ─► headers ─► unary, stream ─► services::serve
 //!     ▲                                      │    ▲               │
-//!  socket (a websocket's messages)          JSON ─┘ ◄─ response ◄─┘
+//!  websocket (its messages)                 JSON ─┘ ◄─ response ◄─┘
 //! ```
 //!
 //! *Invariants.*
@@ -28,9 +28,9 @@ mod input;
 mod path;
 mod response;
 mod routes;
-mod socket;
 mod stream;
 mod unary;
+mod websocket;
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ use input::Input;
 use response::Failure;
 
 pub(crate) use path::Target;
-pub(crate) use socket::Sockets;
+pub(crate) use websocket::Sockets;
 
 /// The JSON size limit as a multiple of the message size limit. Base64 alone adds a third.
 const JSON_BYTES_PER_BYTE: usize = 2;
@@ -97,9 +97,9 @@ pub(crate) async fn serve(
     };
     // Only HTTP/1 connections have this extension, because only they can become websockets.
     if let Some(sockets) = request.extensions().get::<Sockets>().cloned()
-        && socket::is_asked_for(request.headers())
+        && websocket::is_requested(request.headers())
     {
-        return socket::upgrade(pipeline, head, request, &sockets);
+        return websocket::upgrade(pipeline, head, request, &sockets);
     }
     respond(pipeline, head, Input::Connection(request.into_body())).await
 }

@@ -1,7 +1,8 @@
 //! Resolves paths as Go's `ServeMux` does: redirects unclean paths, and decodes percent escapes.
 
+use base::percent;
 use bytes::Bytes;
-use grpc::{Body, percent};
+use grpc::Body;
 use http::{HeaderValue, Method, Response, StatusCode, Uri, header};
 
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
@@ -25,7 +26,7 @@ pub(super) fn target(uri: &Uri) -> Option<Target> {
         Some(rest) => format!("/v3/{rest}"),
         None => given.to_owned(),
     };
-    let clean = clean(&renamed);
+    let clean = String::from_utf8(store::v2::clean_path(renamed.as_bytes())).ok()?;
     let path = percent::decode_valid(&clean)?;
     let is_root = path == "/v3";
     if !is_root && !path.starts_with("/v3/") {
@@ -37,20 +38,6 @@ pub(super) fn target(uri: &Uri) -> Option<Target> {
     let slash = if is_root { "/" } else { "" };
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     Some(Target::Redirect(format!("{clean}{slash}{query}")))
-}
-
-/// Removes empty segments from a path, and resolves `.` and `..`.
-fn clean(path: &str) -> String {
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(parts.pop()),
-            part => parts.push(part),
-        }
-    }
-    let is_directory = path.ends_with('/') && !parts.is_empty();
-    format!("/{}{}", parts.join("/"), if is_directory { "/" } else { "" })
 }
 
 /// Builds a temporary redirect to `location`.

@@ -2,14 +2,14 @@
 
 use std::borrow::Cow;
 
+use base::percent;
 use bytes::{Buf, Bytes};
-use grpc::{Body, PREFIX, percent};
+use grpc::plain::response::{self as plain, JSON};
+use grpc::{Body, CONTENT_TYPE as GRPC, PREFIX};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use proto::json::{Form, put_string};
 
-pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json");
-const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 const TRAILER_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-trailer-content-type");
 
@@ -26,7 +26,8 @@ impl Failure {
     pub(super) const WRONG_METHOD: Self = Self::constant(12, "Method Not Allowed");
     pub(super) const DEADLINE: Self = Self::constant(4, "context deadline exceeded");
     /// The client has taken too long to send its request.
-    pub(super) const REQUEST_TIMEOUT: Self = Self::constant(4, "the request did not come in time");
+    pub(super) const REQUEST_TIMEOUT: Self =
+        Self::constant(4, "timed out reading the request body");
     /// The client has disconnected.
     pub(super) const GONE: Self = Self::constant(1, "context canceled");
     /// The response has ended without a status.
@@ -53,8 +54,9 @@ impl Failure {
         if code == 0 {
             return None;
         }
-        let message = headers.get("grpc-message").map(|text| percent_decode(text.as_bytes()));
-        Some(Self { code, message: Cow::Owned(message.unwrap_or_default()) })
+        let message = headers.get("grpc-message").map_or(&[][..], HeaderValue::as_bytes);
+        let message = String::from_utf8_lossy(&percent::decode(message)).into_owned();
+        Some(Self { code, message: Cow::Owned(message) })
     }
 
     /// The HTTP status that corresponds to the gRPC code.
@@ -94,17 +96,11 @@ impl Failure {
     }
 }
 
-fn percent_decode(text: &[u8]) -> String {
-    String::from_utf8_lossy(&percent::decode(text).0).into_owned()
-}
-
 /// Builds the HTTP response for a failure.
 pub(super) fn failure(failure: &Failure) -> Response<Body> {
     let mut text = Vec::new();
     failure.write(Form::Plain, &mut text);
-    let mut response = Response::new(Body::Plain(text.into()));
-    *response.status_mut() = failure.http_status();
-    response.headers_mut().insert(header::CONTENT_TYPE, JSON);
+    let mut response = plain::json(failure.http_status(), text);
     if failure.code == 16
         && let Ok(message) = HeaderValue::from_str(&failure.message)
     {
@@ -113,10 +109,17 @@ pub(super) fn failure(failure: &Failure) -> Response<Body> {
     response
 }
 
-/// Builds the response for a failure when the client accepts trailers. As in etcd, the gRPC content
-/// type of a failed call is then sent as a trailer.
-pub(super) fn failure_with_trailers(cause: &Failure, is_from_call: bool) -> Response<Body> {
+/// Builds the response for a failure, with trailers if the client accepts them. As in etcd, the
+/// gRPC content type is a trailer if the failure came from the gRPC call.
+pub(super) fn failure_with_trailers(
+    cause: &Failure,
+    takes_trailers: bool,
+    is_from_call: bool,
+) -> Response<Body> {
     let mut response = failure(cause);
+    if !takes_trailers {
+        return response;
+    }
     let mut trailers = HeaderMap::new();
     if is_from_call {
         response

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_method_has_a_path_but_the_one_that_has_none_in_etcd() {
+    fn every_method_except_range_stream_has_a_path() {
         for (path, _) in ROUTES {
             assert!(find(&format!("/v3/{path}")).is_some(), "{path}");
         }

@@ -4,16 +4,17 @@
 //! call. The HTTP status depends on the first line, so the headers wait for that line.
 
 use bytes::Bytes;
+use grpc::source::Reset;
 use grpc::{Body, Item, Source};
-use http::{HeaderMap, Response, header};
+use http::{Response, header};
 use proto::json::{self, Form, Method, Values, Writer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::headers::Call;
-use super::input::{self, Broken, Input};
+use super::input::{self, Input};
 use super::response::{self, Failure, Messages, Part};
-use super::unary::{before, framed, grpc_request, request};
+use super::unary::{framed, grpc_request, request, with_deadline};
 use super::{PIECE_BYTES, PIECES_AHEAD, convert};
 use crate::auth::Origin;
 use crate::pipeline::Pipeline;
@@ -84,10 +85,9 @@ pub(super) async fn serve(
     } else {
         match request(pipeline, method, metadata, input).await {
             Ok(request) => (request, None),
-            Err(failure) if takes_trailers => {
-                return response::failure_with_trailers(&failure, false);
+            Err(failure) => {
+                return response::failure_with_trailers(&failure, takes_trailers, false);
             }
-            Err(failure) => return response::failure(&failure),
         }
     };
     let (head, first_head) = oneshot::channel();
@@ -107,10 +107,10 @@ pub(super) async fn serve(
                 feeding.await?;
             }
             // Responses continue after the request body has ended.
-            std::future::pending::<Result<(), Broken>>().await
+            std::future::pending::<Result<(), Reset>>().await
         };
         tokio::select! {
-            _broken = feeding => {}
+            _disconnected = feeding => {}
             () = gone.closed() => {}
             () = Box::pin(send(called, method, deadline, sender)) => {}
         }
@@ -121,14 +121,10 @@ pub(super) async fn serve(
         Ok(Head::Failed(failure)) => {
             let mut response = Response::new(body);
             *response.status_mut() = failure.http_status();
-            response.headers_mut().insert(header::CONTENT_TYPE, response::JSON);
+            response.headers_mut().insert(header::CONTENT_TYPE, grpc::plain::response::JSON);
             response
         }
-        Ok(Head::Nothing) | Err(_) => {
-            let mut response = Response::new(body);
-            *response.headers_mut() = HeaderMap::new();
-            response
-        }
+        Ok(Head::Nothing) | Err(_) => Response::new(body),
     }
 }
 
@@ -139,7 +135,7 @@ async fn send(
     deadline: Option<Instant>,
     mut sender: ResponseSender,
 ) {
-    let sent = before(deadline, send_all(called, method, &mut sender)).await;
+    let sent = with_deadline(deadline, send_all(called, method, &mut sender)).await;
     match sent.unwrap_or(Err(Failure::DEADLINE)) {
         Ok(()) => sender.set_head(Head::Nothing),
         Err(failure) => {
@@ -194,7 +190,7 @@ async fn feed(
     method: &'static Method,
     bytes_max: usize,
     sender: mpsc::Sender<Bytes>,
-) -> Result<(), Broken> {
+) -> Result<(), Reset> {
     let mut values = Values::new();
     loop {
         let value = match values.next_value() {
@@ -206,10 +202,10 @@ async fn feed(
                 }
                 None => break,
             },
-            _ => return rest(input, sender).await,
+            _ => return discard_rest(input, sender).await,
         };
         let Ok(message) = json::decode(method.request, &value) else {
-            return rest(input, sender).await;
+            return discard_rest(input, sender).await;
         };
         if sender.send(framed(&message)).await.is_err() {
             return Ok(());
@@ -225,7 +221,7 @@ async fn feed(
 }
 
 /// Closes the call's request stream, then reads the body to its end to detect a disconnect.
-async fn rest(mut input: Input, sender: mpsc::Sender<Bytes>) -> Result<(), Broken> {
+async fn discard_rest(mut input: Input, sender: mpsc::Sender<Bytes>) -> Result<(), Reset> {
     drop(sender);
     while input.next().await?.is_some() {}
     Ok(())

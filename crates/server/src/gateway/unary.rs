@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use grpc::{Body, Head, Item, PREFIX, Source};
+use bytes::{Bytes, BytesMut};
+use grpc::{Body, Head, Item, PREFIX, Source, wire};
 use http::{HeaderMap, Response, header};
 use proto::json::{self, Form, Method, Writer};
 use tokio::sync::mpsc;
@@ -20,17 +20,6 @@ use crate::pool::Pool;
 /// A response above this size uses chunked encoding, as in Go's HTTP server.
 const UNCHUNKED_BYTES_MAX: usize = 2048;
 
-/// The result of a unary call.
-enum Outcome {
-    /// The complete JSON response.
-    Complete(Vec<u8>),
-    /// The beginning of a long response.
-    Long(Box<Long>),
-    Failed(Failure),
-    /// The request was rejected before the gRPC call started.
-    Refused(Failure),
-}
-
 /// Serves a call that has one request and one response.
 pub(super) async fn serve(
     pipeline: &Pipeline,
@@ -39,28 +28,29 @@ pub(super) async fn serve(
     origin: Origin,
     input: Input,
 ) -> Response<Body> {
-    let (deadline, takes_trailers) = (call.deadline, call.takes_trailers);
-    let outcome = match request(pipeline, method, call.metadata, input).await {
-        Err(failure) => Outcome::Refused(failure),
-        Ok(request) => {
-            let asked = ask(pipeline, method, origin, request);
-            before(deadline, asked).await.unwrap_or(Outcome::Failed(Failure::DEADLINE))
-        }
+    let Call { metadata, deadline, takes_trailers } = call;
+    let fail = |failure: &Failure, is_from_call| {
+        response::failure_with_trailers(failure, takes_trailers, is_from_call)
     };
-    match outcome {
-        Outcome::Complete(text) if takes_trailers => {
-            response::success(Body::Trailed(Some(text.into()), HeaderMap::new()))
-        }
-        Outcome::Complete(text) => response::success(Body::Plain(text.into())),
-        Outcome::Long(long) => response::success(long.into_body(deadline)),
-        Outcome::Failed(failure) if takes_trailers => {
-            response::failure_with_trailers(&failure, failure != Failure::DEADLINE)
-        }
-        Outcome::Refused(failure) if takes_trailers => {
-            response::failure_with_trailers(&failure, false)
-        }
-        Outcome::Failed(failure) | Outcome::Refused(failure) => response::failure(&failure),
-    }
+    let request = match request(pipeline, method, metadata, input).await {
+        Ok(request) => request,
+        Err(failure) => return fail(&failure, false),
+    };
+    let mut out = Vec::new();
+    let start = async {
+        let response = crate::services::serve(pipeline.clone(), origin, request).await;
+        let messages = Messages::of(response)?;
+        let writer = Writer::new(method.response, Form::Plain, &mut out);
+        let conversion = Conversion { pool: pipeline.pool().clone(), messages, writer };
+        conversion.fill(&mut out, UNCHUNKED_BYTES_MAX + 1).await
+    };
+    let started = with_deadline(deadline, start).await.unwrap_or(Err(Failure::DEADLINE));
+    response::success(match started {
+        Ok(None) if takes_trailers => Body::Trailed(Some(out.into()), HeaderMap::new()),
+        Ok(None) => Body::Plain(out.into()),
+        Ok(Some(rest)) => rest.into_body(out, deadline),
+        Err(failure) => return fail(&failure, failure != Failure::DEADLINE),
+    })
 }
 
 /// Reads a body with one JSON message and converts it to a gRPC request.
@@ -81,9 +71,7 @@ pub(super) async fn request(
 /// Adds the gRPC length prefix to a message.
 pub(super) fn framed(message: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(PREFIX + message.len());
-    bytes.put_u8(0);
-    // The limit on request bodies is far below 4 GiB, so the length always fits.
-    bytes.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
+    wire::put_prefix(&mut bytes, 0, message.len());
     bytes.extend_from_slice(message);
     bytes.freeze()
 }
@@ -107,7 +95,7 @@ pub(super) fn grpc_request(
 }
 
 /// The result of `work`, or `None` when the deadline comes first.
-pub(super) async fn before<T>(
+pub(super) async fn with_deadline<T>(
     deadline: Option<Instant>,
     work: impl Future<Output = T>,
 ) -> Option<T> {
@@ -119,61 +107,42 @@ pub(super) async fn before<T>(
     }
 }
 
-async fn ask(
-    pipeline: &Pipeline,
-    method: &'static Method,
-    origin: Origin,
-    request: grpc::Request,
-) -> Outcome {
-    let response = crate::services::serve(pipeline.clone(), origin, request).await;
-    let mut messages = match Messages::of(response) {
-        Ok(messages) => messages,
-        Err(failure) => return Outcome::Failed(failure),
-    };
-    let mut out = Vec::new();
-    let mut writer = Writer::new(method.response, Form::Plain, &mut out);
-    loop {
-        match messages.next().await {
-            Part::Piece(piece) => {
-                (writer, out) = match convert::push(pipeline.pool(), writer, piece, out).await {
-                    Ok(converted) => converted,
-                    Err(failure) => return Outcome::Failed(failure),
-                };
-                if out.len() > UNCHUNKED_BYTES_MAX {
-                    return Outcome::Long(Box::new(Long {
-                        pool: pipeline.pool().clone(),
-                        messages,
-                        writer,
-                        out,
-                    }));
-                }
-            }
-            Part::MessageEnd => {}
-            Part::End(Err(failure)) => return Outcome::Failed(failure),
-            Part::End(Ok(())) => {
-                return match writer.end(&mut out) {
-                    Ok(()) => Outcome::Complete(out),
-                    Err(_) => Outcome::Failed(Failure::UNEXPECTED_EOF),
-                };
-            }
-        }
-    }
-}
-
-/// A response that is converted while it is sent.
-struct Long {
+/// The part of a gRPC response that has not been converted to JSON yet.
+struct Conversion {
     pool: Pool,
     messages: Messages,
     writer: Writer,
-    out: Vec<u8>,
 }
 
-impl Long {
-    fn into_body(self, deadline: Option<Instant>) -> Body {
+impl Conversion {
+    /// Converts until `out` has at least `bytes`. Returns `None` if the response is complete.
+    async fn fill(mut self, out: &mut Vec<u8>, bytes: usize) -> Result<Option<Self>, Failure> {
+        loop {
+            match self.messages.next().await {
+                Part::Piece(piece) => {
+                    let converted =
+                        convert::push(&self.pool, self.writer, piece, std::mem::take(out));
+                    (self.writer, *out) = converted.await?;
+                }
+                Part::MessageEnd => {}
+                Part::End(ended) => {
+                    ended?;
+                    self.writer.end(out).map_err(|_| Failure::UNEXPECTED_EOF)?;
+                    return Ok(None);
+                }
+            }
+            if out.len() >= bytes {
+                return Ok(Some(self));
+            }
+        }
+    }
+
+    /// Streams `out` and then the rest of the response from a new task.
+    fn into_body(self, out: Vec<u8>, deadline: Option<Instant>) -> Body {
         let (pieces, body) = mpsc::channel(PIECES_AHEAD);
         net::contain::spawn(async move {
             let sent = tokio::select! {
-                sent = before(deadline, self.send(&pieces)) => sent,
+                sent = with_deadline(deadline, self.send(out, &pieces)) => sent,
                 () = pieces.closed() => return,
             };
             // The HTTP status has been sent. The unfinished JSON makes parsers fail, and a last
@@ -188,24 +157,13 @@ impl Long {
     }
 
     /// Converts and sends the rest of the response.
-    async fn send(self, pieces: &mpsc::Sender<Item>) -> Result<(), Failure> {
-        let Self { pool, mut messages, mut writer, mut out } = self;
-        loop {
-            match messages.next().await {
-                Part::Piece(piece) => {
-                    (writer, out) = convert::push(&pool, writer, piece, out).await?;
-                }
-                Part::MessageEnd => {}
-                Part::End(ended) => {
-                    ended?;
-                    writer.end(&mut out).map_err(|_| Failure::UNEXPECTED_EOF)?;
-                    return pieces.send(Item::Message(out.into())).await.map_err(|_| Failure::GONE);
-                }
-            }
-            if out.len() >= PIECE_BYTES {
-                let piece = std::mem::take(&mut out);
-                pieces.send(Item::Message(piece.into())).await.map_err(|_| Failure::GONE)?;
-            }
+    async fn send(self, mut out: Vec<u8>, pieces: &mpsc::Sender<Item>) -> Result<(), Failure> {
+        let mut rest = Some(self);
+        while let Some(conversion) = rest {
+            rest = conversion.fill(&mut out, PIECE_BYTES).await?;
+            let piece = Item::Message(std::mem::take(&mut out).into());
+            pieces.send(piece).await.map_err(|_| Failure::GONE)?;
         }
+        Ok(())
     }
 }

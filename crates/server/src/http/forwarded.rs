@@ -21,12 +21,11 @@ use store::auth::need::Judge;
 use store::{ApplyError, Shared};
 use telemetry::log;
 
-use super::peer::{CLUSTER_ID, refused_promotion, signed};
+use super::peer::{CLUSTER_ID, member_list, refused_promotion, with_cluster_id};
 use crate::api::Api;
 use crate::audit::{self, Name, Outcome};
 use crate::auth::{Caller, Origin};
-use crate::cluster::leases::{self, Renewed};
-use crate::cluster::{members, wait_applied};
+use crate::cluster::{leases, members, wait_applied};
 use crate::pipeline::{Operation, Permit, Pipeline};
 
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
@@ -136,7 +135,7 @@ pub(super) async fn serve(
         },
         path if !path.starts_with(PROMOTE) => response::not_found(),
         _ if head.method != Method::POST => response::method_not_allowed("POST"),
-        path => signed(pipeline.cluster_id(), promote(call, path).await),
+        path => with_cluster_id(pipeline.cluster_id(), promote(call, path).await),
     }
 }
 
@@ -176,9 +175,9 @@ async fn renew(api: Permit, id: LeaseId) -> PlainResponse {
         return late;
     }
     match leases::renew_here(&api, id).await {
-        Ok(Renewed::Seconds(0)) => no_lease(),
-        Ok(Renewed::Seconds(seconds)) => protobuf(&lease::renewed(id, seconds)),
-        Ok(Renewed::NotPrimary) => {
+        Ok(Some(0)) => no_lease(),
+        Ok(Some(seconds)) => protobuf(&lease::renewed(id, seconds)),
+        Ok(None) => {
             response::error(StatusCode::BAD_REQUEST, &Rejected::NotPrimaryLessor.to_string())
         }
         Err(error) => response::error(StatusCode::BAD_REQUEST, &error.to_string()),
@@ -245,7 +244,7 @@ async fn hash_kv(api: Permit, at: Revision) -> PlainResponse {
         }
     }
     json.push('}');
-    signed(api.member.cluster_id(), response::with_type(JSON, json))
+    with_cluster_id(api.member.cluster_id(), response::with_type(JSON, json))
 }
 
 async fn promote(call: Call<'_>, path: &str) -> PlainResponse {
@@ -263,18 +262,16 @@ async fn promote(call: Call<'_>, path: &str) -> PlainResponse {
         Err(reason) => Err(reason),
     };
     operation.end_with(&promoted);
-    let members = match promoted {
-        Ok(members) => members,
+    match promoted {
+        Ok(members) => member_list(&members),
         Err(error) => {
             log::warn("failed to promote a member")
                 .text("member-id", &id)
                 .text("error", &error)
                 .emit();
-            return refused_promotion(&error);
+            refused_promotion(&error)
         }
-    };
-    let members: Vec<_> = members.iter().map(store::Member::to_json).collect();
-    response::with_type(JSON, format!("[{}]\n", members.join(",")))
+    }
 }
 
 #[cfg(test)]

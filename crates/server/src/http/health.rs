@@ -157,7 +157,7 @@ fn find(path: &str) -> Option<(&'static str, &'static [Check])> {
 }
 
 /// Whether a path is `/livez`, `/readyz` or one of their checks.
-pub(super) fn is_check(path: &str) -> bool {
+pub fn is_probe(path: &str) -> bool {
     find(path).is_some()
 }
 
@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(find("/readyz").map(|(_, checks)| checks.len()), Some(7));
         assert_eq!(find("/readyz/non_learner"), Some(("readyz", &[Check::NonLearner][..])));
         for path in ["/livez/linearizable_read", "/readyz/", "/livez/", "/readyzz", "/readyz/x"] {
-            assert!(!is_check(path), "{path}");
+            assert!(!is_probe(path), "{path}");
         }
     }
 

@@ -21,6 +21,8 @@ use crate::auth::Origin;
 use crate::pipeline::Pipeline;
 use crate::{gateway, v2};
 
+pub use health::is_probe;
+pub(crate) use peer::with_cluster_id;
 pub(crate) use probes::Probes;
 
 const JSON_UTF8: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
@@ -95,9 +97,4 @@ pub(crate) async fn serve_peer(
         Some(response) => response,
         None => forwarded::serve(pipeline, origin, request).await,
     }
-}
-
-/// Whether a path is a liveness or readiness probe. The tests of the deployment manifests use this.
-pub fn is_probe(path: &str) -> bool {
-    health::is_check(path)
 }

@@ -28,9 +28,9 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
         "/members" | "/version" | "/downgrade/enabled" if method != Method::GET => {
             response::method_not_allowed("GET")
         }
-        "/members" => signed(cluster, members(api)),
+        "/members" => with_cluster_id(cluster, member_list(&api.store.members())),
         "/version" => version(api),
-        "/downgrade/enabled" => signed(cluster, downgrade_enabled(api).await),
+        "/downgrade/enabled" => with_cluster_id(cluster, downgrade_enabled(api).await),
         _ if method == Method::GET => {
             let id = MemberId(path.strip_prefix(PROMOTABLE)?.parse().ok()?);
             match members::check_promotion(api, id).await {
@@ -43,7 +43,7 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
 }
 
 /// Adds the cluster ID header to a response.
-pub(super) fn signed(cluster: ClusterId, mut response: Response<Body>) -> Response<Body> {
+pub(crate) fn with_cluster_id(cluster: ClusterId, mut response: Response<Body>) -> Response<Body> {
     // A hexadecimal ID is always a valid header value.
     if let Ok(id) = HeaderValue::from_str(&cluster.to_string()) {
         response.headers_mut().insert(CLUSTER_ID, id);
@@ -60,8 +60,9 @@ pub(super) fn version_text(api: &Api) -> String {
     )
 }
 
-fn members(api: &Api) -> Response<Body> {
-    let members: Vec<_> = api.store.members().iter().map(store::Member::to_json).collect();
+/// The JSON list of members that peers exchange.
+pub(super) fn member_list(members: &[store::Member]) -> Response<Body> {
+    let members: Vec<_> = members.iter().map(store::Member::to_json).collect();
     response::with_type(JSON, format!("[{}]\n", members.join(",")))
 }
 
@@ -96,10 +97,8 @@ pub(super) fn refused_promotion(error: &Rejected) -> Response<Body> {
             response::error(StatusCode::PRECONDITION_FAILED, &text)
         }
         _ => {
-            let text = r#"{"message":"Internal Server Error"}"#.to_owned();
-            let mut response = response::with_type(JSON, text);
-            *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
-            response
+            let text = r#"{"message":"Internal Server Error"}"#;
+            response::json(StatusCode::INTERNAL_SERVER_ERROR, text)
         }
     }
 }

@@ -30,7 +30,29 @@ impl Probes {
         offer: Offer,
         request: &mut Request<Source>,
     ) -> Response<Body> {
-        route(&self.0, offer, request).await
+        let api = &self.0;
+        if request.version() == Version::HTTP_2 {
+            // The body is unused, but reading it lets HTTP/2 reject a malformed request.
+            request.body_mut().drain().await;
+        }
+        let path = request.uri().path();
+        let is_not_get = request.method() != Method::GET;
+        let query = Query::of(request.uri().query());
+        match path {
+            "/metrics" => show_metrics(api).await,
+            "/health" if is_not_get => response::method_not_allowed("GET"),
+            "/health" => health::health(api, &query).await,
+            _ if health::is_probe(path) && is_not_get => response::method_not_allowed("GET"),
+            _ if health::is_probe(path) => health::check(api, path, &query).await,
+            "/version" | "/debug/vars" if offer == Offer::Metrics => response::not_found(),
+            "/version" | "/debug/vars" if is_not_get => response::method_not_allowed("GET"),
+            "/version" => response::with_type(JSON, version_text(api)),
+            "/debug/vars" => vars::variables(api).await,
+            _ if api.options.profiles && offer == Offer::Client && profiles::is_profile(path) => {
+                profiles::serve(request).await
+            }
+            _ => response::not_found(),
+        }
     }
 
     /// Serves a request on the peer port. Returns `None` if the request is not a probe.
@@ -39,42 +61,12 @@ impl Probes {
     }
 }
 
-async fn route(api: &Arc<Api>, offer: Offer, request: &mut Request<Source>) -> Response<Body> {
-    if request.version() == Version::HTTP_2 {
-        // The body is unused, but reading it lets HTTP/2 reject a malformed request.
-        request.body_mut().drain().await;
-    }
-    let path = request.uri().path();
-    let get_only = request.method() != Method::GET;
-    let query = Query::of(request.uri().query());
-    match path {
-        "/metrics" => show_metrics(api).await,
-        "/health" if get_only => response::method_not_allowed("GET"),
-        "/health" => health::health(api, &query).await,
-        _ if health::is_check(path) && get_only => response::method_not_allowed("GET"),
-        _ if health::is_check(path) => health::check(api, path, &query).await,
-        "/version" | "/debug/vars" if offer == Offer::Metrics => response::not_found(),
-        "/version" | "/debug/vars" if get_only => response::method_not_allowed("GET"),
-        "/version" => version(api),
-        "/debug/vars" => vars::variables(api).await,
-        _ if api.options.profiles && offer == Offer::Client && profiles::is_profile(path) => {
-            profiles::serve(request).await
-        }
-        _ => response::not_found(),
-    }
-}
-
 /// Serves `/metrics`.
 async fn show_metrics(api: &Arc<Api>) -> Response<Body> {
     let Some(text) = metrics::scrape(&api.scraped).await else {
-        return response::error(StatusCode::SERVICE_UNAVAILABLE, "the server stops");
+        return response::error(StatusCode::SERVICE_UNAVAILABLE, "the server is shutting down");
     };
     let mut response = Response::new(Body::Text(text));
     response.headers_mut().insert(header::CONTENT_TYPE, METRICS);
     response
-}
-
-/// Serves `/version` on the client port.
-fn version(api: &Api) -> Response<Body> {
-    response::with_type(JSON, version_text(api))
 }

@@ -30,7 +30,7 @@ pub(super) async fn variables(api: &Api) -> Response<Body> {
         (process.files_max, memory(process.resident_bytes))
     };
     let Ok((files_max, memory)) = grpc::blocking(read).await else {
-        return response::error(StatusCode::SERVICE_UNAVAILABLE, "the server stops");
+        return response::error(StatusCode::SERVICE_UNAVAILABLE, "the server is shutting down");
     };
     let text = format!(
         "{{\n\"cmdline\": {},\n\"file_descriptor_limit\": {},\n\"memstats\": {},\n\

@@ -23,7 +23,7 @@ mod stored;
 mod usage;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::Config;
@@ -36,7 +36,7 @@ use telemetry::metrics::Counter;
 
 use crate::auth::Throttle;
 use crate::core::Core;
-use crate::ticker::Ticker;
+use crate::tasks;
 use rate::{Account, Cost};
 use rules::Rules;
 use stored::{Reservation, Stored};
@@ -191,33 +191,17 @@ fn first_key(request: &dyn Request) -> Vec<u8> {
 pub(crate) fn start(limits: &Arc<Limits>, core: &Arc<Core>) {
     let rules = limits.rules.read().clone();
     limits.stored.limit(&rules.prefixes, core);
-    tokio::spawn(follow(Arc::downgrade(core), Arc::downgrade(limits), limits.path.clone()));
-}
-
-async fn follow(core: Weak<Core>, limits: Weak<Limits>, path: String) {
-    let mut before = std::fs::read(&path).ok();
-    let ticker = Ticker::every(CHECK_INTERVAL);
-    loop {
-        ticker.tick().await;
-        let asked = path.clone();
-        let known = before.clone();
-        let read_file = move || {
-            let seen = std::fs::read(&asked).ok();
-            (seen != known).then(|| (seen, Rules::read(&asked)))
-        };
-        // The blocking task fails only when the runtime shuts down.
-        let Ok(changed) = tokio::task::spawn_blocking(read_file).await else { return };
-        let (Some(core), Some(limits)) = (core.upgrade(), limits.upgrade()) else { return };
-        let Some((seen, read)) = changed else { continue };
-        before = seen;
-        match read {
+    let core = Arc::downgrade(core);
+    tasks::on_file_change(limits, vec![limits.path.clone()], CHECK_INTERVAL, move |limits| {
+        let Some(core) = core.upgrade() else { return };
+        match Rules::read(&limits.path) {
             Ok(rules) => {
                 limits.adopt(rules, &core);
-                log::info("read the limits again").field("path", &path).emit();
+                log::info("read the limits again").field("path", &limits.path).emit();
             }
             Err(why) => {
                 log::warn("the limits are refused; nothing is changed").field("error", &why).emit()
             }
         }
-    }
+    });
 }

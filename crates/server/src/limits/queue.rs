@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_passes_a_crowd_for_another_key_or_directory() {
+    async fn a_request_overtakes_many_requests_for_another_key_or_directory() {
         let crowd_and_lock = |key: fn(usize) -> String| {
             (0..100).map(key).chain(["/lock/1".to_owned()]).collect::<Vec<_>>()
         };

@@ -257,10 +257,10 @@ mod tests {
             assert_eq!(ask(10 * number), Some(Duration::ZERO));
         }
         send(5_000, 30_000);
-        assert_eq!(ask(30_000), None, "what it was sent is to be paid");
+        assert_eq!(ask(30_000), None, "sent bytes are charged");
         assert!(ask(35_000).is_some());
         send(usize::MAX, 40_000);
-        assert!(ask(100_000).is_some(), "but not for ever");
+        assert!(ask(100_000).is_some(), "the debt is bounded");
     }
 
     #[tokio::test]
@@ -276,7 +276,7 @@ mod tests {
         for class in queued {
             assert!(
                 timeout(Duration::ZERO, account.pace(class, b"", ONE)).await.is_err(),
-                "it waits"
+                "the request is queued"
             );
         }
         assert!(account.pace(RateClass::Login, b"", ONE).await);

@@ -116,7 +116,7 @@ impl Rules {
 fn quantity(file: &RuleFile, node: Option<&Node>) -> Result<Option<f64>, String> {
     let Some(node) = node.filter(|node| !node.is_empty()) else { return Ok(None) };
     let text = file.text(node)?;
-    let why = || format!("{text:?} is no quantity: write 500, 2k or 10Mi");
+    let why = || format!("invalid quantity {text:?}; use a form like 500, 2k or 10Mi");
     parse_quantity(text).map(Some).ok_or_else(|| file.message(node, why()))
 }
 
@@ -171,11 +171,11 @@ mod tests {
     #[test]
     fn an_invalid_file_is_refused_with_the_line_and_the_reason() {
         for (text, part) in [
-            ("users:\n- {users: [a], requestsPerSecond: many}", "2: \"many\" is no quantity"),
+            ("users:\n- {users: [a], requestsPerSecond: many}", "2: invalid quantity \"many\""),
             ("users:\n- {users: [a], requestsPerSecond: 0}", "2: a rate must be above 0"),
             ("users:\n- users: [a]\n  requests: 1", "3: unknown key \"requests\""),
-            ("prefixes: [{prefix: a, bytes: 10m}]", "1: \"10m\" is no quantity"),
-            ("prefixes: [{prefix: a, keys: -1}]", "1: \"-1\" is no quantity"),
+            ("prefixes: [{prefix: a, bytes: 10m}]", "1: invalid quantity \"10m\""),
+            ("prefixes: [{prefix: a, keys: -1}]", "1: invalid quantity \"-1\""),
             ("prefixes: [{keys: 1}]", "1: the rule needs \"prefix\""),
             ("[]", "1: expected keys: users, prefixes"),
         ] {

@@ -9,10 +9,10 @@ use node::requests::Rejected;
 use node::requests::plan::{self, Request};
 use peer::BoxFuture;
 use store::ApplyError;
-use store::auth::{Need, Right};
+use store::auth::Need;
 
 use crate::api::Api;
-use crate::auth::{AuthInfo, Caller};
+use crate::auth::{AuthInfo, Caller, right_name};
 
 /// Checks credentials other than a v3 token or certificate: the password of a login, or a v2 user.
 pub(crate) trait Authority: Sync {
@@ -81,18 +81,11 @@ fn describe(need: Need<'_>) -> String {
         Need::Root => "role root".to_owned(),
         Need::Itself(name) => format!("to be {name}"),
         Need::Role(role) => format!("role {role}"),
-        Need::Leased(right, lease) => format!("{} of the keys of lease {lease}", word(right)),
+        Need::Leased(right, lease) => format!("{} of the keys of lease {lease}", right_name(right)),
         Need::AllLeased => "read of the keys of all leases".to_owned(),
-        Need::Keys(right, key, []) => format!("{} of {}", word(right), key.escape_ascii()),
+        Need::Keys(right, key, []) => format!("{} of {}", right_name(right), key.escape_ascii()),
         Need::Keys(right, key, end) => {
-            format!("{} of [{}, {})", word(right), key.escape_ascii(), end.escape_ascii())
+            format!("{} of [{}, {})", right_name(right), key.escape_ascii(), end.escape_ascii())
         }
-    }
-}
-
-fn word(right: Right) -> &'static str {
-    match right {
-        Right::Read => "read",
-        Right::Write => "write",
     }
 }

@@ -19,6 +19,8 @@ pub(crate) struct Operation {
     permit: Permit,
     name: Name,
     record: Option<Box<Record>>,
+    /// The user that authorization identified. `None` if no check was needed.
+    user: Option<Arc<str>>,
     /// The account that the response is charged to, if the user has a rate limit.
     meter: Option<Meter>,
 }
@@ -26,7 +28,7 @@ pub(crate) struct Operation {
 impl Operation {
     pub(crate) fn new(pipeline: Pipeline, caller: Caller, name: Name) -> Self {
         let permit = Permit { pipeline, caller, auth_info: None, checked_at: 0 };
-        Self { permit, name, record: None, meter: None }
+        Self { permit, name, record: None, user: None, meter: None }
     }
 
     /// Creates another operation for the same caller, for one request within a stream.
@@ -40,6 +42,10 @@ impl Operation {
 
     pub(crate) fn caller(&self) -> &Caller {
         &self.permit.caller
+    }
+
+    pub(crate) fn user(&self) -> Option<&Arc<str>> {
+        self.user.as_ref()
     }
 
     pub(crate) fn method(&self) -> Method {
@@ -82,6 +88,7 @@ impl Operation {
         if let Some(record) = &mut self.record {
             record.user = Arc::clone(&user);
         }
+        self.user = Some(Arc::clone(&user));
         let permit = &self.permit;
         if let Some(limits) = &permit.limits {
             let payer = self.payer(user, request, result.is_ok());

@@ -95,8 +95,13 @@ impl Permit {
         if self.is_current() { Ok(()) } else { self.authorize(request).await }
     }
 
+    /// The count of user and role changes that the admission took into account.
+    pub(crate) fn checked_at(&self) -> u64 {
+        self.checked_at
+    }
+
     /// Whether users and roles are unchanged since the admission.
-    pub(crate) fn is_current(&self) -> bool {
+    fn is_current(&self) -> bool {
         self.store.auth().changes() == self.checked_at
     }
 
@@ -169,13 +174,13 @@ impl Permit {
 
     /// Proposes the admitted request, and waits for its response.
     pub(crate) async fn write<E: Entry>(&self, request: E) -> Result<E::Response, Status> {
-        let response = self.carry_out(Box::new(request)).await?;
+        let response = self.execute(Box::new(request)).await?;
         self.answer::<E>(response)
     }
 
     /// Proposes a request of any type. [`Self::answer`] converts the result to the matching
     /// response type.
-    pub(crate) async fn carry_out(&self, request: Box<dyn Proposal>) -> Result<Response, Rejected> {
+    pub(crate) async fn execute(&self, request: Box<dyn Proposal>) -> Result<Response, Rejected> {
         if self.limits.is_some() || self.store.auth().is_enabled() {
             return Box::pin(self.propose_within_limits(&*request)).await;
         }
@@ -221,7 +226,8 @@ impl Permit {
         let kind = response.kind();
         let Some(mut own) = E::answer(response) else {
             // The store returned the wrong response type, which is a bug.
-            return Err(Status::new(Code::Internal, format!("answered with a {kind}")));
+            let text = format!("internal error: unexpected response type {kind}");
+            return Err(Status::new(Code::Internal, text));
         };
         self.fill(E::header(&mut own));
         Ok(own)

@@ -32,7 +32,7 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
     match call.method() {
         Method::AuthEnable => {
             let (permit, request) = call.open::<AuthEnableRequest>(message).await?;
-            permit.auth.check_enable(permit, &request)?;
+            permit.auth.check_enable(permit)?;
             Ok(EncodedResponse::of(&permit.write(request).await?))
         }
         Method::AuthDisable => call.write::<AuthDisableRequest>(message).await,

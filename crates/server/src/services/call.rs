@@ -8,18 +8,15 @@ use grpc::wire::decode;
 use grpc::{EncodedResponse, Status};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use net::RemoteAddress;
-use node::requests::Rejected;
 use node::requests::plan::{self, Entry, Metadata, Request};
+use node::requests::{Code, Rejected};
 use proto::Shaped;
+use telemetry::metrics::Broken;
 
 use super::stats;
 use crate::audit::{Name, Outcome, Source};
 use crate::auth::{Caller, Origin};
 use crate::pipeline::{Operation, Permit, Pipeline};
-
-/// The numeric values of the gRPC codes `Canceled` and `DeadlineExceeded`.
-const CANCELED: usize = 1;
-const DEADLINE_EXCEEDED: usize = 4;
 
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
@@ -101,7 +98,7 @@ impl Call {
         let request = Box::new(self.decode::<E>(&message)?);
         let permit = self.operation.admit(&*request, &message).await?;
         drop(message);
-        let response = permit.carry_out(request).await?;
+        let response = permit.execute(request).await?;
         permit.answer::<E>(response).map(|response| EncodedResponse::of(&response))
     }
 
@@ -168,7 +165,14 @@ impl Call {
     /// the call as cancelled regardless of its actual status.
     pub(super) fn received_invalid(&mut self) {
         self.is_end_counted = true;
-        self.finish(CANCELED);
+        self.finish(Code::Canceled as usize);
+    }
+
+    /// Counts a failure to receive from a stream, unless the client simply disconnected.
+    pub(super) fn stream_failed(&self, kind: Broken, status: &Status) {
+        if *status != Rejected::Canceled.into() {
+            self.pipeline().metrics().broken(kind);
+        }
     }
 
     /// Counts several messages to the client, and charges their bytes to the user's rate limit.
@@ -212,6 +216,6 @@ impl Drop for Call {
         // At the deadline, the client's disconnect races with this member's own timeout, as in
         // etcd.
         let is_late = self.timeout.is_some_and(|timeout| took >= timeout);
-        self.finish(if is_late { DEADLINE_EXCEEDED } else { CANCELED });
+        self.finish(if is_late { Code::DeadlineExceeded } else { Code::Canceled } as usize);
     }
 }

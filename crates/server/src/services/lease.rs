@@ -20,7 +20,7 @@ use super::call::Call;
 use super::stream::Stream;
 use crate::api::Api;
 use crate::cluster::leases;
-use crate::pipeline::{Operation, Permit, Pipeline};
+use crate::pipeline::{Operation, Permit};
 
 pub(super) async fn grant(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
     let (permit, mut request) = call.open::<LeaseGrantRequest>(message).await?;
@@ -117,7 +117,7 @@ pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> R
             Ok(Some(message)) => message,
             Ok(None) => break Ok(()),
             Err(status) => {
-                count_broken(stream.call.pipeline(), &status);
+                stream.call.stream_failed(Broken::Lease, &status);
                 break Err(status);
             }
         };
@@ -125,7 +125,7 @@ pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> R
         let request: LeaseKeepAliveRequest = match wire::decode_streamed(&message) {
             Ok(request) => request,
             Err(status) => {
-                count_broken(stream.call.pipeline(), &status);
+                stream.call.stream_failed(Broken::Lease, &status);
                 stream.call.received_invalid();
                 break Err(status);
             }
@@ -153,11 +153,4 @@ pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> R
         stream.message(&response).await?;
     }
     ended
-}
-
-/// Counts a stream failure in the metrics, unless the client simply disconnected.
-fn count_broken(pipeline: &Pipeline, status: &Status) {
-    if *status != Rejected::Canceled.into() {
-        pipeline.metrics().broken(Broken::Lease);
-    }
 }

@@ -155,7 +155,7 @@ async fn dispatch(
         Method::Put => call.write::<PutRequest>(message).await,
         Method::DeleteRange => {
             let (permit, request) = call.open::<DeleteRangeRequest>(message).await?;
-            let response = permit.carry_out(Box::new(request)).await?;
+            let response = permit.execute(Box::new(request)).await?;
             long_read::written::encode::<DeleteRangeRequest>(permit, response, encoding)
         }
         Method::Txn => {
@@ -251,7 +251,7 @@ async fn streaming(
         call.operation.begin_without_request();
         call.operation.end(&Outcome::failed(&status));
         call.finish(status.number());
-        stats::report_stream(sampled, &Bytes::new(), Err(&status));
+        stats::finish_trace(sampled, &Bytes::new(), Timing::default(), Err(&status));
         return failure(&status);
     }
     // For a server stream, a missing or malformed request is rejected before the response starts.
@@ -263,7 +263,7 @@ async fn streaming(
             }
             Err(status) => {
                 call.finish(status.number());
-                stats::report_stream(sampled, &Bytes::new(), Err(&status));
+                stats::finish_trace(sampled, &Bytes::new(), Timing::default(), Err(&status));
                 return failure(&status);
             }
         },
@@ -272,7 +272,7 @@ async fn streaming(
     let timeout = call.time_left();
     let (mut stream, items) = Stream::new(call, encoding);
     if matches!(method, Method::RangeStream | Method::Snapshot) {
-        stream.output.outlast_stop();
+        stream.output.continue_during_shutdown();
     }
     net::contain::spawn(async move {
         // An observer may wait a long time for other clients, so its request is not kept for
@@ -298,7 +298,7 @@ async fn streaming(
         if method.info().kind == Kind::BidiStream {
             stream.call.received_end();
         }
-        stats::report_stream(sampled, &message, ended.as_ref().copied());
+        stats::finish_trace(sampled, &message, Timing::default(), ended.as_ref().copied());
         stream.call.operation.end(&Outcome::of(&ended));
         stream.end(ended).await;
     });

@@ -45,25 +45,22 @@ impl Output {
         let mut leaderless = pipeline.leaderless();
         leaderless.mark_unchanged();
         let phase = pipeline.phase();
-        let gathered = BytesMut::new();
-        (
-            Self {
-                pipeline,
-                wants_leader,
-                encoding,
-                items,
-                gathered,
-                is_in_message: false,
-                leaderless,
-                phase,
-                ends_at_stop: true,
-            },
-            receiver,
-        )
+        let output = Self {
+            pipeline,
+            wants_leader,
+            encoding,
+            items,
+            gathered: BytesMut::new(),
+            is_in_message: false,
+            leaderless,
+            phase,
+            ends_at_stop: true,
+        };
+        (output, receiver)
     }
 
     /// Lets a finite stream continue during shutdown, for as long as a unary request may.
-    pub(super) fn outlast_stop(&mut self) {
+    pub(super) fn continue_during_shutdown(&mut self) {
         self.ends_at_stop = false;
     }
 

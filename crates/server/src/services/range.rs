@@ -129,7 +129,7 @@ async fn read(
 
 /// Reads the complete response into memory.
 fn read_all(api: &Api, view: &View, request: &RangeRequest) -> Result<EncodedResponse, ReadError> {
-    let mut rows = Rows::new();
+    let mut rows = Rows::default();
     let RangeSummary { count, more } = view.range(request, &mut |row| rows.push(row))?;
     let header = api.member.header(view.revision());
     Ok(rows.finish(Some(&header), more, count))
@@ -158,7 +158,7 @@ fn first_slice(
     if view.has_more_rows(request, SLICE_ROWS)? {
         return Ok(None);
     }
-    let mut rows = Rows::new();
+    let mut rows = Rows::default();
     let summary = view.short_range(request, SLICE_ROWS, SLICE_BYTES, &mut |row| rows.push(row))?;
     let header = api.member.header(view.revision());
     Ok(summary.map(|RangeSummary { count, more }| rows.finish(Some(&header), more, count)))

@@ -154,7 +154,7 @@ pub(super) fn report_unary(
         };
         call.pipeline().log_slow(&request);
     }
-    finish(sampled, message, timing, result.as_ref().map(|_| ()));
+    finish_trace(sampled, message, timing, result.as_ref().map(|_| ()));
 }
 
 /// Logs a slow unary call that ended without a response, because the client disconnected or the
@@ -174,16 +174,8 @@ pub(super) fn report_abandoned(call: &Call, took: Duration) {
     }
 }
 
-/// Finishes the trace of a stream. `message` is the request, if the stream has only one.
-pub(super) fn report_stream(
-    sampled: Option<Box<SampledCall>>,
-    message: &Bytes,
-    ended: Result<(), &Status>,
-) {
-    finish(sampled, message, Timing::default(), ended);
-}
-
-fn finish(
+/// Finishes the trace of a call, if it is traced. `message` is the request, if there is only one.
+pub(super) fn finish_trace(
     sampled: Option<Box<SampledCall>>,
     message: &Bytes,
     timing: Timing,

@@ -28,7 +28,7 @@ pub(super) async fn txn(
 ) -> Result<EncodedResponse, Status> {
     let way = request.way();
     if way == Way::Propose {
-        let response = permit.carry_out(Box::new(request)).await?;
+        let response = permit.execute(Box::new(request)).await?;
         return long_read::written::encode::<TxnRequest>(permit, response, encoding);
     }
     let asked = Instant::now();
@@ -36,26 +36,18 @@ pub(super) async fn txn(
     let took = asked.elapsed();
     if took > permit.options.live.thresholds.apply() {
         let result = result.as_ref().map_err(|status| &*status.message);
-        let shown = result.map(|found| {
-            let identity = ResponseCounts::of(&found.response).unwrap_or_default().identity;
-            (&*found.rows, found.response.message_bytes() - identity)
+        let shown = result.map(|(response, rows)| {
+            let identity = ResponseCounts::of(response).unwrap_or_default().identity;
+            (&rows[..], response.message_bytes() - identity)
         });
-        slow::log_read_txn(
-            (&permit.options.live.thresholds, &permit.metrics),
-            &request,
-            took,
-            shown,
-        );
+        let thresholds = &permit.options.live.thresholds;
+        slow::log_read_txn((thresholds, &permit.metrics), &request, took, shown);
     }
-    result.map(|found| found.response)
+    result.map(|(response, _)| response)
 }
 
-/// The result of a read-only transaction.
-struct Found {
-    response: EncodedResponse,
-    /// The number of rows in each range.
-    rows: Vec<usize>,
-}
+/// The response to a read-only transaction, and the number of rows in each of its ranges.
+type Found = (EncodedResponse, Vec<usize>);
 
 async fn read_planned(
     permit: &Permit,
@@ -86,7 +78,7 @@ async fn read(api: &Arc<Api>, request: &TxnRequest, encoding: Encoding) -> Resul
         return Ok(found);
     }
     let found = Box::pin(long_read::read(api, Query::Txn(request.clone()), encoding)).await?;
-    Ok(Found { response: found.response, rows: found.rows })
+    Ok((found.response, found.rows))
 }
 
 /// Whether the transaction reads only single keys whose total size is known to be small.
@@ -108,6 +100,5 @@ fn read_short(
         TxnPart::Row(row) => rows.push(row),
         TxnPart::End(summary) => rows.end_range(&header, summary.more, summary.count),
     })?;
-    let (response, rows) = rows.finish(&api.member.header(view.revision()), succeeded);
-    Ok(Found { response, rows })
+    Ok(rows.finish(&api.member.header(view.revision()), succeeded))
 }

@@ -85,32 +85,6 @@ fn refusal(reason: &Rejected) -> String {
     format!("rpc error: code = {code:?} desc = {text}")
 }
 
-/// Cancels the watchers whose keys the client may no longer read, and drops their pending
-/// responses.
-///
-/// The Go client does not report why a watcher was cancelled, so its whole stream is closed
-/// instead. The Go client then logs in again, resumes its watchers, and reports the watchers that
-/// are rejected.
-async fn recheck_permissions(
-    call: &Call,
-    owner: &Permit,
-    session: &mut WatchStream,
-    responses: &mut Vec<Response>,
-) -> Result<(), Status> {
-    let watched: Vec<_> = session.watched().map(|(id, watched)| (id, watched.clone())).collect();
-    for (id, watched) in watched {
-        let keys = WatchedKeys { key: &watched.key, range_end: &watched.range_end };
-        if let Err(reason) = owner.authorize(&keys).await {
-            if call.is_go_client() {
-                return Err(Status::new(Code::Unavailable, format!("{reason}: watch again")));
-            }
-            session.expel(id, &refusal(&reason));
-            responses.retain(|response| response.watch != id || response.events.is_empty());
-        }
-    }
-    Ok(())
-}
-
 /// A request to create a watcher, with the pipeline's decision about it.
 type Admission = (WatchRequest, Result<Permit, Rejected>);
 
@@ -132,7 +106,7 @@ struct Requests {
     /// new watcher needs a valid token, and the token's user becomes the owner.
     owner: Permit,
     /// The count of user and role changes up to which the permissions of all watchers are checked.
-    needs_recheck: bool,
+    checked_at: u64,
     gauge: Gauge,
 }
 
@@ -162,7 +136,7 @@ impl Requests {
                 return Ok(());
             }
         };
-        let received = received.inspect_err(|status| count_broken(&self.owner, status));
+        let received = received.inspect_err(|status| call.stream_failed(Broken::Watch, status));
         let Some(message) = received.map_err(canceled)? else {
             call.received_end();
             self.is_open = false;
@@ -170,7 +144,7 @@ impl Requests {
         };
         call.received(message.len());
         let request: WatchRequest = wire::decode_streamed(&message).inspect_err(|status| {
-            count_broken(&self.owner, status);
+            call.stream_failed(Broken::Watch, status);
             call.received_invalid();
         })?;
         let create = match &request.request_union {
@@ -198,12 +172,40 @@ impl Requests {
         Ok(())
     }
 
+    /// Cancels the watchers whose keys the client may no longer read, and drops their pending
+    /// responses.
+    ///
+    /// The Go client does not report why a watcher was cancelled, so its whole stream is closed
+    /// instead. The Go client then logs in again, resumes its watchers, and reports the watchers
+    /// that are rejected.
+    async fn recheck_permissions(
+        &mut self,
+        call: &Call,
+        session: &mut WatchStream,
+        responses: &mut Vec<Response>,
+    ) -> Result<(), Status> {
+        self.checked_at = self.owner.store.auth().changes();
+        let watched: Vec<_> =
+            session.watched().map(|(id, watched)| (id, watched.clone())).collect();
+        for (id, watched) in watched {
+            let keys = WatchedKeys { key: &watched.key, range_end: &watched.range_end };
+            if let Err(reason) = self.owner.authorize(&keys).await {
+                if call.is_go_client() {
+                    return Err(Status::new(Code::Unavailable, format!("{reason}: watch again")));
+                }
+                session.expel(id, &refusal(&reason));
+                responses.retain(|response| response.watch != id || response.events.is_empty());
+            }
+        }
+        Ok(())
+    }
+
     fn create(&mut self, session: &mut WatchStream, (request, admitted): Admission) {
         match admitted {
             Ok(permit) => {
                 // If users or roles changed during the admission, the next response triggers a
                 // recheck.
-                self.needs_recheck |= !permit.is_current();
+                self.checked_at = self.checked_at.min(permit.checked_at());
                 self.owner = permit;
                 session.handle(request);
                 self.gauge.set(session.watchers());
@@ -236,11 +238,11 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
     let mut ticks = interval_at(tokio::time::Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let gauge = Gauge::new(&api.metrics);
+    let checked_at = api.store.auth().changes();
     let mut requests =
-        Requests { messages, is_open: true, admission: None, needs_recheck: false, owner, gauge };
+        Requests { messages, is_open: true, admission: None, checked_at, owner, gauge };
     let sender = stream.output.sender();
     let mut rights = api.rights.clone();
-    let mut checked_at = api.store.auth().changes();
     loop {
         let is_behind = session.is_behind();
         let responses = poll_fn(|context| match is_behind {
@@ -272,24 +274,16 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
                 api.metrics.watch_loop.progress.observe(begun.elapsed());
             }
             Next::Rights => {
-                checked_at = api.store.auth().changes();
-                recheck_permissions(&stream.call, &requests.owner, &mut session, &mut Vec::new())
-                    .await?;
+                requests.recheck_permissions(&stream.call, &mut session, &mut Vec::new()).await?;
                 requests.gauge.set(session.watchers());
             }
             Next::Responses(mut responses) => {
-                let changes = api.store.auth().changes();
-                if std::mem::take(&mut requests.needs_recheck) || changes != checked_at {
-                    recheck_permissions(
-                        &stream.call,
-                        &requests.owner,
-                        &mut session,
-                        &mut responses,
-                    )
-                    .await?;
-                    checked_at = changes;
+                if api.store.auth().changes() != requests.checked_at {
+                    requests
+                        .recheck_permissions(&stream.call, &mut session, &mut responses)
+                        .await?;
                 }
-                send_beside_requests(stream, responses, &mut requests, &mut session).await?;
+                send_and_handle_requests(stream, responses, &mut requests, &mut session).await?;
                 requests.gauge.set(session.watchers());
                 // Yield, so that a watcher that is catching up does not block the executor.
                 tokio::task::yield_now().await;
@@ -312,7 +306,7 @@ async fn read_history(
 }
 
 /// Sends responses, and handles any requests that arrive while sending waits for the client.
-async fn send_beside_requests(
+async fn send_and_handle_requests(
     Stream { call, output }: &mut Stream,
     responses: Vec<Response>,
     requests: &mut Requests,
@@ -370,13 +364,6 @@ fn measure(to: &WatchLoop, responses: &[(Response, u32)], took: Duration) {
         if events > 0 {
             to.per_event.observe(took / events);
         }
-    }
-}
-
-/// Counts a stream failure in the metrics, unless the client simply disconnected.
-fn count_broken(api: &Api, status: &Status) {
-    if *status != Rejected::Canceled.into() {
-        api.metrics.broken(Broken::Watch);
     }
 }
 

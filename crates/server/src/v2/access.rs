@@ -3,12 +3,10 @@
 //! *Contract.* `hasKeyPrefixAccess` and `hasRootAccess` of
 //! `server/etcdserver/api/v2http/client_auth.go` of etcd v3.4.23.
 
-use std::sync::OnceLock;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, header};
-use node::requests::{Code, Rejected};
+use node::requests::Rejected;
 use peer::BoxFuture;
 use serde::de::DeserializeOwned;
 use telemetry::log;
@@ -17,9 +15,6 @@ use super::auth::{GUEST, ROOT, Role, User};
 use crate::api::Api;
 use crate::auth::{Caller, Origin};
 use crate::pipeline::{Authority, Verdict};
-
-/// The error text for a v2 user who lacks a permission.
-pub(super) const INSUFFICIENT: &str = "Insufficient credentials";
 
 /// The permission that a request requires of its v2 user.
 #[derive(Debug, Clone, Copy)]
@@ -40,8 +35,6 @@ pub(super) struct Credentials<'a> {
     pub(super) permission: Permission<'a>,
     /// Whether the request must wait until the v2 key tree is available.
     pub(super) needs_tree: bool,
-    /// Receives the user's name.
-    pub(super) user: OnceLock<String>,
 }
 
 /// Reads a JSON value from the v2 auth data. Returns `None` if the key is missing or the JSON is
@@ -114,10 +107,8 @@ impl Authority for Credentials<'_> {
                 (permission, Ok(user)) => permits(api, user.as_ref(), permission),
                 (_, Err(())) => false,
             };
-            let refusal = || Rejected::Other(Code::PermissionDenied, INSUFFICIENT.to_owned());
-            let name = user.ok().flatten().map(|user| self.user.get_or_init(|| user.user));
-            let user = name.map(|name| name.as_str().into()).unwrap_or_default();
-            Verdict { user, result: is_permitted.then_some(()).ok_or_else(refusal) }
+            let user = user.ok().flatten().map(|user| user.user.into()).unwrap_or_default();
+            Verdict { user, result: is_permitted.then_some(()).ok_or(Rejected::V2PermissionDenied) }
         })
     }
 }
@@ -135,11 +126,6 @@ impl Credentials<'_> {
         let is_right = api.auth.is_password(password, user.password.clone().into()).await;
         if is_right { Ok(Some(user)) } else { Err(()) }
     }
-}
-
-/// Whether the pipeline rejected a request because its v2 user lacks a permission.
-pub(super) fn is_refusal(reason: &Rejected) -> bool {
-    matches!(reason, Rejected::Other(Code::PermissionDenied, text) if text == INSUFFICIENT)
 }
 
 /// Extracts the user name and the password from a basic `Authorization` header.

@@ -1,5 +1,7 @@
 //! Takes a v2 request through the pipeline.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use grpc::method::Method as Rpc;
 use grpc::{Body, Source, Status};
@@ -110,8 +112,6 @@ pub(super) struct Call<'a> {
     pub(super) request: Request<Source>,
     /// The operation in the pipeline. It is set once the request has been parsed.
     pub(super) operation: Option<Operation>,
-    /// The v2 user of the request, once the request is admitted.
-    pub(super) user: Option<String>,
     /// The reason why the pipeline rejected the request, if it did.
     refusal: Option<Status>,
 }
@@ -123,11 +123,16 @@ impl<'a> Call<'a> {
         path: Vec<u8>,
         request: Request<Source>,
     ) -> Self {
-        Self { pipeline, caller, path, request, operation: None, user: None, refusal: None }
+        Self { pipeline, caller, path, request, operation: None, refusal: None }
     }
 
     pub(super) fn is_read(&self) -> bool {
         matches!(*self.request.method(), Method::GET | Method::HEAD)
+    }
+
+    /// The user of the admitted request, or `None` for a guest.
+    pub(super) fn user(&self) -> Option<Arc<str>> {
+        self.operation.as_ref()?.user().filter(|user| !user.is_empty()).cloned()
     }
 
     /// Runs all checks of the pipeline on the request.
@@ -138,11 +143,9 @@ impl<'a> Call<'a> {
             header: self.request.headers().get(header::AUTHORIZATION),
             permission: demand.permission,
             needs_tree: demand.needs_tree(),
-            user: Default::default(),
         };
         let operation = self.operation.insert(operation);
         let admitted = operation.admit_by(Some(&credentials), &demand, &demand.message).await;
-        self.user = credentials.user.into_inner();
         admitted.cloned().inspect_err(|reason| self.refusal = Some(reason.clone().into()))
     }
 

@@ -2,7 +2,8 @@
 //!
 //! *Contract.* `ParseForm` of Go's `net/http`, and etcd's parsing of numbers and booleans.
 
-use grpc::{Source, percent};
+use base::percent;
+use grpc::Source;
 use http::header;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::Request;
@@ -48,7 +49,8 @@ impl Form {
             }
             let at = pair.iter().position(|byte| *byte == b'=');
             let (name, value) = at.map_or((pair, &[][..]), |at| (&pair[..at], &pair[at + 1..]));
-            if let Some(escape) = percent::broken(name).or_else(|| percent::broken(value)) {
+            if let Some(escape) = [name, value].into_iter().find_map(percent::invalid_escape) {
+                let escape = String::from_utf8_lossy(escape);
                 wrong.get_or_insert(format!("invalid URL escape \"{escape}\""));
                 continue;
             }
@@ -94,7 +96,7 @@ impl Form {
 
 fn unescape(text: &[u8]) -> Vec<u8> {
     let text: Vec<u8> = text.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }).collect();
-    percent::decode(&text).0
+    percent::decode(&text)
 }
 
 fn invalid(why: &str) -> FormError {
@@ -128,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_truth() {
+    fn numbers_and_booleans_are_parsed_as_in_etcd() {
         let (read, _) = form("a=7&b=-1&c=%2B1&d=T&e=&prevExist=yes&recursive=yes");
         let number = |name| read.number(name, Code::IndexNotNumber).map_err(|(_, why)| why);
         assert_eq!((number("a"), number("none")), (Ok(7), Ok(0)));

@@ -62,8 +62,7 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
     if parsed.is_quorum {
         api.read_index().await?;
     } else if parsed.is_wait {
-        let (permit, user, is_recursive) =
-            (api.clone(), call.user.take(), parsed.watched.is_recursive);
+        let (permit, user, is_recursive) = (api.clone(), call.user(), parsed.watched.is_recursive);
         let is_permitted = move || {
             let permission = Permission::Key { key: &name, is_write: false, is_recursive };
             still_permits(&permit, user.as_deref(), permission)

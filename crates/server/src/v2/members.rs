@@ -7,7 +7,6 @@ use base::go::json_string;
 use grpc::Body;
 use grpc::method::Method as Rpc;
 use grpc::plain::response as plain;
-use grpc::plain::response::JSON;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use net::Url;
@@ -19,9 +18,10 @@ use store::Member;
 use super::access::Permission;
 use super::auth::{Refusal, failure, refusal_of};
 use super::response::show_list;
-use super::{Call, Demand, MEMBERS, refuse_method, sign};
+use super::{Call, Demand, MEMBERS, refuse_method};
 use crate::api::Api;
 use crate::cluster::members;
+use crate::http::with_cluster_id;
 use crate::pipeline::{Operation, Permit};
 
 /// The maximum body size of a request about a member.
@@ -46,23 +46,18 @@ pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
         Ok(permit) => permit,
         Err(reason) => return failure(refusal_of(&reason)),
     };
-    let mut response = match respond(call, &api, name).await {
+    let response = match respond(call, &api, name).await {
         Ok((StatusCode::NO_CONTENT, _)) => {
             let mut response = Response::new(Body::Empty);
             *response.status_mut() = StatusCode::NO_CONTENT;
             response
         }
-        Ok((code, body)) => {
-            let mut response = plain::with_type(JSON, body);
-            *response.status_mut() = code;
-            response
-        }
+        Ok((code, body)) => plain::json(code, body),
         Err(Some(refusal)) => failure(refusal),
         // PUT and DELETE require a member ID in the path.
         Err(None) => plain::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed"),
     };
-    sign(call.pipeline.cluster_id(), &mut response);
-    response
+    with_cluster_id(call.pipeline.cluster_id(), response)
 }
 
 fn demand(method: &Method, name: &str) -> Demand<'static> {

@@ -26,11 +26,11 @@ mod response;
 mod stats;
 mod watch;
 
-use base::ClusterId;
+use base::percent;
 use grpc::method::Method as Rpc;
 use grpc::plain::response as plain;
-use grpc::{Body, Source, percent};
-use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use grpc::{Body, Source};
+use http::{HeaderValue, Method, Response, StatusCode, header};
 use hyper::Request;
 use store::v2::clean_path;
 
@@ -43,7 +43,6 @@ pub(crate) use access::warn_if_open;
 const KEYS: &str = "/v2/keys";
 const MEMBERS: &str = "/v2/members";
 const AUTH: &str = "/v2/auth";
-const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
 /// Whether a path is served with `--enable-v2`.
 pub(crate) fn serves(path: &str) -> bool {
@@ -68,10 +67,11 @@ pub(crate) async fn serve(
     origin: Origin,
     request: Request<Source>,
 ) -> Response<Body> {
-    let (path, is_valid) = percent::decode(request.uri().path().as_bytes());
-    if !is_valid {
+    let encoded = request.uri().path().as_bytes();
+    if percent::invalid_escape(encoded).is_some() {
         return plain::error(StatusCode::BAD_REQUEST, "400 Bad Request");
     }
+    let path = percent::decode(encoded);
     if let Some(redirect) = redirect(&path, &request) {
         return redirect;
     }
@@ -147,12 +147,4 @@ fn redirect(path: &[u8], request: &Request<Source>) -> Option<Response<Body>> {
 fn refuse_method(call: &Call<'_>, allowed: &'static str) -> Option<Response<Body>> {
     let is_allowed = allowed.split(',').any(|method| method == call.request.method().as_str());
     (!is_allowed).then(|| plain::method_not_allowed(allowed))
-}
-
-/// Adds the cluster's id.
-fn sign(cluster: ClusterId, response: &mut Response<Body>) {
-    // An id is printable.
-    if let Ok(id) = HeaderValue::from_str(&cluster.to_string()) {
-        response.headers_mut().insert(CLUSTER_ID, id);
-    }
 }

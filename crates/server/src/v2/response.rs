@@ -4,9 +4,9 @@
 //! `server/etcdserver/api/v2error` of etcd v3.4.23.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use base::ClusterId;
-use base::calendar::DateTime;
 use base::go::json_string;
 use bytes::Bytes;
 use grpc::Body;
@@ -16,8 +16,8 @@ use http::{HeaderName, HeaderValue, Response, StatusCode};
 use node::requests::Rejected;
 use store::v2::{Code, Event, Refused, Shown};
 
-use super::{access, sign};
 use crate::api::Api;
+use crate::http::with_cluster_id;
 
 const ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
@@ -25,8 +25,6 @@ const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
 /// The directory in the v2 tree that holds the clients' keys.
 pub(super) const USERS_KEYS: &[u8] = b"/1";
-
-const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// The reason why a key request failed.
 #[derive(Debug)]
@@ -60,12 +58,10 @@ impl Failure {
         let is_limited = matches!(self, Self::Rejected(Rejected::TooManyRequests));
         let refused = match self {
             Self::Refused(refused) => refused,
-            Self::Rejected(reason) if access::is_refusal(&reason) => {
-                Refused { code: Code::Unauthorized, cause: access::INSUFFICIENT.into(), index: 0 }
-            }
             Self::Rejected(rejected) => {
-                let cause = rejected.status().1.into_owned().into();
-                Refused { code: Code::RaftInternal, cause, index: 0 }
+                let is_denied = rejected == Rejected::V2PermissionDenied;
+                let code = if is_denied { Code::Unauthorized } else { Code::RaftInternal };
+                Refused { code, cause: rejected.to_string().into(), index: 0 }
             }
         };
         let Refused { code, cause, index } = refused;
@@ -77,12 +73,10 @@ impl Failure {
             json_string(&mut body, cause);
         }
         let _ = writeln!(body, ",\"index\":{index}}}");
-        let mut response = plain::with_type(JSON, body);
-        *response.status_mut() =
-            if is_limited { StatusCode::TOO_MANY_REQUESTS } else { status(code) };
+        let status = if is_limited { StatusCode::TOO_MANY_REQUESTS } else { status(code) };
+        let mut response = plain::json(status, body);
         response.headers_mut().insert(ETCD_INDEX, HeaderValue::from(index));
-        sign(cluster, &mut response);
-        response
+        with_cluster_id(cluster, response)
     }
 }
 
@@ -110,8 +104,7 @@ pub(super) fn indexed(api: &Api, body: Body, index: u64) -> Response<Body> {
     headers.insert(ETCD_INDEX, HeaderValue::from(index));
     headers.insert(RAFT_INDEX, HeaderValue::from(api.member.status().committed.get()));
     headers.insert(RAFT_TERM, HeaderValue::from(api.header().raft_term));
-    sign(api.member.cluster_id(), &mut response);
-    response
+    with_cluster_id(api.member.cluster_id(), response)
 }
 
 /// Builds the response for a successful write.
@@ -237,14 +230,8 @@ pub(super) fn show_list(out: &mut String, list: Option<&[String]>) {
 
 /// Writes a time in Go's RFC 3339 format, without trailing zeros in the fraction.
 fn show_time(out: &mut String, nanos: i64) {
-    let nanos = u64::try_from(nanos).unwrap_or(0);
-    let _ = write!(out, "\"{}", DateTime(nanos / NANOS_PER_SECOND));
-    let fraction = format!("{:09}", nanos % NANOS_PER_SECOND);
-    let fraction = fraction.trim_end_matches('0');
-    if !fraction.is_empty() {
-        let _ = write!(out, ".{fraction}");
-    }
-    out.push_str("Z\"");
+    let since_epoch = Duration::from_nanos(u64::try_from(nanos).unwrap_or(0));
+    let _ = write!(out, "\"{}\"", base::time::from_unix(since_epoch));
 }
 
 #[cfg(test)]
@@ -252,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_have_the_digits_that_they_need() {
+    fn times_have_no_trailing_zeros() {
         for (nanos, text) in [
             (951_868_799_000_000_000, "\"2000-02-29T23:59:59Z\""),
             (951_868_799_120_000_000, "\"2000-02-29T23:59:59.12Z\""),

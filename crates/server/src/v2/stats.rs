@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::MemberId;
-use base::calendar::DateTime;
 use base::go::{format_duration, json_string};
 use grpc::Body;
 use grpc::plain::response as plain;
@@ -70,7 +69,7 @@ pub(super) fn own(api: &Permit) -> Response<Body> {
 }
 
 fn time(unix_ms: u64) -> String {
-    format!("{}.{:03}Z", DateTime(unix_ms / 1_000), unix_ms % 1_000)
+    format!("{:.3}", base::time::from_unix(Duration::from_millis(unix_ms)))
 }
 
 /// Serves `/v2/stats/leader`: the leader's statistics for each follower.

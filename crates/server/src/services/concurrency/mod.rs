@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_refused_inside_loses_its_code_but_not_its_time() {
+    fn inner_errors_lose_their_code_except_for_deadlines_and_shutdown() {
         let code = |rejected: Rejected| without_inner_code(rejected.into()).code;
         assert_eq!(code(Rejected::LeaseNotFound), Code::Unknown);
         assert_eq!(code(Rejected::Timeout), Code::Unknown);

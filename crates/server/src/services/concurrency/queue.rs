@@ -63,12 +63,12 @@ impl Queue {
         permit: &Permit,
     ) -> Result<(Arc<View>, Option<KeyValue>), Status> {
         let (reading, request) = (Arc::clone(permit), self.request(SortOrder::Ascend, 0));
-        let look = move || {
+        let read = move || {
             let view = reading.store.view();
-            let first = one(&reading, &view, &request)?;
+            let first = read_one(&reading, &view, &request)?;
             Ok((view, first))
         };
-        permit.pool.run(look).await?
+        permit.pool.run(read).await?
     }
 
     /// Returns the newest key that was created before the revision `created`.
@@ -80,7 +80,7 @@ impl Queue {
     ) -> Result<Option<Predecessor>, Status> {
         let keys_only = true;
         let request = RangeRequest { keys_only, ..self.request(SortOrder::Descend, created - 1) };
-        Ok(one(api, view, &request)?.map(Predecessor::of))
+        Ok(read_one(api, view, &request)?.map(Predecessor::of))
     }
 
     fn request(&self, order: SortOrder, max_create_revision: i64) -> RangeRequest {
@@ -98,7 +98,7 @@ impl Queue {
 }
 
 /// Reads the single row that a range request selects, if any.
-fn one(api: &Api, view: &View, request: &RangeRequest) -> Result<Option<KeyValue>, Status> {
+fn read_one(api: &Api, view: &View, request: &RangeRequest) -> Result<Option<KeyValue>, Status> {
     let mut found = None;
     view.range(request, &mut |row| found = Some(Bytes::copy_from_slice(row)))
         .map_err(|error| api.damage.status(error))?;
@@ -123,7 +123,7 @@ impl Predecessor {
 pub(super) fn get(api: &Api, view: &View, key: &Bytes) -> Result<Option<Predecessor>, Status> {
     let (key, serializable, keys_only) = (key.clone(), true, true);
     let request = RangeRequest { key, serializable, keys_only, ..RangeRequest::default() };
-    Ok(one(api, view, &request)?.map(Predecessor::of))
+    Ok(read_one(api, view, &request)?.map(Predecessor::of))
 }
 
 /// The caller's key in a queue, with its creation revision.
@@ -161,15 +161,15 @@ impl OwnKey {
         };
         let TxnResponse { header, responses, succeeded } = permit.write_step(request).await?;
         let revision = header.as_ref().map_or(0, |header| header.revision);
-        let there = responses.into_iter().find_map(|response| match response.response {
+        let existing = responses.into_iter().find_map(|response| match response.response {
             Some(Response::ResponseRange(mut range)) => range.kvs.pop(),
             _ => None,
         });
-        let created = match &there {
-            Some(there) if !succeeded => there.create_revision,
+        let created = match &existing {
+            Some(existing) if !succeeded => existing.create_revision,
             _ => revision,
         };
-        let before = there.map(|there| there.value);
+        let before = existing.map(|existing| existing.value);
         Ok(Enqueued { own_key: Self { created, ..own_key }, header, before })
     }
 

@@ -15,9 +15,10 @@ use bytes::Bytes;
 use grpc::blocks::BLOCK_BYTES;
 use grpc::encoded::{self, KVS, framed_len};
 use grpc::{PREFIX, wire};
-use prost::Message;
 use proto::etcdserverpb::{ResponseHeader, TxnResponse};
 use store::{Cursor, ReadError, RowSource, Selection, View};
+
+use super::written::WithRows as _;
 
 pub(in crate::services) enum Part {
     Literal(Bytes),
@@ -93,8 +94,8 @@ impl Layout {
         succeeded: bool,
         ranges: Vec<Selection>,
     ) -> Self {
-        let outline = TxnResponse { header: Some(*header), succeeded, responses: Vec::new() };
-        let outline = Bytes::from(outline.encode_to_vec());
+        let response = TxnResponse { header: Some(*header), succeeded, responses: Vec::new() };
+        let outline = Bytes::from(response.outline());
         let inner = ResponseHeader { revision: header.revision, ..ResponseHeader::default() };
         let mut parts = vec![Part::Literal(outline.clone())];
         parts.extend(ranges.into_iter().flat_map(|it| enclose(&encoded::IN_TXN, Some(&inner), it)));

@@ -11,7 +11,6 @@ use grpc::wire::Encoding;
 use grpc::{EncodedResponse, Status, encoded};
 use node::requests::plan::Entry;
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::etcdserverpb::response_op::Response as Op;
 use proto::etcdserverpb::{DeleteRangeResponse, ResponseOp, TxnResponse};
 use store::{DeferredRows, Response, Selection};
@@ -135,8 +134,7 @@ fn literal(message: &impl Message) -> Part {
 /// Wraps the parts of a message as a length-delimited field of another message.
 fn field(number: u32, mut parts: Vec<Part>) -> Vec<Part> {
     let mut head = Vec::new();
-    encode_key(number, WireType::LengthDelimited, &mut head);
-    encode_varint(parts.iter().map(Part::len).sum::<usize>() as u64, &mut head);
+    encoded::put_row_frame(&mut head, number, parts.iter().map(Part::len).sum());
     parts.insert(0, Part::Literal(head.into()));
     parts
 }

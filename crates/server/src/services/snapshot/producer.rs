@@ -43,7 +43,7 @@ impl Producer {
 
     fn run(self) {
         let Self { image, version, damage, pieces, gone } = self;
-        let digest = pass(&image, &version, &damage, &pieces);
+        let digest = send_pieces(&image, &version, &damage, &pieces);
         drop(image);
         // Signal the release now, because sending the digest may block.
         drop(gone);
@@ -58,7 +58,7 @@ impl Producer {
 
 /// Sends the pieces of an image and returns its digest. Returns `None` after a read error or if the
 /// receiver was dropped.
-fn pass(
+fn send_pieces(
     image: &Image,
     version: &str,
     damage: &DamageReporter,

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use grpc::Body;
 use grpc::method::Method as Rpc;
 use grpc::plain::response as plain;
-use grpc::plain::response::JSON;
 use http::{Method, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use node::requests::Rejected;
@@ -22,10 +21,11 @@ use serde::de::DeserializeOwned;
 use store::v2::Code;
 use telemetry::log;
 
-use super::access::{self, INSUFFICIENT, Permission};
+use super::access::{self, Permission};
 use super::keys::change;
 use super::response::Failure;
-use super::{AUTH, Call, Demand, refuse_method, sign};
+use super::{AUTH, Call, Demand, refuse_method};
+use crate::http::with_cluster_id;
 use crate::pipeline::Permit;
 
 pub(super) use role::Role;
@@ -50,10 +50,12 @@ fn refused<T>(code: StatusCode, text: impl Into<String>) -> Result<T, Refusal> {
 /// Converts a rejection from the pipeline to an HTTP status and message.
 pub(super) fn refusal_of(reason: &Rejected) -> Refusal {
     match reason {
-        _ if access::is_refusal(reason) => (StatusCode::UNAUTHORIZED, INSUFFICIENT.to_owned()),
+        Rejected::V2PermissionDenied => (StatusCode::UNAUTHORIZED, reason.to_string()),
         Rejected::TooManyRequests => (StatusCode::TOO_MANY_REQUESTS, reason.to_string()),
         Rejected::Other(..) => (StatusCode::SERVICE_UNAVAILABLE, reason.to_string()),
-        _ => (StatusCode::UNAUTHORIZED, format!("{INSUFFICIENT} of the v3 API: {reason}")),
+        _ => {
+            (StatusCode::UNAUTHORIZED, format!("Insufficient credentials of the v3 API: {reason}"))
+        }
     }
 }
 
@@ -62,9 +64,7 @@ pub(super) fn failure((code, text): Refusal) -> Response<Body> {
     let mut body = "{\"message\":".to_owned();
     base::go::json_string(&mut body, &text);
     body.push('}');
-    let mut response = plain::with_type(JSON, body);
-    *response.status_mut() = code;
-    response
+    plain::json(code, body)
 }
 
 /// Serves a request under `/v2/auth`.
@@ -84,7 +84,7 @@ pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
     }
     let api = &match call.admit(demand(call.request.method(), &parts)).await {
         Ok(permit) => permit,
-        Err(reason) if access::is_refusal(&reason) => return failure(refusal_of(&reason)),
+        Err(reason @ Rejected::V2PermissionDenied) => return failure(refusal_of(&reason)),
         Err(reason) => return Failure::from(reason).into_response(call.pipeline.cluster_id()),
     };
     let result = match parts[..] {
@@ -95,16 +95,8 @@ pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
         [_, name] => role::serve(call, api, name).await,
         _ => return plain::not_found(),
     };
-    let mut response = match result {
-        Ok((code, body)) => {
-            let mut response = plain::with_type(JSON, body);
-            *response.status_mut() = code;
-            response
-        }
-        Err(refusal) => failure(refusal),
-    };
-    sign(call.pipeline.cluster_id(), &mut response);
-    response
+    let response = result.map_or_else(failure, |(code, body)| plain::json(code, body));
+    with_cluster_id(call.pipeline.cluster_id(), response)
 }
 
 /// Describes a request for the pipeline. A `PUT` is audited as an addition, even if it changes an
@@ -208,9 +200,9 @@ async fn prepare(api: &Permit) -> Result<(), WriteError> {
     if api.store.v2().get(b"/2/enabled").is_ok() {
         return Ok(());
     }
-    let there =
+    let initial =
         [("/2", None), ("/2/users", None), ("/2/roles", None), ("/2/enabled", Some("false"))];
-    for (path, value) in there {
+    for (path, value) in initial {
         let request = Change {
             method: Some("PUT".to_owned()),
             path: Some(Bytes::from_static(path.as_bytes())),
@@ -227,14 +219,19 @@ async fn prepare(api: &Permit) -> Result<(), WriteError> {
     Ok(())
 }
 
-/// Writes a key of the v2 auth data. `is_there` states whether the key must already exist.
-async fn write(api: &Permit, path: &str, value: String, is_there: bool) -> Result<(), WriteError> {
+/// Writes a key of the v2 auth data. `must_exist` states whether the key must already exist.
+async fn write(
+    api: &Permit,
+    path: &str,
+    value: String,
+    must_exist: bool,
+) -> Result<(), WriteError> {
     prepare(api).await?;
     let request = Change {
         method: Some("PUT".to_owned()),
         path: Some(format!("/2{path}").into()),
         val: Some(value.into()),
-        prev_exist: Some(is_there),
+        prev_exist: Some(must_exist),
         ..Change::default()
     };
     put(api, request).await
@@ -264,25 +261,4 @@ fn names(api: &Permit, directory: &str) -> Vec<String> {
         Some(children.map(|name| String::from_utf8_lossy(name).into_owned()).collect())
     });
     found.unwrap_or_default()
-}
-
-/// Applies grants and revocations to a list of names, and returns it sorted. The error is `(true,
-/// name)` for a duplicate grant, and `(false, name)` for revoking a missing name.
-fn merged(
-    old: &[String],
-    grant: &[String],
-    revoke: &[String],
-) -> Result<Vec<String>, (bool, String)> {
-    let mut all: std::collections::BTreeSet<String> = old.iter().cloned().collect();
-    for name in grant {
-        if !all.insert(name.clone()) {
-            return Err((true, name.clone()));
-        }
-    }
-    for name in revoke {
-        if !all.remove(name) {
-            return Err((false, name.clone()));
-        }
-    }
-    Ok(all.into_iter().collect())
 }

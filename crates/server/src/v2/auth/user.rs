@@ -1,10 +1,12 @@
 //! Serves `/v2/auth/users`.
 
+use std::collections::BTreeSet;
+
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use store::v2::Code;
 
-use super::{ROOT, Refusal, Role, WriteError, body_about, delete, merged, names, refused, write};
+use super::{ROOT, Refusal, Role, WriteError, body_about, delete, names, refused, write};
 use crate::pipeline::Permit;
 use crate::v2::response::show_list;
 use crate::v2::{Call, access};
@@ -46,14 +48,14 @@ impl User {
 }
 
 /// Formats a user as JSON, with the permissions of each of its roles.
-fn show_with_roles(out: &mut String, user: &User, roles: &[Role]) {
-    out.push_str("{\"user\":");
-    base::go::json_string(out, &user.user);
+fn show_with_roles(user: &User, roles: &[Role]) -> String {
+    let mut out = "{\"user\":".to_owned();
+    base::go::json_string(&mut out, &user.user);
     if !roles.is_empty() {
         let roles: Vec<_> = roles.iter().map(Role::show).collect();
         out.push_str(&format!(",\"roles\":[{}]", roles.join(",")));
     }
-    out.push('}');
+    out + "}"
 }
 
 pub(super) fn list(api: &Permit) -> String {
@@ -62,16 +64,11 @@ pub(super) fn list(api: &Permit) -> String {
     if users.is_empty() {
         return "{\"users\":null}\n".to_owned();
     }
-    let mut out = "{\"users\":[".to_owned();
-    for (at, user) in users.iter().enumerate() {
-        if at > 0 {
-            out.push(',');
-        }
+    let users = users.iter().map(|user| {
         let roles = list_of(&user.roles).iter().filter_map(|name| access::role(api, name));
-        show_with_roles(&mut out, user, &roles.collect::<Vec<_>>());
-    }
-    out.push_str("]}\n");
-    out
+        show_with_roles(user, &roles.collect::<Vec<_>>())
+    });
+    format!("{{\"users\":[{}]}}\n", users.collect::<Vec<_>>().join(","))
 }
 
 pub(super) async fn serve(
@@ -100,10 +97,7 @@ fn show_one(api: &Permit, name: &str) -> Result<(StatusCode, String), Refusal> {
     let user = access::user(api, name).ok_or_else(|| missing("User", name))?;
     let found = |name: &String| access::role(api, name).ok_or_else(|| missing("Role", name));
     let roles = list_of(&user.roles).iter().map(found).collect::<Result<Vec<_>, _>>()?;
-    let mut out = String::new();
-    show_with_roles(&mut out, &user, &roles);
-    out.push('\n');
-    Ok((StatusCode::OK, out))
+    Ok((StatusCode::OK, show_with_roles(&user, &roles) + "\n"))
 }
 
 /// Creates or updates a user, depending on which fields the request sets.
@@ -158,15 +152,16 @@ async fn update(api: &Permit, requested: User) -> Result<User, Refusal> {
             format!("auth: User {} does not exist.", requested.user),
         );
     };
-    let roles = merged(list_of(&old.roles), list_of(&requested.grant), list_of(&requested.revoke));
-    let roles = roles.map_err(|(is_grant, role)| {
-        let name = &requested.user;
-        let text = match is_grant {
-            true => format!("auth: Granting duplicate role {role} for user {name}"),
-            false => format!("auth: Revoking ungranted role {role} for user {name}"),
-        };
-        (StatusCode::CONFLICT, text)
-    })?;
+    let (name, mut roles) = (&requested.user, BTreeSet::from_iter(list_of(&old.roles)));
+    if let Some(role) = list_of(&requested.grant).iter().find(|role| !roles.insert(*role)) {
+        let text = format!("auth: Granting duplicate role {role} for user {name}");
+        return refused(StatusCode::CONFLICT, text);
+    }
+    if let Some(role) = list_of(&requested.revoke).iter().find(|role| !roles.remove(*role)) {
+        let text = format!("auth: Revoking ungranted role {role} for user {name}");
+        return refused(StatusCode::CONFLICT, text);
+    }
+    let roles: Vec<String> = roles.into_iter().cloned().collect();
     let is_same = requested.password.is_empty() && old.roles.as_ref() == Some(&roles);
     if is_same {
         let text = "auth: User not updated. Use grant/revoke/password to update the user.";

@@ -17,6 +17,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::{Buf, Bytes, BytesMut};
 use grpc::{Body, Source};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
@@ -25,7 +26,7 @@ use hyper::Request;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use proto::json::{put_base64, read_base64};
+use proto::json::read_base64;
 use sha1::{Digest, Sha1};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -72,7 +73,7 @@ impl Sockets {
 }
 
 /// Whether a request asks for a websocket.
-pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
+pub(super) fn is_requested(headers: &HeaderMap) -> bool {
     has_word(headers, header::CONNECTION, "upgrade")
         && has_word(headers, header::UPGRADE, "websocket")
 }
@@ -129,22 +130,17 @@ fn check(head: &RequestHead) -> Result<String, StatusCode> {
 }
 
 fn refusal(status: StatusCode) -> Response<Body> {
-    let text = format!("{}\n", status.canonical_reason().unwrap_or_default());
-    let mut response = Response::new(Body::Plain(text.into()));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    headers.insert(header::SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
+    let mut response =
+        grpc::plain::response::error(status, status.canonical_reason().unwrap_or_default());
+    response.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
     response
 }
 
 /// The value of `Sec-WebSocket-Accept`.
 fn accept(key: &str) -> HeaderValue {
-    let mut text = Vec::new();
-    put_base64(&mut text, &Sha1::digest([key, KEY_SUFFIX].concat()));
+    let text = BASE64_STANDARD.encode(Sha1::digest([key, KEY_SUFFIX].concat()));
     // Base64 is always a valid header value.
-    HeaderValue::from_bytes(&text).unwrap_or_else(|_| HeaderValue::from_static(""))
+    HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
 fn protocol(headers: &HeaderMap) -> Option<&str> {
@@ -374,7 +370,7 @@ async fn transfer(
             read = reader.read_buf(&mut frames.pipe.received), if may_read => Next::Read(read),
         };
         let is_from_client = matches!(next, Next::Read(_));
-        let goes_on = match next {
+        let is_open = match next {
             Next::Part(Some(part)) => frames.send(part),
             Next::Part(None) => {
                 frames.finish();
@@ -394,7 +390,7 @@ async fn transfer(
                 written.is_ok()
             }
         };
-        if !goes_on {
+        if !is_open {
             break is_from_client;
         }
     };
@@ -451,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_messages_whatever_they_come_in() {
+    fn each_line_is_one_message_however_it_is_split() {
         let mut frames = Frames::new(1 << 20, 4);
         for part in ["{\"a\":", "1}\n{}", "\n\n\n[", "]"] {
             assert!(frames.send(Bytes::from(part)));

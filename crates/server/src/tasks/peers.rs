@@ -19,26 +19,26 @@ use peer::client::Cluster;
 use telemetry::log;
 use tokio::sync::mpsc;
 
+use super::Ticker;
+
 /// How often, and for how long, a starting member checks whether its peers are connected.
 const CONNECTED_POLL: Duration = Duration::from_millis(50);
 const CONNECTED_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// How often to check whether this member has become the leader.
-const LEADING_POLL: Duration = Duration::from_millis(100);
 
 /// The timeout for another member to send its member list.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The IDs and peer URLs of all other members.
-pub(crate) fn others(member: &Member) -> Vec<Address> {
+pub(crate) fn other_members(member: &Member) -> Vec<Address> {
     let others = member.store().members().into_iter().filter(|other| other.id != member.id());
     others.map(|other| (other.id, other.peer_urls)).collect()
 }
 
 /// Shortens the first election timeout of a member that has just started and is connected to its
 /// peers. If there were a leader, its heartbeat would have arrived by then.
-pub(crate) async fn hasten_election(member: Member, config: Config) {
-    let (Some(transport), false) = (member.transport().cloned(), others(&member).is_empty()) else {
+pub(super) async fn shorten_first_election(member: Member, config: Config) {
+    let (Some(transport), false) = (member.transport().cloned(), other_members(&member).is_empty())
+    else {
         return;
     };
     let ticks = config.election_ticks();
@@ -67,20 +67,12 @@ pub(crate) async fn hasten_election(member: Member, config: Config) {
 /// While this member leads, asks the other members for their versions and round-trip times. The
 /// node derives the cluster version from the versions, and the best leader from the round-trip
 /// times.
-pub(crate) async fn ask_versions(member: Member) {
+pub(super) async fn ask_versions(member: Member) {
     let Some(client) = member.peers() else { return };
-    let mut asked: Option<Instant> = None;
+    let mut ticker = Ticker::from_election(&member, node::VERSIONS_INTERVAL);
     loop {
-        tokio::time::sleep(LEADING_POLL).await;
-        if !member.is_leader() {
-            asked = None;
-            continue;
-        }
-        if asked.is_some_and(|asked| asked.elapsed() < node::VERSIONS_INTERVAL) {
-            continue;
-        }
-        asked = Some(Instant::now());
-        let others = others(&member);
+        ticker.tick().await;
+        let others = other_members(&member);
         let reported = peers::versions(&client, &others, member.request_timeout()).await;
         let responses = || reported.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
         member.report_round_trips(responses().map(|(id, it)| (id, it.round_trips())));
@@ -103,7 +95,7 @@ pub(crate) async fn detect_foreign_cluster(
     let Some(client) = member.peers() else { return };
     let named = config::InitialCluster::parse(&config.initial_cluster).unwrap_or_default();
     let mut urls = named.urls_of_others(&config.name);
-    let known = others(&member).into_iter().flat_map(|(_, urls)| urls);
+    let known = other_members(&member).into_iter().flat_map(|(_, urls)| urls);
     urls.extend(known.filter_map(|url| Url::parse(&url).ok()));
     urls.retain(|url| !config.initial_advertise_peer_urls.contains(url));
     urls.sort_by_key(Url::to_string);
@@ -116,8 +108,8 @@ pub(crate) async fn detect_foreign_cluster(
     if let Some((cluster, claimed)) = foreign_cluster(member.cluster_id(), &own, &clusters) {
         let line = format!(
             "data directory {} belongs to member {} of cluster {}, but the members at its peers' \
-             addresses form cluster {cluster}, which knows {} as member {claimed}: start it on its \
-             own directory, or remove the directory and add the member anew",
+             addresses form cluster {cluster}, which knows {} as member {claimed}: start the \
+             member with its correct --data-dir, or delete this directory and add the member again",
             config.data_dir,
             member.id(),
             member.cluster_id(),
@@ -167,14 +159,18 @@ mod tests {
         let judge = |clusters: &[Cluster]| foreign_cluster(ClusterId(7), &own, clusters);
         let two = [cluster(8), cluster(8)];
         assert_eq!(judge(&two), Some((ClusterId(8), MemberId(1))));
-        assert_eq!(judge(&two[..1]), None, "one stranger may be the one that is wrong");
-        assert_eq!(judge(&[cluster(8), cluster(7), cluster(8)]), None, "one of ours answers");
-        assert_eq!(judge(&[cluster(8), cluster(9)]), None, "strangers to each other");
+        assert_eq!(judge(&two[..1]), None, "a single foreign member is not a quorum");
+        assert_eq!(
+            judge(&[cluster(8), cluster(7), cluster(8)]),
+            None,
+            "a member of the own cluster answers"
+        );
+        assert_eq!(judge(&[cluster(8), cluster(9)]), None, "the foreign members disagree");
         let elsewhere = ["http://m9:2380".to_owned()];
         assert_eq!(
             foreign_cluster(ClusterId(7), &elsewhere, &two),
             None,
-            "it does not know this one"
+            "the other cluster does not list this address"
         );
         assert_eq!(judge(&[]), None);
     }

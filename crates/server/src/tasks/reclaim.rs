@@ -11,8 +11,8 @@ use node::requests::Rejected;
 use node::requests::reclaim::{INTERVAL, QuotaAlarm, Reclaimer, Space, Step};
 use telemetry::log;
 
+use super::Ticker;
 use crate::core::Core;
-use crate::ticker::Ticker;
 
 /// Monitors the alarm until the process exits. `file` persists the alarm's revision across
 /// restarts.
@@ -22,7 +22,7 @@ pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
     core.member.published().await;
     let saved = fs::read_to_string(&file).unwrap_or_default().trim().parse().ok().map(Revision);
     let mut alarm = QuotaAlarm::new(&core.store, core.member.id(), saved);
-    let ticker = Ticker::every(INTERVAL);
+    let mut ticker = Ticker::every(INTERVAL);
     loop {
         ticker.tick().await;
         let mut space = None;

@@ -4,25 +4,25 @@
 
 use std::sync::Arc;
 
-use node::requests::compactor::{Compactor, Retention};
+use node::requests::compactor::Compactor;
 use proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 use telemetry::log;
-use tokio::sync::watch;
 
-use crate::api::Api;
-use crate::ticker::Ticker;
+use super::Ticker;
+use crate::core::Core;
 
 /// Runs automatic compaction, and restarts it whenever the retention setting changes.
-pub(crate) async fn run(api: Arc<Api>, mut retention: watch::Receiver<Option<Retention>>) {
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut retention = core.options.live.retention();
     loop {
-        let asked = *retention.borrow_and_update();
-        let changed = match asked {
+        let setting = *retention.borrow_and_update();
+        let changed = match setting {
             None => retention.changed().await,
-            Some(asked) => {
-                let compactor = Compactor::new(asked, api.now(), api.store.revision());
+            Some(setting) => {
+                let compactor = Compactor::new(setting, core.now(), core.store.revision());
                 tokio::select! {
                     changed = retention.changed() => changed,
-                    () = compact_for_ever(&api, compactor) => return,
+                    () = compact_periodically(&core, compactor) => return,
                 }
             }
         };
@@ -33,20 +33,20 @@ pub(crate) async fn run(api: Arc<Api>, mut retention: watch::Receiver<Option<Ret
 }
 
 /// Compacts periodically with one retention setting. Only the leader proposes compactions.
-async fn compact_for_ever(api: &Api, mut compactor: Compactor) {
-    let ticker = Ticker::every(compactor.interval());
+async fn compact_periodically(core: &Core, mut compactor: Compactor) {
+    let mut ticker = Ticker::every(compactor.interval());
     loop {
         ticker.tick().await;
         // Followers record revisions, too, so that they can compact when they become leader.
-        let due = compactor.tick(api.now(), api.store.revision());
-        let Some(at) = due.filter(|_| api.member.is_leader()) else { continue };
+        let due = compactor.tick(core.now(), core.store.revision());
+        let Some(at) = due.filter(|_| core.member.is_leader()) else { continue };
         let compaction = CompactionRequest { revision: at.get(), physical: false };
         log::info("starting auto compaction").field("revision", &at.get()).emit();
         let request =
             InternalRaftRequest { compaction: Some(compaction), ..InternalRaftRequest::default() };
-        match api.propose(request).await {
+        match core.propose(request).await {
             Ok(_) | Err(node::requests::Rejected::Compacted) => {
-                compactor.done(at, api.now());
+                compactor.done(at, core.now());
                 log::info("completed auto compaction").field("revision", &at.get()).emit();
             }
             Err(error) => {
