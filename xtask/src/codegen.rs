@@ -1,10 +1,10 @@
 //! Generates the Rust code of the wire messages and services from our `.proto` files.
 //!
-//! The result is committed, so that a build needs neither `protoc` nor a build script; a test
-//! generates it afresh and fails when the committed files differ.
+//! The generated code is committed, so that a build needs neither `protoc` nor a build script. A
+//! test regenerates it and fails if the committed files differ.
 //!
-//! Messages go to `crates/proto` (structs, and the tables of their JSON); services go to
-//! `crates/rpc`, as a static for each method that names its messages.
+//! The message structs and their JSON descriptor tables go to `crates/proto`. The services go to
+//! `crates/rpc`, as one static per method that names its request and response types.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,7 +16,7 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 
 use crate::jsontable;
 
-/// The proto files that are compiled; what they import is found beside them.
+/// The `.proto` files to compile. Their imports are resolved in the same directory.
 const FILES: [&str; 15] = [
     "authpb.proto",
     "etcdserver.proto",
@@ -35,7 +35,7 @@ const FILES: [&str; 15] = [
     "walpb.proto",
 ];
 
-/// Proto package and the Rust path of its messages, for the services that refer to them.
+/// Maps each proto package to the Rust module that holds its messages, for use in the service code.
 const PACKAGES: [(&str, &str); 6] = [
     (".etcdserverpb", "::proto::etcdserverpb"),
     (".grpc.health.v1", "::proto::health"),
@@ -46,10 +46,10 @@ const PACKAGES: [(&str, &str); 6] = [
 ];
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask lies in the workspace").into()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace").into()
 }
 
-/// Writes the generated files into the two crates.
+/// Regenerates the files in `crates/proto` and `crates/rpc`.
 pub(crate) fn write() -> Result<()> {
     let root = root();
     generate(
@@ -78,7 +78,7 @@ fn generate(root: &Path, messages: &Path, services: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The services of all packages, one after the other.
+/// Generates the service code of all packages as one file.
 fn generate_services(descriptors: FileDescriptorSet) -> Result<String> {
     let mut config = prost_build::Config::new();
     config.service_generator(Box::new(Methods));
@@ -105,7 +105,7 @@ impl ServiceGenerator for Methods {
                 (false, false) => "Unary",
                 (false, true) => "ServerStreaming",
                 (true, true) => "BidirectionalStreaming",
-                (true, false) => panic!("`rpc` has no client for methods like {}", method.name),
+                (true, false) => panic!("{}: `rpc` does not support client streaming", method.name),
             };
             let (constant, path) =
                 (method.name.to_uppercase(), format!("/{name}/{}", method.proto_name));
@@ -119,7 +119,7 @@ impl ServiceGenerator for Methods {
     }
 }
 
-/// The name of a module: `TraceService` becomes `trace_service`.
+/// Converts a service name to a module name: `TraceService` becomes `trace_service`.
 fn snake_case(name: &str) -> String {
     let mut snake = String::new();
     for letter in name.chars() {

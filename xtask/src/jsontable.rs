@@ -1,7 +1,8 @@
-//! Generates the tables by which the JSON gateway maps messages, `crates/proto/src/generated`'s
-//! `json.rs`: the methods of the services that have a gateway, and all that their messages hold.
+//! Generates `crates/proto/src/generated/json.rs`, the descriptor tables of the JSON gateway. The
+//! tables describe the gateway's methods and every message and enum that those methods use.
 //!
-//! *Invariants.* Fields stand in the order of their declaration, which is the order of Go's JSON.
+//! *Invariants.* Fields are listed in declaration order, which is also the order of Go's JSON
+//! output.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,10 +12,10 @@ use protox::prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet,
 };
 
-/// Packages whose services are served as JSON.
+/// The proto packages whose services the JSON gateway serves.
 const SERVED: [&str; 3] = ["etcdserverpb", "v3electionpb", "v3lockpb"];
 
-/// Everything that is declared, by its full name with a dot in front.
+/// All declared messages and enums, by fully qualified name with a leading dot.
 #[derive(Default)]
 struct Declared<'a> {
     messages: BTreeMap<String, &'a DescriptorProto>,
@@ -48,7 +49,7 @@ impl<'a> Declared<'a> {
     }
 }
 
-/// The text of the generated file.
+/// Returns the contents of the generated file.
 pub(crate) fn generate(files: &FileDescriptorSet) -> Result<String> {
     let declared = Declared::of(files);
     let mut methods = String::new();
@@ -76,7 +77,8 @@ pub(crate) fn generate(files: &FileDescriptorSet) -> Result<String> {
         if messages.contains_key(&name) {
             continue;
         }
-        let message = declared.messages.get(&name).with_context(|| format!("no {name}"))?;
+        let message =
+            declared.messages.get(&name).with_context(|| format!("type {name} is not declared"))?;
         let mut fields = String::new();
         for field in &message.field {
             let kind = kind(&declared, field, &mut wanted, &mut enums)?;
@@ -100,12 +102,13 @@ pub(crate) fn generate(files: &FileDescriptorSet) -> Result<String> {
     Ok(text)
 }
 
-/// The name of the static of a type.
+/// Returns the name of the Rust static that describes a protobuf type.
 fn constant(name: &str) -> String {
     name.trim_start_matches('.').replace('.', "_").to_uppercase()
 }
 
-/// The kind of a field; the type it refers to becomes wanted.
+/// Returns the Rust expression for a field's type. Adds a referenced message to `wanted`, and a
+/// referenced enum to `enums`.
 fn kind(
     declared: &Declared<'_>,
     field: &FieldDescriptorProto,
@@ -125,7 +128,8 @@ fn kind(
             format!("Kind::Message(&{})", constant(name))
         }
         "TYPE_ENUM" => {
-            let one = declared.enums.get(name).with_context(|| format!("no {name}"))?;
+            let one =
+                declared.enums.get(name).with_context(|| format!("type {name} is not declared"))?;
             let mut values = String::new();
             for value in &one.value {
                 writeln!(values, "    ({}, \"{}\"),", value.number(), value.name())?;
@@ -133,7 +137,7 @@ fn kind(
             enums.insert(name.to_owned(), values);
             format!("Kind::Enum(&{})", constant(name))
         }
-        other => bail!("{}: no mapping of {other}", field.name()),
+        other => bail!("field {}: the JSON gateway does not support {other}", field.name()),
     })
 }
 
@@ -147,7 +151,10 @@ fn row(
     let oneof = match field.oneof_index {
         None => "None".to_owned(),
         Some(index) => {
-            let one = message.oneof_decl.get(usize::try_from(index)?).context("its oneof")?;
+            let one = message
+                .oneof_decl
+                .get(usize::try_from(index)?)
+                .context("the field refers to an undeclared oneof")?;
             format!("Some(\"{}.{}\")", name.trim_start_matches('.'), one.name())
         }
     };
@@ -160,16 +167,16 @@ fn row(
     ))
 }
 
-/// The JSON name of a field: underscores go, and what follows one is a capital.
+/// Converts a field name from snake_case to its lowerCamelCase JSON name.
 fn camel(name: &str) -> String {
     let mut text = String::new();
-    let mut is_after = false;
+    let mut is_after_underscore = false;
     for letter in name.chars() {
         if letter == '_' {
-            is_after = true;
+            is_after_underscore = true;
         } else {
-            text.push(if is_after { letter.to_ascii_uppercase() } else { letter });
-            is_after = false;
+            text.push(if is_after_underscore { letter.to_ascii_uppercase() } else { letter });
+            is_after_underscore = false;
         }
     }
     text

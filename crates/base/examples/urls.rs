@@ -1,5 +1,6 @@
-//! Reads texts, each ended by a zero byte, as addresses of members, and prints a line for each: `ok
-//! TEXT HOST SOCKET` or `no REASON`, quoted. The tests that compare with etcd run it.
+//! Parses NUL-terminated member URLs from stdin and prints one line for each: `ok TEXT HOST SOCKET`
+//! or `no REASON`, with quoted values. The comparison tests run this program to check the URL
+//! parser against etcd's.
 
 #![allow(clippy::print_stdout, reason = "a tool")]
 

@@ -1,25 +1,26 @@
-//! Time as a value: code that needs it gets a clock, and the simulator has its own.
+//! Time as an input. Code that needs the time takes a [`Clock`], so that the simulator can supply
+//! its own.
 
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// A moment on a monotonic clock, in nanoseconds since an arbitrary start of the process.
+/// A reading of the monotonic clock, in nanoseconds since an arbitrary origin within the process.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(u64);
 
 impl Moment {
-    /// The moment `nanos` nanoseconds after the clock's start.
+    /// Returns the moment `nanos` nanoseconds after the clock's origin.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the clock's start.
+    /// Returns the nanoseconds since the clock's origin.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// How long ago `earlier` was; zero when it is not earlier.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is in fact later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -28,7 +29,8 @@ impl Moment {
 impl Add<Duration> for Moment {
     type Output = Self;
 
-    /// Saturates: the far future (a lease of 285 years) stays comparable.
+    /// Saturates instead of overflowing, so that a distant deadline, such as that of a 285-year
+    /// lease, still compares as later.
     fn add(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
     }
@@ -48,11 +50,11 @@ impl fmt::Debug for Moment {
     }
 }
 
-/// Where time comes from: the machine's clocks in a server, a counter in a simulation.
+/// The source of time: the system clocks in a server, and a counter in a simulation.
 pub trait Clock: Send + Sync {
-    /// The monotonic clock. Never goes back.
+    /// Reads the monotonic clock, which never goes backwards.
     fn now(&self) -> Moment;
 
-    /// The wall clock, in milliseconds since 1970-01-01 UTC. May jump.
+    /// Reads the wall clock, in milliseconds since the Unix epoch. This clock may jump.
     fn unix_ms(&self) -> u64;
 }

@@ -1,16 +1,16 @@
-//! The release of etcd that this product is compatible with. It is defined here alone: everything
-//! that names a version to others takes it from here, and the comparison in `compat/` is with the
-//! same release.
+//! The etcd release that Quorate is compatible with. This is the only definition: every version
+//! that Quorate reports comes from here, and the tests in `compat/` compare against the same
+//! release.
 
 macro_rules! release {
     ($major:literal, $minor:literal, $patch:literal) => {
-        /// The complete version.
+        /// The full etcd version: `major.minor.patch`.
         pub const VERSION: &str = concat!($major, ".", $minor, ".", $patch);
-        /// What clients call the version of the API.
+        /// The API version that clients send and expect: `major.minor`.
         pub const API_VERSION: &str = concat!($major, ".", $minor);
-        /// Its line: what members of a cluster compare.
+        /// The major and minor version, which the members of a cluster compare with each other.
         pub const LINE: (u64, u64) = ($major, $minor);
-        /// The patch number, which no member compares.
+        /// The patch number, which members ignore when they compare versions.
         pub const PATCH: u64 = $patch;
     };
 }

@@ -1,11 +1,11 @@
-//! gRPC's status codes: their numbers on the wire, and the two names that each has.
+//! gRPC status codes, with their wire numbers and their names in grpc-go and in the specification.
 //!
 //! *Contract.* `codes/codes.go` and `codes/code_string.go` of grpc-go; "Status codes and their use
 //! in gRPC" for the names of the specification.
 
 macro_rules! codes {
     ($($(#[$doc:meta])+ $code:ident = $number:literal, $name:literal, $constant:literal;)+) => {
-        /// How a call ended, by its number on the wire.
+        /// The status code with which a gRPC call ends.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         #[repr(i32)]
         pub enum Code {
@@ -13,17 +13,17 @@ macro_rules! codes {
         }
 
         impl Code {
-            /// All of them; each stands at its number.
+            /// All status codes, indexed by their wire number.
             pub const ALL: [Self; 17] = [$(Self::$code),+];
 
-            /// The name that grpc-go prints, and that log lines and metrics of etcd have.
+            /// Returns the name that grpc-go prints. etcd uses this name in logs and metrics.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$code => $name,)+
                 }
             }
 
-            /// The name in the specification, which traces have.
+            /// Returns the name in the gRPC specification. Traces use this name.
             pub const fn constant(self) -> &'static str {
                 match self {
                     $(Self::$code => $constant,)+
@@ -34,49 +34,49 @@ macro_rules! codes {
 }
 
 codes! {
-    /// No error.
+    /// The call succeeded.
     Ok = 0, "OK", "OK";
-    /// The caller gave up.
+    /// The caller canceled the call.
     Canceled = 1, "Canceled", "CANCELLED";
-    /// An error without a code of its own.
+    /// An error that has no more specific code.
     Unknown = 2, "Unknown", "UNKNOWN";
-    /// The request is wrong whatever the state.
+    /// The request is invalid, regardless of the server's state.
     InvalidArgument = 3, "InvalidArgument", "INVALID_ARGUMENT";
-    /// The deadline passed.
+    /// The deadline passed before the call finished.
     DeadlineExceeded = 4, "DeadlineExceeded", "DEADLINE_EXCEEDED";
-    /// What is named does not exist.
+    /// The requested entity does not exist.
     NotFound = 5, "NotFound", "NOT_FOUND";
-    /// What is to be created exists.
+    /// The entity to be created already exists.
     AlreadyExists = 6, "AlreadyExists", "ALREADY_EXISTS";
-    /// Authentication is fine, the permission is not.
+    /// The caller is authenticated but lacks the required permission.
     PermissionDenied = 7, "PermissionDenied", "PERMISSION_DENIED";
-    /// A limit is reached.
+    /// A quota or a limit has been reached.
     ResourceExhausted = 8, "ResourceExhausted", "RESOURCE_EXHAUSTED";
-    /// The state does not allow it.
+    /// The server's current state does not allow the operation.
     FailedPrecondition = 9, "FailedPrecondition", "FAILED_PRECONDITION";
-    /// Another operation came between.
+    /// The operation conflicted with a concurrent operation.
     Aborted = 10, "Aborted", "ABORTED";
-    /// A position outside what is there.
+    /// The request refers to a position outside the valid range.
     OutOfRange = 11, "OutOfRange", "OUT_OF_RANGE";
-    /// Not offered.
+    /// The server does not implement the method.
     Unimplemented = 12, "Unimplemented", "UNIMPLEMENTED";
-    /// A broken message.
+    /// An internal error, such as a malformed message.
     Internal = 13, "Internal", "INTERNAL";
-    /// Try again, perhaps elsewhere.
+    /// The server is temporarily unavailable. The client may retry, possibly on another member.
     Unavailable = 14, "Unavailable", "UNAVAILABLE";
-    /// Data is damaged.
+    /// Stored data is corrupt or lost.
     DataLoss = 15, "DataLoss", "DATA_LOSS";
-    /// No valid credentials.
+    /// The request has no valid credentials.
     Unauthenticated = 16, "Unauthenticated", "UNAUTHENTICATED";
 }
 
 impl Code {
-    /// The code of a number, if it has one.
+    /// Returns the status code with this wire number, or `None` if the number is unknown.
     pub fn from_number(number: i32) -> Option<Self> {
         usize::try_from(number).ok().and_then(|at| Self::ALL.get(at).copied())
     }
 
-    /// The number on the wire.
+    /// Returns the wire number of the status code.
     pub const fn number(self) -> i32 {
         self as i32
     }
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_code_stands_at_its_number() {
+    fn codes_are_indexed_by_their_number() {
         for (at, code) in (0..).zip(Code::ALL) {
             assert_eq!((code.number(), Code::from_number(at)), (at, Some(code)));
         }
@@ -98,7 +98,7 @@ mod tests {
     fn both_names_have_the_same_letters() {
         for code in Code::ALL {
             let letters = code.constant().replace('_', "").to_lowercase();
-            // The specification writes one of them with another L.
+            // The specification spells CANCELLED with two Ls, and grpc-go with one.
             assert_eq!(letters.replace("cancelled", "canceled"), code.name().to_lowercase());
         }
     }

@@ -1,4 +1,4 @@
-//! Newtypes for every id and counted thing, with the few operations each has.
+//! Newtypes for IDs and counters, so that the compiler rejects code that mixes them up.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ macro_rules! number {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// The plain number, for the wire and for arithmetic at the edges.
+            /// Returns the underlying integer, for encoding and for arithmetic.
             pub const fn get(self) -> $inner {
                 self.0
             }
@@ -30,62 +30,63 @@ macro_rules! number {
 }
 
 number! {
-    /// A member of the cluster. Never 0 for a real member; text is hex without padding.
+    /// The ID of a cluster member. A real member never has ID 0. It prints as unpadded hex.
     MemberId(u64), "{:x}"
 }
 number! {
-    /// A cluster, fixed at its bootstrap. Text is hex without padding.
+    /// The ID of a cluster, chosen when the cluster is bootstrapped. It prints as unpadded hex.
     ClusterId(u64), "{:x}"
 }
 number! {
-    /// A raft term; 0 before the first election.
+    /// A raft term. The term is 0 before the first election.
     Term(u64), "{}"
 }
 number! {
-    /// The position of an entry in the replicated log; the first entry has 1.
+    /// The index of an entry in the raft log. The first entry has index 1.
     LogIndex(u64), "{}"
 }
 number! {
-    /// A main revision of the key space. An empty store is at 1; -1 stands for "never compacted".
+    /// A main revision of the key-value store. An empty store is at revision 1, and a compaction
+    /// revision of -1 means "never compacted".
     Revision(i64), "{}"
 }
 number! {
-    /// A lease. Any non-zero number; text is hex of the two's complement without padding.
+    /// The ID of a lease: any non-zero number. It prints as unpadded two's complement hex.
     LeaseId(i64), "{:x}"
 }
 number! {
-    /// A proposal, unique over members and restarts (see [`crate::RequestIds`]).
+    /// The ID of a proposal, unique across members and restarts (see [`crate::RequestIds`]).
     RequestId(u64), "{}"
 }
 number! {
-    /// A watcher within its stream, chosen by client or server.
+    /// The ID of a watcher within its watch stream, chosen by the client or by the server.
     WatchId(i64), "{}"
 }
 
 impl MemberId {
-    /// No member: an unknown leader, an empty vote.
+    /// The ID that means "no member", for example when the leader is unknown or no vote was cast.
     pub const NONE: Self = Self(0);
 }
 
 impl LogIndex {
-    /// The position after this one.
+    /// Returns the following log index.
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 }
 
 impl Term {
-    /// The term after this one.
+    /// Returns the following term.
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 }
 
 impl Revision {
-    /// The value of the compaction marker before the first compaction.
+    /// The compaction revision of a store that has never been compacted.
     pub const NEVER: Self = Self(-1);
 
-    /// The revision after this one.
+    /// Returns the following revision.
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }

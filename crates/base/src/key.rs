@@ -1,7 +1,8 @@
-//! Intervals of keys, as requests name them.
+//! Key ranges as they appear in requests.
 
-/// The end of the interval of all keys that begin with a prefix: the first key behind them, or
-/// `[0]`, which stands for none, where nothing lies behind.
+/// Returns the `range_end` that selects all keys with this prefix, which is the smallest key
+/// greater than all of them. If no such key exists, returns `[0]`, which etcd reads as "no upper
+/// bound".
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

@@ -1,11 +1,10 @@
-//! Names and bounds everything: newtypes for ids and counts, the clock, seeded randomness, the
-//! limits of every queue and loop, memory that is given back, addresses, gRPC's status codes, and
-//! texts in Go's formats.
+//! Basic types that every crate shares: IDs and counts, the clock, seeded randomness, the limits of
+//! queues and loops, memory-mapped buffers, URLs, timestamps, gRPC status codes, and Go's text
+//! formats.
 //!
-//! *Absent.* Anything that touches a file, a socket, a thread or the wall clock: time comes in
-//! through [`Clock`], randomness through [`Rng`].
+//! *Absent.* This crate never touches a file, a socket, a thread or the wall clock. Callers pass
+//! time in through [`Clock`] and randomness through [`Rng`].
 
-pub mod calendar;
 pub mod cases;
 mod clock;
 pub mod etcd;
@@ -16,8 +15,10 @@ pub mod key;
 pub mod limits;
 pub mod mapped;
 pub mod mutant;
+pub mod percent;
 mod request_id;
 mod rng;
+pub mod time;
 pub mod url;
 
 pub use clock::{Clock, Moment};

@@ -1,71 +1,76 @@
-//! Every bound that is not a flag, with its unit in its name and its reason.
+//! Limits that no flag configures. Each name includes its unit, and each comment gives the reason
+//! for the limit.
 
 use std::time::Duration;
 
-/// Committed entries that may wait to be applied before new proposals are refused with
-/// `too many requests` (etcd v3.7, `server/etcdserver/v3_server.go`).
+/// The maximum number of committed entries waiting to be applied. Beyond it, new proposals are
+/// rejected with `too many requests` (etcd v3.7, `server/etcdserver/v3_server.go`).
 pub const APPLY_BACKLOG_MAX: u64 = 5_000;
 
-/// Bytes that a gRPC message may exceed `--max-request-bytes` by, for its framing and the fields
-/// around the value (etcd v3.7, `server/etcdserver/api/v3rpc/grpc.go`).
+/// The number of bytes by which a gRPC message may exceed `--max-request-bytes`, to allow for
+/// framing and the fields around the value (etcd v3.7, `server/etcdserver/api/v3rpc/grpc.go`).
 pub const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 
-/// The quota that `--quota-backend-bytes=0` stands for.
+/// The space quota that applies when `--quota-backend-bytes` is 0.
 pub const QUOTA_DEFAULT_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 
 /// The major and minor version of the oldest etcd that can share a cluster with Quorate. Older
 /// releases crash on its log entries.
 pub const PEER_VERSION_MIN: (u64, u64) = (3, 5);
 
-/// The longest lease, in seconds.
+/// The maximum TTL of a lease, in seconds.
 pub const LEASE_TTL_MAX_SECONDS: i64 = 9_000_000_000;
 
-/// How long uncommitted changes of the database may wait for their commit.
+/// The longest time that a database change waits to be committed to disk.
 pub const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many uncommitted changes of the database force a commit.
+/// The number of uncommitted database changes that triggers an immediate commit.
 pub const COMMIT_CHANGES_MAX: usize = 10_000;
 
-/// Expired leases that one scan of the lessor hands to be revoked.
+/// The maximum number of expired leases that one expiry scan selects for revocation.
 pub const LEASE_EXPIRE_BATCH_MAX: usize = 100;
 
-/// Nested transactions that a request may hold before it is refused undecoded. Above the
-/// default of `--max-txn-ops` so that the refusal has etcd's text.
+/// The maximum nesting depth of transactions. A deeper request is rejected before it is decoded.
+/// The limit is above the default of `--max-txn-ops`, so that ordinary rejections still carry
+/// etcd's error text.
 pub const TXN_DEPTH_MAX: usize = 512;
 
-/// Log entries retained behind the applied index for followers that lag
-/// (`--snapshot-catchup-entries`).
+/// The number of applied log entries that are retained so that slow followers can catch up without
+/// a snapshot (`--snapshot-catchup-entries`).
 pub const CATCHUP_ENTRIES: u64 = 5_000;
 
-/// In how long a member reads all of its database to find damaged pages.
+/// The time in which the background scrub reads the entire database to find corrupt pages.
 pub const SCRUB_PASS: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Bytes a second that this may read, however large the database is: little beside what a disk can
-/// do, and 360 GB a day.
+/// The maximum read rate of the background scrub, regardless of the database size. It is a small
+/// fraction of a disk's throughput, and covers 360 GB a day.
 pub const SCRUB_BYTES_PER_SECOND_MAX: u64 = 4 << 20;
 
-/// The longest pause between two reads: a small database is read more often than once in that time.
+/// The longest pause between two reads of the background scrub. A small database is therefore
+/// scrubbed more often than once per [`SCRUB_PASS`].
 pub const SCRUB_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Snapshots on their way to clients at once; more wait.
+/// The maximum number of snapshots streamed to clients concurrently. Further requests wait.
 pub const SNAPSHOTS_SERVED_MAX: usize = 8;
 
-/// Snapshots on their way to other members at once. Each holds the pages of one state of the
-/// database until it has arrived.
+/// The maximum number of snapshots sent to other members concurrently. Each snapshot pins the pages
+/// of one database state until its transfer completes.
 pub const SNAPSHOTS_SENDING_MAX: usize = 8;
 
-/// How long a simple token lives after its last use, unless `--auth-token-ttl` is given.
+/// The TTL of a simple auth token after its last use, unless `--auth-token-ttl` overrides it.
 pub const TOKEN_TTL_DEFAULT: Duration = Duration::from_secs(300);
 
-/// Bytes of database pages in memory. Under a memory limit they are an eighth of it at most.
+/// The size of the database page cache. With a memory limit, the cache takes at most an eighth of
+/// that limit.
 pub const PAGE_CACHE_BYTES: usize = 64 << 20;
 
-/// The part of a memory limit that the member itself needs: log entries for followers that lag,
-/// changes that are not committed, code, threads, buffers of connections.
+/// The part of the memory limit that is reserved for the member itself: log entries for slow
+/// followers, uncommitted changes, code, threads and connection buffers.
 pub const MEMORY_OWN_BYTES: usize = 128 << 20;
 
-/// What clients' requests may use even where the index leaves less of the memory limit.
+/// The minimum memory budget for client requests. It applies even if the key index leaves less than
+/// this below the memory limit.
 pub const MEMORY_BUDGET_BYTES_MIN: usize = 32 << 20;
 
-/// What an idle member needs for itself. One large sort may use all that this leaves of the limit.
+/// The memory that an idle member needs. A single large sort may use the rest of the memory limit.
 pub const MEMORY_OWN_BYTES_MIN: usize = 48 << 20;

@@ -1,27 +1,27 @@
-//! Bytes in a mapping of their own, which goes back to the system when they are dropped.
+//! Buffers in anonymous memory mappings, which return to the operating system when dropped.
 //!
-//! An allocator keeps what was freed for the thread that had asked for it. When one thread after
-//! another builds something large, the process comes to hold the sum of all, however little is in
-//! use at any time (docs/decisions/039). A mapping costs a fault for each page instead, so it is
-//! for what is long and rare.
+//! The allocator caches freed memory per thread. If several threads build large buffers one after
+//! another, the process retains the sum of all of them, even though little is in use at any time
+//! (docs/decisions/039). A mapping avoids that but costs a page fault per page, so it suits only
+//! large, infrequent buffers.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{BufMut, Bytes};
 use memmap2::{MmapMut, MmapOptions};
 
-/// So many bytes of one request stay with the allocator.
+/// The number of bytes that one request may allocate on the heap before it switches to mappings.
 pub const HEAP_BYTES_MAX: usize = 1 << 20;
 
-/// Fewer are not worth two system calls.
+/// The smallest buffer that gets a mapping. For smaller ones, the two system calls cost too much.
 const BYTES_MIN: usize = 16 << 10;
 
-/// A copy of `bytes`; with the allocator if they are few, or if the system refuses a mapping.
+/// Copies `bytes` into a mapping. Uses the heap for a small buffer, or if the mapping fails.
 pub fn copy(bytes: &[u8]) -> Bytes {
     concat(&[bytes])
 }
 
-/// The same of several, one behind the other.
+/// Concatenates `parts` into a mapping, with the same heap fallback as [`copy`].
 pub fn concat(parts: &[&[u8]]) -> Bytes {
     let length = parts.iter().map(|part| part.len()).sum();
     if length >= BYTES_MIN
@@ -34,8 +34,8 @@ pub fn concat(parts: &[&[u8]]) -> Bytes {
     parts.concat().into()
 }
 
-/// Makes many short-lived copies of one size in mappings. A few freed mappings are reused, which
-/// saves their page faults; all others go back to the system.
+/// A pool of equally sized mappings for short-lived copies. A few freed mappings are reused to
+/// avoid their page faults; the rest return to the operating system.
 #[derive(Debug, Clone)]
 pub struct BlockCache {
     spare: Arc<Mutex<Vec<MmapMut>>>,
@@ -43,20 +43,20 @@ pub struct BlockCache {
     block_bytes: usize,
 }
 
-/// A mapping that returns to its cache.
+/// A mapping that returns to its [`BlockCache`] when dropped.
 struct Block {
     mapping: Option<MmapMut>,
     cache: BlockCache,
 }
 
 impl BlockCache {
-    /// A cache that retains at most `spare_max` mappings of `block_bytes`.
+    /// Creates a cache that retains at most `spare_max` unused mappings of `block_bytes` each.
     pub fn new(block_bytes: usize, spare_max: usize) -> Self {
         Self { spare: Arc::default(), spare_max, block_bytes }
     }
 
-    /// A copy of `bytes`; with the allocator if they have another length than a block, or if the
-    /// system refuses a mapping.
+    /// Copies `bytes` into a block. Uses the heap if the length differs from the block size, or if
+    /// the mapping fails.
     pub fn copy(&self, bytes: &[u8]) -> Bytes {
         if bytes.len() != self.block_bytes {
             return Bytes::copy_from_slice(bytes);

@@ -1,9 +1,10 @@
-//! Deliberate bugs, one at a time, to prove that the simulator notices them.
+//! Deliberate bugs (mutants) that tests enable one at a time, to prove that the simulator detects
+//! them.
 //!
-//! *Invariants.* Without the feature `mutants`, which nothing that is delivered has, no mutant is
-//! on and the compiler knows it: the switches are gone from the product.
+//! *Invariants.* Without the `mutants` feature, which no shipped binary has, [`is_on`] is a
+//! constant `false`, so the compiler removes the bugs from the product.
 //!
-//! *Absent.* The tests that must find each of them: they are in `sim::mutants`.
+//! *Absent.* The tests that must detect each mutant are in `sim::mutants`.
 
 macro_rules! mutants {
     ($($(#[doc = $doc:literal])* $mutant:ident => $name:literal,)+) => {
@@ -14,14 +15,14 @@ macro_rules! mutants {
         }
 
         impl Mutant {
-            /// All of them.
+            /// All mutants, in the order of their declaration.
             pub const ALL: &'static [Self] = &[$(Self::$mutant),+];
 
-            /// Those that show only where two threads meet, which the simulator has not: the last
-            /// ones of all.
+            /// The mutants that only show as races between threads, which the single-threaded
+            /// simulator cannot detect. They are the last entries of [`Self::ALL`].
             pub const OF_THREADS: &'static [Self] = Self::ALL.split_at(FIRST_OF_THREADS as usize).1;
 
-            /// How it is named in commands and reports.
+            /// Returns the name of the mutant in commands and reports.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$mutant => $name,)+
@@ -33,154 +34,159 @@ macro_rules! mutants {
 
 mutants! {
     // Consensus.
-    /// A member votes for all candidates of a term.
+    /// A member votes for every candidate in the same term.
     VoteTwice => "vote-twice",
     /// A member votes for a candidate whose log is behind its own.
     VoteForOlderLog => "vote-for-older-log",
-    /// A candidate wins with one vote less than a majority.
+    /// A candidate wins an election with one vote less than a majority.
     ElectWithoutQuorum => "elect-without-quorum",
-    /// An entry counts as committed when one member less than a majority has it.
+    /// An entry is committed when it is on one member less than a majority.
     CommitWithoutQuorum => "commit-without-quorum",
-    /// A vote leaves before it is synced.
+    /// A member sends its vote before the vote is synced to disk.
     VoteBeforeSync => "vote-before-sync",
-    /// Entries are written and not synced when neither term nor vote has changed.
+    /// Log entries are written without a sync when neither the term nor the vote has changed.
     EntriesWithoutSync => "entries-without-sync",
-    /// An append is acknowledged to the leader before it is on disk.
+    /// A follower acknowledges appended entries before they are on disk.
     AnswerBeforeDisk => "answer-before-disk",
-    /// A follower takes entries although the one before them is not the leader's.
+    /// A follower appends entries although its preceding entry does not match the leader's.
     AppendWithoutMatch => "append-without-match",
-    /// A leader's heartbeat has a commit index beyond what is known to match.
+    /// A heartbeat carries a commit index beyond the follower's last matching entry.
     HeartbeatCommitsAll => "heartbeat-commits-all",
-    /// Votes of an election before count for the next one.
+    /// Votes from a previous election are counted in the next election.
     CountOldVotes => "count-old-votes",
-    /// A follower hands a proposal to the leader twice.
+    /// A follower forwards a proposal to the leader twice.
     ForwardTwice => "forward-twice",
-    /// A member that was removed still counts for majorities.
+    /// A removed member still counts towards the quorum.
     RemovedKeepsVote => "removed-keeps-vote",
-    /// A change of the members counts although a snapshot without it has replaced it.
+    /// A membership change takes effect although a snapshot without that change has replaced it.
     ChangeAfterSnapshot => "change-after-snapshot",
     // Reads.
-    /// A leader serves a read without confirming that it still leads.
+    /// A leader serves a read without confirming that it is still the leader.
     SkipReadRound => "skip-read-round",
-    /// A leader serves a read before an entry of its term is committed.
+    /// A leader serves a read before it has committed an entry of its own term.
     ReadBeforeFirstCommit => "read-before-first-commit",
-    /// A read is served before the state has reached its index.
+    /// A read is served before the applied index has reached the read index.
     ReadBeforeApplied => "read-before-applied",
-    /// A read joins a batch whose read index was requested already.
+    /// A read joins a batch whose read index has already been requested.
     ReadJoinsAsked => "read-joins-asked",
-    /// A member that is left alone reads before it has applied what the removed one acknowledged.
+    /// The last remaining member serves a read before it has applied the writes that the removed
+    /// member acknowledged.
     AloneBeforeApplied => "alone-before-applied",
     // Requests and applying.
-    /// A proposal that waited too long is refused, and proposed all the same.
+    /// A proposal that waited too long is rejected, but is still proposed.
     RefuseAndPropose => "refuse-and-propose",
-    /// The last entry of the database is applied once more after a start.
+    /// After a restart, the last entry that the database contains is applied a second time.
     ApplyTwice => "apply-twice",
-    /// The index that a commit of the database stores is that of the commit before.
+    /// A database commit stores the consistent index of the previous commit.
     IndexLagsBehind => "index-lags-behind",
-    /// The condition of a nested transaction is evaluated when its turn comes.
+    /// The comparisons of a nested transaction are evaluated when it executes, instead of before
+    /// the outer transaction writes.
     NestedCompareLate => "nested-compare-late",
-    /// A read of an old revision shows what was written since.
+    /// A read at an old revision sees later writes.
     OldReadSeesNewer => "old-read-sees-newer",
-    /// The keys of a lease are deleted in an order that depends on the member.
+    /// The keys of a revoked lease are deleted in a different order on each member.
     RevokeInAnyOrder => "revoke-in-any-order",
-    /// A member that could commit alone, if it led, waits for that although it is to stop first.
+    /// A stopping member that could commit alone as the leader waits to be elected instead of
+    /// stopping first.
     StopAwaitsElection => "stop-awaits-election",
     // Leases.
-    /// A new leader takes every lease for expired.
+    /// A new leader treats every lease as expired.
     PromoteWithoutTime => "promote-without-time",
-    /// A renewal does not move the expiry.
+    /// Renewing a lease does not extend its expiry time.
     RenewWithoutTime => "renew-without-time",
-    /// A grant replaces a lease of the same id.
+    /// Granting a lease replaces an existing lease with the same ID.
     GrantOverLease => "grant-over-lease",
     /// Leases are revoked a second before they expire.
     ExpireEarly => "expire-early",
-    /// A renewal is answered although its lease has a checkpoint.
+    /// A lease renewal is acknowledged while the lease's old checkpoint is still in effect.
     RenewalKeepsCheckpoint => "renewal-keeps-checkpoint",
-    /// A leader writes no checkpoints, so the next one restarts every lease.
+    /// A leader writes no lease checkpoints, so the next leader resets every lease to its full TTL.
     RestartLeases => "restart-leases",
-    /// A key that is deleted stays attached to its lease.
+    /// A deleted key stays attached to its lease.
     DeleteKeepsLease => "delete-keeps-lease",
-    /// The database still has a lease that was revoked.
+    /// A revoked lease remains in the database.
     RevokeLeavesRow => "revoke-leaves-row",
-    /// After a start no key belongs to a lease.
+    /// After a restart, no key is attached to its lease.
     StartForgetsKeysOfLeases => "start-forgets-keys-of-leases",
     // Compactions.
-    /// The removal takes the newest row below the compaction with it.
+    /// Compaction also removes a key's newest row below the compaction revision.
     CompactionRemovesNewest => "compaction-removes-newest",
-    /// The database does not store a compaction until its rows are removed.
+    /// The compaction revision is not stored in the database until the compacted rows are removed.
     ForgetCompaction => "forget-compaction",
     // Watches.
-    /// What does not fit into a stream's queue is dropped.
+    /// Events that do not fit into a watch stream's queue are dropped.
     WatchDropsWhenFull => "watch-drops-when-full",
-    /// A watcher that has caught up misses the next revision.
+    /// A watcher that has caught up with history misses the next revision.
     WatchSubscribesLate => "watch-subscribes-late",
-    /// A watcher that wants what was compacted begins at the compaction.
+    /// A watcher that requests a compacted revision silently starts at the compaction revision.
     WatchSkipsCompacted => "watch-skips-compacted",
-    /// A compaction drops the events that wait for a watcher.
+    /// A compaction drops the events that are queued for a watcher.
     WatchDropsAtCompaction => "watch-drops-at-compaction",
     /// A watcher gets a progress notification for changes that it has not received.
     WatchProgressEarly => "watch-progress-early",
-    /// The previous row of an event is the row after it.
+    /// The `prev_kv` of a watch event holds the new value instead of the previous one.
     WatchPreviousIsNew => "watch-previous-is-new",
-    /// A watcher gets changes before its first revision.
+    /// A watcher receives events from before its start revision.
     WatchBeforeStart => "watch-before-start",
     // Snapshots.
-    /// Leases from before a snapshot was installed stay.
+    /// Existing leases survive the installation of a snapshot that does not contain them.
     InstallKeepsLeases => "install-keeps-leases",
-    /// Watchers are not cancelled for what an installed snapshot skips.
+    /// Watchers are not canceled when an installed snapshot skips revisions that they need.
     InstallForgetsWatchers => "install-forgets-watchers",
-    /// A snapshot lacks the learners.
+    /// The membership in a snapshot omits the learners.
     SnapshotWithoutLearners => "snapshot-without-learners",
     // Users and roles.
-    /// The permissions that the failure branch needs are not checked.
+    /// The permissions for the failure branch of a transaction are not checked.
     SkipBranchOfRights => "skip-branch-of-rights",
-    /// A user that was authenticated by an old revision of users and roles is still accepted.
+    /// A user who authenticated at an older auth revision is still accepted.
     HonourOldRevision => "honour-old-revision",
-    /// A change of users or roles leaves their revision as it was.
+    /// A change to users or roles does not increment the auth revision.
     LeaveRevisionOfRights => "leave-revision-of-rights",
     // Disk and wire.
-    /// The log reports a sync that it has not made.
+    /// The log worker reports a sync that it has not performed.
     ReportBeforeSync => "report-before-sync",
-    /// A hard state is written without its vote.
+    /// The raft hard state is written without its vote.
     ForgetVote => "forget-vote",
-    /// A record of the log is taken for valid without a check of its checksum.
+    /// A WAL record is accepted without verifying its checksum.
     SkipChecksum => "skip-checksum",
-    /// What is damaged in the log is cut off as if its write had been torn.
+    /// A corrupt WAL record is truncated as if it were a torn write.
     CutOffDamage => "cut-off-damage",
-    /// The segment in which a snapshot stands is released with those before it.
+    /// The WAL segment that contains the snapshot is released along with the older segments.
     ReleaseTooMuch => "release-too-much",
-    /// The database's meta page is written before the pages that it names are synced.
+    /// The database's meta page is written before the pages that it refers to are synced.
     MetaBeforePages => "meta-before-pages",
-    /// A start takes the log that a failed sync left in memory for written.
+    /// After a failed sync, a restart trusts WAL data that is only in the OS page cache.
     TrustCacheOfLog => "trust-cache-of-log",
-    /// The stream of appends carries the last index in place of the commit index.
+    /// The append stream sends the last log index in place of the commit index.
     StreamSendsLastAsCommit => "stream-sends-last-as-commit",
     // Threads.
-    /// A watcher subscribes although the hub has published one revision that it has not seen.
+    /// A watcher subscribes although the watch hub has published one revision that the watcher has
+    /// not seen.
     SubscribeMissesOne => "subscribe-misses-one",
-    /// Between what waits in a queue and the revision that it belongs to, more is published.
+    /// A watch queue and its revision are read in two steps, so more events can be published in
+    /// between.
     SettleInTwoSteps => "settle-in-two-steps",
-    /// A stream takes out what waits, and registers its waker only then.
+    /// A watch stream drains its queue before it registers its waker, so it can miss a wake-up.
     DrainInTwoSteps => "drain-in-two-steps",
-    /// Rows that were committed leave memory before readers see them in the database.
+    /// Committed rows are dropped from memory before readers can see them in the database.
     CommitInTwoSteps => "commit-in-two-steps",
-    /// Reads are refused for a compaction before there is a view that knows of it.
+    /// Reads are rejected as compacted before a view that includes the compaction is published.
     MarkBeforeView => "mark-before-view",
-    /// A range is counted on from an index out of which a compaction takes keys.
+    /// A range keeps counting keys in the index while a compaction removes keys from that index.
     VisitLooksOnce => "visit-looks-once",
-    /// A lease is renewed that was handed out to be revoked.
+    /// A lease is renewed after it has been selected for revocation.
     RenewWhileRevoked => "renew-while-revoked",
-    /// A waiter for the end of a lease is registered after it has ended.
+    /// A task that waits for a lease to end is registered after the lease has already ended.
     WaitInTwoSteps => "wait-in-two-steps",
-    /// The waiters for the end of a lease are looked up before it ends.
+    /// The tasks that wait for a lease to end are looked up before the lease is removed.
     RemoveInTwoSteps => "remove-in-two-steps",
-    /// Waiters are notified of a new leader before this one has stepped down.
+    /// Waiting tasks are notified of a new leader before the old leader has stepped down.
     DemoteInTwoSteps => "demote-in-two-steps",
 }
 
 const FIRST_OF_THREADS: Mutant = Mutant::SubscribeMissesOne;
 
-/// Whether a mutant is on in this thread.
+/// Returns whether the mutant is enabled. In a build without the `mutants` feature, it never is.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
 pub const fn is_on(_: Mutant) -> bool {
@@ -200,7 +206,7 @@ mod switched {
         static ON: Cell<Option<Mutant>> = const { Cell::new(None) };
     }
 
-    /// Puts back what was on before, also when what ran has panicked.
+    /// Restores the previously enabled mutant when dropped, even after a panic.
     struct Restore(Option<Mutant>);
 
     impl Drop for Restore {
@@ -209,12 +215,12 @@ mod switched {
         }
     }
 
-    /// Whether a mutant is on in this thread.
+    /// Returns whether the mutant is enabled in this thread.
     pub fn is_on(mutant: Mutant) -> bool {
         ON.get() == Some(mutant)
     }
 
-    /// Runs something with a mutant on, and no other, in this thread.
+    /// Calls `run` with exactly this mutant enabled in the current thread.
     pub fn with<T>(mutant: Mutant, run: impl FnOnce() -> T) -> T {
         let _restore = Restore(ON.replace(Some(mutant)));
         run()
@@ -228,25 +234,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_mutant_has_a_name_of_its_own() {
+    fn mutant_names_are_unique() {
         let names: BTreeSet<_> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
         assert_eq!(names.len(), Mutant::ALL.len());
         for (at, mutant) in Mutant::ALL.iter().enumerate() {
             assert_eq!(*mutant as usize, at);
-            // The name is the variant's, in small letters with a dash before each word.
+            // The name must be the variant's name in kebab case.
             let joined: String = mutant.name().split('-').collect();
             assert_eq!(joined, format!("{mutant:?}").to_lowercase());
         }
     }
 
     #[test]
-    fn nothing_is_on_by_itself() {
+    fn no_mutant_is_enabled_by_default() {
         assert!(Mutant::ALL.iter().all(|mutant| !is_on(*mutant)));
     }
 
     #[cfg(feature = "mutants")]
     #[test]
-    fn one_is_on_for_as_long_as_it_is_asked_for() {
+    fn a_mutant_is_enabled_only_within_its_scope() {
         let seen = with(Mutant::VoteTwice, || {
             let inner = with(Mutant::ApplyTwice, || is_on(Mutant::VoteTwice));
             (inner, is_on(Mutant::VoteTwice), is_on(Mutant::ApplyTwice))

@@ -1,11 +1,13 @@
-//! Ids of proposals and leases, unique over members and restarts without coordination.
+//! Generates proposal and lease IDs that are unique across members and restarts, without
+//! coordination.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::{LeaseId, MemberId, RequestId};
 
-/// Draws ids: 16 bits of the member, then 40 bits of start time in milliseconds and an 8-bit
-/// counter that carries into them (etcd v3.7, `pkg/idutil/id.go`).
+/// An ID generator. An ID consists of the low 16 bits of the member ID, 40 bits of the start time
+/// in milliseconds, and an 8-bit counter that overflows into the time bits (etcd v3.7,
+/// `pkg/idutil/id.go`).
 #[derive(Debug)]
 pub struct RequestIds {
     prefix: u64,
@@ -16,24 +18,25 @@ const SUFFIX_BITS: u32 = 48;
 const SUFFIX_MASK: u64 = (1 << SUFFIX_BITS) - 1;
 
 impl RequestIds {
-    /// A generator for `member`, started at `unix_ms`.
+    /// Creates the generator of `member`, which started at the wall-clock time `unix_ms`.
     pub const fn new(member: MemberId, unix_ms: u64) -> Self {
         let time = unix_ms & ((1 << 40) - 1);
         Self { prefix: member.0 << SUFFIX_BITS, suffix: AtomicU64::new(time << 8) }
     }
 
-    /// The next id of a proposal.
+    /// Returns the next proposal ID.
     pub fn next(&self) -> RequestId {
         let suffix = self.suffix.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         RequestId(self.prefix | (suffix & SUFFIX_MASK))
     }
 
-    /// Whether a member may have drawn an id. One that has not may share the 16 bits.
+    /// Returns whether `member` could have generated `id`. False positives are possible, because
+    /// two member IDs can share their low 16 bits.
     pub const fn may_be_of(id: RequestId, member: MemberId) -> bool {
         id.0 >> SUFFIX_BITS == (member.0 << SUFFIX_BITS) >> SUFFIX_BITS
     }
 
-    /// The next id for a lease that its client did not name: positive and not 0.
+    /// Returns a positive lease ID, for a grant request in which the client did not choose one.
     pub fn next_lease(&self) -> LeaseId {
         loop {
             let id = (self.next().0 & (i64::MAX as u64)).cast_signed();

@@ -1,16 +1,17 @@
-//! Seeded randomness: every draw can be repeated from its seed.
+//! Seeded randomness: the same seed always produces the same sequence.
 
-/// A small, fast generator (SplitMix64, Steele, Lea and Flood 2014). Not for secrets.
+/// A small, fast random number generator (SplitMix64; Steele, Lea and Flood 2014). It is not
+/// cryptographically secure.
 #[derive(Debug, Clone)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The generator whose sequence is determined by `seed`.
+    /// Creates a generator whose sequence is determined by `seed`.
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Sixty-four uniform bits.
+    /// Returns 64 uniformly distributed bits.
     pub const fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -19,19 +20,19 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number in `0..bound`. Panics when `bound` is 0.
+    /// Returns a random number in `0..bound`. Panics if `bound` is 0.
     pub const fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "a draw needs a non-empty interval");
-        // The bias of the remainder is below 2^-40 for the bounds in use.
+        assert!(bound > 0, "the upper bound of a random number must be positive");
+        // The modulo bias is below 2^-40 for the bounds that callers use.
         self.next_u64() % bound
     }
 
-    /// True once in `times` on average.
+    /// Returns true with a probability of one in `times`.
     pub const fn one_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }
 
-    /// One element of `choices`, which must not be empty.
+    /// Returns a random element of `choices`, which must not be empty.
     pub fn pick<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
         let at = usize::try_from(self.below(choices.len() as u64)).unwrap_or(0);
         &choices[at]

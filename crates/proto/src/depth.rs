@@ -1,35 +1,33 @@
-//! Bounds how deeply an encoded message nests, before the recursive decoder sees it.
+//! Limits the nesting depth of an encoded transaction before the recursive decoder runs.
 //!
-//! etcd accepts transactions inside transactions until the operation budget runs out (127 levels,
-//! about 256 message levels), which is more than prost's default recursion limit. That limit is
-//! therefore off, and this scan, which uses no stack, stands in front of every decoder of bytes
-//! that came from outside.
+//! etcd accepts nested transactions until the operation budget runs out, at 127 transactions or
+//! about 256 message levels. That exceeds prost's recursion limit, so the limit is disabled.
+//! Instead, an iterative scan checks all untrusted input before it is decoded.
 
 use thiserror::Error;
 
 use crate::next_field;
 
-/// The bytes nest deeper than the bound allows.
+/// The error for an encoded message that is nested too deeply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("message nests deeper than {max} levels")]
 pub struct DepthError {
-    /// The bound that was exceeded, in message levels.
+    /// The depth limit that the message exceeded.
     pub max: usize,
 }
 
-/// Field numbers that lead from a transaction into a nested one: `TxnRequest.success` and
-/// `TxnRequest.failure`, then `RequestOp.request_txn`.
+/// The field numbers on the path from a transaction to a nested transaction: `TxnRequest.success`
+/// or `TxnRequest.failure`, then `RequestOp.request_txn`.
 const BRANCHES: [u64; 2] = [2, 3];
 const REQUEST_TXN: u64 = 4;
 
-/// Fails when `encoded`, a `TxnRequest`, holds transactions nested more than `max` deep.
+/// Checks that the encoded `TxnRequest` nests transactions at most `max` levels deep.
 ///
-/// A flat transaction has depth 1. Malformed bytes end the scan without an error: the decoder
-/// that follows reports them. Every byte is looked at once a
-/// level at most.
+/// A transaction without nested ones has depth 1. Malformed input ends the scan without an error,
+/// because the decoder reports it afterwards. Each byte is examined at most once per level.
 pub fn check_nesting(encoded: &[u8], max: usize) -> Result<(), DepthError> {
-    // Every open message is represented by its unread bytes. Transactions stand at even positions
-    // of the stack, operations at odd ones.
+    // The stack holds the unread bytes of each enclosing message. Transactions are at even
+    // positions and operations at odd positions.
     let mut open: Vec<&[u8]> = vec![encoded];
     while let Some(at) = open.len().checked_sub(1) {
         let is_transaction = at % 2 == 0;

@@ -1,11 +1,13 @@
-//! Holds the wire messages of etcd, generated from our own `.proto` files by `cargo xtask codegen`.
+//! etcd's protobuf messages, generated from our own `.proto` files by `cargo xtask codegen`.
 //!
-//! *Invariants.* A `bytes` field is [`bytes::Bytes`], so that decoding borrows the input buffer
-//! and a value is not copied. proto2 packages (`raftpb`, `walpb`, `snappb`) keep field presence.
+//! *Invariants.* A `bytes` field has the type [`bytes::Bytes`], so decoding shares the input buffer
+//! instead of copying values. The proto2 packages (`raftpb`, `walpb`, `snappb`) preserve field
+//! presence.
 //!
-//! [`json`] maps those that clients send and get to JSON, by tables.
+//! The [`json`] module converts client requests and responses to and from JSON.
 //!
-//! *Absent.* gRPC services (crate `rpc`), and any meaning: this crate only has shapes.
+//! *Absent.* The gRPC services are in the `rpc` crate. This crate defines only the structure of
+//! messages, not their semantics.
 //!
 //! *Contract.* `api/` and `server/storage/wal/walpb` of etcd v3.7, `raftpb` of raft v3.7.0.
 
@@ -38,7 +40,7 @@ package!(mvccpb, "mvccpb", "Key-value rows and change events.");
 package!(
     otlp,
     "opentelemetry.proto.collector.trace.v1",
-    "Spans, as a collector of traces is sent them."
+    "The OTLP messages that export spans to a trace collector."
 );
 package!(raftpb, "raftpb", "Consensus messages, entries and snapshots.");
 package!(snappb, "snappb", "The envelope of a `.snap` file.");

@@ -1,13 +1,14 @@
-//! Decodes messages of others in bounded stack.
+//! Decodes untrusted messages without overflowing the stack.
 //!
-//! prost's own limit is off (see [`crate::check_nesting`]), and prost recurses twice: into fields
-//! that are messages, and into groups, which it skips wherever a field stands, whether it is known
-//! or not. A request or a file of nothing but `{`, a group that is opened, would end the process.
-//! So [`decode`] first walks over the bytes without stack, with as much knowledge of the message
-//! as is needed to tell a message inside from a value.
+//! prost's recursion limit is disabled (see [`crate::check_nesting`]). prost recurses into message
+//! fields, and also into protobuf groups, which it skips even in unknown fields. A request or file
+//! consisting only of `{` bytes, each of which opens a group, would therefore crash the process. So
+//! [`decode`] first scans the bytes iteratively. A [`Shape`] tells the scan which fields are nested
+//! messages and which are plain values.
 //!
-//! *Invariants.* The walk goes wherever the decoder goes, and further where that gives up. What
-//! is refused is what nests deeper than [`LEVELS_MAX`] or [`GROUPS_MAX`]; no program writes that.
+//! *Invariants.* The scan visits every field that the decoder visits, and may continue where the
+//! decoder would fail. It rejects only nesting beyond [`LEVELS_MAX`] or [`GROUPS_MAX`], which no
+//! legitimate program produces.
 
 use bytes::Buf;
 use prost::Message;
@@ -17,46 +18,47 @@ use thiserror::Error;
 use crate::DepthError;
 use crate::next_field;
 
-/// Messages inside each other. A transaction inside another is two.
+/// The maximum nesting depth of messages. Each nested transaction adds two levels.
 pub const LEVELS_MAX: usize = 1_100;
 
-/// Groups inside each other; no message of etcd has any.
+/// The maximum nesting depth of protobuf groups. No etcd message contains a group.
 pub const GROUPS_MAX: usize = 100;
 
 const START_GROUP: u64 = 3;
 const END_GROUP: u64 = 4;
 
-/// Which fields of a message are messages.
+/// Lists the fields of a message type that are themselves messages.
 #[derive(Debug)]
 pub struct Shape {
     nested: &'static [(u64, &'static Shape)],
 }
 
-/// A message that others send or leave on disk.
+/// A message type that is decoded from untrusted bytes, received from the network or read from
+/// disk.
 pub trait Shaped: Message + Default {
-    /// Its shape.
+    /// The fields of this message type that are themselves messages.
     const SHAPE: &'static Shape;
 }
 
-/// Bytes are not the message that they should be.
+/// The error for bytes that cannot be decoded as the expected message.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// Decoding them would take too much stack.
+    /// The message is nested so deeply that decoding could overflow the stack.
     #[error(transparent)]
     Depth(#[from] DepthError),
-    /// They are malformed.
+    /// The bytes are not valid protobuf for this message type.
     #[error(transparent)]
     Malformed(#[from] prost::DecodeError),
 }
 
-/// Decodes a message, in bounded stack whatever the bytes are.
+/// Decodes a message. The stack usage is bounded for any input.
 pub fn decode<M: Shaped>(encoded: impl Buf + AsRef<[u8]>) -> Result<M, DecodeError> {
     check_depth::<M>(encoded.as_ref())?;
     Ok(M::decode(encoded)?)
 }
 
-/// Fails when decoding these bytes as an `M` would take too much stack. Malformed bytes are the
-/// decoder's to report.
+/// Checks that decoding `encoded` as an `M` cannot overflow the stack. Malformed bytes pass this
+/// check, and the decoder reports them.
 pub fn check_depth<M: Shaped>(encoded: &[u8]) -> Result<(), DepthError> {
     check_shape(encoded, M::SHAPE)
 }
@@ -89,7 +91,8 @@ fn check_shape(encoded: &[u8], shape: &'static Shape) -> Result<(), DepthError> 
     Ok(())
 }
 
-/// Passes over a group that has been opened, and those in it; false when it is malformed.
+/// Skips the rest of an opened protobuf group, including nested groups. Returns false if the group
+/// is malformed.
 fn skip_group(number: u64, rest: &mut &[u8]) -> Result<bool, DepthError> {
     let mut open = vec![number];
     while let Some(number) = open.last() {
@@ -139,7 +142,7 @@ macro_rules! flat {
         })*)*
 
         #[cfg(test)]
-        const FLAT_ONES: &[(&str, &str)] =
+        const FLAT_MESSAGES: &[(&str, &str)] =
             &[$($((stringify!($package), stringify!($message))),*),*];
     };
 }
@@ -213,7 +216,7 @@ mod tests {
         ("v3lockpb", include_str!("generated/v3lockpb.rs")),
     ];
 
-    /// The fields that are messages, and their types, as the generated code has them.
+    /// Extracts the numbers and types of a message's message-typed fields from the generated code.
     fn nested_in(package: &str, message: &str) -> Vec<(u64, String)> {
         let (_, source) = SOURCES.iter().find(|(name, _)| *name == package).expect(package);
         if source.contains(&format!("pub struct {message} {{}}")) {
@@ -223,7 +226,7 @@ mod tests {
         let body = source.split_once(&head).expect(message).1;
         let body = body.split("\n}").next().unwrap_or_default();
         let oneof = body.split_once("oneof = \"").and_then(|(_, rest)| rest.split('"').next());
-        // The variants of a oneof stand in a module of their own.
+        // prost puts the variants of a oneof in a separate module.
         let variants = oneof.and_then(|path| {
             let (module, name) = path.split_once("::")?;
             let module = source.split_once(&format!("pub mod {module} {{"))?.1;
@@ -239,7 +242,7 @@ mod tests {
                 let words = kind.split(|c: char| !c.is_alphanumeric() && c != '_');
                 let known = ["Option", "Vec"];
                 let mut named = words.filter(|word| word.starts_with(char::is_uppercase));
-                // A variant comes before its type.
+                // In a oneof the variant name precedes the type, so take the last capitalized word.
                 let kind = named.rfind(|word| !known.contains(word));
                 found.push((number, kind.expect("a type").to_owned()));
             }
@@ -249,9 +252,9 @@ mod tests {
     }
 
     #[test]
-    fn shapes_are_those_of_the_generated_code() {
+    fn shapes_match_the_generated_code() {
         let shape_of = |name: &str| SHAPED.iter().find(|(_, known, _)| *known == name);
-        for (package, message) in FLAT_ONES {
+        for (package, message) in FLAT_MESSAGES {
             assert_eq!(nested_in(package, message), [], "{message}");
         }
         for (package, message, shape) in SHAPED {
@@ -276,7 +279,7 @@ mod tests {
 
     #[test]
     fn fields_that_are_not_listed_are_flat() {
-        // What is taken for flat must be: every message inside those above.
+        // The shapes above mark these nested messages as FLAT, so they must contain no messages.
         for (package, message) in [
             ("etcdserverpb", "Compare"),
             ("etcdserverpb", "LeaseCheckpoint"),
@@ -303,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_take_no_stack_wherever_they_stand() {
+    fn deeply_nested_groups_are_rejected_in_any_field() {
         let groups = vec![b'{'; 1 << 20];
         let refused = |depth: Result<(), DepthError>| depth == Err(DepthError { max: GROUPS_MAX });
         assert!(refused(check_depth::<PutRequest>(&groups)));
@@ -315,10 +318,10 @@ mod tests {
         assert!(refused(check_depth::<WatchRequest>(&inside(1, &groups))));
         assert!(refused(check_depth::<InternalRaftRequest>(&inside(6, &put_op))));
         assert!(refused(check_depth::<raftpb::Snapshot>(&inside(2, &inside(1, &groups)))));
-        // A message that is malformed does not hide what comes after it.
+        // A malformed nested message must not hide the fields after it from the scan.
         let hidden = [&inside(2, &[0xff])[..], &put_op].concat();
         assert!(refused(check_depth::<TxnRequest>(&hidden)));
-        // The value of a put may be anything, and an honest group is passed over.
+        // The value of a put may contain any bytes, and a well-formed group is skipped.
         let put = [inside(2, &groups), vec![0x7b, 0x08, 1, 0x7c], inside(1, b"k")].concat();
         let put: PutRequest = decode(&put[..]).expect("a put");
         assert_eq!((put.key.len(), put.value.len()), (1, 1 << 20));
@@ -330,7 +333,7 @@ mod tests {
         assert_eq!(decode(&groups(GROUPS_MAX)[..]), Ok(PutRequest::default()));
         let refused = DecodeError::Depth(DepthError { max: GROUPS_MAX });
         assert_eq!(decode::<PutRequest>(&groups(GROUPS_MAX + 1)[..]), Err(refused));
-        // Transactions at odd levels, operations at even ones.
+        // Transactions are at odd levels, and operations at even levels.
         let levels = |count: usize| {
             (1..count)
                 .rev()

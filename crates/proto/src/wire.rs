@@ -1,10 +1,10 @@
-//! Walks over the fields of an encoded message without decoding it.
+//! Iterates over the fields of an encoded protobuf message without decoding it.
 
 use prost::encoding::decode_varint;
 
-/// Takes one field off the front: its number, and its bytes when it is length-delimited. `None` at
-/// the end of the input and where it is malformed; groups count as malformed, no message of etcd
-/// has them.
+/// Consumes the next field of `rest`. Returns its number and, for a length-delimited field, its
+/// bytes. Returns `None` at the end of the input or on malformed input. Protobuf groups count as
+/// malformed, because no etcd message has them.
 pub fn next_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Option<&'a [u8]>)> {
     let tag = decode_varint(rest).ok()?;
     let body = match tag & 7 {

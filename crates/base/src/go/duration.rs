@@ -1,16 +1,17 @@
-//! Durations: `1h2m3.5s`.
+//! Parses and formats durations in Go's syntax, such as `1h2m3.5s`.
 //!
-//! *Invariants.* `parse_duration(format_duration(d)) == d` for all that Go can hold.
+//! *Invariants.* `parse_duration(format_duration(d)) == d` for every duration that Go can
+//! represent.
 //!
 //! *Contract.* `time.ParseDuration` and `time.Duration.String`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// Go counts nanoseconds in 64 bits with a sign; this is the magnitude of the lowest.
+/// The magnitude of Go's most negative duration. Go stores nanoseconds in a signed 64-bit integer.
 const NANOS_MAX: u64 = 1 << 63;
 
-/// Reads a duration. One below zero is refused, because the type has none.
+/// Parses a duration. A negative duration is an error, because [`Duration`] cannot represent it.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     match nanos(text)? {
         (true, 1..) => Err(invalid(text)),
@@ -18,13 +19,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Reads a duration where one below zero means none, as for flags.
+/// Parses a duration, and treats a negative one as zero, as command-line flags do.
 pub fn parse_duration_clamped(text: &str) -> Result<Duration, String> {
     let (is_negative, nanos) = nanos(text)?;
     Ok(if is_negative { Duration::ZERO } else { Duration::from_nanos(nanos) })
 }
 
-/// Whether a duration is below zero, and its magnitude.
+/// Parses a duration into its sign (true if negative) and its magnitude in nanoseconds.
 fn nanos(text: &str) -> Result<(bool, u64), String> {
     let invalid = || invalid(text);
     let (is_negative, mut rest) = match text.as_bytes() {
@@ -40,16 +41,16 @@ fn nanos(text: &str) -> Result<(bool, u64), String> {
     }
     let mut sum = 0_u64;
     while !rest.is_empty() {
-        let (integral, behind) = digits(rest);
-        let (fraction, behind) = behind.strip_prefix('.').map_or(("", behind), digits);
+        let (integral, after) = digits(rest);
+        let (fraction, after) = after.strip_prefix('.').map_or(("", after), digits);
         if integral.is_empty() && fraction.is_empty() {
             return Err(invalid());
         }
         let integral = if integral.is_empty() { Ok(0) } else { integral.parse::<u64>() };
         let integral =
             integral.ok().filter(|integral| *integral <= NANOS_MAX).ok_or_else(invalid)?;
-        let end = behind.find(|letter: char| letter == '.' || letter.is_ascii_digit());
-        let (unit, next) = behind.split_at(end.unwrap_or(behind.len()));
+        let end = after.find(|letter: char| letter == '.' || letter.is_ascii_digit());
+        let (unit, next) = after.split_at(end.unwrap_or(after.len()));
         let scale = match unit {
             "" => return Err(format!("time: missing unit in duration {}", quote(text))),
             "ns" => 1,
@@ -64,7 +65,7 @@ fn nanos(text: &str) -> Result<(bool, u64), String> {
             }
         };
         let part = integral.checked_mul(scale).filter(|part| *part <= NANOS_MAX);
-        let part = part.and_then(|part| part.checked_add(part_of(fraction, scale)));
+        let part = part.and_then(|part| part.checked_add(fraction_nanos(fraction, scale)));
         sum = part.and_then(|part| sum.checked_add(part)).ok_or_else(invalid)?;
         if sum > NANOS_MAX {
             return Err(invalid());
@@ -74,16 +75,17 @@ fn nanos(text: &str) -> Result<(bool, u64), String> {
     if !is_negative && sum == NANOS_MAX { Err(invalid()) } else { Ok((is_negative, sum)) }
 }
 
-/// The digits at the beginning, and what is behind them.
+/// Splits `text` into its leading digits and the remainder.
 fn digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len()))
 }
 
-/// `0.fraction` of a unit, rounded as Go does.
-fn part_of(fraction: &str, unit: u64) -> u64 {
+/// Returns `0.<fraction>` times `unit`, rounded as Go rounds it.
+fn fraction_nanos(fraction: &str, unit: u64) -> u64 {
     let (mut value, mut scale) = (0_u64, 1.0_f64);
     for digit in fraction.bytes() {
-        // Digits that do not fit are far below a nanosecond.
+        // Digits beyond the range of the integer are worth far less than a nanosecond, so ignore
+        // them.
         let longer = value.checked_mul(10).and_then(|v| v.checked_add(u64::from(digit - b'0')));
         let Some(longer) = longer.filter(|longer| *longer <= NANOS_MAX) else { break };
         value = longer;
@@ -96,7 +98,7 @@ fn invalid(text: &str) -> String {
     format!("time: invalid duration {}", quote(text))
 }
 
-/// Quotes as package `time` does, which escapes each byte that is not ASCII.
+/// Quotes `text` as Go's `time` package does, which escapes every non-ASCII byte.
 fn quote(text: &str) -> String {
     let mut out = String::from("\"");
     for byte in text.bytes() {
@@ -111,7 +113,7 @@ fn quote(text: &str) -> String {
     out + "\""
 }
 
-/// Prints a duration: `1m0s`, `1.5ms`, `0s`.
+/// Formats a duration as Go does, for example `1m0s`, `1.5ms` or `0s`.
 pub fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     match nanos {
@@ -131,7 +133,7 @@ pub fn format_duration(duration: Duration) -> String {
     }
 }
 
-/// `value / unit` without zeros at the end; `unit` is a power of ten.
+/// Formats `value / unit` as a decimal without trailing zeros. `unit` must be a power of ten.
 fn decimal(value: u128, unit: u128) -> String {
     let width = unit.ilog10() as usize;
     let text = format!("{}.{:0width$}", value / unit, value % unit);
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_have_gos_words() {
+    fn errors_match_gos_texts() {
         for (text, reason) in [
             ("", "invalid duration \"\""),
             ("-", "invalid duration \"-\""),
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn below_zero_is_refused_or_nothing() {
+    fn negative_durations_are_rejected_or_clamped() {
         assert_eq!(parse_duration("-5s"), Err("time: invalid duration \"-5s\"".to_owned()));
         assert_eq!(parse_duration_clamped("-5s"), Ok(Duration::ZERO));
         assert_eq!(parse_duration("-0s"), Ok(Duration::ZERO));

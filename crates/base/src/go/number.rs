@@ -1,28 +1,33 @@
-//! Numbers and truth, read from text.
+//! Parses integers and booleans in Go's syntax.
 //!
-//! *Contract.* `strconv.ParseBool`, `ParseInt` and `ParseUint`, and what package `flag` makes of
-//! their errors.
+//! *Contract.* Go's `strconv.ParseBool`, `ParseInt` and `ParseUint`, and the wording that Go's
+//! `flag` package gives their errors.
 
-use std::fmt;
+use thiserror::Error;
 
 use super::quote;
 
-/// Why a text is no value of the expected type.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The error for text that is not a valid integer or boolean. It prints like Go's
+/// `strconv.NumError`.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("strconv.{function}: parsing {}: {reason}", quote(.text.as_bytes()))]
 pub struct ParseError {
     function: &'static str,
     text: String,
     reason: Reason,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 enum Reason {
+    #[error("invalid syntax")]
     Syntax,
+    #[error("value out of range")]
     Range,
 }
 
 impl ParseError {
-    /// The reason as package `flag` gives it, which does not pass on that of `strconv`.
+    /// Returns the reason as Go's `flag` package words it, which differs from the wording of
+    /// `strconv`.
     pub const fn flag_reason(&self) -> &'static str {
         match self.reason {
             Reason::Syntax => "parse error",
@@ -30,19 +35,6 @@ impl ParseError {
         }
     }
 }
-
-/// As `strconv.NumError` prints itself.
-impl fmt::Display for ParseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let reason = match self.reason {
-            Reason::Syntax => "invalid syntax",
-            Reason::Range => "value out of range",
-        };
-        write!(f, "strconv.{}: parsing {}: {reason}", self.function, quote(self.text.as_bytes()))
-    }
-}
-
-impl std::error::Error for ParseError {}
 
 impl From<ParseError> for String {
     fn from(error: ParseError) -> String {
@@ -54,7 +46,7 @@ fn error(function: &'static str, text: &str) -> impl Fn(Reason) -> ParseError {
     move |reason| ParseError { function, text: text.to_owned(), reason }
 }
 
-/// `strconv.ParseBool`.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 pub fn parse_bool(text: &str) -> Result<bool, ParseError> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
@@ -63,8 +55,8 @@ pub fn parse_bool(text: &str) -> Result<bool, ParseError> {
     }
 }
 
-/// `strconv.ParseInt(text, base, 64)`. In base 0 a prefix names the base, and underscores may stand
-/// between digits.
+/// Parses an integer like Go's `strconv.ParseInt(text, base, 64)`. With base 0, a prefix such as
+/// `0x` selects the base, and underscores may separate digits.
 pub fn parse_int(text: &str, base: u32) -> Result<i64, ParseError> {
     let error = error("ParseInt", text);
     let (is_negative, digits) = match text.as_bytes() {
@@ -81,19 +73,19 @@ pub fn parse_int(text: &str, base: u32) -> Result<i64, ParseError> {
     number.ok_or_else(|| error(Reason::Range))
 }
 
-/// `strconv.ParseUint(text, base, 64)`.
+/// Parses an unsigned integer like Go's `strconv.ParseUint(text, base, 64)`.
 pub fn parse_uint(text: &str, base: u32) -> Result<u64, ParseError> {
     magnitude(text, base, u64::MAX).map_err(error("ParseUint", text))
 }
 
-/// `strconv.ParseUint(text, base, 32)`.
+/// Parses an unsigned integer like Go's `strconv.ParseUint(text, base, 32)`.
 pub fn parse_uint32(text: &str, base: u32) -> Result<u32, ParseError> {
     let error = error("ParseUint", text);
     let number = magnitude(text, base, u64::from(u32::MAX)).map_err(&error)?;
     u32::try_from(number).map_err(|_| error(Reason::Range))
 }
 
-/// A number without a sign, up to `max`.
+/// Parses an unsigned number that must not exceed `max`.
 fn magnitude(text: &str, base: u32, max: u64) -> Result<u64, Reason> {
     let (radix, digits) = match text.as_bytes() {
         _ if base != 0 => (base, text),
@@ -113,11 +105,11 @@ fn magnitude(text: &str, base: u32, max: u64) -> Result<u64, Reason> {
         let longer = longer.and_then(|longer| longer.checked_add(u64::from(digit)));
         number = longer.filter(|longer| *longer <= max).ok_or(Reason::Range)?;
     }
-    // An underscore needs a digit on both sides; a prefix counts as one.
+    // An underscore needs a digit on both sides. A base prefix counts as a digit.
     let has_prefix = radix != 10;
-    let is_apart = !(digits.ends_with('_') || digits.contains("__"))
+    let are_underscores_valid = !(digits.ends_with('_') || digits.contains("__"))
         && (has_prefix || !digits.starts_with('_'));
-    if base == 0 && !is_apart { Err(Reason::Syntax) } else { Ok(number) }
+    if base == 0 && !are_underscores_valid { Err(Reason::Syntax) } else { Ok(number) }
 }
 
 #[cfg(test)]
@@ -143,7 +135,7 @@ mod tests {
             ("-8000000000000000", 16, Ok(i64::MIN)),
             ("8000000000000000", 16, RANGE),
             ("99999999999999999999", 0, RANGE),
-            // What is behind the digit that is too many is not read.
+            // Parsing stops at the digit that overflows, so the invalid `x` is never reached.
             ("99999999999999999999x", 0, RANGE),
             ("", 10, SYNTAX),
             ("-", 10, SYNTAX),
@@ -166,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_without_a_sign_have_none() {
+    fn unsigned_numbers_reject_a_sign_and_overflow() {
         assert_eq!(parse_uint("ffffffffffffffff", 16), Ok(u64::MAX));
         assert_eq!(parse_uint32("0xffffffff", 0), Ok(u32::MAX));
         for (text, reason) in [("+1", "invalid syntax"), ("4294967296", "value out of range")] {
@@ -177,14 +169,14 @@ mod tests {
     }
 
     #[test]
-    fn truth_is_one_of_twelve_words() {
+    fn booleans_have_gos_syntax() {
         assert_eq!((parse_bool("T"), parse_bool("False")), (Ok(true), Ok(false)));
         let error = parse_bool("yes").unwrap_err();
         assert_eq!(error.to_string(), "strconv.ParseBool: parsing \"yes\": invalid syntax");
     }
 
     #[test]
-    fn flags_have_reasons_of_their_own() {
+    fn flag_errors_use_the_wording_of_gos_flag_package() {
         assert_eq!(parse_int("x", 0).unwrap_err().flag_reason(), "parse error");
         assert_eq!(
             parse_int("9223372036854775808", 0).unwrap_err().flag_reason(),

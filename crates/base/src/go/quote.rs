@@ -1,18 +1,18 @@
-//! Quoted text, written and read.
+//! Writes and parses Go string literals.
 //!
-//! *Invariants.* `scan_quoted(quote(b)) == b` for all bytes.
+//! *Invariants.* `scan_quoted(quote(b))` returns `b` for every byte string `b`.
 //!
 //! *Contract.* `strconv.Quote`, `fmt` (`%q`) and `text/scanner`.
 
 use std::fmt::{Display, Write as _};
 
-/// A list as `%q` shows it: `["one" "two"]`. For printable texts.
+/// Formats a list like Go's `%q`: `["one" "two"]`. The result matches Go only for printable text.
 pub fn quoted_list<T: Display>(list: &[T]) -> String {
     let words: Vec<_> = list.iter().map(|word| format!("{:?}", word.to_string())).collect();
     format!("[{}]", words.join(" "))
 }
 
-/// Go's `%q` of a string or a byte slice.
+/// Quotes a byte string like Go's `%q`.
 pub fn quote(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
     out.push('"');
@@ -28,7 +28,7 @@ pub fn quote(bytes: &[u8]) -> String {
     out
 }
 
-/// Go's `%q` of one character.
+/// Quotes one character like Go's `%q`, in single quotes.
 pub fn quote_rune(c: char) -> String {
     let mut out = String::from("'");
     quote_char(&mut out, c, '\'');
@@ -63,14 +63,14 @@ fn quote_char(out: &mut String, c: char, delimiter: char) {
     }
 }
 
-/// Whether a character is shown as it is. The letter in front keeps Rust from escaping combining
-/// marks, which Go prints.
+/// Returns whether Go prints `c` without escaping it. Rust escapes a combining mark at the start of
+/// a string but Go does not, so the test puts a letter in front of `c`.
 fn is_print(c: char) -> bool {
     c == ' ' || (!c.is_whitespace() && format!("a{c}").escape_debug().count() == 2)
 }
 
-/// Reads a Go string literal (`"..."` or a raw one in back quotes) from the start of `text`;
-/// returns its value and the number of bytes it took. The error is the text Go would print.
+/// Parses the Go string literal at the start of `text`, either `"..."` or a raw literal in
+/// backquotes. Returns its value and its length in bytes, or Go's error text.
 pub fn scan_quoted(text: &[u8]) -> Result<(Vec<u8>, usize), &'static str> {
     match text.first() {
         Some(b'`') => {

@@ -1,24 +1,28 @@
-//! Percent signs in the parts of a URL, each of which has characters of its own that need none.
+//! Percent-encodes and decodes URL components. Each component allows different characters without
+//! escaping.
+
+use percent_encoding::percent_encode_byte;
 
 use crate::go::quote;
+use crate::percent;
 
-/// The parts of a URL, apart from its scheme.
+/// A component of a URL, other than the scheme.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
-    /// The name or the password of a user.
+    /// The user name or the password.
     User,
-    /// Host and port.
+    /// The host and the port.
     Host,
-    /// The zone of an IPv6 address, with the percent sign before it.
+    /// The zone of an IPv6 address, including the percent sign before it.
     Zone,
     Path,
-    /// A name or a value in a query or a form.
+    /// A parameter name or value in a query string or a form.
     Query,
     Fragment,
 }
 
 impl Part {
-    /// Whether a byte stands for itself.
+    /// Returns whether `byte` may appear unescaped in this component.
     fn is_plain(self, byte: u8) -> bool {
         let others: &[u8] = match self {
             Self::User => b"$&+,;=",
@@ -30,8 +34,8 @@ impl Part {
         byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) || others.contains(&byte)
     }
 
-    /// Whether `%XX` may stand here for that byte. In a host it is for what is not ASCII, and for
-    /// the percent sign before a zone.
+    /// Returns whether this component may contain `byte` as `%XX`. A host may escape only non-ASCII
+    /// bytes and the percent sign before an IPv6 zone.
     fn may_escape(self, byte: u8) -> bool {
         match self {
             Self::Host => byte >= 0x80 || byte == b'%',
@@ -41,67 +45,54 @@ impl Part {
     }
 }
 
-/// The bytes that `text` stands for; or Go's reason why it stands for none.
+/// Percent-decodes a component. Fails with Go's error text at the first escape or character that
+/// the component does not allow.
 pub(super) fn decode(text: &[u8], part: Part) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
-    while let Some((&byte, after)) = rest.split_first() {
-        rest = after;
+    while let Some(&byte) = rest.first() {
+        let (unit, after) = rest.split_at(if byte == b'%' { rest.len().min(3) } else { 1 });
         if byte == b'%' {
-            let code = after.first_chunk().and_then(hex).filter(|code| part.may_escape(*code));
-            let Some(code) = code else {
-                let escape = &text[text.len() - after.len() - 1..];
-                return Err(format!(
-                    "invalid URL escape {}",
-                    quote(&escape[..escape.len().min(3)])
-                ));
-            };
-            bytes.push(code);
-            rest = &after[2..];
-            continue;
+            if percent::invalid_escape(unit).is_some() || !part.may_escape(percent::decode(unit)[0])
+            {
+                return Err(format!("invalid URL escape {}", quote(unit)));
+            }
+        } else if matches!(part, Part::Host | Part::Zone) && byte.is_ascii() && !part.is_plain(byte)
+        {
+            return Err(format!("invalid character {} in host name", quote(unit)));
         }
-        if matches!(part, Part::Host | Part::Zone) && byte.is_ascii() && !part.is_plain(byte) {
-            return Err(format!("invalid character {} in host name", quote(&[byte])));
-        }
-        bytes.push(byte);
+        rest = after;
     }
-    Ok(bytes)
+    Ok(percent::decode(text))
 }
 
-fn hex(digits: &[u8; 2]) -> Option<u8> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let [high, low] = *digits;
-    u8::try_from(digit(high)? << 4 | digit(low)?).ok()
-}
-
-/// The text that stands for `bytes`.
+/// Percent-encodes the bytes that the component does not allow unescaped.
 pub(super) fn encode(bytes: &[u8], part: Part) -> String {
     let mut text = String::with_capacity(bytes.len());
     for &byte in bytes {
         if part.is_plain(byte) {
             text.push(char::from(byte));
         } else {
-            text.push_str(&format!("%{byte:02X}"));
+            text.push_str(percent_encode_byte(byte));
         }
     }
     text
 }
 
-/// The path of a URL that stands for `bytes`.
+/// Percent-encodes the path of a URL.
 pub fn encode_path(bytes: &[u8]) -> String {
     encode(bytes, Part::Path)
 }
 
-/// A name or a value as queries and forms have it, where a plus is a blank.
+/// Percent-encodes a name or value for a query string or a form, where a space becomes `+`.
 pub fn encode_query(bytes: &[u8]) -> String {
     encode(bytes, Part::Query).replace("%20", "+")
 }
 
-/// The usual form of a path or a fragment that was read: as it was given, unless a byte in it needs
-/// a percent sign and has none.
-pub(super) fn normal(given: &str, bytes: &[u8], part: Part) -> String {
-    let is_fine = |byte| part.is_plain(byte) || b"!$&'()*+,;=:@[]%".contains(&byte);
-    if given.bytes().all(is_fine) { given.to_owned() } else { encode(bytes, part) }
+/// Normalizes a path or fragment as Go does: keeps the `given` text if it is validly escaped, and
+/// otherwise re-encodes the decoded `bytes`.
+pub(super) fn normalize(given: &str, bytes: &[u8], part: Part) -> String {
+    let is_allowed = |byte| part.is_plain(byte) || b"!$&'()*+,;=:@[]%".contains(&byte);
+    if given.bytes().all(is_allowed) { given.to_owned() } else { encode(bytes, part) }
 }
 
 #[cfg(test)]
@@ -109,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_stand_for_themselves_where_they_may() {
+    fn only_reserved_bytes_are_escaped() {
         assert_eq!(encode_path("/a b/\u{e4}%".as_bytes()), "/a%20b/%C3%A4%25");
         let value = "a=http://1:2,\u{e4} b";
         assert_eq!(encode_query(value.as_bytes()), "a%3Dhttp%3A%2F%2F1%3A2%2C%C3%A4+b");

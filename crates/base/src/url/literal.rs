@@ -1,19 +1,20 @@
-//! Addresses in brackets: only those of IPv6 may stand there.
+//! Validates the bracketed host of a URL, which must be an IPv6 address.
 //!
-//! *Contract.* `netip.ParseAddr` of Go 1.26, its reasons included.
+//! *Contract.* `netip.ParseAddr` of Go 1.26, including its error texts.
 
 use crate::go::quote;
 
-/// Groups of an IPv6 address.
+/// The number of colon-separated groups in an IPv6 address.
 const GROUPS: usize = 8;
 
-/// Hexadecimal digits of a group.
+/// The maximum number of hex digits in one group of an IPv6 address.
 const DIGITS_MAX: usize = 4;
 
-/// What is wrong with an address, and where; empty when it is about all of it.
-type Fault<'a> = (&'static str, &'a [u8]);
+/// An error message, and the remaining input at the error. The input is empty if the error concerns
+/// the entire address.
+type AddressError<'a> = (&'static str, &'a [u8]);
 
-/// Fails unless `host` is an IPv6 address, with a zone or without one.
+/// Checks that `host` is an IPv6 address, with an optional zone.
 pub(super) fn check(host: &[u8]) -> Result<(), String> {
     let kind = host.iter().find(|byte| b".:%".contains(byte));
     let checked = match kind {
@@ -32,7 +33,7 @@ pub(super) fn check(host: &[u8]) -> Result<(), String> {
     }
 }
 
-fn v4(text: &[u8]) -> Result<(), Fault<'_>> {
+fn v4(text: &[u8]) -> Result<(), AddressError<'_>> {
     let (mut fields, mut field) = (1, None::<u16>);
     for (at, &byte) in text.iter().enumerate() {
         let rest = &text[at..];
@@ -58,7 +59,7 @@ fn v4(text: &[u8]) -> Result<(), Fault<'_>> {
     if fields < 4 { Err(("IPv4 address too short", b"")) } else { Ok(()) }
 }
 
-fn v6(text: &[u8]) -> Result<(), Fault<'_>> {
+fn v6(text: &[u8]) -> Result<(), AddressError<'_>> {
     let mut rest = text;
     if let Some(at) = text.iter().position(|byte| *byte == b'%') {
         rest = &text[..at];
@@ -114,8 +115,8 @@ fn v6(text: &[u8]) -> Result<(), Fault<'_>> {
     }
 }
 
-/// The digits of the group that `text` begins with.
-fn group(text: &[u8]) -> Result<usize, Fault<'_>> {
+/// Returns the number of hex digits in the IPv6 group at the start of `text`.
+fn group(text: &[u8]) -> Result<usize, AddressError<'_>> {
     match text.iter().take_while(|byte| byte.is_ascii_hexdigit()).count() {
         0 => Err(("each colon-separated field must have at least one digit", text)),
         digits @ 1..=DIGITS_MAX => Ok(digits),

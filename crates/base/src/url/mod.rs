@@ -1,15 +1,15 @@
-//! Reads the addresses of members, as operators and other members write them: exactly what etcd
-//! takes, in its usual form, and with its errors for the rest.
+//! Parses member URLs. It accepts exactly the URLs that etcd accepts, normalizes them as etcd does,
+//! and rejects all others with etcd's error texts.
 //!
-//! A member of etcd exits when it cannot parse an address of its cluster, at every start again. So
-//! every address that is proposed is parsed here first.
+//! An etcd member exits if it cannot parse a URL of its cluster, and exits again on every restart.
+//! Every URL is therefore parsed here before it is proposed.
 //!
-//! *Invariants.* What [`Url`] shows is read again, as the same URL.
+//! *Invariants.* Printing a [`Url`] and parsing the result gives the same URL.
 //!
 //! *Absent.* DNS: names are resolved by the code that dials or binds.
 //!
-//! *Contract.* `NewURLs` in `client/pkg/types/urls.go` of etcd v3.7, which uses Go's `net/url`
-//! ([`Parts`]); compared with both on generated texts by `TestURLs` in `compat/`.
+//! *Contract.* `NewURLs` in `client/pkg/types/urls.go` of etcd v3.7, which uses Go's `net/url` (see
+//! [`Parts`]). `TestURLs` in `compat/` compares this module with both on generated input.
 
 mod escape;
 mod literal;
@@ -23,23 +23,23 @@ use escape::{Part, encode};
 pub use escape::{encode_path, encode_query};
 pub use parts::Parts;
 
-/// The protocol of an address.
+/// The scheme of a member URL, which selects the transport.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scheme {
-    /// TCP, plain text.
+    /// TCP without TLS.
     Http,
-    /// TCP, TLS.
+    /// TCP with TLS.
     Https,
-    /// A socket file, plain text.
+    /// A Unix domain socket without TLS.
     Unix,
-    /// A socket file, TLS.
+    /// A Unix domain socket with TLS.
     Unixs,
 }
 
 impl Scheme {
     const ALL: [Self; 4] = [Self::Http, Self::Https, Self::Unix, Self::Unixs];
 
-    /// The text before `://`.
+    /// Returns the name of the scheme, as written before `://`.
     pub const fn text(self) -> &'static str {
         match self {
             Self::Http => "http",
@@ -49,70 +49,57 @@ impl Scheme {
         }
     }
 
-    /// Whether connections are encrypted.
+    /// Returns whether connections with this scheme use TLS.
     pub const fn is_tls(self) -> bool {
         matches!(self, Self::Https | Self::Unixs)
     }
 
-    /// Whether the address is a socket file.
+    /// Returns whether the scheme refers to a Unix domain socket.
     pub const fn is_unix(self) -> bool {
         matches!(self, Self::Unix | Self::Unixs)
     }
 }
 
-/// An address of a member. Equal, and in order, by its text.
+/// The URL of a member. URLs are compared and ordered by their normalized text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
-    /// The usual form of the complete URL.
+    /// The normalized form of the complete URL.
     text: String,
     scheme: Scheme,
-    /// `host:port` for TCP, without percent signs for anything.
+    /// The percent-decoded `host:port`.
     authority: String,
-    /// Only socket files have one.
+    /// The path of the Unix domain socket. It is empty for a TCP URL.
     socket: String,
 }
 
-/// Why a text is no URL for a member.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The reason why a text is not a valid member URL.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    /// The scheme is unknown, or there is none.
+    /// The scheme is missing or unsupported.
+    #[error("URL scheme must be http, https, unix, or unixs: {0}")]
     Scheme(String),
-    /// A TCP address without its port.
+    /// A TCP URL has no port.
+    #[error("URL address does not have the form \"host:port\": {0}")]
     Address(String),
-    /// A TCP address with a path.
+    /// A TCP URL has a path.
+    #[error("URL must not contain a path: {0}")]
     Path(String),
-    /// Not a URL at all: Go's error.
+    /// The text is not a URL. The value is Go's error message.
+    #[error("{0}")]
     Syntax(String),
-    /// A list without an element.
+    /// The list of URLs is empty.
+    #[error("no valid URLs given")]
     Empty,
-    /// An address to listen on that is a name.
+    /// A listen URL has a host name instead of an IP address.
+    #[error("expected IP in URL for binding ({0})")]
     NotAnIp(Url),
-    /// An address to advertise without a host.
+    /// An advertised URL has no host.
+    #[error("unexpected empty host ({0})")]
     EmptyHost(Url),
 }
 
-impl std::error::Error for UrlError {}
-
-impl fmt::Display for UrlError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Scheme(url) => {
-                write!(f, "URL scheme must be http, https, unix, or unixs: {url}")
-            }
-            Self::Address(url) => {
-                write!(f, "URL address does not have the form \"host:port\": {url}")
-            }
-            Self::Path(url) => write!(f, "URL must not contain a path: {url}"),
-            Self::Syntax(reason) => f.write_str(reason),
-            Self::Empty => f.write_str("no valid URLs given"),
-            Self::NotAnIp(url) => write!(f, "expected IP in URL for binding ({url})"),
-            Self::EmptyHost(url) => write!(f, "unexpected empty host ({url})"),
-        }
-    }
-}
-
 impl Url {
-    /// Reads one URL; blanks around it are ignored.
+    /// Parses one URL, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         let given = text.trim();
         let Parts { scheme, opaque, host, path, text, .. } =
@@ -133,13 +120,14 @@ impl Url {
         Ok(Self { text, scheme, authority: host, socket: String::new() })
     }
 
-    /// The URL of `host:port`, as it is dialled; `None` when it is none.
+    /// Builds a URL from a scheme and an unescaped `host:port`. Returns `None` if the address is
+    /// invalid.
     pub fn of_address(scheme: Scheme, address: &str) -> Option<Self> {
         let address = encode(address.as_bytes(), Part::Host);
         Self::parse(&format!("{}://{address}", scheme.text())).ok()
     }
 
-    /// Reads a list separated by commas, drops repetitions and sorts by text.
+    /// Parses a comma-separated list of URLs, sorts it and removes duplicates.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, UrlError> {
         if text.is_empty() {
             return Err(UrlError::Empty);
@@ -150,17 +138,17 @@ impl Url {
         Ok(urls)
     }
 
-    /// Its protocol.
+    /// Returns the scheme of the URL.
     pub fn scheme(&self) -> Scheme {
         self.scheme
     }
 
-    /// `host:port`.
+    /// Returns the `host:port` part of the URL.
     pub fn authority(&self) -> &str {
         &self.authority
     }
 
-    /// The URL to connect to: where no host is named, this machine is meant.
+    /// Returns the URL to connect to. An empty host is replaced with `localhost`.
     pub fn dialled(&self) -> Cow<'_, Self> {
         let here = self.authority.starts_with(':').then(|| format!("localhost{}", self.authority));
         match here.and_then(|here| Self::of_address(self.scheme, &here)) {
@@ -169,22 +157,23 @@ impl Url {
         }
     }
 
-    /// The host alone, without the brackets of an IPv6 address.
+    /// Returns the host without the port, and without the brackets of an IPv6 address.
     pub fn host(&self) -> &str {
         split_host_port(&self.authority).map_or(&self.authority, |(host, _)| host)
     }
 
-    /// The port as it was given.
+    /// Returns the port as it is written in the URL.
     pub fn port(&self) -> &str {
         split_host_port(&self.authority).map_or("", |(_, port)| port)
     }
 
-    /// The file of a `unix` socket.
+    /// Returns the socket path of a `unix` or `unixs` URL.
     pub fn socket_path(&self) -> String {
         self.socket.clone()
     }
 
-    /// Fails unless a listener can be bound here: an IP address or `localhost`.
+    /// Checks that a listener can bind to this URL: a TCP host must be an IP address or
+    /// `localhost`.
     pub fn check_bindable(&self) -> Result<(), UrlError> {
         let host = self.host();
         if self.scheme.is_unix() || host == "localhost" || host.parse::<IpAddr>().is_ok() {
@@ -193,7 +182,7 @@ impl Url {
         Err(UrlError::NotAnIp(self.clone()))
     }
 
-    /// Fails unless others could dial it.
+    /// Checks that other machines could connect to this URL: a TCP URL must have a host.
     pub fn check_dialable(&self) -> Result<(), UrlError> {
         if !self.scheme.is_unix() && self.host().is_empty() {
             return Err(UrlError::EmptyHost(self.clone()));
@@ -208,7 +197,7 @@ impl fmt::Display for Url {
     }
 }
 
-/// Splits `host:port` and `[v6]:port`.
+/// Splits `host:port` or `[ipv6]:port` into host and port.
 pub fn split_host_port(text: &str) -> Option<(&str, &str)> {
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => {

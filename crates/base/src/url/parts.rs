@@ -1,36 +1,38 @@
-//! Takes any URL apart, and puts it together again in its usual form.
+//! Splits any URL into its components, and reassembles them in normalized form.
 //!
 //! ```text
 //!  scheme ://  name:password @ host:port  /path  ?query  #fragment
 //!  scheme :    opaque                            ?query  #fragment
 //! ```
 //!
-//! *Contract.* `Parse` and `URL.String` of Go's `net/url`, version 1.26, its reasons included. Go
-//! refuses more from year to year: what it takes today, every etcd takes that was ever built.
+//! *Contract.* `Parse` and `URL.String` of `net/url` in Go 1.26, including the error texts. Go's
+//! parser only becomes stricter over time, so every older etcd build accepts the URLs that are
+//! accepted here.
 
-use super::escape::{Part, decode, encode, normal};
+use super::escape::{Part, decode, encode, normalize};
 use super::literal;
 use crate::go::quote;
 
-/// A URL, or what stands in place of one: nearly every text is something to Go.
+/// The components of a URL or a relative reference. Like Go, the parser accepts almost any text as
+/// one of the two.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Parts {
-    /// In lower case; empty where there is none.
+    /// The scheme in lowercase, or empty if there is none.
     pub scheme: String,
-    /// What follows the colon, where that is neither a host nor a path.
+    /// The text after `scheme:`, if that text is neither a host nor an absolute path.
     pub opaque: String,
-    /// Host and port, as they are dialled.
+    /// The percent-decoded host and port.
     pub host: String,
-    /// Name and password before the host, with a colon between them, as they are meant.
+    /// The percent-decoded `name:password` before the host.
     pub user: Option<String>,
-    /// What the path means.
+    /// The percent-decoded path.
     pub path: String,
-    /// The usual form of the complete URL. Of no use without a scheme.
+    /// The normalized form of the complete URL. It is only meaningful if the URL has a scheme.
     pub text: String,
 }
 
 impl Parts {
-    /// Takes `text` apart. The error is Go's.
+    /// Parses `text` into its components. The error is Go's error text.
     pub fn read(text: &str) -> Result<Self, String> {
         let parse_error =
             |text: &str, reason| format!("parse {}: {reason}", quote(text.as_bytes()));
@@ -41,7 +43,7 @@ impl Parts {
             let bytes = decode(fragment.as_bytes(), Part::Fragment);
             let bytes = bytes.map_err(|reason| parse_error(text, reason))?;
             parts.text.push('#');
-            parts.text.push_str(&normal(fragment, &bytes, Part::Fragment));
+            parts.text.push_str(&normalize(fragment, &bytes, Part::Fragment));
         }
         Ok(parts)
     }
@@ -63,32 +65,35 @@ impl Parts {
             }
         }
         let has_host = !scheme.is_empty() || !rest.starts_with("///");
-        let (mut host, mut named) = (Vec::new(), None);
+        let (mut host, mut user_info) = (Vec::new(), None);
         let (mut prefix, mut path) = (String::new(), rest);
         if let Some(rest) = rest.strip_prefix("//").filter(|_| has_host) {
             let authority;
             (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
             let user;
             (user, host) = read_authority(&scheme, authority)?;
-            named = user_of(authority);
+            user_info = decoded_user(authority);
             prefix = user + &encode(&host, Part::Host);
             if !prefix.is_empty() || !path.is_empty() {
                 prefix.insert_str(0, "//");
             }
         }
-        let meant = decode(path.as_bytes(), Part::Path)?;
-        let text = format!("{scheme}:{prefix}{}{query}", normal(path, &meant, Part::Path));
-        let (host, path) = (lossy(&host), lossy(&meant));
-        Ok(Self { scheme, opaque: String::new(), host, user: named, path, text })
+        let decoded_path = decode(path.as_bytes(), Part::Path)?;
+        let text =
+            format!("{scheme}:{prefix}{}{query}", normalize(path, &decoded_path, Part::Path));
+        let (host, path) = (lossy(&host), lossy(&decoded_path));
+        Ok(Self { scheme, opaque: String::new(), host, user: user_info, path, text })
     }
 }
 
-/// Bytes that are not UTF-8 are in no name or path that is used.
+/// Converts a host or path to a string. The loss is harmless, because usable hosts and paths are
+/// valid UTF-8.
 fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The scheme, and what follows its colon.
+/// Splits `text` into the scheme and the text after the colon. The scheme is empty if there is
+/// none.
 fn split_scheme(text: &str) -> Result<(&str, &str), String> {
     for (at, byte) in text.bytes().enumerate() {
         match byte {
@@ -102,32 +107,34 @@ fn split_scheme(text: &str) -> Result<(&str, &str), String> {
     Ok(("", text))
 }
 
-/// The user in its usual form with the sign that ends it, and the host.
+/// Parses an authority into the normalized user info, including its trailing `@`, and the decoded
+/// host.
 fn read_authority(scheme: &str, authority: &str) -> Result<(String, Vec<u8>), String> {
     let Some((user, host)) = authority.rsplit_once('@') else {
         return Ok((String::new(), read_host(scheme, authority)?));
     };
     let host = read_host(scheme, host)?;
-    let is_fine = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:~!$&'()*+,;=%@".contains(&byte);
-    if !user.bytes().all(is_fine) {
+    let is_allowed =
+        |byte: u8| byte.is_ascii_alphanumeric() || b"-._:~!$&'()*+,;=%@".contains(&byte);
+    if !user.bytes().all(is_allowed) {
         return Err("net/url: invalid userinfo".to_owned());
     }
-    let usual =
+    let normalized =
         |text: &str| decode(text.as_bytes(), Part::User).map(|bytes| encode(&bytes, Part::User));
     let user = match user.split_once(':') {
-        Some((name, password)) => format!("{}:{}@", usual(name)?, usual(password)?),
-        None => format!("{}@", usual(user)?),
+        Some((name, password)) => format!("{}:{}@", normalized(name)?, normalized(password)?),
+        None => format!("{}@", normalized(user)?),
     };
     Ok((user, host))
 }
 
-/// Name and password of an authority that can be read, as they are meant.
-fn user_of(authority: &str) -> Option<String> {
+/// Returns the percent-decoded `name:password` of a valid authority.
+fn decoded_user(authority: &str) -> Option<String> {
     let (user, _) = authority.rsplit_once('@')?;
     decode(user.as_bytes(), Part::User).ok().map(|user| lossy(&user))
 }
 
-/// Host and port.
+/// Validates and percent-decodes `host:port`.
 fn read_host(scheme: &str, text: &str) -> Result<Vec<u8>, String> {
     let check_port = |port: &str| {
         let digits = if port.is_empty() { Some("") } else { port.strip_prefix(':') };
@@ -150,7 +157,7 @@ fn read_host(scheme: &str, text: &str) -> Result<Vec<u8>, String> {
         }
         Some(_) => return Err("invalid IP-literal".to_owned()),
     }
-    // Only these may not have several colons.
+    // Go rejects a host with several colons only for http and https.
     let port = match scheme {
         "http" | "https" => text.find(':'),
         _ => text.rfind(':'),

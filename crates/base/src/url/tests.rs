@@ -1,4 +1,4 @@
-//! What is read as an address, what is refused in which words, and how it is shown.
+//! Tests which URLs are accepted, the error texts for the others, and the normalized form.
 
 use super::*;
 use crate::Rng;
@@ -8,8 +8,8 @@ fn error(text: &str) -> String {
 }
 
 #[test]
-fn refusals_are_etcds() {
-    // Seen by giving these to `types.NewURLs` of etcd 3.7, built by Go 1.26.
+fn errors_match_etcds_texts() {
+    // These errors were recorded from `types.NewURLs` of etcd 3.7, built with Go 1.26.
     for (given, expected) in [
         ("ftp://a:1", "URL scheme must be http, https, unix, or unixs: ftp://a:1"),
         ("", "URL scheme must be http, https, unix, or unixs: "),
@@ -49,7 +49,7 @@ fn refusals_are_etcds() {
 }
 
 #[test]
-fn addresses_in_brackets_are_of_ipv6() {
+fn bracketed_hosts_must_be_ipv6() {
     for good in ["::", "::1", "1:2:3:4:5:6:7:8", "1::8", "::ffff:1.2.3.4", "1:2:3:4:5:6:7::"] {
         assert_eq!(literal::check(good.as_bytes()), Ok(()), "{good}");
     }
@@ -74,8 +74,8 @@ fn addresses_in_brackets_are_of_ipv6() {
 }
 
 #[test]
-fn the_usual_form_is_gos() {
-    for (given, usual) in [
+fn urls_are_normalized_as_in_go() {
+    for (given, normalized) in [
         (" HTTP://Foo:1 ", "http://Foo:1"),
         ("http://é:1", "http://%C3%A9:1"),
         ("http://[fe80::1%25eth0]:1", "http://[fe80::1%25eth0]:1"),
@@ -88,12 +88,12 @@ fn the_usual_form_is_gos() {
         ("unix:///tmp/a b", "unix:///tmp/a%20b"),
         ("unix:///tmp/a%20b", "unix:///tmp/a%20b"),
     ] {
-        assert_eq!(Url::parse(given).expect(given).to_string(), usual);
+        assert_eq!(Url::parse(given).expect(given).to_string(), normalized);
     }
 }
 
 #[test]
-fn what_is_shown_is_read_as_the_same() {
+fn a_printed_url_parses_to_the_same_url() {
     const WORDS: [&str; 24] = [
         "http",
         "unix",
@@ -127,7 +127,8 @@ fn what_is_shown_is_read_as_the_same() {
         for _ in 0..rng.below(6) {
             text.push_str(rng.pick::<&str>(&WORDS));
         }
-        // A space at the end is no part of a list, where it came from behind an empty fragment.
+        // Skip URLs that end in a space (from before an empty fragment): parsing again would trim
+        // it.
         if let Ok(url) = Url::parse(&text)
             && !url.to_string().ends_with(' ')
         {
@@ -157,7 +158,7 @@ fn addresses_become_urls() {
 }
 
 #[test]
-fn lists_are_sets_in_order_of_their_text() {
+fn lists_are_sorted_and_deduplicated() {
     let urls = Url::parse_list("http://b:2, http://a:1,http://b:2").expect("valid");
     assert_eq!(urls.iter().map(Url::to_string).collect::<Vec<_>>(), ["http://a:1", "http://b:2"]);
     assert_eq!((urls[1].host(), urls[1].port()), ("b", "2"));

@@ -1,77 +1,29 @@
-//! Bytes as text: written in the standard alphabet with padding, read in any of Go's forms.
+//! Base64 for `bytes` fields. Output uses the standard alphabet with padding, and input may use any
+//! form that Go's `protojson` accepts.
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use base64::engine::DecodePaddingMode::{RequireCanonical, RequireNone};
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
+use base64::prelude::BASE64_STANDARD;
+use base64::{Engine as _, alphabet};
 
-/// Appends the text of `bytes`.
+/// Appends the base64 encoding of `bytes`.
 pub fn put(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.reserve(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let byte = |index: usize| u32::from(group.get(index).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        let letters = [18, 12, 6, 0].map(|shift| ALPHABET[(bits >> shift & 63) as usize]);
-        let used = group.len() + 1;
-        out.extend_from_slice(&letters[..used]);
-        out.extend_from_slice(&b"=="[..4 - used]);
-    }
+    let start = out.len();
+    out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    BASE64_STANDARD.encode_slice(bytes, &mut out[start..]).expect("the buffer is large enough");
 }
 
-/// Reads either alphabet. Where the length is a multiple of four there must be padding, if it is
-/// needed; where not, there must be none. Line ends are passed over.
+/// Decodes standard or URL-safe base64, ignoring line breaks. As in Go, the text must be padded if
+/// its length is a multiple of four, and unpadded otherwise.
 pub fn read(text: &str) -> Option<Vec<u8>> {
-    let is_url = text.contains(['-', '_']);
-    let is_padded = text.len().is_multiple_of(4);
-    let mut letters = text.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n'));
-    let mut bytes = Vec::with_capacity(text.len() / 4 * 3 + 2);
-    let (mut bits, mut held) = (0_u32, 0);
-    while let Some(letter) = letters.next() {
-        if letter == b'=' && is_padded {
-            let missing = match held {
-                2 => 1,
-                3 => 0,
-                _ => return None,
-            };
-            let rest: Vec<u8> = letters.by_ref().take(2).collect();
-            if rest.len() != missing || rest.iter().any(|letter| *letter != b'=') {
-                return None;
-            }
-            put_rest(&mut bytes, bits, held);
-            return Some(bytes);
-        }
-        bits = bits << 6 | value(letter, is_url)?;
-        held += 1;
-        if held == 4 {
-            bytes.extend_from_slice(&bits.to_be_bytes()[1..]);
-            (bits, held) = (0, 0);
-        }
-    }
-    match held {
-        0 => Some(bytes),
-        2 | 3 if !is_padded => {
-            put_rest(&mut bytes, bits, held);
-            Some(bytes)
-        }
-        _ => None,
-    }
-}
-
-/// Adds the bytes of two or three letters; bits that are left over count for nothing.
-fn put_rest(bytes: &mut Vec<u8>, bits: u32, held: u32) {
-    let aligned = bits << (6 * (4 - held));
-    let count = if held == 2 { 1 } else { 2 };
-    bytes.extend_from_slice(&aligned.to_be_bytes()[1..=count]);
-}
-
-fn value(letter: u8, is_url: bool) -> Option<u32> {
-    Some(u32::from(match letter {
-        b'A'..=b'Z' => letter - b'A',
-        b'a'..=b'z' => letter - b'a' + 26,
-        b'0'..=b'9' => letter - b'0' + 52,
-        b'+' if !is_url => 62,
-        b'/' if !is_url => 63,
-        b'-' if is_url => 62,
-        b'_' if is_url => 63,
-        _ => return None,
-    }))
+    let is_url_safe = text.contains(['-', '_']);
+    let alphabet = if is_url_safe { &alphabet::URL_SAFE } else { &alphabet::STANDARD };
+    let padding = if text.len().is_multiple_of(4) { RequireCanonical } else { RequireNone };
+    let config = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
+    let decoder = GeneralPurpose::new(alphabet, config.with_decode_padding_mode(padding));
+    let mut symbols = text.as_bytes().to_vec();
+    symbols.retain(|byte| !matches!(byte, b'\r' | b'\n'));
+    decoder.decode(symbols).ok()
 }
 
 #[cfg(test)]
@@ -79,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_of_go_is_read_and_no_other() {
+    fn exactly_the_forms_that_go_accepts_are_decoded() {
         for (text, bytes) in [
             ("", Some(&b""[..])),
             ("YQ==", Some(b"a")),
@@ -91,7 +43,7 @@ mod tests {
             ("++//", Some(&[0xfb, 0xef, 0xff])),
             ("--__", Some(&[0xfb, 0xef, 0xff])),
             ("-_", Some(&[0xfb])),
-            // Bits that are left over are ignored.
+            // Unused trailing bits are ignored.
             ("YR==", Some(b"a")),
             ("YQ=", None),
             ("YQ=\n", None),
@@ -110,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn encoding_and_decoding_round_trip() {
         for length in 0..70_u8 {
             let mix = |number: u8| number.wrapping_mul(37) ^ length;
             let bytes: Vec<u8> = (0..length).map(mix).collect();

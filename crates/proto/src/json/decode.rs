@@ -1,31 +1,32 @@
-//! Reads the JSON of a message into the wire form of that message.
+//! Converts the JSON form of a message to the protobuf wire format.
 //!
-//! *Invariants.* No recursion: what is open is a list. The length of a message is known only at
-//! its end, so bodies are written first, and the lengths put between them in one pass.
+//! *Invariants.* The decoder does not recurse: it keeps the enclosing messages in a list. The
+//! length of a nested message is known only at its end, so the decoder writes all bodies first and
+//! inserts their length prefixes in one final pass.
 
-use super::number::{Integer, integer, integer_in};
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+
+use super::number::{Integer, integer, integer_in_string};
 use super::token::{Token, TokenKind, Tokens};
 use super::{Field, Invalid, Kind, Message, base64};
 
-const VARINT: u32 = 0;
-const LENGTH_DELIMITED: u32 = 2;
-
-/// A message that is being read.
-struct Open {
+/// A message whose closing brace has not been read yet.
+struct OpenMessage {
     message: &'static Message,
-    /// The list of messages that is being read.
+    /// The repeated field whose elements are being read, if any.
     list: Option<&'static Field>,
-    /// Fields that were named, by their index; no message has more of them than bits here.
-    named: u64,
-    /// Fields of a oneof that were set.
+    /// One bit per field index, set when the field has appeared. No message has more than 64
+    /// fields.
+    seen: u64,
+    /// One bit per field index, set when a field of a oneof has received a value.
     set: u64,
-    /// Its index among the bodies; none for the outermost.
+    /// The index of this message in `Decoder::bodies`. It is `None` for the outermost message.
     body: Option<usize>,
-    /// The bytes of lengths that are still to be put into it.
+    /// The total size of the length prefixes that remain to be inserted into this message.
     lengths: usize,
 }
 
-/// A body whose length goes in front of it.
+/// The position and final length of a nested message that still needs its length prefix.
 struct Body {
     start: usize,
     length: usize,
@@ -33,12 +34,13 @@ struct Body {
 
 struct Decoder<'a> {
     tokens: Tokens<'a>,
-    open: Vec<Open>,
+    open: Vec<OpenMessage>,
     bodies: Vec<Body>,
     bytes: Vec<u8>,
 }
 
-/// Reads one JSON value, which must be valid JSON, as a message.
+/// Converts one JSON value to the wire format of `message`. The input must be syntactically valid
+/// JSON.
 pub fn decode(message: &'static Message, json: &[u8]) -> Result<Vec<u8>, Invalid> {
     let mut decoder = Decoder {
         tokens: Tokens::new(json),
@@ -53,38 +55,38 @@ pub fn decode(message: &'static Message, json: &[u8]) -> Result<Vec<u8>, Invalid
             None => decoder.field()?,
         }
     }
-    Ok(decoder.joined())
+    Ok(decoder.finish())
 }
 
 impl Decoder<'_> {
-    /// Begins a message; one that is a field has a number.
+    /// Opens a message. `number` is its field number, or `None` for the outermost message.
     fn begin(&mut self, message: &'static Message, number: Option<u32>) -> Result<(), Invalid> {
         let token = self.tokens.next()?;
         if !matches!(token.kind, TokenKind::ObjectOpen) {
             return Err(self.unexpected(&token));
         }
         let body = number.map(|number| {
-            put_varint(&mut self.bytes, u64::from(number << 3 | LENGTH_DELIMITED));
+            encode_key(number, WireType::LengthDelimited, &mut self.bytes);
             self.bodies.push(Body { start: self.bytes.len(), length: 0 });
             self.bodies.len() - 1
         });
-        self.open.push(Open { message, list: None, named: 0, set: 0, body, lengths: 0 });
+        self.open.push(OpenMessage { message, list: None, seen: 0, set: 0, body, lengths: 0 });
         Ok(())
     }
 
-    /// Ends the innermost message.
+    /// Closes the innermost open message and records its length.
     fn end(&mut self) {
-        let Some(Open { body: Some(body), lengths, .. }) = self.open.pop() else { return };
+        let Some(OpenMessage { body: Some(body), lengths, .. }) = self.open.pop() else { return };
         let body = &mut self.bodies[body];
         body.length = self.bytes.len() - body.start + lengths;
-        let own = varint_len(body.length as u64);
+        let own = encoded_len_varint(body.length as u64);
         if let Some(outer) = self.open.last_mut() {
             outer.lengths += lengths + own;
         }
     }
 
-    /// The bytes with the lengths between them.
-    fn joined(self) -> Vec<u8> {
+    /// Returns the output with all length prefixes inserted.
+    fn finish(self) -> Vec<u8> {
         if self.bodies.is_empty() {
             return self.bytes;
         }
@@ -92,14 +94,14 @@ impl Decoder<'_> {
         let mut from = 0;
         for body in &self.bodies {
             joined.extend_from_slice(&self.bytes[from..body.start]);
-            put_varint(&mut joined, body.length as u64);
+            encode_varint(body.length as u64, &mut joined);
             from = body.start;
         }
         joined.extend_from_slice(&self.bytes[from..]);
         joined
     }
 
-    /// Reads the next field of the innermost message, or its end.
+    /// Reads the next field of the innermost message, or its closing brace.
     fn field(&mut self) -> Result<(), Invalid> {
         let token = self.tokens.next()?;
         let name = match &token.kind {
@@ -118,11 +120,11 @@ impl Decoder<'_> {
             .or_else(|| fields.iter().position(|field| field.name == name));
         let Some(index) = index else { return self.tokens.skip() };
         let (field, bit) = (&fields[index], 1_u64 << index);
-        if top.named & bit != 0 {
-            return Err(self.at(&token, &format!("duplicate field {}", raw(&token))));
+        if top.seen & bit != 0 {
+            return Err(self.error_at(&token, &format!("duplicate field {}", raw(&token))));
         }
-        top.named |= bit;
-        if self.tokens.ahead() == Some(b'n') {
+        top.seen |= bit;
+        if self.tokens.peek() == Some(b'n') {
             return self.tokens.skip();
         }
         if let (Some(oneof), Some(top)) = (field.oneof, self.open.last_mut()) {
@@ -132,7 +134,7 @@ impl Decoder<'_> {
             if fields.iter().enumerate().any(is_other) {
                 let name = raw(&token);
                 let what = format!("error parsing {name}, oneof {oneof} is already set");
-                return Err(self.at(&token, &what));
+                return Err(self.error_at(&token, &what));
             }
             top.set |= bit;
         }
@@ -156,9 +158,9 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    /// Reads the next element of the list that is open, or its end.
+    /// Reads the next element of the open list, or its closing bracket.
     fn element(&mut self, field: &'static Field) -> Result<(), Invalid> {
-        if self.tokens.ahead() == Some(b']') {
+        if self.tokens.peek() == Some(b']') {
             if let Some(top) = self.open.last_mut() {
                 top.list = None;
             }
@@ -170,7 +172,8 @@ impl Decoder<'_> {
         }
     }
 
-    /// Reads a value. A zero is written only where it has a meaning: in lists and oneofs.
+    /// Reads a scalar value. A zero value is encoded only where its presence matters: in repeated
+    /// fields and oneofs.
     fn scalar(&mut self, field: &Field) -> Result<(), Invalid> {
         let token = self.tokens.next()?;
         let is_explicit = field.is_repeated || field.oneof.is_some();
@@ -181,15 +184,15 @@ impl Decoder<'_> {
         };
         if let Some(bytes) = bytes {
             if is_explicit || !bytes.is_empty() {
-                put_varint(&mut self.bytes, u64::from(field.number << 3 | LENGTH_DELIMITED));
-                put_varint(&mut self.bytes, bytes.len() as u64);
+                encode_key(field.number, WireType::LengthDelimited, &mut self.bytes);
+                encode_varint(bytes.len() as u64, &mut self.bytes);
                 self.bytes.extend_from_slice(&bytes);
             }
             return Ok(());
         }
         let integer = match &token.kind {
             TokenKind::Number => integer(token.raw),
-            TokenKind::String(text) => integer_in(text),
+            TokenKind::String(text) => integer_in_string(text),
             _ => None,
         };
         let number = match (field.kind, &token.kind) {
@@ -202,7 +205,7 @@ impl Decoder<'_> {
             (Kind::Enum(names), TokenKind::String(text)) => {
                 match names.values.iter().find(|(_, name)| name == text) {
                     Some((number, _)) => Some(i64::from(*number).cast_unsigned()),
-                    // A name that is unknown is discarded as an unknown field is.
+                    // An unknown enum name is discarded, like an unknown field.
                     None => return Ok(()),
                 }
             }
@@ -212,16 +215,16 @@ impl Decoder<'_> {
         let Some(number) = number else {
             let (kind, name) = (field.kind.name(), field.json_name);
             let what = format!("invalid value for {kind} field {name}: {}", raw(&token));
-            return Err(self.at(&token, &what));
+            return Err(self.error_at(&token, &what));
         };
         if is_explicit || number != 0 {
-            put_varint(&mut self.bytes, u64::from(field.number << 3 | VARINT));
-            put_varint(&mut self.bytes, number);
+            encode_key(field.number, WireType::Varint, &mut self.bytes);
+            encode_varint(number, &mut self.bytes);
         }
         Ok(())
     }
 
-    fn at(&self, token: &Token<'_>, what: &str) -> Invalid {
+    fn error_at(&self, token: &Token<'_>, what: &str) -> Invalid {
         let (line, column) = self.tokens.position(token.at);
         Invalid(format!("proto: (line {line}:{column}): {what}"))
     }
@@ -240,16 +243,4 @@ fn enum_number(integer: Integer) -> Option<u64> {
 
 fn raw(token: &Token<'_>) -> String {
     String::from_utf8_lossy(token.raw).into_owned()
-}
-
-fn varint_len(number: u64) -> usize {
-    (number | 1).ilog2() as usize / 7 + 1
-}
-
-fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        bytes.push(number.to_le_bytes()[0] | 0x80);
-        number >>= 7;
-    }
-    bytes.push(number.to_le_bytes()[0]);
 }

@@ -1,5 +1,5 @@
-//! Almost valid JSON and wire forms. How to run these for longer, and a failure again: see the
-//! crate `fuzz`.
+//! Fuzz tests with slightly corrupted JSON and protobuf. The `fuzz` crate explains how to run them
+//! for longer and how to reproduce a failure.
 
 use fuzz::{Verdict, fuzz, mutate, mutate_text, pieces};
 
@@ -17,7 +17,7 @@ const SAMPLES: [&str; 8] = [
     r#"{"header":{"cluster_id":"1"},"kvs":[{"key":"a===","lease":"9e0"},{}],"more":true}"#,
 ];
 
-/// Every value of a text up to the first that is wrong, and how it ended.
+/// Splits the chunks into JSON values. Returns the values before the first error, and that error.
 fn values(text: &[&[u8]]) -> (Vec<Vec<u8>>, Option<String>) {
     let (mut values, mut found) = (Values::new(), Vec::new());
     for piece in text {
@@ -48,7 +48,7 @@ fn write(message: &'static Message, bytes: &[&[u8]]) -> Result<Vec<u8>, Malforme
 }
 
 #[test]
-fn requests_are_refused_or_read_and_what_is_read_is_written_again() {
+fn requests_are_rejected_or_round_trip() {
     fuzz("JSON requests", |u| {
         let sample = *u.choose(&SAMPLES)?;
         let text = mutate_text(u, sample)?;
@@ -60,7 +60,7 @@ fn requests_are_refused_or_read_and_what_is_read_is_written_again() {
         let decoded = decode(message, value);
         if let Ok(bytes) = &decoded {
             let json = write(message, &[bytes]).expect("a message");
-            // Written again it has every field that is not the zero it would be without.
+            // Another round trip through the wire format must produce the same JSON.
             let again = decode(message, &json).expect("what was written");
             assert_eq!(write(message, &[&again]).as_ref(), Ok(&json));
             check_one_value(&json);
@@ -69,14 +69,14 @@ fn requests_are_refused_or_read_and_what_is_read_is_written_again() {
     });
 }
 
-/// What is written is one JSON value.
+/// Asserts that `json` is exactly one valid JSON value.
 fn check_one_value(json: &[u8]) {
     let (found, end) = values(&[json]);
     assert_eq!((found.len(), end), (1, None));
 }
 
 #[test]
-fn responses_are_refused_or_written_alike_in_any_pieces() {
+fn responses_are_rejected_or_the_same_for_any_chunking() {
     let samples: Vec<_> = METHODS
         .iter()
         .flat_map(|method| {

@@ -1,27 +1,30 @@
-//! Maps messages to JSON and back, as Go's `protojson` does, by tables instead of by types.
+//! Converts protobuf messages to and from JSON as Go's `protojson` does. Generated descriptor
+//! tables drive the conversion, so it needs no code per message type.
 //!
 //! ```text
 //!  bytes ─► Values (where one JSON value ends) ─► decode ─► a message in its wire form
 //!  a message in its wire form, in any pieces ─► Writer ─► JSON
 //! ```
 //!
-//! The wire form is the only form in between, so no message has to be known by its type, and a long
-//! response is mapped while it passes.
+//! The conversion goes directly between JSON and the protobuf wire format, without decoding into
+//! structs. A long response can therefore be converted while it streams.
 //!
 //! *Invariants.*
-//! 1. Neither direction recurses: values in values take memory, not stack, and at most
-//!    [`DEPTH_MAX`] of them.
-//! 2. What is decoded has the size of Go's encoding, because limits of etcd count it.
+//! 1. Neither direction recurses. Nested values use heap memory instead of the stack, up to a depth
+//!    of [`DEPTH_MAX`].
+//! 2. A decoded message has the same encoded size as in Go, because etcd's size limits apply to
+//!    that encoding.
 //!
-//! *Absent.* Kinds that no served message has: floats, maps, `google.protobuf` types, extensions.
+//! *Absent.* Field types that no served message uses: floats, maps, `google.protobuf` types and
+//! extensions.
 //!
-//! *Contract.* `encoding/protojson` v1.36 with proto names, without zero values and with unknown
-//! fields discarded, behind `encoding/json`'s decoder: texts and positions of errors, too.
+//! *Contract.* `encoding/protojson` v1.36 behind the decoder of `encoding/json`, including error
+//! texts and positions. The options are: use proto field names, omit zero values, discard unknown
+//! fields.
 
 mod base64;
 mod decode;
 mod number;
-mod text;
 mod token;
 mod values;
 mod writer;
@@ -31,14 +34,14 @@ mod fuzz;
 #[cfg(test)]
 mod tests;
 
-pub use base64::{put as put_base64, read as read_base64};
+pub use self::base64::{put as put_base64, read as read_base64};
 pub use decode::decode;
-pub use values::{DEPTH_MAX, Values};
+pub use values::{DEPTH_MAX, Values, check_syntax};
 pub use writer::{Form, Malformed, Writer, put_string};
 
 use thiserror::Error;
 
-/// Text that is not the JSON of a message; the reason is Go's.
+/// The error for text that is not valid JSON for the expected message. It holds Go's error text.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct Invalid(pub String);
@@ -46,52 +49,52 @@ pub struct Invalid(pub String);
 /// The descriptor of a message.
 #[derive(Debug)]
 pub struct Message {
-    /// Its full name.
+    /// The fully qualified name of the message type.
     pub name: &'static str,
-    /// In the order of their declaration.
+    /// The fields of the message, in declaration order.
     pub fields: &'static [Field],
 }
 
 /// The descriptor of a field.
 #[derive(Debug)]
 pub struct Field {
-    /// Its number on the wire.
+    /// The field number in the wire format.
     pub number: u32,
-    /// Its name in the proto file: the one that is written, and read, too.
+    /// The field name in the `.proto` file. JSON output uses this name, and JSON input may use it.
     pub name: &'static str,
-    /// Its name in lower camel case: read, too.
+    /// The field name in lowerCamelCase, which JSON input may also use.
     pub json_name: &'static str,
-    /// Its type.
+    /// The type of the field.
     pub kind: Kind,
-    /// Whether it is a list.
+    /// Whether the field is `repeated`.
     pub is_repeated: bool,
-    /// The full name of the oneof that it belongs to.
+    /// The fully qualified name of the oneof that contains the field, if any.
     pub oneof: Option<&'static str>,
 }
 
 /// The type of a field.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
-    /// `bool`.
+    /// The protobuf type `bool`.
     Bool,
-    /// `int64`.
+    /// The protobuf type `int64`.
     Int64,
-    /// `uint32`.
+    /// The protobuf type `uint32`.
     Uint32,
-    /// `uint64`.
+    /// The protobuf type `uint64`.
     Uint64,
-    /// `string`.
+    /// The protobuf type `string`.
     String,
-    /// `bytes`.
+    /// The protobuf type `bytes`.
     Bytes,
-    /// An enum, which is open: numbers without a name are values, too.
+    /// An enum type. Enums are open: a number without a name is also a valid value.
     Enum(&'static Enum),
-    /// A message.
+    /// A nested message type.
     Message(&'static Message),
 }
 
 impl Kind {
-    /// Its name in errors.
+    /// Returns the name of the type in error messages.
     fn name(self) -> &'static str {
         match self {
             Self::Bool => "bool",
@@ -106,27 +109,27 @@ impl Kind {
     }
 }
 
-/// The names of an enum.
+/// The descriptor of an enum.
 #[derive(Debug)]
 pub struct Enum {
-    /// Its full name.
+    /// The fully qualified name of the enum.
     pub name: &'static str,
-    /// Numbers and names.
+    /// The number and the name of each enum value.
     pub values: &'static [(i32, &'static str)],
 }
 
-/// A method and its messages.
+/// The descriptor of a gRPC method.
 #[derive(Debug)]
 pub struct Method {
-    /// Its gRPC path.
+    /// The gRPC path of the method, such as `/etcdserverpb.KV/Put`.
     pub path: &'static str,
-    /// What it takes.
+    /// The request message type.
     pub request: &'static Message,
-    /// What it returns.
+    /// The response message type.
     pub response: &'static Message,
-    /// Whether it takes many.
+    /// Whether the client sends a stream of requests.
     pub is_client_stream: bool,
-    /// Whether it returns many.
+    /// Whether the server sends a stream of responses.
     pub is_server_stream: bool,
 }
 

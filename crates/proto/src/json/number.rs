@@ -1,6 +1,7 @@
-//! Integers in JSON, which may be written with a fraction or an exponent, and as strings.
+//! Parses JSON integers, which may have a fraction or an exponent, or be quoted as strings.
 
-/// Digits of the largest number that fits; more are not unfolded.
+/// The number of digits in `u64::MAX`. An exponent that would produce more digits is rejected
+/// instead of expanded.
 const DIGITS_MAX: usize = 20;
 
 /// The digits and the sign of an integer.
@@ -21,7 +22,7 @@ impl Integer {
     }
 }
 
-/// Reads the integer that a number is, if it is one: `1.0` and `1e3` are, `1.5` is not.
+/// Parses a JSON number that has an integer value. `1.0` and `1e3` are integers, but `1.5` is not.
 pub(super) fn integer(raw: &[u8]) -> Option<Integer> {
     let (is_negative, rest) = match raw.strip_prefix(b"-") {
         Some(rest) => (true, rest),
@@ -65,16 +66,16 @@ pub(super) fn integer(raw: &[u8]) -> Option<Integer> {
     Some(Integer { is_negative, digits: String::from_utf8(all).ok()? })
 }
 
-/// Reads the integer at the start of a string, which must not have space around it. What follows
-/// the number is not looked at, unless it could belong to it.
-pub(super) fn integer_in(text: &str) -> Option<Integer> {
+/// Parses the integer at the start of a JSON string, which must not have surrounding whitespace. As
+/// in Go, text after the number is ignored, unless its first character could be part of a number.
+pub(super) fn integer_in_string(text: &str) -> Option<Integer> {
     if text.trim().len() != text.len() {
         return None;
     }
     integer(&text.as_bytes()[..length(text.as_bytes())?])
 }
 
-/// The bytes of the number that the text begins with.
+/// Returns the length in bytes of the JSON number at the start of `text`.
 fn length(text: &[u8]) -> Option<usize> {
     let unsigned = text.strip_prefix(b"-").unwrap_or(text);
     let (integral, mut rest) = match unsigned {
@@ -102,7 +103,7 @@ fn length(text: &[u8]) -> Option<usize> {
     Some(text.len() - rest.len())
 }
 
-/// Splits behind the digits.
+/// Splits `text` into its leading digits and the remainder.
 fn digits(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count())
 }
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_string_is_read_as_far_as_its_number_goes() {
+    fn a_string_is_parsed_up_to_the_end_of_its_number() {
         for (text, number) in [
             ("5", Some(5)),
             ("-5", Some(-5)),
@@ -160,7 +161,7 @@ mod tests {
             ("abc", None),
             ("null", None),
         ] {
-            assert_eq!(integer_in(text).and_then(|it| it.as_i64()), number, "{text:?}");
+            assert_eq!(integer_in_string(text).and_then(|it| it.as_i64()), number, "{text:?}");
         }
     }
 }

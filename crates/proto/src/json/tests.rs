@@ -1,4 +1,4 @@
-//! Messages that are read from JSON and written to it, as etcd's gateway reads and writes them.
+//! Tests that messages convert to and from JSON as in etcd's gateway.
 
 use prost::Message as _;
 
@@ -76,7 +76,7 @@ fn oneofs_lists_and_messages_in_messages_are_read() {
 }
 
 #[test]
-fn what_is_decoded_is_as_long_as_gos_encoding() {
+fn decoded_messages_have_the_size_of_gos_encoding() {
     let value = "a".repeat(300);
     let json = format!(r#"{{"success":[{{"request_put":{{"value":"{value}","lease":0}}}}]}}"#);
     let bytes = decode(&ETCDSERVERPB_TXNREQUEST, json.as_bytes()).expect("valid");
@@ -85,7 +85,7 @@ fn what_is_decoded_is_as_long_as_gos_encoding() {
 }
 
 #[test]
-fn errors_have_gos_words_and_positions() {
+fn errors_match_gos_texts_and_positions() {
     for (json, expected) in [
         ("[]", "proto: syntax error (line 1:1): unexpected token ["),
         ("null", "proto: syntax error (line 1:1): unexpected token null"),
@@ -154,7 +154,7 @@ fn a_deep_transaction_takes_no_stack() {
 }
 
 #[test]
-fn responses_are_written_alike_in_any_pieces() {
+fn responses_are_the_same_for_any_chunk_size() {
     let header = Some(ResponseHeader { cluster_id: u64::MAX, revision: -1, ..Default::default() });
     let kv =
         KeyValue { key: "a".into(), lease: 7, value: vec![0xff; 5].into(), ..Default::default() };
@@ -221,7 +221,7 @@ fn every_kind_of_value_has_its_form() {
 }
 
 #[test]
-fn a_long_value_is_written_as_it_comes() {
+fn a_long_value_is_streamed() {
     let row = KeyValue { value: vec![7; 30_000].into(), ..Default::default() };
     let range = RangeResponse { kvs: vec![row], ..Default::default() };
     let mut out = Vec::new();
@@ -231,7 +231,7 @@ fn a_long_value_is_written_as_it_comes() {
 }
 
 #[test]
-fn what_is_no_message_is_refused() {
+fn malformed_protobuf_is_rejected() {
     for bytes in
         [&[0xff][..], &[0x0a], &[0x0a, 5, 1], &[0x12, 2, 0x0a, 9], &[0x18], &[0x0b], &[0x0d, 1]]
     {
@@ -242,8 +242,8 @@ fn what_is_no_message_is_refused() {
     }
 }
 
-/// The writer writes fields as they come, so the order of numbers must be that of declarations;
-/// and the decoder has one bit for each field.
+/// The writer emits fields in wire order, so field numbers must follow declaration order. The
+/// decoder tracks fields in a 64-bit mask, so a message may have at most 64 fields.
 #[test]
 fn fields_are_declared_in_the_order_of_their_numbers() {
     let mut seen: Vec<&'static Message> = Vec::new();

@@ -1,20 +1,21 @@
-//! Reads a valid JSON value token by token.
+//! Splits a syntactically valid JSON value into tokens.
 //!
-//! *Invariants.* The text has passed [`super::Values`], so brackets, commas and colons are where
-//! they belong; only strings can still be wrong.
+//! *Invariants.* The text has passed [`super::Values`], so its brackets, commas and colons are
+//! valid. Only the contents of strings can still be invalid.
 
 use std::borrow::Cow;
 
-use super::Invalid;
-use super::text::quote;
+use base::go::quote;
 
-/// One token; commas and colons are none.
+use super::Invalid;
+
+/// A JSON token. Commas and colons are skipped instead of becoming tokens.
 #[derive(Debug)]
 pub(super) struct Token<'a> {
     pub(super) kind: TokenKind<'a>,
-    /// The text of it.
+    /// The source text of the token.
     pub(super) raw: &'a [u8],
-    /// Where it stands.
+    /// The byte offset of the token in the input.
     pub(super) at: usize,
 }
 
@@ -27,7 +28,7 @@ pub(super) enum TokenKind<'a> {
     Null,
     Bool(bool),
     Number,
-    /// A string, and a name.
+    /// A string value or an object key, with its escapes resolved.
     String(Cow<'a, str>),
     End,
 }
@@ -43,8 +44,8 @@ impl<'a> Tokens<'a> {
         Self { text, at: 0 }
     }
 
-    /// The first byte of the next token.
-    pub(super) fn ahead(&mut self) -> Option<u8> {
+    /// Skips whitespace and separators, and returns the first byte of the next token.
+    pub(super) fn peek(&mut self) -> Option<u8> {
         let skipped = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b',' | b':');
         while self.text.get(self.at).is_some_and(skipped) {
             self.at += 1;
@@ -53,7 +54,7 @@ impl<'a> Tokens<'a> {
     }
 
     pub(super) fn next(&mut self) -> Result<Token<'a>, Invalid> {
-        let first = self.ahead();
+        let first = self.peek();
         let (at, rest) = (self.at, &self.text[self.at..]);
         let (kind, length) = match first {
             None => (TokenKind::End, 0),
@@ -70,7 +71,8 @@ impl<'a> Tokens<'a> {
             }
             Some(_) => {
                 let in_number = |byte: &&u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
-                // A byte that begins no token is passed over: the loop must end.
+                // Consume at least one byte, even an invalid one, so that callers always make
+                // progress.
                 (TokenKind::Number, rest.iter().take_while(in_number).count().max(1))
             }
         };
@@ -79,7 +81,7 @@ impl<'a> Tokens<'a> {
         Ok(Token { kind, raw: &rest[..length], at })
     }
 
-    /// Passes over one value and all that is in it.
+    /// Skips one value, including any values nested in it.
     pub(super) fn skip(&mut self) -> Result<(), Invalid> {
         let mut open = 0_usize;
         loop {
@@ -95,7 +97,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// The string that the text begins with, and its bytes.
+    /// Parses the string at the start of `text`. Returns its value and its length in the input.
     fn string(&self, text: &'a [u8]) -> Result<(Cow<'a, str>, usize), Invalid> {
         let eof = || Invalid("proto: unexpected EOF".to_owned());
         let mut plain = Vec::new();
@@ -137,7 +139,8 @@ impl<'a> Tokens<'a> {
         Ok((Cow::Owned(unescaped), at + 1))
     }
 
-    /// The character that one or two `\u` escapes stand for, and their length.
+    /// Parses one `\u` escape, or two that form a surrogate pair. Returns the character and the
+    /// number of bytes consumed.
     fn unicode(&self, text: &[u8]) -> Result<(char, usize), Invalid> {
         let eof = || Invalid("proto: unexpected EOF".to_owned());
         let unit = |text: &[u8]| {
@@ -151,19 +154,19 @@ impl<'a> Tokens<'a> {
         let second = text.get(6..12).ok_or_else(eof)?;
         let pair = unit(second).and_then(|low| char::decode_utf16([first, low]).next()?.ok());
         match pair {
-            // A pair that is no surrogate pair decodes to nothing.
+            // The second half of a surrogate pair must also be a `\u` escape.
             Some(letter) if second.starts_with(b"\\u") => Ok((letter, 12)),
             _ => Err(self.syntax(&format!("invalid escape code {} in string", quote(second)))),
         }
     }
 
-    /// An error at the token that is being read.
+    /// Builds a syntax error at the position of the current token.
     fn syntax(&self, what: &str) -> Invalid {
         let (line, column) = self.position(self.at);
         Invalid(format!("proto: syntax error (line {line}:{column}): {what}"))
     }
 
-    /// Line and column of a position.
+    /// Converts a byte offset to a line and a column, both starting at 1.
     pub(super) fn position(&self, at: usize) -> (usize, usize) {
         let before = &self.text[..at];
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;

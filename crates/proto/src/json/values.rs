@@ -1,46 +1,48 @@
-//! Finds where one JSON value ends and the next begins, in bytes that come in any pieces.
+//! Splits a byte stream into JSON values. The input may arrive in chunks of any size.
 //!
-//! *Contract.* The scanner of Go's `encoding/json`: what it accepts, and its errors for the rest.
+//! *Contract.* The scanner of Go's `encoding/json`: it accepts the same input and reports the same
+//! errors.
 
+use base::go::quote_rune;
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::Invalid;
-use super::text::quote_byte;
 
-/// Values in values.
+/// The maximum nesting depth of JSON arrays and objects.
 pub const DEPTH_MAX: usize = 10_000;
 
-/// Values that come one behind the other.
+/// An incremental splitter for a stream of consecutive JSON values.
 #[derive(Debug, Default)]
 pub struct Values {
-    /// Received and not yet handed out.
+    /// The received bytes that have not yet been returned as a value.
     bytes: BytesMut,
-    /// How much of it the scanner has seen.
+    /// The number of buffered bytes that the scanner has processed.
     seen: usize,
     scanner: Scanner,
 }
 
 impl Values {
-    /// Nothing so far.
+    /// Creates a splitter with an empty buffer.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds what was received.
+    /// Appends received bytes to the buffer.
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Bytes that wait for the end of their value.
+    /// Returns the number of buffered bytes that have not yet been returned as a value.
     pub fn waiting(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The next value, if it is complete.
+    /// Returns the next value, or `None` if no complete value has arrived yet.
     pub fn next_value(&mut self) -> Result<Option<Bytes>, Invalid> {
         while let Some(byte) = self.bytes.get(self.seen) {
             if matches!(self.scanner.state, State::String) {
-                // Most of a request is one string; this is several times as fast.
+                // Most of a request is usually one string. Skipping its plain bytes in bulk is
+                // several times faster than stepping the scanner.
                 let plain = |byte: &&u8| **byte >= 0x20 && !b"\"\\".contains(*byte);
                 let count = self.bytes[self.seen..].iter().take_while(plain).count();
                 if count > 0 {
@@ -49,7 +51,7 @@ impl Values {
                 }
             }
             match self.scanner.step(*byte)? {
-                Step::Goes => self.seen += 1,
+                Step::Continues => self.seen += 1,
                 Step::EndsHere => {
                     self.seen += 1;
                     return Ok(Some(self.take()));
@@ -64,7 +66,7 @@ impl Values {
         Ok(None)
     }
 
-    /// The last value, when nothing more is to come; `None` when there is no other.
+    /// Returns the last value after the input has ended, or `None` if no value remains.
     pub fn end(&mut self) -> Result<Option<Bytes>, Invalid> {
         if let Some(value) = self.next_value()? {
             return Ok(Some(value));
@@ -72,14 +74,14 @@ impl Values {
         if self.bytes.is_empty() {
             return Ok(None);
         }
-        // A number ends where nothing follows it.
+        // A top-level scalar has no closing delimiter, so feed the scanner a space to finish it.
         match self.scanner.step(b' ') {
             Ok(Step::EndedBefore) => Ok(Some(self.take())),
             _ => Err(Invalid("unexpected EOF".to_owned())),
         }
     }
 
-    /// Hands out what was scanned, without the space in front.
+    /// Removes the scanned value from the buffer and returns it without leading whitespace.
     fn take(&mut self) -> Bytes {
         self.scanner = Scanner::default();
         let mut value = self.bytes.split_to(std::mem::take(&mut self.seen)).freeze();
@@ -89,20 +91,36 @@ impl Values {
     }
 }
 
+/// Checks that `text` is exactly one JSON value, with the errors of Go's `json.Unmarshal`.
+pub fn check_syntax(text: &[u8]) -> Result<(), Invalid> {
+    let mut scanner = Scanner::default();
+    // Like Go, feed a final space, which finishes a top-level scalar.
+    for (at, &byte) in text.iter().chain(b" ").enumerate() {
+        let end = match scanner.step(byte)? {
+            Step::Continues => continue,
+            Step::EndsHere => at + 1,
+            Step::EndedBefore => at,
+        };
+        let extra = text[end..].iter().find(|byte| !is_space(**byte));
+        return extra.map_or(Ok(()), |byte| Err(invalid(*byte, "after top-level value")));
+    }
+    Err(Invalid("unexpected end of JSON input".to_owned()))
+}
+
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r' | b'\n')
 }
 
-/// What a byte does to the value.
+/// The effect of one input byte on the value being scanned.
 enum Step {
-    Goes,
+    Continues,
     /// The value ends with this byte.
     EndsHere,
     /// The value ended before this byte.
     EndedBefore,
 }
 
-/// What the scanner is in.
+/// The part of an enclosing object or array that the scanner is reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Within {
     Key,
@@ -120,7 +138,7 @@ enum State {
     AfterValue,
     String,
     Escape,
-    /// Hexadecimal digits that are to come.
+    /// Inside a `\u` escape, with the number of hex digits still expected.
     Hex(u8),
     Minus,
     Zero,
@@ -130,7 +148,7 @@ enum State {
     Exponent,
     ExponentSign,
     ExponentDigits,
-    /// A literal and how much of it has come.
+    /// Inside `true`, `false` or `null`, with the number of bytes matched so far.
     Word(&'static str, usize),
 }
 
@@ -151,7 +169,7 @@ impl Scanner {
             (
                 State::Value | State::ValueOrListEnd | State::Key | State::KeyOrObjectEnd,
                 b' ' | b'\t' | b'\r' | b'\n',
-            ) => return Ok(Step::Goes),
+            ) => return Ok(Step::Continues),
             (State::ValueOrListEnd, b']') => return self.after_value(byte),
             (State::Value | State::ValueOrListEnd, _) => {
                 self.is_begun = true;
@@ -200,7 +218,7 @@ impl Scanner {
                 None => return self.after_value(byte),
             },
         };
-        Ok(Step::Goes)
+        Ok(Step::Continues)
     }
 
     fn begin(&mut self, byte: u8) -> Result<State, Invalid> {
@@ -250,11 +268,12 @@ impl Scanner {
             (Within::Value, _) => return Err(invalid(byte, "after object key:value pair")),
             (Within::List, _) => return Err(invalid(byte, "after array element")),
         };
-        Ok(Step::Goes)
+        Ok(Step::Continues)
     }
 }
 
-/// The state after one more byte of a number; nothing when it ended before.
+/// Returns the state after one more byte of a number, or `None` if the number ended before this
+/// byte.
 fn number(state: State, byte: u8) -> Result<Option<State>, Invalid> {
     let is_digit = byte.is_ascii_digit();
     Ok(Some(match state {
@@ -282,14 +301,14 @@ fn number(state: State, byte: u8) -> Result<Option<State>, Invalid> {
 }
 
 fn invalid(byte: u8, context: &str) -> Invalid {
-    Invalid(format!("invalid character {} {context}", quote_byte(byte)))
+    Invalid(format!("invalid character {} {context}", quote_rune(byte.into())))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Every value of a text, then how it ends.
+    /// Splits `text`, fed in chunks of `piece` bytes. Returns the values and the error, if any.
     fn values(text: &[u8], piece: usize) -> (Vec<String>, Option<String>) {
         let mut values = Values::new();
         let mut found = Vec::new();
@@ -312,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_separated_in_any_pieces() {
+    fn values_are_split_for_any_chunk_size() {
         for (text, found, end) in [
             ("", &[][..], None),
             (" \n\t", &[], None),
@@ -340,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_gos_words() {
+    fn errors_match_gos_texts() {
         for (text, expected) in [
             ("x", "'x' looking for beginning of value"),
             ("{x", "'x' looking for beginning of object key string"),
@@ -369,7 +388,46 @@ mod tests {
     }
 
     #[test]
-    fn brackets_take_no_stack_and_have_a_bound() {
+    fn a_document_is_exactly_one_value() {
+        for text in
+            ["{}", " [ ] ", "{\"a\": [1, -0.5e+3, {\"b\": null}], \"c\": \"\\u00e9\"}", "true"]
+        {
+            assert_eq!(check_syntax(text.as_bytes()), Ok(()), "{text}");
+        }
+        for (text, reason) in [
+            ("", "unexpected end of JSON input"),
+            ("{", "unexpected end of JSON input"),
+            ("{\"a\"", "unexpected end of JSON input"),
+            ("[1,", "unexpected end of JSON input"),
+            ("\"", "unexpected end of JSON input"),
+            ("{} x", "invalid character 'x' after top-level value"),
+            ("01", "invalid character '1' after top-level value"),
+            ("tru", "invalid character ' ' in literal true (expecting 'e')"),
+            ("-", "invalid character ' ' in numeric literal"),
+            ("\"\\", "invalid character ' ' in string escape code"),
+        ] {
+            assert_eq!(check_syntax(text.as_bytes()), Err(Invalid(reason.to_owned())), "{text}");
+        }
+    }
+
+    #[test]
+    fn invalid_bytes_are_quoted_as_in_go() {
+        for (byte, quoted) in [
+            (b'\\', "'\\\\'"),
+            (0, "'\\x00'"),
+            (0x7f, "'\\x7f'"),
+            (0x80, "'\\u0080'"),
+            (0xa0, "'\\u00a0'"),
+            (0xad, "'\\u00ad'"),
+            (0xff, "'ÿ'"),
+        ] {
+            let expected = format!("invalid character {quoted} looking for beginning of value");
+            assert_eq!(check_syntax(&[byte]), Err(Invalid(expected)));
+        }
+    }
+
+    #[test]
+    fn nesting_uses_no_stack_and_is_limited() {
         let text = "[".repeat(DEPTH_MAX + 1);
         let (found, end) = values(text.as_bytes(), 1 << 20);
         assert!(found.is_empty());

@@ -1,9 +1,10 @@
-//! Writes the JSON of a message from its wire form, which may come in pieces.
+//! Converts a message from the protobuf wire format to JSON. The input may arrive in chunks.
 //!
 //! *Invariants.*
-//! 1. Beside what is written, it holds at most one string field, however deeply the message is
-//!    nested and however long its bytes fields are.
-//! 2. A list is written as it comes: its elements must stand together, as every encoder has them.
+//! 1. Apart from its output, the writer buffers at most one string field, regardless of the nesting
+//!    depth and the length of bytes fields.
+//! 2. Repeated fields are written as they arrive, so their elements must be contiguous in the
+//!    input. Every protobuf encoder writes them that way.
 
 use bytes::{Buf, BytesMut};
 use prost::encoding::{WireType, decode_key, decode_varint};
@@ -11,54 +12,56 @@ use thiserror::Error;
 
 use super::{Field, Kind, Message, base64};
 
-/// The wire form is not one.
+/// The error for input that is not a valid protobuf message of the expected type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("the answer is no message")]
+#[error("the response is not a valid protobuf message")]
 pub struct Malformed;
 
-/// How strings are written.
+/// The escaping rules for JSON strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// As `protojson` does.
+    /// Escapes only the characters that JSON requires, as Go's `protojson` does.
     Plain,
-    /// As `encoding/json` does, which writes a stream's messages: fit for HTML.
+    /// Also escapes the characters that are special in HTML, as Go's `encoding/json` does. etcd
+    /// writes streamed messages this way.
     Html,
 }
 
-/// A message that is being written.
+/// An incremental converter of one protobuf message to JSON.
 #[derive(Debug)]
 pub struct Writer {
-    /// The messages that have begun, the outermost first.
-    open: Vec<Open>,
+    /// The enclosing messages that are still open, outermost first.
+    open: Vec<OpenMessage>,
     form: Form,
-    /// The bytes that have been converted or skipped. It is ahead of the input while a field
-    /// is being skipped or encoded.
+    /// The number of input bytes converted or skipped. While a field is being skipped or
+    /// base64-encoded, this already points to the end of that field.
     position: usize,
-    /// The bytes of an unknown field that have not come yet.
+    /// The remaining length of the unknown field that is being skipped.
     to_skip: usize,
-    /// The bytes of an open bytes field that have not been written yet.
+    /// The remaining length of the bytes field that is being base64-encoded.
     to_encode: usize,
-    /// The part of a field that has come.
+    /// The start of a field whose remainder has not arrived yet.
     partial: BytesMut,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenMessage {
     message: &'static Message,
-    /// The list that is open, by its field's number.
+    /// The number of the repeated field whose JSON array is still open, if any.
     list: Option<u32>,
     is_first: bool,
-    /// The position at which it ends.
+    /// The input position at which this message ends.
     end: usize,
 }
 
-impl Open {
+impl OpenMessage {
     fn new(message: &'static Message, end: usize) -> Self {
         Self { message, list: None, is_first: true, end }
     }
 
-    /// Writes what stands in front of a value of this field.
-    fn lead(&mut self, field: &Field, out: &mut Vec<u8>) {
+    /// Writes the comma, the field name and the opening bracket that must precede the next value of
+    /// `field`.
+    fn begin_value(&mut self, field: &Field, out: &mut Vec<u8>) {
         if field.is_repeated && self.list == Some(field.number) {
             out.push(b',');
             return;
@@ -84,14 +87,14 @@ impl Open {
 }
 
 impl Writer {
-    /// Begins a message.
+    /// Starts the JSON object for a message of type `message`.
     pub fn new(message: &'static Message, form: Form, out: &mut Vec<u8>) -> Self {
         out.push(b'{');
-        let open = vec![Open::new(message, usize::MAX)];
+        let open = vec![OpenMessage::new(message, usize::MAX)];
         Self { open, form, position: 0, to_skip: 0, to_encode: 0, partial: BytesMut::new() }
     }
 
-    /// Writes the fields that are complete with these bytes.
+    /// Feeds the next chunk of input, and writes the fields that it completes.
     pub fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
         if self.partial.is_empty() {
             let rest = self.fields(bytes, out)?;
@@ -106,7 +109,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends the message.
+    /// Closes the JSON object. Fails if the input ended in the middle of a field.
     pub fn end(mut self, out: &mut Vec<u8>) -> Result<(), Malformed> {
         let is_complete = self.partial.is_empty() && self.to_skip == 0 && self.to_encode == 0;
         let ([outermost], true) = (&mut self.open[..], is_complete) else { return Err(Malformed) };
@@ -115,12 +118,13 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes what is complete and returns the bytes that are left.
+    /// Writes all complete fields in `bytes`, and returns the unconsumed remainder.
     fn fields<'a>(&mut self, bytes: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], Malformed> {
         let mut rest = bytes;
         loop {
             if self.to_encode > rest.len() {
-                // Base64 encodes groups of three bytes.
+                // Base64 encodes three bytes at a time, so an incomplete group waits for the next
+                // chunk.
                 let (groups, left) = rest.split_at(rest.len() / 3 * 3);
                 base64::put(out, groups);
                 self.to_encode -= groups.len();
@@ -148,9 +152,9 @@ impl Writer {
                 continue;
             };
             if let (Kind::Message(message), WireType::LengthDelimited) = (field.kind, head.wire) {
-                top.lead(field, out);
+                top.begin_value(field, out);
                 out.push(b'{');
-                self.open.push(Open::new(message, end));
+                self.open.push(OpenMessage::new(message, end));
                 rest.advance(head.len);
                 self.position += head.len;
                 continue;
@@ -158,7 +162,7 @@ impl Writer {
             if let (Kind::Bytes, WireType::LengthDelimited, 1..) =
                 (field.kind, head.wire, head.body_len)
             {
-                top.lead(field, out);
+                top.begin_value(field, out);
                 out.push(b'"');
                 rest.advance(head.len);
                 (self.position, self.to_encode) = (end, head.body_len);
@@ -176,29 +180,31 @@ impl Writer {
 struct FieldHead {
     number: u32,
     wire: WireType,
-    /// The bytes before the value.
+    /// The length of the key and of the length prefix, if there is one.
     len: usize,
     body_len: usize,
 }
 
 impl FieldHead {
-    /// Reads the head that `bytes` begin with; `None` when it is not complete.
+    /// Reads the field header at the start of `bytes`. Returns `None` if the header is incomplete.
     fn read(bytes: &[u8]) -> Result<Option<Self>, Malformed> {
         let mut rest = bytes;
-        // A varint that ends early may go on in the next piece; one of ten bytes does not.
-        let is_cut = |rest: &[u8]| rest.len() < 10 && rest.iter().all(|byte| byte & 0x80 != 0);
-        if is_cut(rest) {
+        // A truncated varint may continue in the next chunk, unless it already has the maximum of
+        // ten bytes.
+        let is_truncated =
+            |rest: &[u8]| rest.len() < 10 && rest.iter().all(|byte| byte & 0x80 != 0);
+        if is_truncated(rest) {
             return Ok(None);
         }
         let (number, wire) = decode_key(&mut rest).map_err(|_| Malformed)?;
         let body_len = match wire {
             WireType::SixtyFourBit => 8,
             WireType::ThirtyTwoBit => 4,
-            WireType::Varint | WireType::LengthDelimited if is_cut(rest) => return Ok(None),
+            WireType::Varint | WireType::LengthDelimited if is_truncated(rest) => return Ok(None),
             WireType::Varint => {
-                let mut behind = rest;
-                decode_varint(&mut behind).map_err(|_| Malformed)?;
-                rest.len() - behind.len()
+                let mut after = rest;
+                decode_varint(&mut after).map_err(|_| Malformed)?;
+                rest.len() - after.len()
             }
             WireType::LengthDelimited => {
                 let length = decode_varint(&mut rest).map_err(|_| Malformed)?;
@@ -210,9 +216,9 @@ impl FieldHead {
     }
 }
 
-/// Writes a field of `message` that is not a message itself.
+/// Writes a scalar field of `message`.
 fn write_value(
-    message: &mut Open,
+    message: &mut OpenMessage,
     field: &Field,
     form: Form,
     (wire, mut body): (WireType, &[u8]),
@@ -222,18 +228,19 @@ fn write_value(
     match (field.kind, wire) {
         (Kind::String | Kind::Bytes, WireType::LengthDelimited)
             if body.is_empty() && !shows_zero => {}
-        // A bytes field gets here only if it is empty.
+        // A bytes field reaches this arm only if it is empty. Non-empty ones are streamed by the
+        // caller.
         (Kind::String | Kind::Bytes, WireType::LengthDelimited) => {
-            message.lead(field, out);
+            message.begin_value(field, out);
             put_string(out, std::str::from_utf8(body).map_err(|_| Malformed)?, form);
         }
         (Kind::Message(_) | Kind::String | Kind::Bytes, _) => return Err(Malformed),
-        // One number, or a packed list of them.
+        // A single number, or a packed list of numbers.
         (kind, WireType::Varint | WireType::LengthDelimited) => {
             while !body.is_empty() {
                 let value = decode_varint(&mut body).map_err(|_| Malformed)?;
                 if value != 0 || shows_zero || wire == WireType::LengthDelimited {
-                    message.lead(field, out);
+                    message.begin_value(field, out);
                     put_number(out, kind, value);
                 }
             }
@@ -249,7 +256,7 @@ fn put_number(out: &mut Vec<u8>, kind: Kind, value: u64) {
         Kind::Int64 => format!("\"{}\"", value.cast_signed()),
         Kind::Uint64 => format!("\"{value}\""),
         Kind::Enum(names) => {
-            // An enum is the low half of what stands there.
+            // An enum value is the low 32 bits of the varint.
             let number = (value & 0xffff_ffff) as u32;
             let number = number.cast_signed();
             match names.values.iter().find(|(known, _)| *known == number) {
@@ -262,7 +269,7 @@ fn put_number(out: &mut Vec<u8>, kind: Kind, value: u64) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Writes a string in quotes.
+/// Appends `text` as a quoted and escaped JSON string.
 pub fn put_string(out: &mut Vec<u8>, text: &str, form: Form) {
     out.push(b'"');
     for letter in text.chars() {
