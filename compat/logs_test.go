@@ -32,7 +32,7 @@ var (
 	requestID = regexp.MustCompile(`ID:\d+`)
 )
 
-// entry is one line, its fields in their order.
+// entry is a parsed JSON log line that remembers the order of its fields.
 type entry struct {
 	names  []string
 	fields map[string]any
@@ -60,13 +60,13 @@ func readEntry(t *testing.T, line string) entry {
 	return e
 }
 
-// text is a field without the spaces that etcd's library varies, and without ids.
+// text returns a field with normalized spacing and request IDs, because both vary between runs of etcd.
 func (e entry) text(name string) string {
 	text := strings.Join(strings.Fields(fmt.Sprint(e.fields[name])), " ")
 	return requestID.ReplaceAllString(text, "ID:1")
 }
 
-// TestLogs compares what the products write to their logs, line by line in shape.
+// TestLogs checks that the logs of Quorate have the same format as those of etcd.
 func TestLogs(t *testing.T) {
 	t.Parallel()
 	t.Run("lines", logLines)
@@ -77,8 +77,8 @@ func TestLogs(t *testing.T) {
 	t.Run("zone", logZone)
 }
 
-// logLines: every line has etcd's shape, tools find what they wait for, and slow requests are told
-// with the same fields.
+// logLines checks that every line has etcd's format, that the messages which tools wait for appear, and that slow
+// requests are logged with the same fields.
 func logLines(t *testing.T) {
 	p := launchPair(t, "--warning-unary-request-duration=1ns", "--warning-apply-duration=1ns")
 	out := both(func(kind harness.Kind) string {
@@ -100,18 +100,18 @@ func logLines(t *testing.T) {
 		must(client.Delete(ctx, "c"))
 		must(client.Compact(ctx, 2, clientv3.WithCompactPhysical()))
 		if _, err := client.Get(ctx, "c", clientv3.WithRev(1)); err == nil {
-			t.Error("compacted, and answered")
+			t.Error("a read at a compacted revision succeeded")
 		}
 		must(client.MemberList(ctx))
-		client.Close() // etcd waits for it
+		client.Close() // etcd does not stop while a client is connected
 		if err := m.Stop(); err != nil {
 			return err.Error()
 		}
-		var told []string
+		var logged []string
 		log := m.LastLog()
 		for _, line := range splitLines(strings.TrimSpace(log)) {
 			if !jsonLine.MatchString(line) {
-				t.Errorf("%s: not a line: %s", kind, line)
+				t.Errorf("%s: malformed log line: %s", kind, line)
 				continue
 			}
 			e := readEntry(t, line)
@@ -120,7 +120,7 @@ func logLines(t *testing.T) {
 			case "request stats":
 				values = []string{"response type", "request count", "request size", "response count", "request content"}
 			case "apply request took too long":
-				if !strings.Contains(e.text("request"), "key:") { // the cluster's own business
+				if !strings.Contains(e.text("request"), "key:") { // an internal request of the cluster
 					continue
 				}
 				values = []string{"expected-duration", "prefix", "request", "response", "error"}
@@ -137,10 +137,10 @@ func logLines(t *testing.T) {
 			for _, name := range values {
 				text += "\n   " + name + "=" + e.text(name)
 			}
-			told = append(told, text)
+			logged = append(logged, text)
 			if kind == harness.Ours && strings.Contains(text, "KV/Put") &&
 				!strings.HasSuffix(strings.Join(e.names, ","), ",queue,sync,quorum,apply,send") {
-				t.Errorf("it does not say where the time went: %s", line)
+				t.Errorf("the line has no breakdown by stage: %s", line)
 			}
 		}
 		for _, wanted := range []string{`"msg":"ready to serve client requests"`, `"msg":"starting an etcd server"`,
@@ -148,11 +148,11 @@ func logLines(t *testing.T) {
 			`"v2-deprecation":"write-only"`, `"msg":"published local member to cluster through raft"`,
 			`"msg":"finished scheduled compaction"`, `"msg":"closed etcd server"`} {
 			if !strings.Contains(log, wanted) {
-				t.Errorf("%s never says %s", kind, wanted)
+				t.Errorf("%s never logs %s", kind, wanted)
 			}
 		}
-		sort.Strings(told)
-		return strings.Join(told, "\n")
+		sort.Strings(logged)
+		return strings.Join(logged, "\n")
 	})
 	if out[0] != out[1] {
 		t.Error(sideBySide(out[0], out[1]))
@@ -163,18 +163,18 @@ func logConsole(t *testing.T) {
 	for _, m := range launchPair(t, "--log-format=console") {
 		fields := 0
 		for _, line := range splitLines(strings.TrimSpace(m.LastLog())) {
-			if strings.Contains(line, "ETCD_VERIFY") { // told before the format is known
+			if strings.Contains(line, "ETCD_VERIFY") { // logged before the format is configured
 				continue
 			}
 			match := consoleLine.FindStringSubmatch(line)
 			if match == nil {
-				t.Errorf("%s: not a line: %s", m.Kind, line)
+				t.Errorf("%s: malformed log line: %s", m.Kind, line)
 				continue
 			}
 			if match[6] != "" && json.Valid([]byte(match[6])) {
 				fields++
 				if strings.Contains(match[6], `":"`) || strings.Contains(match[6], `","`) {
-					t.Errorf("%s: no spaces: %s", m.Kind, line)
+					t.Errorf("%s: console fields lack spaces: %s", m.Kind, line)
 				}
 			}
 		}
@@ -184,7 +184,7 @@ func logConsole(t *testing.T) {
 	}
 }
 
-// logOptions: what no log can be made of is refused in the same words.
+// logOptions checks that both servers reject invalid logging and tracing flags with the same error.
 func logOptions(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "x.log")
@@ -225,7 +225,7 @@ func logOptions(t *testing.T) {
 	}
 }
 
-// logRotation: a full file gets the same kind of name, and is compressed.
+// logRotation checks that both servers name and compress a rotated log file in the same way.
 func logRotation(t *testing.T) {
 	out := both(func(kind harness.Kind) string {
 		dir := filepath.Join(t.TempDir(), "new")
@@ -267,7 +267,7 @@ func logRotation(t *testing.T) {
 	}
 }
 
-// writeLog makes a member write n times two lines of 60 KB about slow requests.
+// writeLog sends n puts, each of which makes the member log two 60 KB lines about a slow request.
 func writeLog(t *testing.T, m *harness.Member, n int) {
 	t.Helper()
 	client := m.Client()
@@ -279,22 +279,22 @@ func writeLog(t *testing.T, m *harness.Member, n int) {
 	}
 }
 
-// logJournal: both send the same fields to the journal's socket, which is this test.
+// logJournal listens on the journal's socket and checks that both servers send the same fields to it.
 func logJournal(t *testing.T) {
 	const socket = "/run/systemd/journal/socket"
 	if _, err := os.Stat(socket); err == nil {
-		t.Skip("there is a journal here")
+		t.Skip("a real journal is running on this machine")
 	}
 	if err := os.MkdirAll(filepath.Dir(socket), 0o755); err != nil {
-		t.Skipf("no journal can be made here: %v", err)
+		t.Skipf("cannot create a journal socket: %v", err)
 	}
 	listener, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	if err != nil {
-		t.Skipf("no journal can be made here: %v", err)
+		t.Skipf("cannot create a journal socket: %v", err)
 	}
 	defer os.Remove(socket)
 	defer listener.Close()
-	told := map[string]string{}
+	logged := map[string]string{}
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 		m := harness.NewMember(kind, t.TempDir(), "--log-outputs=systemd/journal")
 		t.Cleanup(m.Kill)
@@ -302,7 +302,7 @@ func logJournal(t *testing.T) {
 			t.Fatal(err)
 		}
 		buffer := make([]byte, 1<<20)
-		for told[kind.String()] == "" {
+		for logged[kind.String()] == "" {
 			_ = listener.SetReadDeadline(time.Now().Add(harness.StartTimeout))
 			n, err := listener.Read(buffer)
 			if err != nil {
@@ -311,7 +311,7 @@ func logJournal(t *testing.T) {
 			fields := readDatagram(buffer[:n])
 			if strings.Contains(fields["MESSAGE"], "ready to serve client requests") {
 				if !jsonLine.MatchString(strings.TrimSuffix(fields["MESSAGE"], "\n")) {
-					t.Errorf("%s: not a line: %q", kind, fields["MESSAGE"])
+					t.Errorf("%s: malformed log line: %q", kind, fields["MESSAGE"])
 				}
 				if fields["PACKAGE"] == "" || fields["SYSLOG_IDENTIFIER"] == "" {
 					t.Errorf("%s: %q", kind, fields)
@@ -321,7 +321,7 @@ func logJournal(t *testing.T) {
 					names = append(names, name)
 				}
 				sort.Strings(names)
-				told[kind.String()] = fmt.Sprint(names, fields["PRIORITY"], strings.HasSuffix(fields["MESSAGE"], "\n"))
+				logged[kind.String()] = fmt.Sprint(names, fields["PRIORITY"], strings.HasSuffix(fields["MESSAGE"], "\n"))
 			}
 		}
 		m.Kill()
@@ -329,12 +329,12 @@ func logJournal(t *testing.T) {
 			t.Errorf("%s: the lines are on stderr, too", kind)
 		}
 	}
-	if told["etcd"] != told["quorate"] {
-		t.Error(sideBySide(told["etcd"], told["quorate"]))
+	if logged["etcd"] != logged["quorate"] {
+		t.Error(sideBySide(logged["etcd"], logged["quorate"]))
 	}
 }
 
-// readDatagram reads the journal's own form.
+// readDatagram parses a datagram of the native journal protocol.
 func readDatagram(data []byte) map[string]string {
 	fields := map[string]string{}
 	for len(data) > 0 {
@@ -354,10 +354,10 @@ func readDatagram(data []byte) map[string]string {
 	return fields
 }
 
-// logZone: times are those of the machine's zone.
+// logZone checks that log timestamps use the time zone in TZ.
 func logZone(t *testing.T) {
 	if _, err := os.Stat("/usr/share/zoneinfo/Asia/Kolkata"); err != nil {
-		t.Skip("no zones here")
+		t.Skip("the time zone database is not installed")
 	}
 	out := both(func(kind harness.Kind) string {
 		m := harness.NewMember(kind, t.TempDir())
@@ -382,7 +382,8 @@ func logZone(t *testing.T) {
 	}
 }
 
-// TestLogBlocked: nobody reads the pipe that stderr is; puts go on, and later the log says what it lost.
+// TestLogBlocked checks that puts continue while stderr is a pipe that nothing reads, and that the log later reports
+// the dropped lines.
 func TestLogBlocked(t *testing.T) {
 	t.Parallel()
 	tools, err := harness.LoadTools()
@@ -440,7 +441,7 @@ func TestLogBlocked(t *testing.T) {
 			t.Errorf("%v lines were lost", count)
 		}
 	case <-time.After(20 * time.Second):
-		t.Error("nothing tells that lines were lost")
+		t.Error("the log does not report the dropped lines")
 	}
 	harness.MustStop(t, m)
 }
@@ -449,7 +450,7 @@ type nopWriter struct{}
 
 func (nopWriter) Write(p []byte) (int, error) { return len(p), nil }
 
-// TestLogClosed: stderr is closed under the member, and it is stopped while nobody reads.
+// TestLogClosed checks that a member keeps serving, and stops cleanly, after the reader of its stderr has exited.
 func TestLogClosed(t *testing.T) {
 	t.Parallel()
 	tools, err := harness.LoadTools()
@@ -468,8 +469,8 @@ func TestLogClosed(t *testing.T) {
 	harness.MustStop(t, m)
 }
 
-// TestLogFullDisk: the log's disk is full; puts go on, and when it has space again the log says what
-// is missing.
+// TestLogFullDisk checks that puts continue while the log's disk is full, and that the log reports the dropped lines
+// once there is space again.
 func TestLogFullDisk(t *testing.T) {
 	t.Parallel()
 	m := harness.Prepare(t, harness.Ours, "--warning-unary-request-duration=1ns", "--warning-apply-duration=1ns")
@@ -499,12 +500,12 @@ func TestLogFullDisk(t *testing.T) {
 		if strings.Contains(string(text), "log lines were dropped") {
 			last := splitLines(strings.TrimSpace(string(text)))
 			if !jsonLine.MatchString(last[len(last)-1]) {
-				t.Errorf("the last line is not whole: %.200s", last[len(last)-1])
+				t.Errorf("the last line is incomplete: %.200s", last[len(last)-1])
 			}
 			break
 		}
 		if time.Now().After(end) {
-			t.Fatalf("nothing tells that lines were lost: %d bytes", len(text))
+			t.Fatalf("the log does not report the dropped lines: %d bytes", len(text))
 		}
 	}
 	harness.MustStop(t, m)

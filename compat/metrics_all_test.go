@@ -23,15 +23,15 @@ import (
 	"quorate/compat/harness"
 )
 
-// A family is one metric as a scraper sees it.
+// family is a parsed Prometheus metric family.
 type family struct {
 	kind    string
-	series  map[string]float64 // by its labels, `le` included, in braces
+	series  map[string]float64 // keyed by the sample name and its labels, including `le`
 	labels  map[string]map[string]bool
 	buckets map[string]bool
 }
 
-// families reads what a member shows.
+// families fetches and parses a member's /metrics.
 func families(t testing.TB, m *harness.Member) map[string]*family {
 	t.Helper()
 	p, err := http.Get(m.ClientURL() + "/metrics")
@@ -51,12 +51,12 @@ func families(t testing.TB, m *harness.Member) map[string]*family {
 		switch {
 		case strings.HasPrefix(line, "# HELP "):
 			if len(words) < 4 || words[3] == "" {
-				t.Errorf("%s: nothing is said of it", words[2])
+				t.Errorf("%s: the help text is empty", words[2])
 			}
 		case strings.HasPrefix(line, "# TYPE "):
 			now = &family{words[3], map[string]float64{}, map[string]map[string]bool{}, map[string]bool{}}
 			if all[words[2]] != nil {
-				t.Errorf("%s comes twice", words[2])
+				t.Errorf("%s appears twice", words[2])
 			}
 			all[words[2]] = now
 		default:
@@ -74,7 +74,7 @@ func (f *family) add(t testing.TB, line string) {
 		t.Fatal(line)
 	}
 	if _, twice := f.series[line[:space]]; twice {
-		t.Errorf("%s comes twice", line[:space])
+		t.Errorf("%s appears twice", line[:space])
 	}
 	f.series[line[:space]] = value
 	_, rest, has := strings.Cut(line[:space], "{")
@@ -95,18 +95,18 @@ func (f *family) add(t testing.TB, line string) {
 	}
 }
 
-// meaningless are etcd's families that cannot have a value of ours, with the reason. COMPAT.md has the
-// same list.
-var meaningless = map[string]string{
-	"go_":                    "of Go's runtime",
-	"etcd_server_go_version": "of Go's runtime",
-	"etcd_grpc_proxy_":       "of the gRPC proxy, which is a process of its own; etcd's server always shows 0",
-	"etcd_debugging_store_":  "of the store of version 2",
-	"etcd_debugging_disk_backend_commit_rebalance_duration_seconds": "a commit merges small pages while it makes the others: there is no such step",
+// notApplicable lists the etcd metrics that Quorate omits, by name prefix and with the reason. COMPAT.md has the same
+// list.
+var notApplicable = map[string]string{
+	"go_":                    "describes the Go runtime",
+	"etcd_server_go_version": "describes the Go runtime",
+	"etcd_grpc_proxy_":       "describes the gRPC proxy, a separate process; always 0 in an etcd server",
+	"etcd_debugging_store_":  "describes etcd's v2 store",
+	"etcd_debugging_disk_backend_commit_rebalance_duration_seconds": "a commit has no separate rebalance step",
 }
 
-func isMeaningless(name string) bool {
-	for prefix := range meaningless {
+func isNotApplicable(name string) bool {
+	for prefix := range notApplicable {
 		if strings.HasPrefix(name, prefix) {
 			return true
 		}
@@ -114,26 +114,26 @@ func isMeaningless(name string) bool {
 	return false
 }
 
-// ids are labels whose values differ from member to member and from run to run.
+// ids lists the labels whose values differ between members and between runs.
 var ids = map[string]bool{"Local": true, "Remote": true, "To": true, "From": true, "server_id": true}
 
-// fleeting are families that are there when something went wrong on a connection; whether it did in a
-// member that was killed or caught up is a matter of moments.
-var fleeting = map[string]bool{
+// timingDependent lists the metrics that appear only after a connection error. Whether killing or restarting a member
+// causes such an error depends on timing.
+var timingDependent = map[string]bool{
 	"etcd_network_disconnected_peers_total": true, "etcd_network_peer_sent_failures_total": true,
 	"etcd_network_peer_received_failures_total": true,
-	// Ours counts nonsense from clients; etcd counts a transport that fails at the right moment.
+	// Quorate counts invalid client messages here; etcd counts transport failures, depending on their timing.
 	"etcd_network_server_stream_failures_total": true,
 }
 
-// compareFamilies demands the same names, types, labels and buckets, and the same values of labels if
-// both have lived through the same.
-func compareFamilies(t *testing.T, real, ours map[string]*family, sameLife bool) {
+// compareFamilies requires the same metric names, types, labels and buckets in both servers. With sameHistory, it also
+// requires the same label values.
+func compareFamilies(t *testing.T, real, ours map[string]*family, sameHistory bool) {
 	t.Helper()
 	for _, name := range slices.Sorted(maps.Keys(real)) {
 		theirs, own := real[name], ours[name]
-		if isMeaningless(name) != (own == nil) && !fleeting[name] {
-			t.Errorf("%s: to be absent %v, is there %v", name, isMeaningless(name), own != nil)
+		if isNotApplicable(name) != (own == nil) && !timingDependent[name] {
+			t.Errorf("%s: expected absent: %v, present: %v", name, isNotApplicable(name), own != nil)
 		}
 		if own == nil {
 			continue
@@ -152,20 +152,19 @@ func compareFamilies(t *testing.T, real, ours map[string]*family, sameLife bool)
 		}
 		for label, values := range theirs.labels {
 			a, b := sorted(values), sorted(own.labels[label])
-			if own.labels[label] == nil || a != b && sameLife && !ids[label] {
+			if own.labels[label] == nil || a != b && sameHistory && !ids[label] {
 				t.Errorf("%s: label %s\netcd:    %s\nquorate: %s", name, label, a, b)
 			}
 		}
 	}
 	for name := range ours {
-		if real[name] == nil && !fleeting[name] && !strings.HasPrefix(name, "quorate_") {
+		if real[name] == nil && !timingDependent[name] && !strings.HasPrefix(name, "quorate_") {
 			t.Errorf("etcd has no %s", name)
 		}
 	}
 }
 
-// equalValues are samples that must be the same on both when the same was done, by their prefix. Reads
-// that etcd makes for itself are done away with by what grew.
+// equalValues lists, by name prefix, the samples that must be equal in both servers after the same workload.
 var equalValues = []string{
 	"etcd_mvcc_put_total", "etcd_mvcc_delete_total", "etcd_mvcc_txn_total",
 	"etcd_debugging_mvcc_total_put_size_in_bytes", "etcd_debugging_mvcc_keys_total",
@@ -192,7 +191,7 @@ var equalValues = []string{
 	"process_virtual_memory_max_bytes", "promhttp_metric_handler_requests_in_flight",
 }
 
-// hashes by time: how long a hash takes decides its bucket.
+// isTimed reports whether a sample depends on how long something took, and so cannot be compared.
 func isTimed(sample string) bool {
 	return strings.Contains(sample, "_seconds_bucket") || strings.Contains(sample, "_seconds_sum") ||
 		strings.Contains(sample, "_milliseconds_bucket")
@@ -204,8 +203,7 @@ func comparable(sample string) bool {
 	})
 }
 
-// grown tells by how much samples that must be equal have grown; the whole value of those that say
-// what is now.
+// compareValues requires that both servers have the same value for every sample in equalValues.
 func compareValues(t testing.TB, families [2]map[string]*family) {
 	t.Helper()
 	values := func(all map[string]*family) map[string]float64 {
@@ -235,7 +233,7 @@ func compareValues(t testing.TB, families [2]map[string]*family) {
 	t.Logf("evidence: %d values are equal", compared)
 }
 
-// exercise does something of everything on a single member.
+// exercise sends key-value, lease and compaction requests to a single member.
 func exercise(c *C) {
 	c.Put("a=1", "b=22", "c=333")
 	for _, key := range []string{"a", "nothing"} {
@@ -258,8 +256,8 @@ func exercise(c *C) {
 	c.Compact(c.Base+2, true)
 }
 
-// streamed is what the workload does by streams and over HTTP.
-func streamed(t *testing.T, m *harness.Member) {
+// exerciseStreams runs the part of the workload that uses streams, maintenance calls and HTTP.
+func exerciseStreams(t *testing.T, m *harness.Member) {
 	conn, err := m.Dial()
 	if err != nil {
 		t.Fatal(err)
@@ -273,7 +271,7 @@ func streamed(t *testing.T, m *harness.Member) {
 			t.Fatal(m.Kind, err)
 		}
 	}
-	// A watcher that is told of three events, one by one, and is canceled.
+	// The first watcher receives three events, one at a time, and is then canceled.
 	watch, err := pb.NewWatchClient(conn).Watch(ctx)
 	must(err)
 	create := &pb.WatchCreateRequest{Key: b("w")}
@@ -293,7 +291,7 @@ func streamed(t *testing.T, m *harness.Member) {
 	must(err)
 	must(watch.CloseSend())
 
-	// One that stays.
+	// The second watcher stays open.
 	staying, err := pb.NewWatchClient(conn).Watch(ctx)
 	must(err)
 	must(staying.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}))
@@ -325,47 +323,47 @@ func streamed(t *testing.T, m *harness.Member) {
 		must(err)
 		p.Body.Close()
 	}
-	// What is no request breaks a stream.
+	// An invalid message makes a stream fail.
 	for _, path := range []string{"/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive"} {
 		bad, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, path,
 			grpc.ForceCodec(rawCodec{}))
 		must(err)
-		nonsense := []byte{0xff, 0xff}
-		must(bad.SendMsg(&nonsense))
+		invalid := []byte{0xff, 0xff}
+		must(bad.SendMsg(&invalid))
 		var answer []byte
 		if err := bad.RecvMsg(&answer); err == nil {
-			t.Error(m.Kind, path, "takes nonsense")
+			t.Error(m.Kind, path, "accepts an invalid message")
 		} else {
 			t.Log(m.Kind, path, err)
 		}
 	}
 }
 
-// TestMetricsAll does something of everything on both, and compares everything that can be scraped.
+// TestMetricsAll runs the same broad workload on etcd and Quorate, and compares all exported metrics.
 func TestMetricsAll(t *testing.T) {
 	t.Parallel()
 	for _, detail := range []string{"basic", "extensive"} {
 		t.Run(detail, func(t *testing.T) {
 			p := launchPair(t, "--metrics="+detail)
-			said := both(func(kind harness.Kind) string {
-				said := runCase(Case{Run: exercise}, p[kind])
-				streamed(t, p[kind])
-				return said
+			output := both(func(kind harness.Kind) string {
+				output := runCase(Case{Run: exercise}, p[kind])
+				exerciseStreams(t, p[kind])
+				return output
 			})
-			if said[0] != said[1] {
-				t.Errorf("etcd:\n%s\nquorate:\n%s", said[0], said[1])
+			if output[0] != output[1] {
+				t.Errorf("etcd:\n%s\nquorate:\n%s", output[0], output[1])
 			}
-			expired(t, p)
+			expireLease(t, p)
 			compareValues(harness.Timing(t), settledFamilies(t, p))
-			raisedAndDisarmed(t, p)
+			raiseAndDisarm(t, p)
 			seen := settledFamilies(t, p)
 			compareFamilies(t, seen[harness.Real], seen[harness.Ours], true)
 		})
 	}
 }
 
-// expired lets a lease run out, with a key.
-func expired(t *testing.T, p pair) {
+// expireLease grants a short lease with one key and waits until it expires.
+func expireLease(t *testing.T, p pair) {
 	t.Helper()
 	both(func(kind harness.Kind) bool {
 		before := families(t, p[kind])
@@ -380,13 +378,13 @@ func expired(t *testing.T, p pair) {
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		t.Error(p[kind].Kind, "ends no lease")
+		t.Error(p[kind].Kind, "never expired the lease")
 		return false
 	})
 }
 
-// raisedAndDisarmed raises an alarm and takes it back.
-func raisedAndDisarmed(t *testing.T, p pair) {
+// raiseAndDisarm raises an alarm and then disarms it.
+func raiseAndDisarm(t *testing.T, p pair) {
 	t.Helper()
 	both(func(kind harness.Kind) bool {
 		client := p[kind].Client()
@@ -411,15 +409,15 @@ func raisedAndDisarmed(t *testing.T, p pair) {
 	})
 }
 
-// settledFamilies waits until nothing is on its way, and the compactions are done.
+// settledFamilies scrapes both servers after a pause that lets requests and compactions finish.
 func settledFamilies(t *testing.T, p pair) [2]map[string]*family {
 	t.Helper()
 	time.Sleep(200 * time.Millisecond)
 	return both(func(kind harness.Kind) map[string]*family { return families(t, p[kind]) })
 }
 
-// TestMetricsCluster compares what three members of each show, in each role, with one that is gone and
-// one that needs a snapshot.
+// TestMetricsCluster compares the metrics of three-member clusters of etcd and Quorate, for the leader, a follower, and
+// a member that was killed and then caught up from a snapshot.
 func TestMetricsCluster(t *testing.T) {
 	t.Parallel()
 	shown := both(func(kind harness.Kind) map[string]map[string]*family { return clusterFamilies(t, kind) })
@@ -455,7 +453,7 @@ func clusterFamilies(t *testing.T, kind harness.Kind) map[string]map[string]*fam
 			t.Errorf("the leader of %s shows no %s", kind, name)
 		}
 	}
-	// Who caught up by a snapshot alone has applied nothing, and has no figures of that.
+	// A member that caught up only from a snapshot has no apply metrics yet, so make it apply an entry.
 	putKey(t, c.ClientOf(lagging), "after", "x")
 	c.Settle()
 	return map[string]map[string]*family{
@@ -463,8 +461,8 @@ func clusterFamilies(t *testing.T, kind harness.Kind) map[string]map[string]*fam
 	}
 }
 
-// TestMetricsHangingScrapers lets many scrapers ask and read nothing: the next one is answered, and the
-// memory stays bounded.
+// TestMetricsHangingScrapers opens many scrapes that never read their response. A further scrape must still succeed,
+// and memory usage must stay bounded.
 func TestMetricsHangingScrapers(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, "--metrics=extensive")
@@ -482,7 +480,7 @@ func TestMetricsHangingScrapers(t *testing.T) {
 		if err := conn.(*net.TCPConn).SetReadBuffer(4096); err != nil {
 			t.Fatal(err)
 		}
-		// Several at once, so that what the socket takes is not all.
+		// Pipeline several requests, so that the responses exceed the socket buffers.
 		for range 20 {
 			fmt.Fprintf(conn, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n")
 		}
@@ -494,12 +492,12 @@ func TestMetricsHangingScrapers(t *testing.T) {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	// Who still has room asks again and waits for the next text; then nobody waits but this one.
+	// Connections with free buffer space keep requesting for a while. Wait until only our own scrape is in flight.
 	const inFlight = "promhttp_metric_handler_requests_in_flight"
 	in := families(t, m)[inFlight].series[inFlight]
 	for deadline := time.Now().Add(20 * time.Second); in > 1; in = families(t, m)[inFlight].series[inFlight] {
 		if time.Now().After(deadline) {
-			t.Errorf("%v answers are on their way", in)
+			t.Errorf("%v scrapes are still in flight", in)
 			break
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -514,14 +512,14 @@ func TestMetricsHangingScrapers(t *testing.T) {
 	t.Logf("evidence: %d scrapers hang, memory %d -> %d MiB", scrapers, before, after)
 }
 
-// named is one expression of a dashboard or a rule, and the metrics in it.
-type named struct {
+// deployedQuery is a PromQL expression from a dashboard or an alert rule, with the metrics that it uses.
+type deployedQuery struct {
 	from, expr string
 	metrics    []string
 }
 
 // deployed lists every expression that is shipped in deploy/.
-func deployed(t *testing.T) []named {
+func deployed(t *testing.T) []deployedQuery {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(harness.Root(), "..", "deploy", "grafana", "quorate.json"))
 	if err != nil {
@@ -536,11 +534,11 @@ func deployed(t *testing.T) []named {
 	if err := json.Unmarshal(text, &board); err != nil {
 		t.Fatal(err)
 	}
-	var all []named
+	var all []deployedQuery
 	var expressions []string
 	for _, panel := range board.Panels {
 		for _, target := range panel.Targets {
-			all = append(all, named{from: panel.Title, expr: target.Expr})
+			all = append(all, deployedQuery{from: panel.Title, expr: target.Expr})
 			expressions = append(expressions, strings.ReplaceAll(target.Expr, "$__rate_interval", "5m"))
 		}
 	}
@@ -552,12 +550,13 @@ func deployed(t *testing.T) []named {
 		all[i].metrics = metrics[i]
 	}
 	for name := range namedByRules(t) {
-		all = append(all, named{"rules", name, []string{name}})
+		all = append(all, deployedQuery{"rules", name, []string{name}})
 	}
 	return all
 }
 
-// checkDeployed: what the dashboard and the rules name is there, in ours, and in etcd unless it is ours.
+// checkDeployed checks that every metric in the dashboard and the alert rules is exported. etcd is exempt from the
+// metrics that begin with quorate_.
 func checkDeployed(t *testing.T, shown map[string]map[string]*family, kind harness.Kind) {
 	t.Helper()
 	known := map[string]bool{"up": true, "etcd_debugging_server_alarms": true,

@@ -15,7 +15,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// scrape reads the samples of a member.
+// scrape fetches a member's /metrics and returns the value of each sample.
 func scrape(m *harness.Member) map[string]float64 {
 	p, err := http.Get(m.ClientURL() + "/metrics")
 	if err != nil {
@@ -29,7 +29,7 @@ func scrape(m *harness.Member) map[string]float64 {
 	return parseSamples(string(text))
 }
 
-// parseSamples reads the lines of a scrape.
+// parseSamples parses the Prometheus text format into the value of each sample.
 func parseSamples(text string) map[string]float64 {
 	samples := map[string]float64{}
 	for _, line := range splitLines(text) {
@@ -46,7 +46,7 @@ func parseSamples(text string) map[string]float64 {
 	return samples
 }
 
-// counted are the samples that say how often something was done, and what must be equal in them.
+// counted reports whether a sample counts operations, and must therefore increase equally in both servers.
 func counted(name string) bool {
 	for _, prefix := range []string{"etcd_mvcc_put_total", "etcd_mvcc_range_total", "etcd_mvcc_txn_total",
 		"etcd_mvcc_delete_total", "etcd_debugging_mvcc_total_put_size_in_bytes",
@@ -63,7 +63,7 @@ func counted(name string) bool {
 	return false
 }
 
-// TestMetrics does the same on both and compares by how much each counter has grown.
+// TestMetrics sends the same requests to etcd and Quorate, and compares how much each counter increases.
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	p := launchPair(t)
@@ -133,18 +133,18 @@ func TestMetrics(t *testing.T) {
 		t.Run(one.Name, func(t *testing.T) {
 			grown := both(func(kind harness.Kind) string {
 				before := scrape(p[kind])
-				said := runCase(one, p[kind])
+				output := runCase(one, p[kind])
 				var lines []string
 				for name, value := range scrape(p[kind]) {
 					if one.Name == "compaction" && name == "etcd_mvcc_range_total" {
-						continue // etcd asks itself for its revision, and counts that
+						continue // etcd reads its own revision here, and counts that as a range
 					}
 					if counted(name) && value != before[name] {
 						lines = append(lines, fmt.Sprint(name, " +", value-before[name]))
 					}
 				}
 				sort.Strings(lines)
-				return joinLines(lines) + "\n" + said
+				return joinLines(lines) + "\n" + output
 			})
 			if grown[0] != grown[1] {
 				t.Errorf("etcd:\n%s\nquorate:\n%s", grown[0], grown[1])
@@ -154,7 +154,7 @@ func TestMetrics(t *testing.T) {
 	t.Run("expiry", func(t *testing.T) { metricsExpiry(t, p) })
 }
 
-// metricsExpiry: a lease that runs out deletes its keys, and counts as a revocation.
+// metricsExpiry checks that an expired lease counts as a revocation, and its keys as deletions.
 func metricsExpiry(t *testing.T, p pair) {
 	grown := both(func(kind harness.Kind) string {
 		before := scrape(p[kind])

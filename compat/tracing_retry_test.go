@@ -16,9 +16,9 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestTracingRetries: what a collector refuses for now comes again, what it refuses for good does not.
+// TestTracingRetries checks that spans are resent after a collector's transient error, but not after a permanent one.
 func TestTracingRetries(t *testing.T) {
-	t.Parallel() // mostly waiting: etcd comes again after 5 s
+	t.Parallel() // mostly waiting, because etcd retries after 5 s
 	throttled, err := status.New(codes.ResourceExhausted, "for now").WithDetails(
 		&errdetails.RetryInfo{RetryDelay: durationpb.New(100 * time.Millisecond)})
 	if err != nil {
@@ -38,29 +38,29 @@ func TestTracingRetries(t *testing.T) {
 			return err.Error()
 		}
 		id := func(n int) string { return fmt.Sprintf("0af7651916cd43dd8448eb211c8032%02x", n) }
-		ask := func(n int) {
-			tracedRequests[0].ask(metadata.AppendToOutgoingContext(t.Context(),
+		send := func(n int) {
+			tracedRequests[0].send(metadata.AppendToOutgoingContext(t.Context(),
 				"traceparent", "00-"+id(n)+"-b7ad6b7169203331-01"), conn)
 		}
 		for n, refusal := range refusals {
 			c.mu.Lock()
-			c.moods = []mood{{refusal: refusal}}
+			c.replies = []collectorReply{{refusal: refusal}}
 			c.mu.Unlock()
-			ask(n)
+			send(n)
 			for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 				c.mu.Lock()
-				refused := len(c.moods) == 0
+				refused := len(c.replies) == 0
 				c.mu.Unlock()
 				if refused {
 					break
 				}
 			}
 			if refusal == refusals[0] || refusal == refusals[2] {
-				c.of(id(n), 1) // before the next refusal could meet it
+				c.of(id(n), 1) // wait for the retry, so that the next scripted error does not hit it
 			}
 		}
-		// One after the other: when this one is there, what came again is there, too.
-		ask(len(refusals))
+		// Batches are exported in order, so once the last trace has arrived, all retried spans have too.
+		send(len(refusals))
 		lines := []string{fmt.Sprint("the last one: ", len(c.of(id(len(refusals)), 2)))}
 		for n, refusal := range refusals {
 			lines = append(lines, fmt.Sprintf("%v: %v", refusal, len(c.of(id(n), 0)) > 0))
@@ -73,19 +73,19 @@ func TestTracingRetries(t *testing.T) {
 	}
 }
 
-// TestTracingPartialSuccess: what a collector says of spans that it did not take is in the log.
+// TestTracingPartialSuccess checks that a collector's message about partially rejected spans is logged.
 func TestTracingPartialSuccess(t *testing.T) {
 	t.Parallel()
 	for _, one := range []struct {
 		partial *collector.ExportTracePartialSuccess
 		line    string
 	}{
-		{&collector.ExportTracePartialSuccess{RejectedSpans: 1, ErrorMessage: "too old"}, `"count":1,"error":"the collector refused a part: too old"`},
+		{&collector.ExportTracePartialSuccess{RejectedSpans: 1, ErrorMessage: "too old"}, `"count":1,"error":"the collector rejected some spans: too old"`},
 		{&collector.ExportTracePartialSuccess{ErrorMessage: "almost full"}, `"warning":"almost full"`},
 		{&collector.ExportTracePartialSuccess{}, ""},
 	} {
 		c := newCollector(t)
-		c.moods = []mood{{partial: one.partial}}
+		c.replies = []collectorReply{{partial: one.partial}}
 		m := harness.Launch(t, harness.Ours, "--enable-distributed-tracing", "--distributed-tracing-address="+c.address,
 			"--distributed-tracing-sampling-rate=1000000")
 		client := m.Client()
@@ -93,12 +93,12 @@ func TestTracingPartialSuccess(t *testing.T) {
 		if _, err := client.Put(t.Context(), "a", "b"); err != nil {
 			t.Fatal(err)
 		}
-		harness.MustStop(t, m) // sends what is left
-		if len(c.moods) > 0 {
+		harness.MustStop(t, m) // exports the remaining spans
+		if len(c.replies) > 0 {
 			t.Errorf("%v: nothing was sent", one.partial)
 		}
-		if said := strings.Contains(m.Log(), "collector"); said != (one.line != "") || !strings.Contains(m.Log(), one.line) {
-			t.Errorf("%v: the log does not say %s\n%s", one.partial, one.line, m.LogTail(5))
+		if logged := strings.Contains(m.Log(), "collector"); logged != (one.line != "") || !strings.Contains(m.Log(), one.line) {
+			t.Errorf("%v: the log does not contain %s\n%s", one.partial, one.line, m.LogTail(5))
 		}
 	}
 }

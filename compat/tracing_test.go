@@ -22,23 +22,23 @@ import (
 	"quorate/compat/harness"
 )
 
-// span is what a collector was sent, with who sent it.
+// span is a span that the collector received, with its resource and its instrumentation scope.
 type span struct {
 	*trace.Span
 	resource, scope string
 }
 
-// tracesCollector is an OTLP collector.
+// tracesCollector is a mock OTLP collector that records the spans it receives.
 type tracesCollector struct {
 	collector.UnimplementedTraceServiceServer
 	address string
 	mu      sync.Mutex
 	spans   []span
-	moods   []mood // of the next exports
+	replies []collectorReply // the responses to the next exports
 }
 
-// mood is how a collector answers an export: with an error, which takes nothing, or with a remark.
-type mood struct {
+// collectorReply is a scripted response to an export: an error, which discards the spans, or a partial success.
+type collectorReply struct {
 	refusal error
 	partial *collector.ExportTracePartialSuccess
 }
@@ -61,9 +61,9 @@ func (c *tracesCollector) Export(
 ) (*collector.ExportTraceServiceResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var now mood
-	if len(c.moods) > 0 {
-		now, c.moods = c.moods[0], c.moods[1:]
+	var now collectorReply
+	if len(c.replies) > 0 {
+		now, c.replies = c.replies[0], c.replies[1:]
 	}
 	if now.refusal != nil {
 		return nil, now.refusal
@@ -78,7 +78,7 @@ func (c *tracesCollector) Export(
 	return &collector.ExportTraceServiceResponse{PartialSuccess: now.partial}, nil
 }
 
-// of waits for the spans of a trace until there are n of them.
+// of returns the spans of a trace, after waiting up to 20 seconds for n of them to arrive.
 func (c *tracesCollector) of(id string, n int) []span {
 	for end := time.Now().Add(20 * time.Second); ; time.Sleep(20 * time.Millisecond) {
 		c.mu.Lock()
@@ -108,11 +108,11 @@ func attributes(list []*common.KeyValue, values bool) string {
 	return strings.Join(texts, " ")
 }
 
-// traced is one request, and how many spans it makes.
+// traced is a test request and the number of spans that it should produce.
 type traced struct {
 	what  string
 	spans int
-	ask   func(context.Context, *grpc.ClientConn)
+	send  func(context.Context, *grpc.ClientConn)
 }
 
 var tracedRequests = []traced{
@@ -175,8 +175,8 @@ var tracedRequests = []traced{
 	}},
 }
 
-// TestTracing sends the same requests to both products, which send their spans to a collector: names,
-// kinds, parents, attributes and events must be equal.
+// TestTracing sends the same requests to etcd and Quorate, and checks that they export spans with the same names,
+// kinds, parents, attributes and events.
 func TestTracing(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
@@ -194,18 +194,18 @@ func TestTracing(t *testing.T) {
 			return err.Error()
 		}
 		defer conn.Close()
-		var told strings.Builder
+		var report strings.Builder
 		for n, one := range tracedRequests {
 			id := fmt.Sprintf("0af7651916cd43dd8448eb211c8031%02x", n+1)
-			// What the caller does not follow is not followed here either.
+			// If the caller does not sample a trace (flags 00), the server must not sample it either.
 			for _, flags := range []string{"00", "01"} {
-				one.ask(metadata.AppendToOutgoingContext(t.Context(), "traceparent", "00-"+id+"-b7ad6b7169203331-"+flags,
+				one.send(metadata.AppendToOutgoingContext(t.Context(), "traceparent", "00-"+id+"-b7ad6b7169203331-"+flags,
 					"tracestate", "a=b"), conn)
 			}
-			fmt.Fprintf(&told, "== %s\n%s", one.what, describeSpans(c.of(id, one.spans), m))
+			fmt.Fprintf(&report, "== %s\n%s", one.what, describeSpans(c.of(id, one.spans), m))
 		}
-		// A trace may begin here.
-		tracedRequests[0].ask(t.Context(), conn)
+		// A request without a traceparent header starts a new trace.
+		tracedRequests[0].send(t.Context(), conn)
 		for end := time.Now().Add(20 * time.Second); ; time.Sleep(20 * time.Millisecond) {
 			c.mu.Lock()
 			begun := slices.ContainsFunc(c.spans, func(s span) bool {
@@ -213,10 +213,10 @@ func TestTracing(t *testing.T) {
 			})
 			c.mu.Unlock()
 			if begun {
-				return told.String()
+				return report.String()
 			}
 			if time.Now().After(end) {
-				return told.String() + "no trace begins here"
+				return report.String() + "no new trace was started"
 			}
 		}
 	})
@@ -224,16 +224,16 @@ func TestTracing(t *testing.T) {
 		t.Error(sideBySide(out[0], out[1]))
 	}
 	if !strings.Contains(out[0], "Receive raft result") {
-		t.Errorf("etcd told nothing:\n%s", out[0])
+		t.Errorf("etcd exported no raft events:\n%s", out[0])
 	}
 }
 
-// describeSpans tells what is the same in every run; the times must be in order.
+// describeSpans prints the parts of the spans that are the same in every run, and whether their times are in order.
 func describeSpans(spans []span, m *harness.Member) string {
 	slices.SortFunc(spans, func(a, b span) int { return -strings.Compare(a.Kind.String(), b.Kind.String()) })
 	var text strings.Builder
 	for _, s := range spans {
-		if s.Name == "watch" { // ours has none
+		if s.Name == "watch" { // Quorate has no span for each watcher
 			continue
 		}
 		parent := "the caller's"
@@ -256,7 +256,7 @@ func describeSpans(spans []span, m *harness.Member) string {
 	return text.String()
 }
 
-// TestTracingWithoutCollector: nobody listens, or somebody who never answers; requests do not notice.
+// TestTracingWithoutCollector checks that requests succeed when the collector is unreachable or never responds.
 func TestTracingWithoutCollector(t *testing.T) {
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
@@ -281,9 +281,9 @@ func TestTracingWithoutCollector(t *testing.T) {
 			}
 		}
 		harness.MustStop(t, m)
-		said := strings.Count(m.Log(), "spans were not sent")
-		if address != silent.Addr().String() && said != 1 {
-			t.Errorf("%s: %d lines say that spans are lost\n%s", address, said, m.LogTail(5))
+		reports := strings.Count(m.Log(), "spans were not sent")
+		if address != silent.Addr().String() && reports != 1 {
+			t.Errorf("%s: %d lines report dropped spans\n%s", address, reports, m.LogTail(5))
 		}
 	}
 }

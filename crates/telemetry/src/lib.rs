@@ -1,4 +1,4 @@
-//! What a process reports about itself: log lines, metrics, traces, profiles.
+//! The observability of a process: logs, metrics, traces and profiles.
 //!
 //! ```text
 //!  any code ─► log ────────────────────────► stderr, files, the journal
@@ -8,9 +8,10 @@
 //!                          profiles ───────► /debug/pprof
 //! ```
 //!
-//! *Invariants.* No request waits for a log line, a span or a scraper.
+//! *Invariants.* No request ever waits for a log line to be written, a span to be exported or a
+//! metrics client to read.
 //!
-//! *Absent.* Flags: their values come in `Settings`.
+//! *Absent.* This crate does not parse flags. Their values arrive in `Settings` structs.
 
 pub mod log;
 pub mod metrics;

@@ -1,4 +1,4 @@
-//! Logs and counts what happens on the member's threads.
+//! Turns events on the member's threads into log lines and metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,16 +20,16 @@ use crate::log;
 use crate::metrics::Metrics;
 use crate::trace::{changes, slow};
 
-/// Syncs and commits that take longer are logged, as in etcd.
+/// WAL syncs that take longer than this are logged, as in etcd.
 const SLOW_DISK: Duration = Duration::from_secs(1);
 
-/// Receives the events of the member's threads.
+/// The [`Observer`] of a running member. It logs the member's events and updates the metrics.
 pub struct Reporter {
-    /// The metrics that it updates.
+    /// The metrics to update.
     pub metrics: Arc<Metrics>,
-    /// The thresholds of slow requests.
+    /// The durations above which requests are logged as slow.
     pub thresholds: Arc<slow::Thresholds>,
-    /// Notified when permissions may have changed.
+    /// Notified whenever the permissions of users may have changed.
     pub rights: watch::Sender<()>,
     /// Called when this member, as the leader, revokes an expired lease.
     pub on_lease_expiry: Box<dyn Fn(LeaseId) + Send + Sync>,
@@ -89,7 +89,7 @@ impl Observer for Reporter {
     fn change_dropped(&self, dropped: DroppedChange) {
         log::warn(
             "dropped a change of the members that another member asked for: members of etcd would \
-             end on it, and again at every start",
+             crash when they apply it, and again at every restart",
         )
         .text("asked-by", &dropped.asked_by)
         .field("error", &dropped.reason)
@@ -100,7 +100,7 @@ impl Observer for Reporter {
         self.metrics.heartbeats_late.add(count);
         log::warn(
             "leader failed to send out heartbeat on time; leader is overloaded likely from \
-                   slow disk",
+             slow disk",
         )
         .duration("exceeded-duration", exceeded)
         .emit();
@@ -142,8 +142,7 @@ impl Observer for Reporter {
 
     fn disk_stalled(&self) {
         self.metrics.disk_stalls.increment();
-        log::warn("the disk has not answered for an election timeout; leadership is handed over")
-            .emit();
+        log::warn("the disk has stalled for an election timeout; transferring leadership").emit();
     }
 
     fn relocated(&self, relocation: &Relocation) {
@@ -202,12 +201,14 @@ impl Observer for Reporter {
             .emit();
     }
 
-    fn took_up(&self, what: Census) {
-        log::info("took up the v2 API's keys of an older etcd").text("what", &what).emit();
+    fn v2_keys_imported(&self, what: Census) {
+        log::info("imported the v2 keys from the data directory of an older etcd")
+            .text("what", &what)
+            .emit();
     }
 
     fn dropping_v2(&self, what: Census) {
-        log::warn("deleting the v2 keys of an older etcd, as --v2-deprecation demands")
+        log::warn("deleting the v2 keys of an older etcd, as --v2-deprecation requires")
             .text("what", &what)
             .emit();
     }

@@ -1,11 +1,11 @@
-//! Fields as zap encodes them: compact in JSON lines, with spaces in console lines.
+//! Encodes field values as zap does: compact in JSON lines, and with spaces in console lines.
 
 use std::io;
 
 use serde::Serialize;
 use serde_json::ser::{CharEscape, Formatter, Serializer};
 
-/// The parts of a value that zap and `serde_json` write differently.
+/// A `serde_json` formatter that uses zap's separators and escapes.
 struct Zap {
     is_spaced: bool,
 }
@@ -60,7 +60,7 @@ impl Formatter for Zap {
     }
 }
 
-/// Appends `value`. What cannot be encoded is `null`.
+/// Appends `value` as JSON, or `null` if it cannot be serialized.
 pub(super) fn put<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, value: &T, is_spaced: bool) {
     let begun = bytes.len();
     let mut serializer = Serializer::with_formatter(&mut *bytes, Zap { is_spaced });
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_encoded_is_null() {
+    fn unserializable_values_become_null() {
         let pairs = std::collections::BTreeMap::from([((1, 2), 3)]);
         assert_eq!(encoded(&pairs, false), "null");
     }

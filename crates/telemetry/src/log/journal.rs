@@ -1,10 +1,10 @@
-//! The journal of systemd, by its own datagrams.
+//! Sends log lines to the systemd journal, using its native datagram protocol.
 //!
 //! ```text
 //!  PRIORITY=6 \n SYSLOG_IDENTIFIER=etcd \n PACKAGE=grpc \n MESSAGE \n <length, 8 bytes> … \n
 //! ```
 //!
-//! *Invariants.* A line that the journal does not take goes to stderr instead.
+//! *Invariants.* If the journal does not accept a line, the line goes to stderr instead.
 //!
 //! *Contract.* systemd's "Native Journal Protocol", and the fields that etcd v3.7 sends.
 
@@ -23,23 +23,23 @@ pub(super) struct Journal {
     socket: UnixDatagram,
     path: PathBuf,
     identifier: String,
-    otherwise: Box<dyn Sink>,
+    fallback: Box<dyn Sink>,
 }
 
 impl Journal {
-    /// Finds the journal at its socket.
+    /// Connects to the journal socket at `path`.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let socket = UnixDatagram::unbound()?;
         socket.connect(path)?;
         let program = std::env::args_os().next().unwrap_or_default();
         let program = program.to_string_lossy();
         let identifier = program.rsplit('/').next().unwrap_or_default().to_owned();
-        Ok(Self { socket, path: path.to_owned(), identifier, otherwise: sink::stderr()? })
+        Ok(Self { socket, path: path.to_owned(), identifier, fallback: sink::stderr()? })
     }
 
     fn send(&self, datagram: &[u8]) -> io::Result<()> {
         let sent = self.socket.send(datagram).or_else(|_| {
-            // The journal was restarted.
+            // The journal may have been restarted, so reconnect and try once more.
             self.socket.connect(&self.path)?;
             self.socket.send(datagram)
         });
@@ -50,7 +50,7 @@ impl Journal {
 impl Sink for Journal {
     fn write(&mut self, entry: &Entry) -> io::Result<()> {
         let datagram = datagram(entry, &self.identifier);
-        self.send(&datagram).or_else(|_| self.otherwise.write(entry))
+        self.send(&datagram).or_else(|_| self.fallback.write(entry))
     }
 }
 
@@ -63,7 +63,8 @@ fn datagram(entry: &Entry, identifier: &str) -> Vec<u8> {
     datagram
 }
 
-/// Adds a field; a value with line ends needs its length.
+/// Appends a field to the datagram. The protocol requires a length prefix for a value that contains
+/// a newline.
 fn put(datagram: &mut Vec<u8>, name: &str, value: &[u8]) {
     datagram.extend_from_slice(name.as_bytes());
     if value.contains(&b'\n') {
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_a_datagram_and_a_new_journal_is_found() {
+    fn a_line_is_one_datagram_and_a_restarted_journal_is_reconnected() {
         let directory = tempfile::tempdir().expect("directory");
         let path = directory.path().join("socket");
         assert!(Journal::open(&path).is_err(), "nobody listens");

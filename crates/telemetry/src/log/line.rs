@@ -1,85 +1,93 @@
-//! A log line that is being built.
+//! Builds and encodes a log line.
 
 use std::backtrace::Backtrace;
 use std::fmt;
 use std::io::Write;
 use std::panic::Location;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use base::go;
+use base::time::Timestamp;
 use bytes::Bytes;
 use serde::Serialize;
 
 use super::output::{self, Entry};
 use super::{Format, Level, encode, is_enabled, sample, zone};
 
-/// Frames of a panic's stack that are logged.
+/// The maximum number of stack frames that are logged for a panic.
 const FRAMES_MAX: usize = 64;
 
-/// The crates whose panics always stop the process, also when a request has called them.
+/// The crates in which a panic always stops the process, even while serving a request.
 const CORE_CRATES: [&str; 6] = ["raft", "storage", "store", "node", "worker", "member"];
 
-/// The exit code after a panic, as of Go's programs.
+/// The exit code after a panic, the same as for Go programs.
 const PANIC_CODE: i32 = 2;
 
-/// A line that is being made. Nothing is written until [`Line::emit`].
+/// A log line under construction. Nothing is written until [`Line::emit`] is called.
 #[must_use]
 pub struct Line {
     level: Level,
     format: Format,
-    /// Empty when the line is not written.
+    /// The encoded line so far. It is empty if the line was filtered out by level or sampling.
     bytes: Vec<u8>,
     has_fields: bool,
-    /// The directory in `caller`.
+    /// The directory part of `caller`, which the journal receives as `PACKAGE`.
     package: String,
     stack: String,
 }
 
-/// A line of some level.
+/// Starts a log line at the given level.
 #[track_caller]
 pub fn line(level: Level, msg: &str) -> Line {
-    Line::new(level, msg, Location::caller())
+    named("", level, msg)
 }
 
-/// A line of a part that has a name in etcd's logs.
+/// Starts a log line with a `logger` name, which etcd sets for components such as raft.
 #[track_caller]
 pub fn named(logger: &str, level: Level, msg: &str) -> Line {
-    Line::new_named(logger, level, msg, Location::caller())
+    Line::new(logger, level, msg, Location::caller())
 }
 
-/// A line of level debug.
+/// Starts a log line at level debug.
 #[track_caller]
 pub fn debug(msg: &str) -> Line {
-    Line::new(Level::Debug, msg, Location::caller())
+    line(Level::Debug, msg)
 }
 
-/// A line of level info.
+/// Starts a log line at level info.
 #[track_caller]
 pub fn info(msg: &str) -> Line {
-    Line::new(Level::Info, msg, Location::caller())
+    line(Level::Info, msg)
 }
 
-/// A line of level warn.
+/// Starts a log line at level warn.
 #[track_caller]
 pub fn warn(msg: &str) -> Line {
-    Line::new(Level::Warn, msg, Location::caller())
+    line(Level::Warn, msg)
 }
 
-/// A line of level error.
+/// Starts a log line at level error.
 #[track_caller]
 pub fn error(msg: &str) -> Line {
-    Line::new(Level::Error, msg, Location::caller())
+    line(Level::Error, msg)
 }
 
-/// The last line of a process that cannot go on; the caller ends it.
+/// Starts the final log line of a process that cannot continue. The caller must exit afterwards.
 #[track_caller]
 pub fn fatal(msg: &str) -> Line {
-    Line::new(Level::Fatal, msg, Location::caller())
+    line(Level::Fatal, msg)
 }
 
-/// Installs the panic hook. A panic in code that serves one connection is logged, and unwinds to
-/// [`net::contain`]. Any other panic exits the process after one line, because the state that it
-/// left behind cannot be trusted.
+/// Starts a log line of a command-line tool, in the console format of etcdutl. The line is never
+/// filtered or sampled. Unless [`super::start`] was called, emitting it writes directly to stderr.
+#[track_caller]
+pub fn tool(level: Level, msg: &str) -> Line {
+    Line::begin("", Format::Tool, level, Timestamp::now(), msg, Location::caller())
+}
+
+/// Installs the panic hook. A panic in code that serves a single connection is logged, and unwinds
+/// to [`net::contain`]. Any other panic is logged and exits the process, because shared state may
+/// be inconsistent.
 pub(super) fn install_panic_hook() {
     std::panic::set_hook(Box::new(|info| {
         let text = info.payload_as_str().unwrap_or("panic");
@@ -102,9 +110,9 @@ fn is_in_core(file: &str) -> bool {
     name.is_some_and(|(name, _)| CORE_CRATES.contains(&name))
 }
 
-/// The line of a panic, with its location and its stack.
+/// Starts the log line for a panic, with its source location and stack trace.
 fn with_stack(level: Level, msg: &str, at: &Location<'_>) -> Line {
-    let mut line = Line::new(level, msg, at);
+    let mut line = Line::new("", level, msg, at);
     if !line.bytes.is_empty() {
         let frames = frames(&Backtrace::force_capture().to_string());
         if !frames.is_empty() {
@@ -115,82 +123,66 @@ fn with_stack(level: Level, msg: &str, at: &Location<'_>) -> Line {
 }
 
 impl Line {
-    /// A line of this moment; nothing where its level is not written.
-    pub fn new(level: Level, msg: &str, at: &Location<'_>) -> Self {
-        Self::new_named("", level, msg, at)
-    }
-
-    fn new_named(logger: &str, level: Level, msg: &str, at: &Location<'_>) -> Self {
+    /// Starts a line with the current time, or a line that ignores all calls if the log level or
+    /// the sampling filters it out.
+    fn new(logger: &str, level: Level, msg: &str, at: &Location<'_>) -> Self {
         if !is_enabled(level) || !sample::admits(level, msg) {
-            return Self::begin(Format::Json, level, None, msg, at);
+            return Self::empty(Format::Json, level);
         }
-        Self::begin_named(logger, Format::now(), level, Some(SystemTime::now()), msg, at)
+        Self::begin(logger, Format::current(), level, Timestamp::now(), msg, at)
     }
 
-    /// A line of that time; without one, nothing.
+    fn empty(format: Format, level: Level) -> Self {
+        let (bytes, package, stack) = Default::default();
+        Self { level, format, bytes, has_fields: false, package, stack }
+    }
+
+    /// Encodes the part of a line that precedes its fields. An empty `logger` is omitted.
     pub(super) fn begin(
-        format: Format,
-        level: Level,
-        now: Option<SystemTime>,
-        msg: &str,
-        at: &Location<'_>,
-    ) -> Self {
-        Self::begin_named("", format, level, now, msg, at)
-    }
-
-    fn begin_named(
         logger: &str,
         format: Format,
         level: Level,
-        now: Option<SystemTime>,
+        now: Timestamp,
         msg: &str,
         at: &Location<'_>,
     ) -> Self {
-        let (bytes, package, stack) = Default::default();
-        let mut line = Self { level, format, bytes, has_fields: false, package, stack };
-        let Some(now) = now else { return line };
-        line.bytes.reserve(256);
-        let location = go::short_file(at.file());
-        let (time, level, number) = (Timestamp(now), level.text(), at.line());
+        let mut line = Self::empty(format, level);
+        let (file, number, level) = (go::short_file(at.file()), at.line(), level.text());
+        let time =
+            if format == Format::Tool { format!("{now:.0}") } else { zone::format_local(now) };
         let to = &mut line.bytes;
-        let logger = match (logger, format) {
-            ("", _) => String::new(),
-            (_, Format::Json) => format!(",\"logger\":\"{logger}\""),
-            (_, Format::Console) => format!("{logger}\t"),
-        };
-        // Writing to memory cannot fail.
-        drop(match format {
-            Format::Json => {
-                write!(
-                    to,
-                    "{{\"level\":\"{level}\",\"ts\":\"{time}\"{logger},\"caller\":\"{location}:{number}\""
-                )
-            }
-            Format::Console => write!(to, "{time}\t{level}\t{logger}{location}:{number}\t{msg}"),
-        });
+        to.reserve(256);
+        // Writing to a `Vec` cannot fail.
         if format == Format::Json {
-            to.extend_from_slice(b",\"msg\":");
+            drop(write!(to, r#"{{"level":"{level}","ts":"{time}","#));
+            if !logger.is_empty() {
+                drop(write!(to, r#""logger":"{logger}","#));
+            }
+            drop(write!(to, r#""caller":"{file}:{number}","msg":"#));
             encode::put(to, msg, false);
+        } else {
+            let tab = if logger.is_empty() { "" } else { "\t" };
+            drop(write!(to, "{time}\t{level}\t{logger}{tab}{file}:{number}\t{msg}"));
         }
-        if line.level >= Level::Error {
-            let module = location.trim_end_matches(".rs").replace('/', "::");
+        if line.level >= Level::Error && format != Format::Tool {
+            let module = file.trim_end_matches(".rs").replace('/', "::");
             line.stack = format!("{module}\n\t{}:{number}", at.file());
         }
-        line.package = location.rsplit_once('/').map_or("", |(directory, _)| directory).to_owned();
+        line.package = file.rsplit_once('/').map_or("", |(directory, _)| directory).to_owned();
         line
     }
 
-    /// Adds a field.
+    /// Adds a field, with its value encoded as JSON.
     pub fn field<T: Serialize + ?Sized>(mut self, name: &str, value: &T) -> Self {
         if self.bytes.is_empty() {
             return self;
         }
         let is_first = !std::mem::replace(&mut self.has_fields, true);
-        let is_spaced = self.format == Format::Console;
+        let is_spaced = self.format != Format::Json;
         let separator: &[u8] = match (self.format, is_first) {
             (Format::Json, _) => b",",
-            (Format::Console, true) => b"\t{",
-            (Format::Console, false) => b", ",
+            (_, true) => b"\t{",
+            (_, false) => b", ",
         };
         self.bytes.extend_from_slice(separator);
         encode::put(&mut self.bytes, name, is_spaced);
@@ -199,12 +191,12 @@ impl Line {
         self
     }
 
-    /// Adds a field that is shown by its text.
+    /// Adds a string field from a value's `Display` output.
     pub fn text(self, name: &str, value: &dyn fmt::Display) -> Self {
         if self.bytes.is_empty() { self } else { self.field(name, &value.to_string()) }
     }
 
-    /// Adds a duration, as Go prints it.
+    /// Adds a duration field in Go's format, such as `1.5s`.
     pub fn duration(self, name: &str, value: Duration) -> Self {
         if self.bytes.is_empty() {
             return self;
@@ -212,18 +204,18 @@ impl Line {
         self.field(name, &go::format_duration(value))
     }
 
-    /// Adds a time.
+    /// Adds a timestamp field in the format of the line's `ts`.
     pub fn time(self, name: &str, value: SystemTime) -> Self {
-        self.text(name, &Timestamp(value))
+        self.field(name, &zone::format_local(Timestamp::try_from(value).unwrap_or_default()))
     }
 
-    /// Adds a list of texts.
+    /// Adds a field with a list of strings, from each value's `Display` output.
     pub fn texts<T: fmt::Display>(self, name: &str, values: &[T]) -> Self {
         let texts: Vec<_> = values.iter().map(ToString::to_string).collect();
         self.field(name, &texts)
     }
 
-    /// The line as it is written; nothing when it is not.
+    /// Returns the encoded line, or `None` if the line was filtered out.
     pub fn finish(mut self) -> Option<Entry> {
         if self.bytes.is_empty() {
             return None;
@@ -236,7 +228,7 @@ impl Line {
                 }
                 self.bytes.push(b'}');
             }
-            Format::Console => {
+            Format::Console | Format::Tool => {
                 if self.has_fields {
                     self.bytes.push(b'}');
                 }
@@ -251,7 +243,7 @@ impl Line {
         Some(Entry { level, package: package.into(), bytes: Bytes::from(self.bytes) })
     }
 
-    /// Hands the line to the outputs.
+    /// Sends the line to all log outputs.
     pub fn emit(self) {
         if let Some(entry) = self.finish() {
             output::emit(&entry);
@@ -259,18 +251,8 @@ impl Line {
     }
 }
 
-/// `2006-01-02T15:04:05.999999Z`, or with `+0200` where the machine is not in UTC.
-struct Timestamp(SystemTime);
-
-impl fmt::Display for Timestamp {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let since = self.0.duration_since(UNIX_EPOCH).unwrap_or_default();
-        to.write_str(&go::timestamp(since, zone::local(since.as_secs()).1))
-    }
-}
-
-/// The frames of our own code in a printed stack, as Go prints them: a function, and on the next
-/// line its location.
+/// Extracts the frames of Quorate's own code from a printed backtrace. Formats each frame as Go
+/// does: the function name, and its location on the next line.
 fn frames(printed: &str) -> String {
     let mut shown: Vec<String> = Vec::new();
     let mut function = "";
@@ -292,7 +274,8 @@ fn frames(printed: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Runs again as a child process, because a panic hook is process-wide.
+    /// The test re-runs itself as a child process, because a panic hook applies to the entire
+    /// process.
     #[test]
     fn only_a_panic_outside_a_request_exits_the_process() {
         const IS_CHILD: &str = "QUORATE_TEST_PANICS";

@@ -1,22 +1,24 @@
-//! Writes log lines in the shape of etcd's: zap's JSON, or its console form.
+//! Writes log lines in etcd's formats: the JSON and console encodings of Go's zap library.
 //!
 //! ```text
 //!  line ─► level ─► sample ─► encoded once ─┬─► output: queue ─► thread ─► stderr
 //!                                           ├─► output: queue ─► thread ─► a file, rotated
 //!                                           └─► output: queue ─► thread ─► the journal
-//!                                        full: dropped and counted; the count is logged later
+//!                                        if a queue is full, the line is dropped and counted
 //! ```
 //!
-//! *Invariants.* 1. A JSON line is an object with non-empty `level`, `ts`, `caller` and `msg`, in
-//! this order, then the fields, then `stacktrace` from level error on. 2. No line makes its caller
-//! wait for a disk, a pipe or a terminal, but for the last line of a process, which waits for
-//! `output::FLUSH_MAX` at most. 3. An output that blocks or fails delays no other output, and
-//! never ends the member.
+//! *Invariants.*
+//! 1. A JSON line is an object with non-empty `level`, `ts`, `caller` and `msg` in this order,
+//!    followed by the fields and, at level error and above, by `stacktrace`.
+//! 2. Logging never blocks a server on a disk, a pipe or a terminal. The only exception is the
+//!    final line of a process, which waits for at most `output::FLUSH_MAX`.
+//! 3. An output that blocks or fails neither delays other outputs nor stops the member.
 //!
-//! *Absent.* Stacks of several frames below level panic: taking them costs more than the line.
+//! *Absent.* Full stack traces below level panic, because capturing one costs more than the line
+//! itself.
 //!
-//! *Contract.* `client/pkg/logutil` and `server/embed/config_logging.go` of etcd v3.7, zap v1.27
-//! and lumberjack v2.2: what they write, not how.
+//! *Contract.* The output of `client/pkg/logutil` and `server/embed/config_logging.go` of etcd
+//! v3.7, with zap v1.27 and lumberjack v2.2.
 
 mod encode;
 mod journal;
@@ -28,37 +30,38 @@ mod setup;
 mod sink;
 #[cfg(test)]
 mod tests;
-pub mod zone;
+mod zone;
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-pub use line::{Line, debug, error, fatal, info, line, named, warn};
+pub use line::{Line, debug, error, fatal, info, line, named, tool, warn};
 pub use output::{Entry, Output, Overflow, flush, start};
 pub use rotation::kind;
 pub use setup::{Settings, check, configure, rotated};
 pub use sink::Sink;
+pub use zone::local_time;
 
-/// How much a line matters.
+/// The severity of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// `debug`.
+    /// Details for debugging.
     Debug,
-    /// `info`.
+    /// Normal operation.
     Info,
-    /// `warn`.
+    /// An unexpected event that the process can handle.
     Warn,
-    /// `error`.
+    /// A failure that needs an operator's attention.
     Error,
-    /// `dpanic`.
+    /// zap's "panic in development" level. It is accepted as a value of `--log-level`.
     Dpanic,
-    /// `panic`.
+    /// A panic. The process exits after this line.
     Panic,
-    /// `fatal`.
+    /// An unrecoverable error. The process exits after this line.
     Fatal,
 }
 
 impl Level {
-    /// Reads the value of `--log-level`.
+    /// Parses the value of `--log-level`.
     pub fn parse(text: &str) -> Option<Self> {
         Some(match text.to_ascii_lowercase().as_str() {
             "debug" => Self::Debug,
@@ -85,15 +88,17 @@ impl Level {
     }
 }
 
-/// How a line is written.
+/// The encoding of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Format {
     Json,
     Console,
+    /// The console format of etcdutl, with times in whole seconds of UTC and no stack traces.
+    Tool,
 }
 
 impl Format {
-    /// Reads the value of `--log-format`.
+    /// Parses the value of `--log-format`.
     fn parse(text: &str) -> Option<Self> {
         match text {
             "json" | "" => Some(Self::Json),
@@ -102,7 +107,7 @@ impl Format {
         }
     }
 
-    fn now() -> Self {
+    fn current() -> Self {
         if FORMAT.load(Ordering::Relaxed) == Self::Console as u8 {
             Self::Console
         } else {
@@ -114,12 +119,12 @@ impl Format {
 static LEVEL: AtomicU8 = AtomicU8::new(Level::Info as u8);
 static FORMAT: AtomicU8 = AtomicU8::new(Format::Json as u8);
 
-/// From now on lines below `level` are not written.
+/// Sets the minimum level of the lines that are logged.
 pub fn set_level(level: Level) {
     LEVEL.store(level as u8, Ordering::Relaxed);
 }
 
-/// Whether lines of `level` are written.
+/// Returns whether lines of this level are logged.
 pub fn is_enabled(level: Level) -> bool {
     level as u8 >= LEVEL.load(Ordering::Relaxed)
 }

@@ -1,15 +1,17 @@
-//! A queue in front of every output, and the thread that empties it.
+//! A bounded queue and a writer thread for each log output.
 //!
-//! *Invariants.* 1. A line that does not fit in is dropped and counted, and so is one that the
-//! output does not take; when it takes lines again, one line has the number that is missing. 2.
-//! Waiting for the queues takes [`FLUSH_MAX`] in all.
+//! *Invariants.*
+//! 1. A line that does not fit into the queue, or that the output fails to write, is dropped and
+//!    counted. When the output works again, a log line reports the count.
+//! 2. [`flush`] waits at most [`FLUSH_MAX`] for all queues together.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::panic::Location;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
+use base::time::Timestamp;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
 use tokio::sync::oneshot;
@@ -18,57 +20,58 @@ use super::line::{self, Line};
 use super::sink::{self, Sink};
 use super::{Format, Level};
 
-/// How often an output is tried again that must not lose a line.
+/// The pause between write attempts on an output that must not lose lines.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// An output that must not lose a line counts as failing when one write takes longer.
+/// An output that must not lose lines counts as failed when a single write takes longer than this.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// Lines that may wait for an output, and their bytes.
+/// The maximum number of lines, and of bytes, in the queue of one output.
 pub(super) const LINES_MAX: usize = 8_192;
 pub(super) const BYTES_MAX: usize = 8 << 20;
 
-/// How long the last line of a process, and its end, wait for the outputs.
+/// The longest time that an exiting process waits for its log lines to be written.
 pub(super) const FLUSH_MAX: Duration = Duration::from_secs(2);
 
-/// How often missing lines are reported while lines come faster than they are written.
+/// The minimum interval between reports of dropped lines while the queue is still backed up.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The message that reports missing lines.
+/// The log message that reports dropped lines.
 const LOST: &str = "log lines were dropped";
 
-/// A finished line.
+/// An encoded log line, ready to be written.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// Its level.
+    /// The level of the line.
     pub level: Level,
-    /// The directory in `caller`.
+    /// The directory part of the line's `caller`.
     pub package: Arc<str>,
     /// The encoded line.
     pub bytes: Bytes,
 }
 
-/// Tells a caller that its line is durable. Dropping it tells the caller that the output fails.
+/// Notifies a caller that its line is durable. Dropping the receipt instead signals that the output
+/// failed.
 type Receipt = oneshot::Sender<()>;
 
 #[derive(Default)]
 struct State {
     entries: VecDeque<(Entry, Option<Receipt>)>,
     bytes: usize,
-    /// Lines that are missing and not reported yet.
+    /// The number of dropped lines that have not been reported yet.
     lost: u64,
-    /// All that were ever missing.
+    /// The total number of dropped lines.
     lost_ever: u64,
-    /// Since when the thread has been busy with one line.
+    /// When the writer thread started on the current line, or `None` if the thread is idle.
     writing_since: Option<Instant>,
-    /// The output does not take the line that is being written.
+    /// Whether writing the current line failed and is being retried.
     is_failing: bool,
     is_closed: bool,
 }
 
 impl State {
     fn is_full(&self, more: usize) -> bool {
-        // A line that is longer than the queue must not be lost every time.
+        // Count a line as at most half the queue, so that an oversized line can still be queued.
         self.entries.len() >= LINES_MAX || self.bytes + more.min(BYTES_MAX / 2) > BYTES_MAX
     }
 
@@ -78,30 +81,30 @@ impl State {
     }
 }
 
-/// What becomes of lines that an output does not take.
+/// The policy for lines that an output cannot accept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Overflow {
-    /// They are dropped, and counted.
+    /// Drop the lines and count them.
     Drop,
-    /// They are retained, and callers check [`Output::has_capacity`] before they add more.
+    /// Keep the lines and retry. Callers must check [`Output::has_capacity`] before they add more.
     Retain,
 }
 
-/// The queue of one output.
+/// The queue in front of one log output.
 pub struct Output {
     overflow: Overflow,
-    /// Makes the line that reports how many are missing.
+    /// Builds the line that reports the number of dropped lines.
     missing: fn(u64) -> Entry,
     state: Mutex<State>,
     arrived: Condvar,
     written: Condvar,
 }
 
-/// The outputs; none before [`start`].
+/// The active log outputs. The list is empty until [`start`] is called.
 static OUTPUTS: RwLock<Vec<Arc<Output>>> = RwLock::new(Vec::new());
 
-/// Starts to write to stderr, until the configuration names the outputs, and makes panics end the
-/// process after a line. Called first of all.
+/// Starts logging to stderr until the configured outputs replace it, and installs the panic hook
+/// that logs a panic and exits. Call this first in a server process.
 pub fn start() {
     line::install_panic_hook();
     if let Ok(stderr) = sink::stderr() {
@@ -109,7 +112,7 @@ pub fn start() {
     }
 }
 
-/// From now on lines go to these outputs, after those before have what came before.
+/// Flushes and closes the current outputs, and sends all further lines to `sinks`.
 pub(super) fn replace(sinks: Vec<Box<dyn Sink>>) {
     flush();
     let start = |sink| Output::start(sink, Overflow::Drop, missing_lines);
@@ -120,11 +123,11 @@ pub(super) fn replace(sinks: Vec<Box<dyn Sink>>) {
     }
 }
 
-/// Hands a line to all outputs.
+/// Queues a line on every output.
 pub(super) fn emit(entry: &Entry) {
     let outputs = OUTPUTS.read();
     if outputs.is_empty() {
-        // No output was started.
+        // Without a started output, as in the command-line tools, write synchronously.
         drop(io::stderr().write_all(&entry.bytes));
         return;
     }
@@ -137,7 +140,7 @@ pub(super) fn emit(entry: &Entry) {
     }
 }
 
-/// Waits until everything emitted so far is written, but not for long.
+/// Waits until all lines emitted so far are written, or until a short timeout passes.
 pub fn flush() {
     let deadline = Instant::now() + FLUSH_MAX;
     let outputs = OUTPUTS.read().clone();
@@ -147,7 +150,7 @@ pub fn flush() {
 }
 
 impl Output {
-    /// Starts the thread of an output.
+    /// Starts the writer thread of an output. Returns `None` if the thread cannot be spawned.
     pub fn start(
         sink: Box<dyn Sink>,
         overflow: Overflow,
@@ -157,12 +160,13 @@ impl Output {
         let output = Arc::new(Self { overflow, missing, state, arrived, written });
         let writer = Arc::clone(&output);
         let thread = std::thread::Builder::new().name("log-writer".to_owned());
-        // Without threads the member cannot start either, and reports that on stderr.
+        // If no thread can be spawned, the member fails to start too, and reports that on stderr.
         thread.spawn(move || writer.run(sink)).ok()?;
         Some(output)
     }
 
-    /// Whether one more line may be queued. One that does not fit is lost where that is allowed.
+    /// Returns whether the caller may queue another line. This is always true with
+    /// [`Overflow::Drop`], which drops the line if necessary.
     pub fn has_capacity(&self) -> bool {
         if self.overflow == Overflow::Drop {
             return true;
@@ -172,17 +176,17 @@ impl Output {
         !state.is_failing && !is_stalled && !state.is_full(0)
     }
 
-    /// Lines that were lost so far.
+    /// Returns the total number of dropped lines.
     pub fn lost_ever(&self) -> u64 {
         self.state.lock().lost_ever
     }
 
-    /// Counts a line that was not queued.
+    /// Counts a line that the caller dropped instead of queuing it.
     pub fn count_lost(&self) {
         self.state.lock().lose();
     }
 
-    /// Queues a line. Never waits.
+    /// Queues a line without blocking.
     pub fn push(&self, entry: Entry) {
         self.enqueue(entry, None);
     }
@@ -203,8 +207,8 @@ impl Output {
 
     fn enqueue(&self, entry: Entry, receipt: Option<Receipt>) {
         let mut state = self.state.lock();
-        // The last lines of a process are few, and those that had capacity when they were begun no
-        // more than the calls in flight.
+        // Two kinds of lines bypass the limit. Panic and fatal lines are few. Retained lines passed
+        // `has_capacity` earlier, so their excess is bounded by the number of calls in flight.
         let is_bounded = entry.level < Level::Panic && self.overflow == Overflow::Drop;
         if is_bounded && state.is_full(entry.bytes.len()) {
             state.lose();
@@ -217,14 +221,14 @@ impl Output {
         }
     }
 
-    /// The thread ends when it has written what is there.
+    /// Tells the writer thread to exit after it has written the queued lines.
     pub fn close(&self) {
         self.state.lock().is_closed = true;
         self.arrived.notify_one();
     }
 
-    /// Waits until everything is written, or until then. Returns how many lines are missing
-    /// without a report in the output.
+    /// Waits until the queue is written or `deadline` passes. Returns the number of lines that are
+    /// neither written nor reported as dropped.
     pub fn flush(&self, deadline: Instant) -> u64 {
         let mut state = self.state.lock();
         while state.writing_since.is_some() || !state.entries.is_empty() {
@@ -237,7 +241,8 @@ impl Output {
 
     fn run(&self, mut sink: Box<dyn Sink>) {
         let mut reported: Option<Instant> = None;
-        // One sync serves all lines that were queued when the first of them was written.
+        // Group commit: one sync covers all lines that were queued when the first line that needs a
+        // receipt was written.
         let (mut receipts, mut lines_until_sync) = (Vec::new(), 0);
         while let Some((entry, receipt)) = self.next() {
             lines_until_sync = match receipts.is_empty() {
@@ -248,7 +253,7 @@ impl Output {
             let is_written = self.retry(&mut receipts, || sink.write(&entry));
             if lines_until_sync == 0 && !receipts.is_empty() {
                 self.retry(&mut receipts, || sink.sync());
-                // A caller may have gone.
+                // Ignore send errors: the caller may have stopped waiting.
                 receipts.drain(..).for_each(|receipt| receipt.send(()).unwrap_or_default());
             }
             let missing = {
@@ -274,8 +279,9 @@ impl Output {
         self.written.notify_all();
     }
 
-    /// Runs a write, again and again if no line may be lost and the process goes on. A failure
-    /// drops the receipts.
+    /// Runs `write` and returns whether it succeeded. With [`Overflow::Retain`], retries until it
+    /// succeeds or the output is closed. A failure drops the receipts, which notifies their
+    /// callers.
     fn retry(
         &self,
         receipts: &mut Vec<Receipt>,
@@ -296,7 +302,8 @@ impl Output {
         }
     }
 
-    /// The next line, when there is one; `None` at the end.
+    /// Blocks until a line is queued and returns it. Returns `None` when the output is closed and
+    /// empty.
     fn next(&self) -> Option<(Entry, Option<Receipt>)> {
         let mut state = self.state.lock();
         loop {
@@ -312,9 +319,10 @@ impl Output {
     }
 }
 
-/// The line that reports how many are missing. It is not sampled, and written at every level.
+/// Builds the line that reports dropped lines. It bypasses sampling and the log level.
 pub(super) fn missing_lines(count: u64) -> Entry {
-    let (now, at) = (Some(SystemTime::now()), Location::caller());
-    let line = Line::begin(Format::now(), Level::Warn, now, LOST, at).field("count", &count);
-    line.finish().expect("a line with a time has bytes")
+    let (now, at) = (Timestamp::now(), Location::caller());
+    let line =
+        Line::begin("", Format::current(), Level::Warn, now, LOST, at).field("count", &count);
+    line.finish().expect("this line is never filtered out")
 }

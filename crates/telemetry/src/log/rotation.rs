@@ -1,16 +1,19 @@
-//! A log file that is rotated when it is full.
+//! A log file that is rotated when it reaches its maximum size.
 //!
 //! ```text
 //!  etcd.log ─ full ─► etcd-2006-01-02T15-04-05.000.log ─ compress ─► ….log.gz ─ too old ─► removed
 //! ```
 //!
-//! *Invariants.* 1. No line is split between two files. 2. A backup is only removed, or replaced by
-//! its compressed form, when that form is complete and on the disk. 3. Backups are compressed and
-//! removed on a thread of their own, one at a time: lines do not wait for it. 4. A pipe, a device
-//! or a stream of the process is never renamed.
+//! *Invariants.*
+//! 1. No line is split between two files.
+//! 2. A backup is replaced by its compressed copy only after that copy is complete and synced.
+//! 3. A separate thread compresses and removes backups one at a time, so logging does not wait for
+//!    it.
+//! 4. A pipe, a device or a standard stream is never renamed.
 //!
-//! *Contract.* lumberjack v2.2: names, defaults, and which backups are retained.
+//! *Contract.* The file names, defaults and retention rules of Go's lumberjack v2.2.
 
+use std::cmp::Reverse;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufWriter};
@@ -18,45 +21,48 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
-use base::calendar::{DateTime, days};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::output::Entry;
-use super::sink::{CHECK_INTERVAL, Lines, Sink, is_elsewhere};
+use super::sink::{CHECK_INTERVAL, Lines, Sink, is_moved};
 use super::zone;
 
 const MEGABYTE: u64 = 1 << 20;
 const SIZE_DEFAULT: i64 = 100;
-const DAY: Duration = Duration::from_secs(86_400);
-/// Names that may be taken already when a backup is named.
-const NAMES_MAX: u64 = 10_000;
-/// `2006-01-02T15-04-05.000`.
-const STAMP_LENGTH: usize = 23;
+const SECONDS_PER_DAY: i64 = 86_400;
+/// The number of consecutive millisecond timestamps to try when a backup's name is already taken.
+const NAMES_MAX: i64 = 10_000;
+/// The format of the time in the name of a backup: `2006-01-02T15-04-05.000`.
+const STAMP: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
-/// The value of `--log-rotation-config-json`.
+/// The rotation settings from `--log-rotation-config-json`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Rules {
-    /// In megabytes; 0 is the default.
+    /// The maximum file size in megabytes. 0 selects the default.
     size: i64,
-    /// In days; 0 is without limit.
+    /// The maximum age of a backup in days. 0 means unlimited.
     age: i64,
-    /// 0 is without limit.
+    /// The maximum number of backups. 0 means unlimited.
     backups: i64,
     is_local_time: bool,
     is_compressed: bool,
 }
 
 impl Rules {
-    /// Reads the JSON, with the reasons that Go gives.
+    /// Parses the JSON settings. The errors have the same text as etcd's.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        base::go::check_json(text)
+        proto::json::check_syntax(text.as_bytes())
             .map_err(|reason| format!("improperly formatted log rotation config: {reason}"))?;
         let invalid = |reason: String| format!("invalid log rotation config: json: {reason}");
-        // What Go reads and serde_json does not, such as a lone surrogate, names no rule.
+        // If Go accepts the text but serde_json does not (a lone surrogate, for example), use the
+        // defaults.
         let value: Value = serde_json::from_str(text).unwrap_or_default();
         let object = match value {
             Value::Object(object) => object,
@@ -71,7 +77,7 @@ impl Rules {
         let mut rules = Self::default();
         for (name, value) in object {
             let name = name.to_ascii_lowercase();
-            let refused = |kind: &str, wanted: &str| {
+            let type_error = |kind: &str, wanted: &str| {
                 invalid(format!(
                     "cannot unmarshal {kind} into Go struct field logRotationConfig.Logger.{name} \
                      of type {wanted}"
@@ -80,8 +86,9 @@ impl Rules {
             match (name.as_str(), &value) {
                 (_, Value::Null) => {}
                 ("maxsize" | "maxage" | "maxbackups", Value::Number(number)) => {
-                    let refusal = || refused(&format!("number {}", spelled(text, number)), "int");
-                    let number = number.as_i64().ok_or_else(refusal)?;
+                    let not_an_int =
+                        || type_error(&format!("number {}", spelling(text, number)), "int");
+                    let number = number.as_i64().ok_or_else(not_an_int)?;
                     match name.as_str() {
                         "maxsize" => rules.size = number,
                         "maxage" => rules.age = number,
@@ -92,14 +99,19 @@ impl Rules {
                 ("compress", Value::Bool(on)) => rules.is_compressed = *on,
                 ("filename", Value::String(_)) => {}
                 ("maxsize" | "maxage" | "maxbackups", other) => {
-                    return Err(refused(kind(other), "int"));
+                    return Err(type_error(kind(other), "int"));
                 }
-                ("localtime" | "compress", other) => return Err(refused(kind(other), "bool")),
-                ("filename", other) => return Err(refused(kind(other), "string")),
+                ("localtime" | "compress", other) => return Err(type_error(kind(other), "bool")),
+                ("filename", other) => return Err(type_error(kind(other), "string")),
                 _ => {}
             }
         }
         Ok(rules)
+    }
+
+    /// Converts `at` to the time zone that the names of backups use.
+    fn civil_time(&self, at: Timestamp) -> DateTime {
+        if self.is_local_time { zone::local_time(at) } else { Offset::UTC.to_datetime(at) }
     }
 
     fn bytes_max(&self) -> u64 {
@@ -108,51 +120,52 @@ impl Rules {
     }
 }
 
-/// A number that is not a 64-bit integer, as it is written in the text.
-fn spelled(text: &str, number: &serde_json::Number) -> String {
+/// Finds the original spelling of a number that is not an `i64`, because Go's error quotes it
+/// verbatim.
+fn spelling(text: &str, number: &serde_json::Number) -> String {
     let is_part = |letter: char| letter.is_ascii_digit() || "+-.eE".contains(letter);
-    let is_it =
+    let is_match =
         |token: &&str| token.parse::<i64>().is_err() && token.parse().ok() == number.as_f64();
-    let found = text.split(|letter| !is_part(letter)).find(is_it);
+    let found = text.split(|letter| !is_part(letter)).find(is_match);
     found.map_or_else(|| number.to_string(), str::to_owned)
 }
 
-/// A file that is rotated.
-pub(super) struct Rotated {
+/// A log file with size-based rotation.
+pub(super) struct RotatedFile {
     path: PathBuf,
     rules: Rules,
     bytes_max: u64,
-    open: Option<Open>,
+    open: Option<OpenFile>,
     is_cleaning: Arc<AtomicBool>,
 }
 
-pub(super) struct Open {
+pub(super) struct OpenFile {
     file: File,
     lines: Lines<File>,
     bytes: u64,
     checked: Instant,
-    /// Whether it is a regular file, which can be rotated and synced.
+    /// Whether this is a regular file, which can be rotated and synced.
     is_file: bool,
 }
 
-impl Rotated {
-    /// Opens nothing yet: that comes with the first line.
+impl RotatedFile {
+    /// Creates the sink. The file is not opened until the first line is written.
     pub(super) fn new(path: &Path, rules: Rules) -> Self {
         let bytes_max = rules.bytes_max();
         let (path, is_cleaning) = (path.to_owned(), Arc::default());
         Self { path, rules, bytes_max, open: None, is_cleaning }
     }
 
-    /// The file to write the next `more` bytes to.
-    pub(super) fn ready(&mut self, more: u64) -> io::Result<&mut Open> {
-        let is_lost = self.open.as_mut().is_some_and(|open| {
+    /// Returns the file for the next `more` bytes, opening or rotating it first if necessary.
+    pub(super) fn ready(&mut self, more: u64) -> io::Result<&mut OpenFile> {
+        let is_replaced = self.open.as_mut().is_some_and(|open| {
             let is_due = open.checked.elapsed() >= CHECK_INTERVAL;
             if is_due {
                 open.checked = Instant::now();
             }
-            is_due && is_elsewhere(&open.file, &self.path)
+            is_due && is_moved(&open.file, &self.path)
         });
-        if is_lost {
+        if is_replaced {
             self.open = None;
         }
         let open = match self.open.take() {
@@ -163,13 +176,13 @@ impl Rotated {
                 open
             }
         };
-        // A line that is larger than a file has one of its own.
+        // An empty file is never rotated, so an oversized line gets a file to itself.
         let is_full = open.is_file && open.bytes > 0 && open.bytes + more > self.bytes_max;
         let open = if is_full {
-            // `sync` reaches only the current file.
+            // Sync before the rename, because `Sink::sync` only covers the current file.
             open.file.sync_data()?;
             drop(open);
-            fs::rename(&self.path, self.backup()?)?;
+            fs::rename(&self.path, self.backup_path()?)?;
             let open = self.append()?;
             self.clean_up();
             open
@@ -179,7 +192,7 @@ impl Rotated {
         Ok(self.open.insert(open))
     }
 
-    fn append(&self) -> io::Result<Open> {
+    fn append(&self) -> io::Result<OpenFile> {
         if let Some(directory) = self.path.parent() {
             DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
         }
@@ -190,19 +203,16 @@ impl Rotated {
         if is_file && last_byte(&self.path, bytes).is_some_and(|byte| byte != b'\n') {
             lines.mark_torn();
         }
-        Ok(Open { file, lines, bytes, checked: Instant::now(), is_file })
+        Ok(OpenFile { file, lines, bytes, checked: Instant::now(), is_file })
     }
 
-    /// An unused name for the full file.
-    fn backup(&self) -> io::Result<PathBuf> {
+    /// Returns an unused backup path, named after the current time.
+    fn backup_path(&self) -> io::Result<PathBuf> {
         let (stem, extension) = split(&self.path);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = u64::try_from(now.as_millis()).unwrap_or_default();
-        for millis in now..now + NAMES_MAX {
-            let seconds = millis / 1_000;
-            let seconds = if self.rules.is_local_time { zone::local(seconds).0 } else { seconds };
-            let stamp = DateTime(seconds).to_string().replace(':', "-");
-            let name = format!("{stem}-{stamp}.{:03}{extension}", millis % 1_000);
+        let now = Timestamp::now();
+        for millis in 0..NAMES_MAX {
+            let time = self.rules.civil_time(now + SignedDuration::from_millis(millis));
+            let name = format!("{stem}-{}{extension}", time.strftime(STAMP));
             let path = self.path.with_file_name(&name);
             if !path.exists() && !path.with_file_name(format!("{name}.gz")).exists() {
                 return Ok(path);
@@ -211,7 +221,7 @@ impl Rotated {
         Err(io::ErrorKind::AlreadyExists.into())
     }
 
-    /// Compresses and removes backups, unless that is under way.
+    /// Starts a thread that compresses and removes backups, unless one is already running.
     fn clean_up(&self) {
         let is_needed = self.rules.is_compressed || self.rules.age > 0 || self.rules.backups > 0;
         if !is_needed || self.is_cleaning.swap(true, Ordering::AcqRel) {
@@ -221,8 +231,8 @@ impl Rotated {
         let is_cleaning = Arc::clone(&self.is_cleaning);
         let thread = std::thread::Builder::new().name("log-tidy".to_owned());
         let spawned = thread.spawn(move || {
-            // What cannot be done now is tried again after the next rotation.
-            drop(clean_up(&path, &rules, SystemTime::now()));
+            // Ignore errors: the cleanup runs again after the next rotation.
+            drop(clean_up(&path, &rules));
             is_cleaning.store(false, Ordering::Release);
         });
         if spawned.is_err() {
@@ -231,12 +241,12 @@ impl Rotated {
     }
 }
 
-impl Sink for Rotated {
+impl Sink for RotatedFile {
     fn write(&mut self, entry: &Entry) -> io::Result<()> {
         let more = entry.bytes.len() as u64;
         let open = self.ready(more)?;
         let written = open.lines.write(&entry.bytes);
-        // A failed write may have left a beginning.
+        // A failed write may have written part of the line, so read the size from the file.
         open.bytes = match written {
             Ok(()) => open.bytes + more,
             Err(_) => open.file.metadata().map_or(open.bytes, |metadata| metadata.size()),
@@ -255,7 +265,8 @@ fn last_byte(path: &Path, length: u64) -> Option<u8> {
     Some(byte[0])
 }
 
-/// Whether a path such as `/dev/stdout` names a descriptor of the process, itself or by a link.
+/// Returns whether `path` refers to an open descriptor of the process, such as `/dev/stdout`,
+/// directly or through a symlink.
 fn is_stream(path: &Path) -> bool {
     let is_descriptor = |path: &Path| {
         let directories = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
@@ -264,7 +275,7 @@ fn is_stream(path: &Path) -> bool {
     is_descriptor(path) || fs::read_link(path).is_ok_and(|target| is_descriptor(&target))
 }
 
-/// `etcd.log` is `etcd` and `.log`.
+/// Splits the file name into stem and extension: `etcd.log` becomes `etcd` and `.log`.
 fn split(path: &Path) -> (String, String) {
     let name =
         path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
@@ -274,15 +285,14 @@ fn split(path: &Path) -> (String, String) {
     }
 }
 
-/// A backup, by the time in its name.
+/// A rotated log file, with the time from its name.
 struct Backup {
     path: PathBuf,
-    stamp: String,
-    seconds: u64,
+    time: DateTime,
     is_compressed: bool,
 }
 
-/// The backups of this file, the newest first.
+/// Lists the backups of the log file at `path`, newest first.
 fn backups(path: &Path) -> io::Result<Vec<Backup>> {
     let (stem, extension) = split(path);
     let directory = match path.parent() {
@@ -301,62 +311,41 @@ fn backups(path: &Path) -> io::Result<Vec<Backup>> {
             .strip_prefix(&stem)
             .and_then(|rest| rest.strip_prefix('-'))
             .and_then(|rest| rest.strip_suffix(&extension));
+        // The parser is lenient about the number of digits. Only exact names count as backups, so
+        // that no other file is deleted.
         if let Some(stamp) = stamp
-            && let Some(seconds) = seconds(stamp)
+            && let Ok(time) = DateTime::strptime(STAMP, stamp)
+            && time.strftime(STAMP).to_string() == stamp
         {
-            let (path, stamp) = (entry.path(), stamp.to_owned());
-            found.push(Backup { path, stamp, seconds, is_compressed });
+            found.push(Backup { path: entry.path(), time, is_compressed });
         }
     }
-    found.sort_by(|a, b| b.stamp.cmp(&a.stamp));
+    found.sort_by_key(|backup| Reverse(backup.time));
     Ok(found)
 }
 
-/// Reads `2006-01-02T15-04-05.000` as if it were in UTC.
-fn seconds(stamp: &str) -> Option<u64> {
-    let bytes = stamp.as_bytes();
-    if bytes.len() != STAMP_LENGTH || !stamp.is_ascii() {
-        return None;
-    }
-    let marks = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b'-'), (16, b'-'), (19, b'.')];
-    if marks.iter().any(|&(at, mark)| bytes[at] != mark) {
-        return None;
-    }
-    let number = |from: usize, to: usize| {
-        let digits = &stamp[from..to];
-        let are_digits = digits.bytes().all(|digit| digit.is_ascii_digit());
-        digits.parse::<u64>().ok().filter(|_| are_digits)
-    };
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    if year < 1970 || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-        return None;
-    }
-    number(20, 23)?;
-    let time = number(11, 13)? * 3_600 + number(14, 16)? * 60 + number(17, 19)?;
-    Some(days(year, month, day) * DAY.as_secs() + time)
-}
-
-fn clean_up(path: &Path, rules: &Rules, now: SystemTime) -> io::Result<()> {
-    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let now = if rules.is_local_time { zone::local(now).0 } else { now };
-    let age = u64::try_from(rules.age).ok().filter(|days| *days > 0);
-    let oldest = age.map_or(0, |days| now.saturating_sub(days.saturating_mul(DAY.as_secs())));
+/// Removes the backups that are too old or too many, and compresses the others if configured.
+fn clean_up(path: &Path, rules: &Rules) -> io::Result<()> {
+    let now = rules.civil_time(Timestamp::now());
+    let age_max = (rules.age > 0).then(|| rules.age.saturating_mul(SECONDS_PER_DAY));
     let count = usize::try_from(rules.backups).ok().filter(|count| *count > 0);
-    let (mut stamps, mut plain): (Vec<String>, Vec<PathBuf>) = Default::default();
-    // A failure with one does not stop the others.
+    let (mut times, mut plain): (Vec<DateTime>, Vec<PathBuf>) = Default::default();
+    // Keep the first error, but continue with the remaining backups.
     let mut done = Ok(());
     for backup in backups(path)? {
-        if stamps.last() != Some(&backup.stamp) {
-            stamps.push(backup.stamp);
+        // A backup and its compressed copy have the same time, and count as one.
+        if times.last() != Some(&backup.time) {
+            times.push(backup.time);
         }
-        let is_too_many = count.is_some_and(|count| stamps.len() > count);
-        if is_too_many || backup.seconds < oldest {
+        let is_too_many = count.is_some_and(|count| times.len() > count);
+        let age = now.duration_since(backup.time).as_secs();
+        if is_too_many || age_max.is_some_and(|max| age > max) {
             done = done.and(fs::remove_file(&backup.path));
         } else if rules.is_compressed && !backup.is_compressed {
             plain.push(backup.path);
         }
     }
-    // At last, since that needs space.
+    // Compress last, because the removals free the disk space that compression needs.
     for path in plain {
         done = done.and(compress(&path));
     }
@@ -377,14 +366,14 @@ fn compress(path: &Path) -> io::Result<()> {
         .and_then(|file| file.sync_all())
         .and_then(|()| fs::rename(&part, &done));
     if let Err(error) = compressed {
-        // A partial file is useless.
+        // Remove the incomplete compressed file.
         drop(fs::remove_file(&part));
         return Err(error);
     }
     fs::remove_file(path)
 }
 
-/// Go's name of a value's type.
+/// Returns the name that Go's `encoding/json` uses for the type of a JSON value in errors.
 pub fn kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",

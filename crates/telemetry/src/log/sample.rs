@@ -1,7 +1,8 @@
-//! Lets through the first hundred lines of a kind in a second, and then each hundredth.
+//! Rate-limits repeated log lines. In each second, the first 100 lines with the same level and
+//! message are logged, and after that every 100th.
 //!
-//! *Invariants.* The table has a fixed size: kinds that share a slot in it are counted together.
-//! The last lines of a process are always let through.
+//! *Invariants.* The table of counters has a fixed size, so messages that hash to the same slot
+//! share a counter. Panic and fatal lines are never dropped.
 //!
 //! *Contract.* zap's sampler with `Initial: 100, Thereafter: 100`.
 
@@ -17,10 +18,11 @@ const THEN_EACH: u64 = 100;
 const PERIOD: Duration = Duration::from_secs(1);
 const SLOTS: usize = 1_024;
 
-/// Bits of a slot's word that count; those above them are the period.
+/// The low bits of a slot hold the line count. The bits above them hold the number of the current
+/// period.
 const COUNT_BITS: u32 = 32;
 
-/// Off for the journal, which has limits of its own.
+/// Whether sampling is enabled. It is disabled for the journal, which has its own rate limit.
 static IS_ON: AtomicBool = AtomicBool::new(true);
 static TABLE: [AtomicU64; SLOTS] = [const { AtomicU64::new(0) }; SLOTS];
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -29,7 +31,7 @@ pub(super) fn enable(on: bool) {
     IS_ON.store(on, Ordering::Relaxed);
 }
 
-/// Whether this line is written.
+/// Counts a line and returns whether it should be logged.
 pub(super) fn admits(level: Level, msg: &str) -> bool {
     if level >= Level::Panic || !IS_ON.load(Ordering::Relaxed) {
         return true;
@@ -46,7 +48,7 @@ fn admits_at(slot: &AtomicU64, period: u64) -> bool {
     let next = |word: u64| if word >> COUNT_BITS << COUNT_BITS == period { word } else { period };
     let counted =
         slot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |word| Some(next(word) + 1));
-    // The update always gives a word, so both arms are the word before.
+    // The closure never returns `None`, so either variant holds the previous value.
     let (Ok(before) | Err(before)) = counted;
     let count = (next(before) + 1) & u64::from(u32::MAX);
     count <= FIRST || (count - FIRST).is_multiple_of(THEN_EACH)
@@ -61,11 +63,11 @@ mod tests {
         let slot = AtomicU64::new(0);
         let passed = |period| (1..=1_000).filter(|_| admits_at(&slot, period)).count();
         assert_eq!(passed(1), 100 + 9);
-        assert_eq!(passed(2), 100 + 9, "a new second begins anew");
+        assert_eq!(passed(2), 100 + 9, "the count restarts each second");
     }
 
     #[test]
-    fn the_last_lines_of_a_process_always_pass() {
+    fn fatal_lines_are_never_dropped() {
         assert!((0..5_000).all(|_| admits(Level::Fatal, "the end")));
         assert!(!(0..5_000).all(|_| admits(Level::Warn, "again and again")));
     }

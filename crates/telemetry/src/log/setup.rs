@@ -1,4 +1,4 @@
-//! Configures the outputs by the flags.
+//! Validates the logging flags and opens the log outputs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use base::go::error_text;
 
 use super::journal::{self, Journal};
-use super::rotation::{Rotated, Rules};
-use super::sink::{self, Named, Sink};
+use super::rotation::{RotatedFile, Rules};
+use super::sink::{self, ReopenedFile, Sink};
 use super::{FORMAT, Format, Level, output, sample, set_level};
 
 const DEFAULT: &str = "default";
@@ -17,28 +17,29 @@ const STDOUT: &str = "stdout";
 const JOURNAL: &str = "systemd/journal";
 const DEV_NULL: &str = "/dev/null";
 
-/// Rotation at 100 MB, as etcd's flag has it.
+/// etcd's default for `--log-rotation-config-json`: rotate at 100 MB and keep all backups.
 const ROTATION: &str = "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \
                         \"localtime\": false, \"compress\": false}";
 
-/// etcd's error for rotation without a file, or with several.
+/// etcd's error when rotation is enabled with no log file, or with more than one.
 const ONE_FILE: &str =
     "--log-outputs requires a single file path when --log-rotate-config-json is defined";
 
-/// The flags of the log; strings are as they were given.
+/// The values of the logging flags, not yet validated.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// `zap`; others are refused by name.
+    /// The logger implementation. Only `zap` is accepted.
     pub logger: String,
-    /// The lowest level that is written.
+    /// The minimum level of the lines that are logged.
     pub level: String,
-    /// Where lines go: words of their own, paths, URLs of scheme `file`.
+    /// The log destinations: `default`, `stderr`, `stdout`, `systemd/journal`, file paths or
+    /// `file:` URLs.
     pub outputs: Vec<String>,
-    /// `json` or `console`.
+    /// The log format: `json` or `console`.
     pub format: String,
-    /// Whether the file is rotated by these rules.
+    /// Whether log rotation is enabled.
     pub is_rotated: bool,
-    /// The rules, as JSON.
+    /// The log rotation settings, as JSON.
     pub rotation: String,
 }
 
@@ -55,7 +56,7 @@ impl Default for Settings {
     }
 }
 
-/// Refuses invalid settings.
+/// Validates the logging settings. The errors have the same text as etcd's.
 pub fn check(settings: &Settings) -> Result<(), String> {
     match settings.logger.as_str() {
         "zap" => {}
@@ -95,7 +96,7 @@ fn rules(settings: &Settings) -> Result<Rules, String> {
     Rules::parse(&settings.rotation)
 }
 
-/// Opens the outputs of the flags, and writes to them from now on.
+/// Opens the configured outputs, and sends all further log lines to them.
 pub fn configure(settings: &Settings) -> Result<(), String> {
     let sinks = open(settings, Path::new(journal::SOCKET))?;
     if let Some(level) = Level::parse(&settings.level) {
@@ -108,19 +109,20 @@ pub fn configure(settings: &Settings) -> Result<(), String> {
     Ok(())
 }
 
-/// An output for other lines than the log's: stdout, or a file that is rotated by the same rules.
+/// Opens an output for a separate log, such as the audit log. The name `-` means stdout; any other
+/// name is a file that uses the main log's rotation settings.
 pub fn rotated(settings: &Settings, name: &str) -> Result<Box<dyn Sink>, String> {
     if name == "-" {
         return sink::stdout().map_err(|error| error_text(&error));
     }
     let path = file(name)?;
     let refused = |error| format!("open {}: {}", path.display(), error_text(&error));
-    let mut rotated = Rotated::new(&path, Rules::parse(&settings.rotation)?);
+    let mut rotated = RotatedFile::new(&path, Rules::parse(&settings.rotation)?);
     rotated.ready(0).map_err(refused)?;
     Ok(Box::new(rotated))
 }
 
-/// Opens them, the journal at this socket.
+/// Opens all configured outputs. `journal` is the path of the journal's socket.
 pub(super) fn open(settings: &Settings, journal: &Path) -> Result<Vec<Box<dyn Sink>>, String> {
     let mut names: Vec<&str> = settings.outputs.iter().map(String::as_str).collect();
     if names.contains(&DEV_NULL) && !names.contains(&JOURNAL) {
@@ -142,17 +144,17 @@ fn open_one(settings: &Settings, name: &str, journal: &Path) -> Result<Box<dyn S
             let path = journal.display();
             format!("can't find journal (dial unixgram {path}: connect: {})", error_text(&error))
         })?),
-        _ if settings.is_rotated => Box::new(Rotated::new(Path::new(name), rules(settings)?)),
+        _ if settings.is_rotated => Box::new(RotatedFile::new(Path::new(name), rules(settings)?)),
         _ => {
             let refused = |reason: String| format!("open sink {name:?}: {reason}");
             let path = file(name).map_err(refused)?;
             let open_error = |error| format!("open {}: {}", path.display(), error_text(&error));
-            Box::new(Named::open(&path).map_err(|error| refused(open_error(error)))?)
+            Box::new(ReopenedFile::open(&path).map_err(|error| refused(open_error(error)))?)
         }
     })
 }
 
-/// The file that an output names: a path, or a URL of scheme `file`.
+/// Converts an output name, either a path or a `file:` URL, to a file path.
 fn file(name: &str) -> Result<PathBuf, String> {
     if name.starts_with('/') {
         return Ok(name.into());

@@ -1,8 +1,9 @@
-//! The destinations of lines: a standard stream of the process, or a file.
+//! The destinations of log lines: stdout, stderr or a file.
 //!
-//! *Invariants.* 1. A line begins at the start of a line, also after one that was torn by a full
-//! disk. 2. A file that was moved away or removed is opened again under its name within
-//! [`CHECK_INTERVAL`], so that a rotation from outside needs no signal.
+//! *Invariants.*
+//! 1. Every log line starts on a new line, even if a full disk truncated the previous one.
+//! 2. If the log file is moved or deleted, its path is reopened within [`CHECK_INTERVAL`], so
+//!    external log rotation needs no signal.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -13,24 +14,24 @@ use std::time::{Duration, Instant};
 
 use super::output::Entry;
 
-/// How often to check whether a file is still the one at its path.
+/// How often to check whether the log path still refers to the open file.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often to try a stream again that does not wait itself.
+/// The pause before retrying a write to a non-blocking stream that was full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Writes lines, on a thread of its own: it may wait.
+/// A destination for log lines. It runs on its own thread, so its methods may block.
 pub trait Sink: Send {
-    /// Writes a line. After an error the line is not there, or only its beginning.
+    /// Writes a line. After an error, the line may be missing or partially written.
     fn write(&mut self, entry: &Entry) -> io::Result<()>;
 
-    /// Makes the written lines durable, if they are in a file of its own.
+    /// Makes the written lines durable. Does nothing unless the destination is a regular file.
     fn sync(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// Writes complete lines.
+/// A writer that starts each line on a new line, even after a partial write.
 pub(super) struct Lines<W> {
     to: W,
     is_torn: bool,
@@ -41,20 +42,20 @@ impl<W: Write> Lines<W> {
         Self { to, is_torn: false }
     }
 
-    /// Notes that the output ends within a line.
+    /// Records that the output ends in the middle of a line.
     pub(super) fn mark_torn(&mut self) {
         self.is_torn = true;
     }
 
-    /// Writes a complete line, and waits for a stream that would block.
+    /// Writes a complete line, waiting if a non-blocking stream is full.
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
         if self.is_torn {
-            self.all(b"\n")?;
+            self.write_all(b"\n")?;
         }
-        self.all(line)
+        self.write_all(line)
     }
 
-    fn all(&mut self, mut rest: &[u8]) -> io::Result<()> {
+    fn write_all(&mut self, mut rest: &[u8]) -> io::Result<()> {
         while !rest.is_empty() {
             match self.to.write(rest) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
@@ -63,7 +64,7 @@ impl<W: Write> Lines<W> {
                     self.is_torn = !rest.is_empty();
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                // Another process has made the terminal non-blocking.
+                // Another process may have made the shared terminal non-blocking.
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     std::thread::sleep(RETRY_INTERVAL);
                 }
@@ -80,12 +81,13 @@ impl Sink for Lines<File> {
     }
 }
 
-/// The standard error of the process, without the lock that others would wait for.
+/// Returns a sink for stderr. It duplicates the descriptor, so a blocked write does not hold Rust's
+/// stderr lock.
 pub(super) fn stderr() -> io::Result<Box<dyn Sink>> {
     stream(&io::stderr())
 }
 
-/// The standard output of the process.
+/// Returns a sink for stdout.
 pub(super) fn stdout() -> io::Result<Box<dyn Sink>> {
     stream(&io::stdout())
 }
@@ -95,26 +97,26 @@ fn stream(of: &impl AsFd) -> io::Result<Box<dyn Sink>> {
     Ok(Box::new(Lines::new(file)))
 }
 
-/// A file by its name.
-pub(super) struct Named {
+/// A log file that is reopened when its path no longer refers to it.
+pub(super) struct ReopenedFile {
     path: PathBuf,
     lines: Lines<File>,
     checked: Instant,
 }
 
-impl Named {
+impl ReopenedFile {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let lines = Lines::new(append(path)?);
         Ok(Self { path: path.to_owned(), lines, checked: Instant::now() })
     }
 
-    fn check(&mut self) {
+    fn reopen_if_moved(&mut self) {
         if self.checked.elapsed() < CHECK_INTERVAL {
             return;
         }
         self.checked = Instant::now();
-        if is_elsewhere(&self.lines.to, &self.path)
-            // Otherwise the lines go on into the open file.
+        if is_moved(&self.lines.to, &self.path)
+            // If reopening fails, keep writing to the old file.
             && let Ok(file) = append(&self.path)
         {
             self.lines = Lines::new(file);
@@ -122,9 +124,9 @@ impl Named {
     }
 }
 
-impl Sink for Named {
+impl Sink for ReopenedFile {
     fn write(&mut self, entry: &Entry) -> io::Result<()> {
-        self.check();
+        self.reopen_if_moved();
         self.lines.write(&entry.bytes)
     }
 }
@@ -133,8 +135,8 @@ fn append(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
-/// Whether the path is another file than this one, or none.
-pub(super) fn is_elsewhere(file: &File, path: &Path) -> bool {
+/// Returns whether `path` has been deleted or now refers to a different file than `file`.
+pub(super) fn is_moved(file: &File, path: &Path) -> bool {
     let Ok(here) = file.metadata() else { return false };
     let kind = here.file_type();
     if kind.is_char_device() || kind.is_fifo() {

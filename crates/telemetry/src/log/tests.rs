@@ -1,4 +1,4 @@
-//! Tests of lines and outputs.
+//! Tests of log line encoding, queues, sinks and rotation.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -6,22 +6,24 @@ use std::panic::Location;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
+use base::time::{self, Timestamp};
 use flate2::read::GzDecoder;
 use parking_lot::Mutex;
 
 use super::Settings;
 use super::line::Line;
 use super::output::{BYTES_MAX, Entry, LINES_MAX, Output, Overflow, missing_lines};
-use super::rotation::{Rotated, Rules};
-use super::sink::{Named, Sink};
+use super::rotation::{RotatedFile, Rules};
+use super::sink::{ReopenedFile, Sink};
 use super::*;
 
-/// A time without its zone in the text would differ from machine to machine.
-fn made(format: Format, level: Level, add: impl FnOnce(Line) -> Line) -> String {
-    let at = SystemTime::now();
-    let line = Line::begin(format, level, Some(at), "a \"b\"\n", Location::caller());
+/// Encodes a line with the current time. Tests ignore the time, which depends on the machine's time
+/// zone.
+fn encoded(format: Format, level: Level, add: impl FnOnce(Line) -> Line) -> String {
+    let at = Timestamp::now();
+    let line = Line::begin("", format, level, at, "a \"b\"\n", Location::caller());
     let entry = add(line).finish().expect("a line");
     String::from_utf8(entry.bytes.to_vec()).expect("text")
 }
@@ -32,7 +34,7 @@ fn filled(line: Line) -> Line {
 
 #[test]
 fn a_line_is_one_object_in_etcds_order() {
-    let text = made(Format::Json, Level::Warn, filled);
+    let text = encoded(Format::Json, Level::Warn, filled);
     assert!(text.starts_with("{\"level\":\"warn\",\"ts\":\"20"), "{text}");
     let caller = text.find("\"caller\":\"log/tests.rs:").expect("caller");
     let expected =
@@ -44,26 +46,40 @@ fn a_line_is_one_object_in_etcds_order() {
 #[test]
 fn from_level_error_on_a_line_ends_with_its_stack() {
     for level in [Level::Error, Level::Dpanic, Level::Panic, Level::Fatal] {
-        let text = made(Format::Json, level, filled);
+        let text = encoded(Format::Json, level, filled);
         let value: serde_json::Map<_, _> = serde_json::from_str(&text).expect("json");
         let stack = value["stacktrace"].as_str().expect("text");
         assert!(stack.starts_with("log::tests\n\tcrates/telemetry/src/log/tests.rs:"), "{stack}");
         assert_eq!(value["level"], level.text());
         assert!(text.find(",\"stacktrace\":") > text.find(",\"took\":"), "{text}");
     }
-    let warned = made(Format::Json, Level::Warn, filled);
+    let warned = encoded(Format::Json, Level::Warn, filled);
     assert!(!warned.contains("stacktrace"));
 }
 
 #[test]
 fn a_console_line_has_its_fields_as_one_object() {
-    let text = made(Format::Console, Level::Info, filled);
+    let text = encoded(Format::Console, Level::Info, filled);
     let parts: Vec<_> = text.trim_end().splitn(4, '\t').collect();
     assert_eq!(parts[1], "info");
     assert!(parts[2].starts_with("log/tests.rs:"), "{text}");
     assert_eq!(parts[3], "a \"b\"\n\t{\"n\": 7, \"urls\": [\"x\", \"y\"], \"took\": \"100ms\"}");
-    let bare = made(Format::Console, Level::Info, |line| line);
+    let bare = encoded(Format::Console, Level::Info, |line| line);
     assert!(bare.ends_with("\ta \"b\"\n\n"), "{bare}");
+}
+
+#[test]
+fn a_tool_line_has_whole_seconds_and_no_stack_and_ignores_the_level() {
+    for level in [Level::Debug, Level::Error] {
+        let entry = filled(tool(level, "added member")).finish().expect("a line");
+        let text = String::from_utf8_lossy(&entry.bytes);
+        let parts: Vec<_> = text.split('\t').collect();
+        assert_eq!(parts[0].replace(|c: char| c.is_ascii_digit(), "0"), "0000-00-00T00:00:00Z");
+        assert_eq!(parts[1], level.text());
+        assert!(parts[2].starts_with("log/tests.rs:"), "{text}");
+        let fields = "{\"n\": 7, \"urls\": [\"x\", \"y\"], \"took\": \"100ms\"}\n";
+        assert_eq!(parts[3..], ["added member", fields]);
+    }
 }
 
 #[test]
@@ -71,25 +87,25 @@ fn lines_below_the_level_are_not_made() {
     assert!(debug("unseen").field("a", &1).finish().is_none());
 }
 
-/// What an output has received, and which writes fail.
+/// The lines that a test sink has received, and which of its upcoming writes should fail.
 #[derive(Default)]
 struct Record {
     lines: Vec<String>,
     failures: VecDeque<bool>,
 }
 
-/// Reports when a write begins, and blocks it until the test continues.
-struct Slow {
+/// A sink that reports the start of each write, and then blocks until the test releases it.
+struct BlockingSink {
     record: Arc<Mutex<Record>>,
     began: Sender<()>,
-    go_on: Receiver<()>,
+    release: Receiver<()>,
 }
 
-impl Sink for Slow {
+impl Sink for BlockingSink {
     fn write(&mut self, entry: &Entry) -> io::Result<()> {
         let _ignored = self.began.send(());
-        // Ends when the test has dropped its side.
-        let _go = self.go_on.recv();
+        // This stops blocking once the test drops the sender.
+        let _go = self.release.recv();
         let mut record = self.record.lock();
         if record.failures.pop_front().unwrap_or_default() {
             return Err(io::ErrorKind::StorageFull.into());
@@ -103,7 +119,7 @@ fn entry(text: String) -> Entry {
     Entry { level: Level::Info, package: "".into(), bytes: text.into() }
 }
 
-fn later() -> Instant {
+fn deadline() -> Instant {
     Instant::now() + Duration::from_secs(60)
 }
 
@@ -111,9 +127,9 @@ fn later() -> Instant {
 fn a_blocked_output_drops_lines_and_reports_how_many() {
     let record = Arc::<Mutex<Record>>::default();
     let (began, begun) = channel();
-    let (go, go_on) = channel();
+    let (go, release) = channel();
     let output = Output::start(
-        Box::new(Slow { record: Arc::clone(&record), began, go_on }),
+        Box::new(BlockingSink { record: Arc::clone(&record), began, release }),
         Overflow::Drop,
         missing_lines,
     );
@@ -124,9 +140,9 @@ fn a_blocked_output_drops_lines_and_reports_how_many() {
         output.push(entry(format!("{number}")));
     }
     output.flush(Instant::now() + Duration::from_millis(1));
-    assert!(record.lock().lines.is_empty(), "it is blocked, and nobody waited for it");
+    assert!(record.lock().lines.is_empty(), "the sink is blocked, and flush timed out");
     drop(go);
-    output.flush(later());
+    output.flush(deadline());
     let record = record.lock();
     let reports: Vec<_> = record.lines.iter().filter(|line| line.contains("dropped")).collect();
     assert_eq!(reports.len(), 1);
@@ -138,9 +154,9 @@ fn a_blocked_output_drops_lines_and_reports_how_many() {
 fn the_queue_is_bounded_in_bytes() {
     let record = Arc::<Mutex<Record>>::default();
     let (began, begun) = channel();
-    let (go, go_on) = channel();
+    let (go, release) = channel();
     let output = Output::start(
-        Box::new(Slow { record: Arc::clone(&record), began, go_on }),
+        Box::new(BlockingSink { record: Arc::clone(&record), began, release }),
         Overflow::Drop,
         missing_lines,
     );
@@ -150,22 +166,22 @@ fn the_queue_is_bounded_in_bytes() {
     }
     begun.recv().expect("begun");
     drop(go);
-    output.flush(later());
+    output.flush(deadline());
     let record = record.lock();
-    assert_eq!(record.lines.len(), 3, "two, and what tells of the others");
+    assert_eq!(record.lines.len(), 3, "two lines and the report of dropped lines");
     let report = record.lines.iter().find(|line| line.contains("dropped")).expect("a line");
     assert!(report.contains("\"count\":2}"), "{report}");
 }
 
 #[test]
-fn lines_that_the_output_does_not_take_are_counted() {
+fn failed_writes_are_counted() {
     let record =
         Arc::new(Mutex::new(Record { failures: [true, true].into(), ..Record::default() }));
     let (began, _begun) = channel();
-    let (go, go_on) = channel();
+    let (go, release) = channel();
     drop(go);
     let output = Output::start(
-        Box::new(Slow { record: Arc::clone(&record), began, go_on }),
+        Box::new(BlockingSink { record: Arc::clone(&record), began, release }),
         Overflow::Drop,
         missing_lines,
     );
@@ -173,7 +189,7 @@ fn lines_that_the_output_does_not_take_are_counted() {
     for text in ["a", "b", "c"] {
         output.push(entry(text.to_owned()));
     }
-    output.flush(later());
+    output.flush(deadline());
     let record = record.lock();
     assert_eq!(record.lines[0], "c");
     assert!(record.lines[1].contains("\"count\":2}"), "{}", record.lines[1]);
@@ -183,10 +199,10 @@ fn lines_that_the_output_does_not_take_are_counted() {
 fn a_file_that_was_moved_away_is_opened_again() {
     let directory = tempfile::tempdir().expect("directory");
     let path = directory.path().join("log");
-    let mut sink = Named::open(&path).expect("open");
+    let mut sink = ReopenedFile::open(&path).expect("open");
     sink.write(&entry("a\n".to_owned())).expect("written");
     std::fs::rename(&path, directory.path().join("moved")).expect("moved");
-    let end = later();
+    let end = deadline();
     while !path.exists() {
         assert!(Instant::now() < end, "the file is not opened again");
         sink.write(&entry("b\n".to_owned())).expect("written");
@@ -212,21 +228,21 @@ fn names(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_full_file_becomes_a_backup_and_old_ones_go() {
+fn a_full_file_is_rotated_and_old_backups_are_removed() {
     let directory = tempfile::tempdir().expect("directory");
     let path = directory.path().join("new").join("etcd.log");
     let rules = rules("{\"maxsize\": 1, \"maxbackups\": 2, \"compress\": true}");
-    let mut sink = Rotated::new(&path, rules);
+    let mut sink = RotatedFile::new(&path, rules);
     let line = format!("{}\n", "x".repeat(600 << 10));
     let backups = || {
         let mut names = names(&directory.path().join("new"));
         names.retain(|name| name != "etcd.log");
         names
     };
-    let end = later();
+    let end = deadline();
     let is_done = |names: &[String]| names.len() == 2 && names.iter().all(|n| n.ends_with(".gz"));
     let mut written = 0;
-    // Each rotation looks after the backups of those before it.
+    // Each rotation cleans up the backups of earlier rotations.
     while written < 6 || !is_done(&backups()) {
         assert!(Instant::now() < end, "{:?}", backups());
         sink.write(&entry(line.clone())).expect("written");
@@ -235,7 +251,7 @@ fn a_full_file_becomes_a_backup_and_old_ones_go() {
     }
     assert_eq!(std::fs::metadata(&path).expect("file").len(), line.len() as u64);
     for name in backups() {
-        // etcd-2006-01-02T15-04-05.000.log.gz
+        // The expected name looks like etcd-2006-01-02T15-04-05.000.log.gz.
         let shape: String =
             name.chars().map(|c| if c.is_ascii_digit() { '0' } else { c }).collect();
         assert_eq!(shape, "etcd-0000-00-00T00-00-00.000.log.gz");
@@ -250,16 +266,20 @@ fn a_full_file_becomes_a_backup_and_old_ones_go() {
 fn backups_that_are_too_old_are_removed_and_other_files_stay() {
     let directory = tempfile::tempdir().expect("directory");
     let path = directory.path().join("etcd.log");
-    let retained =
-        ["etcd-2999-01-01T00-00-00.000.log", "etcd-notes.log", "other-1999-01-01T00-00-00.000.log"];
+    let retained = [
+        "etcd-2999-01-01T00-00-00.000.log",
+        "etcd-notes.log",
+        "etcd-1999-1-1T0-0-0.log",
+        "other-1999-01-01T00-00-00.000.log",
+    ];
     let gone = ["etcd-1999-01-01T00-00-00.000.log", "etcd-1999-01-01T00-00-01.000.log.gz"];
     for name in retained.iter().chain(&gone) {
         std::fs::write(directory.path().join(name), "x").expect("write");
     }
-    let mut sink = Rotated::new(&path, rules("{\"maxage\": 3}"));
+    let mut sink = RotatedFile::new(&path, rules("{\"maxage\": 3}"));
     sink.write(&entry("a\n".to_owned())).expect("written");
-    let end = later();
-    while names(directory.path()).len() > 4 {
+    let end = deadline();
+    while names(directory.path()).len() > retained.len() + 1 {
         assert!(Instant::now() < end, "{:?}", names(directory.path()));
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -277,13 +297,13 @@ fn a_failed_compression_does_not_stop_the_removal_of_old_backups() {
     for name in [bad, good, "etcd-1999-01-01T00-00-00.000.log"] {
         std::fs::write(directory.path().join(name), "x").expect("write");
     }
-    // It is in the way of the newest.
+    // A directory at the temporary path makes compression of the newest backup fail.
     let part = format!("{bad}.gz.tmp");
     std::fs::create_dir(directory.path().join(&part)).expect("directory");
-    let mut sink = Rotated::new(&path, rules("{\"maxage\": 3, \"compress\": true}"));
+    let mut sink = RotatedFile::new(&path, rules("{\"maxage\": 3, \"compress\": true}"));
     sink.write(&entry("a\n".to_owned())).expect("written");
     let expected = [format!("{good}.gz"), bad.to_owned(), part, "etcd.log".to_owned()];
-    let end = later();
+    let end = deadline();
     while names(directory.path()) != expected {
         assert!(Instant::now() < end, "{:?}", names(directory.path()));
         std::thread::sleep(Duration::from_millis(10));
@@ -291,7 +311,7 @@ fn a_failed_compression_does_not_stop_the_removal_of_old_backups() {
 }
 
 #[test]
-fn rotation_is_configured_in_lumberjacks_words() {
+fn rotation_settings_use_lumberjacks_names_and_errors() {
     assert_eq!(rules("{}"), rules("null"));
     assert_ne!(rules("{\"MaxSize\": 3}"), rules("{}"));
     for (text, expected) in [
@@ -327,7 +347,7 @@ fn rotation_is_configured_in_lumberjacks_words() {
 }
 
 #[test]
-fn outputs_are_opened_or_refused_in_etcds_words() {
+fn outputs_are_opened_or_rejected_with_etcds_errors() {
     let directory = tempfile::tempdir().expect("directory");
     let missing = directory.path().join("no/log");
     let with = |outputs: &[&str]| Settings {
@@ -352,12 +372,12 @@ fn outputs_are_opened_or_refused_in_etcds_words() {
 }
 
 #[test]
-fn the_moment_of_a_line_has_microseconds() {
-    let at = UNIX_EPOCH + Duration::from_micros(1_790_000_000_000_001);
-    let line = Line::begin(Format::Json, Level::Info, Some(at), "m", Location::caller());
+fn timestamps_have_microseconds() {
+    let at = time::from_unix(Duration::from_micros(1_790_000_000_000_001));
+    let line = Line::begin("", Format::Json, Level::Info, at, "m", Location::caller());
     let entry = line.finish().expect("a line");
     let text = String::from_utf8_lossy(&entry.bytes).into_owned();
-    // The hour depends on the zone of the machine.
+    // The hour depends on the machine's time zone, and the minute may be offset by 30.
     let (_, rest) =
         text.split_once(":13:20.000001").or(text.split_once(":43:20.000001")).expect("minutes");
     assert!(rest.starts_with("Z\"") || rest.starts_with(['+', '-']), "{text}");

@@ -1,6 +1,6 @@
-//! Measures writes and syncs, at the trait through which all files are written.
+//! Wraps the `Disk` trait, through which all files are written, to measure writes and syncs.
 //!
-//! *Invariants.* Calls and their results pass unchanged.
+//! *Invariants.* The wrapper passes all calls and their results through unchanged.
 
 use std::io;
 use std::ops::Range;
@@ -14,25 +14,25 @@ use storage::disk::{Disk, File, Lock, Open};
 
 use super::Metrics;
 
-/// What a file is for.
+/// The role of a file in the data directory, which determines the metrics for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FileKind {
-    /// A segment of the write-ahead log, or the preallocated one.
+    /// A segment of the write-ahead log, including the preallocated next segment.
     Log,
     Database,
-    /// A snapshot file of raft.
+    /// A raft snapshot (`.snap`) file.
     Snapshot,
-    /// A database that another member sends.
+    /// A database snapshot that is being received from another member.
     Received,
     Other,
 }
 
-/// Since when a write or a sync is under way.
+/// The start times of the WAL and database writes or syncs that are in progress.
 #[derive(Debug)]
 pub(super) struct InFlight {
     origin: Instant,
-    /// Nanoseconds after `origin`, plus one; 0 when nothing is under way. One thread writes each
-    /// of them: the log's and the database's.
+    /// The start time of the WAL operation, in nanoseconds after `origin` plus one, or 0 if none is
+    /// in progress. `database` works the same way. Only one thread writes each field.
     log: AtomicU64,
     database: AtomicU64,
 }
@@ -45,7 +45,7 @@ impl Default for InFlight {
 }
 
 impl InFlight {
-    /// How long the write or sync that has been under way for the longest time has lasted.
+    /// Returns how long the oldest write or sync that is still in progress has been running.
     pub(super) fn longest(&self) -> Duration {
         let now = self.nanos();
         let lasted = |since: &AtomicU64| match since.load(Ordering::Relaxed) {
@@ -59,18 +59,18 @@ impl InFlight {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX).saturating_add(1)
     }
 
-    fn of(&self, what: FileKind) -> Option<&AtomicU64> {
-        match what {
+    fn of(&self, kind: FileKind) -> Option<&AtomicU64> {
+        match kind {
             FileKind::Log => Some(&self.log),
             FileKind::Database => Some(&self.database),
             FileKind::Snapshot | FileKind::Received | FileKind::Other => None,
         }
     }
 
-    /// Runs `work`, and returns how long it took.
-    fn time<T>(&self, what: FileKind, work: impl FnOnce() -> T) -> (T, Duration) {
+    /// Runs `work` while marking it as in progress, and returns its result and its duration.
+    fn time<T>(&self, kind: FileKind, work: impl FnOnce() -> T) -> (T, Duration) {
         let begun = self.nanos();
-        let since = self.of(what);
+        let since = self.of(kind);
         if let Some(since) = since {
             since.store(begun, Ordering::Relaxed);
         }
@@ -86,14 +86,14 @@ impl InFlight {
 pub struct Measured {
     inner: Arc<dyn Disk>,
     wal: PathBuf,
-    /// Where the log is made before it gets its name.
+    /// The temporary directory in which a new WAL is created before it is renamed.
     wal_new: PathBuf,
     snap: PathBuf,
     metrics: Arc<Metrics>,
 }
 
 impl Measured {
-    /// Measures what is done to the files of that directory.
+    /// Wraps `inner` to measure the I/O on the files in the data directory `dir`.
     pub fn new(inner: Arc<dyn Disk>, dir: &DataDir, metrics: Arc<Metrics>) -> Self {
         let wal = dir.wal().to_owned();
         Self { inner, wal_new: storage::wal::temporary_dir(&wal), wal, snap: dir.snap(), metrics }
@@ -108,8 +108,8 @@ impl Measured {
             return FileKind::Other;
         }
         match &*name {
-            // A new one is made under another name, and its descriptor stays open when it is
-            // renamed.
+            // A new database is created as `db.tmp.new`, and its descriptor stays in use after the
+            // rename to `db`.
             "db" | "db.tmp.new" => FileKind::Database,
             name if name.starts_with("tmp") || name.ends_with(".snap.db") => FileKind::Received,
             name if name.ends_with(".snap") => FileKind::Snapshot,
@@ -120,11 +120,11 @@ impl Measured {
 
 impl Disk for Measured {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
-        let (inner, what) = (self.inner.open(path, how)?, self.kind_of(path));
-        if what == FileKind::Other {
+        let (inner, kind) = (self.inner.open(path, how)?, self.kind_of(path));
+        if kind == FileKind::Other {
             return Ok(inner);
         }
-        Ok(Arc::new(MeasuredFile { inner, what, metrics: Arc::clone(&self.metrics) }))
+        Ok(Arc::new(MeasuredFile { inner, kind, metrics: Arc::clone(&self.metrics) }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -158,13 +158,13 @@ impl Disk for Measured {
 
 struct MeasuredFile {
     inner: Arc<dyn File>,
-    what: FileKind,
+    kind: FileKind,
     metrics: Arc<Metrics>,
 }
 
 impl MeasuredFile {
     fn time<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
-        self.metrics.disk.time(self.what, work)
+        self.metrics.disk.time(self.kind, work)
     }
 }
 
@@ -183,7 +183,7 @@ impl File for MeasuredFile {
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let (written, took) = self.time(|| self.inner.write_all_at(bytes, offset));
-        match self.what {
+        match self.kind {
             FileKind::Log => {
                 self.metrics.wal_write_seconds.observe(took);
                 self.metrics.wal_write_bytes.add(bytes.len() as u64);
@@ -204,7 +204,7 @@ impl File for MeasuredFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let (synced, took) = self.time(|| self.inner.sync_data());
-        match self.what {
+        match self.kind {
             FileKind::Log => self.metrics.wal_sync_seconds.observe(took),
             FileKind::Database => self.metrics.database_written(took),
             FileKind::Snapshot => self.metrics.snap_sync_seconds.observe(took),
@@ -239,9 +239,9 @@ mod tests {
     }
 
     #[test]
-    fn each_file_is_measured_by_what_it_is_for() {
+    fn files_are_classified_by_their_path() {
         let (disk, _) = measured();
-        for (path, what) in [
+        for (path, kind) in [
             ("/data/member/wal/0000000000000000-0000000000000000.wal", FileKind::Log),
             ("/data/member/wal/0.tmp", FileKind::Log),
             ("/data/member/snap/db", FileKind::Database),
@@ -253,7 +253,7 @@ mod tests {
             ("/data/member/snap/db.tmp.7", FileKind::Other),
             ("/elsewhere/db", FileKind::Other),
         ] {
-            assert_eq!(disk.kind_of(Path::new(path)), what, "{path}");
+            assert_eq!(disk.kind_of(Path::new(path)), kind, "{path}");
         }
     }
 
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_is_seen_while_it_lasts() {
+    fn an_operation_is_visible_while_in_progress() {
         let in_flight = InFlight::default();
         let ((), took) = in_flight.time(FileKind::Database, || {
             std::thread::sleep(Duration::from_millis(2));

@@ -1,4 +1,4 @@
-//! Every family that is shown.
+//! Renders `/metrics`, including the metrics that have labels or are computed at scrape time.
 
 use std::collections::BTreeSet;
 
@@ -6,22 +6,27 @@ use base::MemberId;
 use base::grpc::Code;
 use grpc::method::METHODS;
 use proto::etcdserverpb::AlarmType;
-use store::Operation;
+use store::{Operation, View, schema};
 
 use super::process::Process;
 use super::text::{Kind, Page};
-use super::{Broken, Metrics, Scraped, WatchLoop, network, storage};
+use super::{Broken, Counter, Metrics, Scraped, network};
 
-/// The text of `/metrics`.
+/// The auth revision of a new database.
+const FIRST_AUTH_REVISION: u64 = 1;
+
+/// Renders the response body for `/metrics`.
 pub fn render(scraped: &Scraped) -> String {
     let mut page = Page::default();
+    scraped.metrics.render(&mut page);
+    (scraped.others)(&mut page);
     consensus(&mut page, scraped);
-    storage::show(&mut page, scraped);
+    alarms(&mut page, scraped);
+    storage(&mut page, scraped);
     network::show(&mut page, scraped);
-    own(&mut page, scraped);
-    watching(&mut page, scraped);
+    watches(&mut page, scraped);
     requests(&mut page, &scraped.metrics);
-    times(&mut page, &scraped.metrics);
+    durations(&mut page, &scraped.metrics);
     grpc(&mut page, &scraped.metrics, scraped.are_calls_timed);
     process(&mut page);
     scrapes(&mut page, &scraped.metrics);
@@ -29,68 +34,44 @@ pub fn render(scraped: &Scraped) -> String {
 }
 
 fn consensus(page: &mut Page, scraped: &Scraped) {
-    let metrics = &scraped.metrics;
     let status = scraped.member.status();
-    let (own, cluster) = (scraped.member.id(), scraped.store.cluster_version());
-    let id = own.to_string();
-    let flag = |is: bool| f64::from(u8::from(is));
-    let gauge = Kind::Gauge;
-    if let Some(version) = cluster {
+    let own = scraped.member.id();
+    let mut info = |name, help, label, value: &str| {
+        page.sample(name, help, Kind::Gauge, &[(label, value)], 1.0);
+    };
+    if let Some(version) = scraped.store.cluster_version() {
         let short = version.rsplit_once('.').map_or(version.as_str(), |(short, _)| short);
-        let labels = [("cluster_version", short)];
-        page.sample("etcd_cluster_version", "The version of the cluster.", gauge, &labels, 1.0);
+        info("etcd_cluster_version", "The cluster version, as a label.", "cluster_version", short);
     }
-    let labels = [("server_version", base::etcd::VERSION)];
-    page.sample("etcd_server_version", "The version of this member.", gauge, &labels, 1.0);
-    let labels = [("server_id", id.as_str())];
-    page.sample("etcd_server_id", "The id of this member.", gauge, &labels, 1.0);
-    let has_leader = flag(status.leader != MemberId::NONE);
-    page.gauge("etcd_server_has_leader", "Whether a leader is known.", has_leader);
-    let is_leader = flag(status.leader == own);
-    page.gauge("etcd_server_is_leader", "Whether this member leads.", is_leader);
-    let is_learner = flag(status.is_learner);
-    page.gauge("etcd_server_is_learner", "Whether this member has no vote.", is_learner);
-    let changes = &metrics.leader_changes;
-    page.counter("etcd_server_leader_changes_seen_total", "Leaders seen.", changes);
-    let committed = status.committed.get() as f64;
-    page.gauge("etcd_server_proposals_committed_total", "The committed index.", committed);
-    let applied = status.applied.get() as f64;
-    page.gauge("etcd_server_proposals_applied_total", "The applied index.", applied);
-    let pending = scraped.member.proposals_pending() as f64;
-    page.gauge("etcd_server_proposals_pending", "Proposals that wait for their answer.", pending);
-    let failed = &metrics.proposals_failed;
-    page.counter("etcd_server_proposals_failed_total", "Proposals without an answer.", failed);
-    let failed = &metrics.reads_failed;
-    page.counter("etcd_server_read_indexes_failed_total", "Reads not confirmed.", failed);
-    let slow = &metrics.reads_slow;
-    page.counter("etcd_server_slow_read_indexes_total", "Reads not confirmed in time.", slow);
-    let late = &metrics.heartbeats_late;
-    let name = "etcd_server_heartbeat_send_failures_total";
-    page.counter(name, "Heartbeats that this leader sent too late.", late);
-    let expired = &metrics.leases_expired;
-    let name = "etcd_debugging_server_lease_expired_total";
-    page.counter(name, "Leases that this leader has ended.", expired);
-    let installing = metrics.installing.get() as f64;
-    let name = "etcd_server_snapshot_apply_in_progress_total";
-    page.gauge(name, "Whether a received snapshot takes the place of the state.", installing);
-    let slow = &metrics.slow_applies;
-    page.counter("etcd_server_slow_apply_total", "Applies that took long.", slow);
-    alarms(page, scraped);
-    let promoted = &metrics.promotions;
-    page.counter("etcd_server_learner_promote_successes", "Learners promoted.", promoted);
-    for (reason, count) in &*metrics.promotions_failed.lock() {
-        let labels = [("Reason", reason.as_str())];
-        let help = "Learners not promoted.";
-        page.count("etcd_server_learner_promote_failures", help, &labels, *count);
+    let help = "The etcd version that this member reports, as a label.";
+    info("etcd_server_version", help, "server_version", base::etcd::VERSION);
+    info("etcd_server_id", "The ID of this member, as a label.", "server_id", &own.to_string());
+    let help = "1 if this member knows the current leader, otherwise 0.";
+    page.gauge("etcd_server_has_leader", help, f64::from(status.leader != MemberId::NONE));
+    let help = "1 if this member is the leader, otherwise 0.";
+    page.gauge("etcd_server_is_leader", help, f64::from(status.leader == own));
+    let help = "1 if this member is a non-voting learner, otherwise 0.";
+    page.gauge("etcd_server_is_learner", help, f64::from(status.is_learner));
+    let help = "Index of the last committed log entry.";
+    page.gauge("etcd_server_proposals_committed_total", help, status.committed.get() as f64);
+    let help = "Index of the last applied log entry.";
+    page.gauge("etcd_server_proposals_applied_total", help, status.applied.get() as f64);
+    let help = "Proposals that are waiting for their result.";
+    page.gauge("etcd_server_proposals_pending", help, scraped.member.proposals_pending() as f64);
+    let help = "Requests, peer messages and disk receipts queued for the member's main loop.";
+    page.gauge("quorate_inbox_depth", help, scraped.member.inbox_depth() as f64);
+    for (reason, count) in &*scraped.metrics.promotions_failed.lock() {
+        let help = "Learner promotions that failed, by reason.";
+        page.count("etcd_server_learner_promote_failures", help, &[("Reason", reason)], *count);
     }
     for (name, stage, is_on) in &scraped.gates {
         let labels = [("name", *name), ("stage", *stage)];
-        let (metric, help) = ("etcd_server_feature_enabled", "Feature gates.");
-        page.sample(metric, help, gauge, &labels, flag(*is_on));
+        let help = "1 if the feature gate is enabled, otherwise 0.";
+        page.sample("etcd_server_feature_enabled", help, Kind::Gauge, &labels, f64::from(*is_on));
     }
 }
 
-/// Alarms that are raised, and those that were.
+/// Adds the active alarms with the value 1, and the cleared ones with the value 0.
 fn alarms(page: &mut Page, scraped: &Scraped) {
     let kind = |number| AlarmType::try_from(number).unwrap_or_default();
     let raised = scraped.store.alarms().into_iter();
@@ -98,188 +79,120 @@ fn alarms(page: &mut Page, scraped: &Scraped) {
         raised.map(|alarm| (MemberId(alarm.member_id), kind(alarm.alarm))).collect();
     let seen = scraped.metrics.alarms_seen.lock().clone();
     for (member, alarm) in seen.union(&raised) {
-        let is_raised = f64::from(u8::from(raised.contains(&(*member, *alarm))));
+        let is_raised = f64::from(raised.contains(&(*member, *alarm)));
         let id = member.to_string();
         let labels = [("alarm_type", alarm.as_str_name()), ("server_id", id.as_str())];
-        let name = "etcd_debugging_server_alarms";
-        page.sample(name, "Alarms raised.", Kind::Gauge, &labels, is_raised);
+        let help = "1 if the alarm is active on that member, 0 if it was cleared.";
+        page.sample("etcd_debugging_server_alarms", help, Kind::Gauge, &labels, is_raised);
     }
 }
 
-/// What etcd does not have.
-fn own(page: &mut Page, scraped: &Scraped) {
-    let metrics = &scraped.metrics;
-    page.counter(
-        "quorate_disk_stalls_total",
-        "How often this member led, its disk did not answer, and it asked another one to lead.",
-        &metrics.disk_stalls,
-    );
-    page.counter(
-        "quorate_leader_relocations_total",
-        "How often this member led, its links were slow, and it asked a better placed one to lead.",
-        &metrics.relocations,
-    );
-    page.counter(
-        "quorate_database_damages_total",
-        "How often this member found its database damaged, and asked another one for its own.",
-        &metrics.damages,
-    );
-    page.counter(
-        "quorate_peer_logs_lost_total",
-        "How often this leader found another member's log without entries that it had acknowledged.",
-        &metrics.logs_lost,
-    );
-    (scraped.others)(page);
-    page.gauge(
-        "quorate_disk_stalled_seconds",
-        "How long the write or sync that is under way has lasted.",
-        metrics.disk.longest().as_secs_f64(),
-    );
-    page.gauge(
-        "quorate_inbox_depth",
-        "Requests, messages and receipts that wait for the member's main thread.",
-        scraped.member.inbox_depth() as f64,
-    );
-    page.gauge(
-        "quorate_quota_used_bytes",
-        "What counts against the space quota: data in the database, and on its way there.",
-        scraped.store.used_bytes() as f64,
-    );
-    let view = scraped.store.view();
-    page.gauge(
-        "quorate_database_pinned_bytes",
-        "Bytes of the database that are kept for reads and snapshots under way alone.",
-        view.database().pinned_bytes() as f64,
-    );
-    page.gauge(
-        "quorate_page_cache_bytes",
-        "Memory that holds pages of the database.",
-        view.database().cached_bytes() as f64,
-    );
-    page.gauge(
-        "quorate_index_bytes",
-        "Memory that the index of keys takes, about.",
-        scraped.store.index_size().bytes() as f64,
-    );
+fn storage(page: &mut Page, scraped: &Scraped) {
+    let (store, view) = (&scraped.store, scraped.store.view());
+    let help = "Size of the database file, including free pages.";
+    page.gauge("etcd_mvcc_db_total_size_in_bytes", help, store.db_size() as f64);
+    let help = "Size of the database pages that hold data.";
+    page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, store.db_size_in_use() as f64);
+    let help = "The space quota of the database, or 0 if it is disabled.";
+    page.gauge("etcd_server_quota_backend_bytes", help, store.quota().unwrap_or(0) as f64);
+    let help = "Bytes that count against the space quota, including uncommitted changes.";
+    page.gauge("quorate_quota_used_bytes", help, store.used_bytes() as f64);
+    let help = "Read-only views of the database that are currently open.";
+    page.gauge("etcd_mvcc_db_open_read_transactions", help, view.database().open_views() as f64);
+    let help = "Database bytes that are retained only for reads and snapshots in progress.";
+    page.gauge("quorate_database_pinned_bytes", help, view.database().pinned_bytes() as f64);
+    let help = "Memory used to cache database pages.";
+    page.gauge("quorate_page_cache_bytes", help, view.database().cached_bytes() as f64);
+    let help = "How long the oldest disk write or sync in progress has been running.";
+    page.gauge("quorate_disk_stalled_seconds", help, scraped.metrics.disk.longest().as_secs_f64());
+    let help = "The revision of the most recent write.";
+    page.gauge("etcd_debugging_mvcc_current_revision", help, view.revision().get() as f64);
+    let help = "The revision up to which history has been compacted.";
+    page.gauge("etcd_debugging_mvcc_compact_revision", help, view.compact_revision().get() as f64);
+    let index = store.index_size();
+    page.gauge("etcd_debugging_mvcc_keys_total", "Keys that currently exist.", index.live as f64);
+    page.gauge("quorate_index_bytes", "Estimated memory of the key index.", index.bytes() as f64);
+    if let Some(revision) = auth_revision(&view) {
+        let help = "The revision of the users and roles.";
+        page.gauge("etcd_debugging_auth_revision", help, revision as f64);
+    }
 }
 
-fn watching(page: &mut Page, scraped: &Scraped) {
-    let metrics = &scraped.metrics;
-    let (events, lagging) = scraped.store.hub().totals();
+/// Returns the revision of the users and roles, or `None` if it cannot be read.
+fn auth_revision(view: &View) -> Option<u64> {
+    match view.database().get(schema::AUTH, schema::AUTH_REVISION).ok()? {
+        Some(row) => schema::read_number(&row),
+        // In a new database, the row has not been committed yet.
+        None => Some(FIRST_AUTH_REVISION),
+    }
+}
+
+fn watches(page: &mut Page, scraped: &Scraped) {
+    let (metrics, hub) = (&scraped.metrics, scraped.store.hub());
+    metrics.watch_loop.render(page);
+    let (events, lagged) = hub.totals();
     page.count("etcd_debugging_mvcc_events_total", "Events sent to watchers.", &[], events);
-    let alive = |begun: &super::Counter, ended: &super::Counter| {
-        begun.get().saturating_sub(ended.get()) as f64
-    };
-    let streams = alive(&metrics.watch_streams, &metrics.watch_streams_ended);
-    page.gauge("etcd_debugging_mvcc_watch_stream_total", "Streams of watchers.", streams);
-    let watchers = alive(&metrics.watchers, &metrics.watchers_ended);
-    page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", watchers);
-    let slow = (watchers - scraped.store.hub().subscriptions() as f64).max(0.0);
-    page.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that read history.", slow);
-    let waiting = scraped.store.hub().events_waiting() as f64;
-    page.gauge("etcd_debugging_mvcc_pending_events_total", "Events that wait.", waiting);
-    watch_loop(page, &metrics.watch_loop);
-    page.count(
-        "quorate_watchers_lagged_total",
-        "How often a watcher's queue was full, so that it went back to history.",
-        &[],
-        lagging,
-    );
-}
-
-/// How long messages to watchers took.
-fn watch_loop(page: &mut Page, watching: &WatchLoop) {
-    for (name, help, histogram) in [
-        (
-            "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
-            "Time to send events.",
-            &watching.events,
-        ),
-        (
-            "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
-            "Time to send events, for each of them.",
-            &watching.per_event,
-        ),
-        (
-            "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
-            "Time to send what is no event.",
-            &watching.control,
-        ),
-        (
-            "etcd_debugging_server_watch_send_loop_progress_duration_seconds",
-            "Time to find who is to be told of its progress.",
-            &watching.progress,
-        ),
-    ] {
-        page.histogram(name, help, histogram);
-    }
+    let help = "Times that a watcher's queue overflowed and it fell back to reading history.";
+    page.count("quorate_watchers_lagged_total", help, &[], lagged);
+    let open = |begun: &Counter, ended: &Counter| begun.get().saturating_sub(ended.get()) as f64;
+    let streams = open(&metrics.watch_streams, &metrics.watch_streams_ended);
+    page.gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", streams);
+    let watchers = open(&metrics.watchers, &metrics.watchers_ended);
+    page.gauge("etcd_debugging_mvcc_watcher_total", "Active watchers.", watchers);
+    let slow = (watchers - hub.subscriptions() as f64).max(0.0);
+    let help = "Watchers that are catching up by reading history.";
+    page.gauge("etcd_debugging_mvcc_slow_watcher_total", help, slow);
+    let help = "Events that are queued for watchers.";
+    page.gauge("etcd_debugging_mvcc_pending_events_total", help, hub.events_waiting() as f64);
 }
 
 fn requests(page: &mut Page, metrics: &Metrics) {
-    for (name, help, counter) in [
-        (
-            "etcd_network_client_grpc_received_bytes_total",
-            "Bytes of requests.",
-            &metrics.received_bytes,
-        ),
-        ("etcd_network_client_grpc_sent_bytes_total", "Bytes of answers.", &metrics.sent_bytes),
-        (
-            "etcd_server_health_success",
-            "Answers of /health that were good.",
-            &metrics.health_success,
-        ),
-        ("etcd_server_health_failures", "Those that were bad.", &metrics.health_failures),
-    ] {
-        page.counter(name, help, counter);
-    }
     for (version, kind, count) in metrics.client_requests.counted() {
         let labels = [("client_api_version", version), ("type", kind)];
-        let help = "Requests by their client's version.";
+        let help = "Client requests, by API version and call type.";
         page.count("etcd_server_client_requests_total", help, &labels, count);
     }
     for what in Broken::ALL {
         let count = metrics.broken_streams[what as usize].get();
         if count > 0 {
             let labels = [("API", what.name()), ("Type", "receive")];
-            let help = "Streams in which something came that is no request.";
+            let help = "Streams that failed because the client sent an invalid message.";
             page.count("etcd_network_server_stream_failures_total", help, &labels, count);
         }
     }
     for ((kind, name), check) in metrics.health_checks.lock().iter() {
         let labels = [("name", *name), ("type", *kind)];
-        let is_ok = f64::from(u8::from(check.is_ok));
-        let help = "Whether a check was good the last time.";
+        let is_ok = f64::from(check.is_ok);
+        let help = "1 if the last run of this health check succeeded, otherwise 0.";
         page.sample("etcd_server_healthcheck", help, Kind::Gauge, &labels, is_ok);
         let results = [("error", check.errors), ("success", check.successes)];
         for (status, count) in results.into_iter().filter(|(_, count)| *count > 0) {
             let labels = [("name", *name), ("status", status), ("type", *kind)];
-            page.count("etcd_server_healthchecks_total", "Checks run.", &labels, count);
+            let help = "Health checks run, by result.";
+            page.count("etcd_server_healthchecks_total", help, &labels, count);
         }
     }
 }
 
-/// How long requests took.
-fn times(page: &mut Page, metrics: &Metrics) {
-    let (name, help) = ("etcd_server_request_duration_seconds", "Requests by their kind.");
+fn durations(page: &mut Page, metrics: &Metrics) {
+    let (name, help) = ("etcd_server_request_duration_seconds", "Time to serve a request.");
     page.outcomes(name, help, &[("type", "Range")], &metrics.read_seconds);
     page.outcomes(name, help, &[("type", "ReadonlyTxn")], &metrics.read_txn_seconds);
     for (operation, outcomes) in Operation::ALL.iter().zip(&metrics.request_seconds) {
         page.outcomes(name, help, &[("type", operation.name())], outcomes);
     }
-    let (name, help) = ("etcd_server_apply_duration_seconds", "Applied requests by their kind.");
+    let (name, help) = ("etcd_server_apply_duration_seconds", "Time to apply a log entry.");
     for (operation, outcomes) in Operation::ALL.iter().zip(&metrics.apply_seconds) {
         let labels = [("op", operation.name()), ("version", "v3")];
         page.outcomes(name, help, &labels, outcomes);
     }
-    let (name, help) = ("etcd_server_range_duration_seconds", "Reads of intervals.");
-    page.outcomes(name, help, &[], &metrics.range_seconds);
 }
 
-/// Services that etcd adds when it has made the first values of all others: what is counted of
-/// them appears with the first call.
+/// etcd registers these services after it has initialized the gRPC metrics of all others, so their
+/// series appear only after the first call.
 const LATE_SERVICES: [&str; 2] = ["v3lockpb.Lock", "v3electionpb.Election"];
 
-/// The families of gRPC calls.
+/// Adds the `grpc_server_*` metrics of every gRPC method.
 pub fn grpc(page: &mut Page, metrics: &Metrics, are_calls_timed: bool) {
     for (method, counted) in METHODS.iter().zip(&metrics.methods) {
         let labels = [
@@ -289,67 +202,68 @@ pub fn grpc(page: &mut Page, metrics: &Metrics, are_calls_timed: bool) {
         ];
         let is_shown = |is_used: bool| is_used || !LATE_SERVICES.contains(&method.service);
         for (name, help, counter) in [
-            ("grpc_server_started_total", "Calls begun.", &counted.started),
-            ("grpc_server_msg_received_total", "Messages received.", &counted.received),
-            ("grpc_server_msg_sent_total", "Messages sent.", &counted.sent),
+            ("grpc_server_started_total", "gRPC calls started.", &counted.started),
+            ("grpc_server_msg_received_total", "gRPC messages received.", &counted.received),
+            ("grpc_server_msg_sent_total", "gRPC messages sent.", &counted.sent),
         ] {
             if is_shown(counter.get() > 0) {
                 page.count(name, help, &labels, counter.get());
             }
         }
         if are_calls_timed && is_shown(!counted.handling_seconds.is_unused()) {
-            let name = "grpc_server_handling_seconds";
-            page.counted(name, "Time of calls.", &labels, &counted.handling_seconds.counted());
+            let (name, help) = ("grpc_server_handling_seconds", "Time to handle a gRPC call.");
+            page.counted(name, help, &labels, &counted.handling_seconds.counted());
         }
         for (code, counter) in Code::ALL.iter().zip(&counted.handled) {
             if is_shown(counter.get() > 0) {
                 let labels = [("grpc_code", code.name()), labels[0], labels[1], labels[2]];
-                page.count("grpc_server_handled_total", "Calls ended.", &labels, counter.get());
+                let help = "gRPC calls finished, by status code.";
+                page.count("grpc_server_handled_total", help, &labels, counter.get());
             }
         }
     }
 }
 
-/// The responses with these metrics: all so far, and those in flight, this one among them.
+/// Adds the metrics about `/metrics` itself. The current request counts as in flight.
 fn scrapes(page: &mut Page, metrics: &Metrics) {
-    let (name, help) = ("promhttp_metric_handler_requests_total", "Answers with metrics.");
+    let (name, help) = ("promhttp_metric_handler_requests_total", "Scrapes, by HTTP status.");
     let scrapes = &metrics.scrapes;
-    // etcd's library for this names all three from the start. Rendering cannot fail, so there has
-    // been no 500: its 0 is true.
+    // etcd exports all three codes from the start. Rendering cannot fail here, so the count for
+    // 500 really is 0.
     for (code, count) in
         [("200", scrapes.answered.get()), ("500", 0), ("503", scrapes.refused.get())]
     {
         page.count(name, help, &[("code", code)], count);
     }
-    let (name, help) = ("promhttp_metric_handler_requests_in_flight", "Answers on their way.");
+    let (name, help) = ("promhttp_metric_handler_requests_in_flight", "Scrapes in progress.");
     page.gauge(name, help, scrapes.open() as f64);
 }
 
-/// The families of the process.
+/// Adds the metrics about the CPU time, memory, files and network traffic of this process.
 pub fn process(page: &mut Page) {
     let process = Process::now();
     let cpu = process.cpu.as_secs_f64();
-    let help = "Processor time in seconds.";
+    let help = "CPU time used in user and kernel mode.";
     page.sample("process_cpu_seconds_total", help, Kind::Counter, &[], cpu);
     for (name, help, value) in [
-        ("process_open_fds", "Open files.", process.open_files),
-        ("process_max_fds", "Files that may be open.", process.files_max),
-        ("process_resident_memory_bytes", "Memory in use.", process.resident_bytes),
-        ("process_virtual_memory_bytes", "Memory addressed.", process.virtual_bytes),
-        ("process_virtual_memory_max_bytes", "Memory that may be addressed.", process.virtual_max),
-        ("os_fd_used", "Open files.", process.open_files),
-        ("os_fd_limit", "Files that may be open.", process.files_max),
+        ("process_open_fds", "File descriptors in use.", process.open_files),
+        ("process_max_fds", "Limit on file descriptors.", process.files_max),
+        ("process_resident_memory_bytes", "Physical memory in use.", process.resident_bytes),
+        ("process_virtual_memory_bytes", "Address space in use.", process.virtual_bytes),
+        ("process_virtual_memory_max_bytes", "Address space limit.", process.virtual_max),
+        ("os_fd_used", "File descriptors in use.", process.open_files),
+        ("os_fd_limit", "Limit on file descriptors.", process.files_max),
     ] {
         page.gauge(name, help, value as f64);
     }
     if let Some((received, sent)) = process.network {
         for (name, help, bytes) in [
-            ("process_network_receive_bytes_total", "Bytes from the network.", received),
-            ("process_network_transmit_bytes_total", "Bytes to the network.", sent),
+            ("process_network_receive_bytes_total", "Network bytes received.", received),
+            ("process_network_transmit_bytes_total", "Network bytes sent.", sent),
         ] {
             page.sample(name, help, Kind::Counter, &[], bytes as f64);
         }
     }
-    let help = "When the process began, in seconds since 1970.";
+    let help = "Unix time at which this process started.";
     page.gauge("process_start_time_seconds", help, process.started);
 }

@@ -1,4 +1,4 @@
-//! Collects metrics, and renders them as Prometheus text.
+//! Collects metrics and renders them in the Prometheus text format.
 //!
 //! ```text
 //!  handlers, workers ──► Metrics (atomics) ──┐
@@ -6,14 +6,15 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A metric is shown only when its value is true; what has no meaning here is absent, never 0
-//!    for show.
-//! 2. What is counted for each request takes no lock, allocates nothing and makes no text.
-//! 3. Rendering blocks nothing: it only reads.
+//! 1. Every exported value is real. An etcd metric that has no meaning in Quorate is omitted
+//!    instead of being reported as 0.
+//! 2. Updating a per-request metric takes no lock, allocates nothing and formats no text.
+//! 3. Rendering only reads, so it blocks no request.
 //!
-//! *Contract.* Names, labels and buckets are those of etcd v3.7. Quorate's own begin with
+//! *Contract.* Names, labels and buckets match etcd v3.7. Metrics that only Quorate has begin with
 //! `quorate_`.
 
+mod declare;
 mod disk;
 pub mod families;
 mod network;
@@ -21,7 +22,6 @@ mod number;
 pub mod process;
 mod proxy;
 mod scrape;
-mod storage;
 mod text;
 mod versions;
 
@@ -38,6 +38,8 @@ use parking_lot::Mutex;
 use proto::etcdserverpb::AlarmType;
 use store::{Applied, ApplyError, Counts, Operation, Response, Swept};
 
+use declare::declare_metrics;
+use text::Render as _;
 use versions::Versions;
 
 pub use disk::Measured;
@@ -46,38 +48,38 @@ pub use proxy::{Dropped, ProxyMetrics};
 pub use scrape::scrape;
 pub use text::{Kind, Page};
 
-/// The sources of the text of `/metrics`.
+/// The data sources from which `/metrics` is rendered.
 pub struct Scraped {
-    /// The member.
+    /// The running member.
     pub member: Member,
-    /// Its state.
+    /// The member's replicated state.
     pub store: Arc<store::Shared>,
-    /// What was counted.
+    /// The counters and histograms that the server updates.
     pub metrics: Arc<Metrics>,
-    /// Whether calls are measured one by one (`--metrics extensive`).
+    /// Whether to export the latency histogram of each gRPC method (`--metrics extensive`).
     pub are_calls_timed: bool,
-    /// Feature gates: name, stage, whether it is open.
+    /// The name and the stage of each feature gate, and whether the gate is enabled.
     pub gates: Vec<(&'static str, &'static str, bool)>,
-    /// Adds the families of parts that count for themselves.
+    /// Adds the metrics of components that keep their own counters.
     pub others: Box<dyn Fn(&mut Page) + Send + Sync>,
 }
 
-/// Reasons of failure that are counted apart.
+/// The maximum number of distinct reasons that label failed learner promotions.
 const REASONS_MAX: usize = 64;
 
-/// A stream that ended by an invalid message of its client.
+/// The type of a stream that failed because its client sent an invalid message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Broken {
-    /// Of watches.
+    /// A watch stream.
     Watch,
-    /// Of renewals.
+    /// A lease keepalive stream.
     Lease,
 }
 
 impl Broken {
     const ALL: [Self; 2] = [Self::Watch, Self::Lease];
 
-    /// etcd's name of the stream.
+    /// Returns the value of the `API` label that etcd uses for this type of stream.
     const fn name(self) -> &'static str {
         match self {
             Self::Watch => "watch",
@@ -86,17 +88,17 @@ impl Broken {
     }
 }
 
-/// What is counted of one gRPC method.
+/// The metrics of one gRPC method.
 #[derive(Debug)]
 pub struct MethodMetrics {
-    /// Calls begun.
+    /// The number of calls started.
     pub started: Counter,
-    /// Messages of clients.
+    /// The number of messages received from clients.
     pub received: Counter,
-    /// Messages to clients.
+    /// The number of messages sent to clients.
     pub sent: Counter,
     handled: [Counter; 17],
-    /// How long calls took; shown when that is asked for (`--metrics extensive`).
+    /// The duration of calls. It is exported only with `--metrics extensive`.
     handling_seconds: Histogram,
 }
 
@@ -109,112 +111,178 @@ impl Default for MethodMetrics {
     }
 }
 
-/// How long messages of watch streams took, from the queue to the connection.
-#[derive(Debug)]
-pub struct WatchLoop {
-    /// Messages with events.
-    pub events: Histogram,
-    /// The same, for each event of the message.
-    pub per_event: Histogram,
-    /// Responses to requests of clients.
-    pub control: Histogram,
-    /// Checks for watchers whose progress notification is due.
-    pub progress: Histogram,
-}
-
-impl Default for WatchLoop {
-    fn default() -> Self {
-        let histogram = || Histogram::exponential(0.001, 14);
-        let (events, per_event) = (histogram(), histogram());
-        Self { events, per_event, control: histogram(), progress: histogram() }
+declare_metrics! {
+    /// The time that watch streams take to move messages from their queue to the connection.
+    pub struct WatchLoop {
+        /// Time to send a watch response that contains events.
+        "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds" =>
+            pub events: Histogram(0.001, 14),
+        /// Time to send a watch response, divided by its number of events.
+        "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds" =>
+            pub per_event: Histogram(0.001, 14),
+        /// Time to send a watch response without events, such as a confirmation.
+        "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds" =>
+            pub control: Histogram(0.001, 14),
+        /// Time to find the watchers that are due for a progress notification.
+        "etcd_debugging_server_watch_send_loop_progress_duration_seconds" =>
+            pub progress: Histogram(0.001, 14),
     }
+    custom {}
 }
 
-/// Everything that the server counts itself.
-#[derive(Debug)]
-#[expect(missing_docs, reason = "fields are named as what they count")]
-pub struct Metrics {
-    methods: Vec<MethodMetrics>,
-    client_requests: Versions,
-    health_checks: Mutex<BTreeMap<(&'static str, &'static str), HealthCheck>>,
-    pub promotions: Counter,
-    /// Learners that were not promoted, by the reason.
-    promotions_failed: Mutex<BTreeMap<String, u64>>,
-    pub received_bytes: Counter,
-    pub sent_bytes: Counter,
-    pub health_success: Counter,
-    pub health_failures: Counter,
-    pub puts: Counter,
-    pub ranges: Counter,
-    pub deletes: Counter,
-    pub txns: Counter,
-    pub leases_granted: Counter,
-    pub leases_renewed: Counter,
-    pub leases_revoked: Counter,
-    pub watch_streams: Counter,
-    pub watch_streams_ended: Counter,
-    pub watchers: Counter,
-    pub watchers_ended: Counter,
-    pub watch_loop: WatchLoop,
-    broken_streams: [Counter; 2],
-    pub hash_seconds: Histogram,
-    pub hash_rev_seconds: Histogram,
-    pub range_seconds: Outcomes,
-    /// Times of requests that wait for the log, by their kind.
-    request_seconds: Vec<Outcomes>,
-    /// Times of the others.
-    pub read_seconds: Outcomes,
-    pub read_txn_seconds: Outcomes,
-    /// Times in which requests were applied, by their kind.
-    apply_seconds: Vec<Outcomes>,
-    /// Times that granted leases have.
-    lease_ttls: Histogram,
-    compaction_millis: Histogram,
-    /// Slices of compactions: of the index, and of rows.
-    index_slice_millis: Histogram,
-    row_slice_millis: Histogram,
-    rows_removed: Counter,
-    /// When the last compaction has removed its rows, in seconds since 1970.
-    compacted_at: AtomicU64,
-    put_bytes: Counter,
-    scrapes: scrape::Scrapes,
-    pub snapshot_seconds: Histogram,
-    /// What the disk does now.
-    disk: disk::InFlight,
-    wal_sync_seconds: Histogram,
-    wal_write_seconds: Histogram,
-    wal_write_bytes: Counter,
-    commit_seconds: Histogram,
-    /// Of a commit: until its pages are made, and until they are on disk.
-    commit_spill_seconds: Histogram,
-    commit_write_seconds: Histogram,
-    /// Writes and syncs of the database since its last commit, in nanoseconds.
-    database_writes: AtomicU64,
-    defragment_seconds: Histogram,
-    defragmenting: Gauge,
-    snap_marshal_seconds: Histogram,
-    snap_save_seconds: Histogram,
-    snap_sync_seconds: Histogram,
-    received_sync_seconds: Histogram,
-    pub received_save_seconds: Histogram,
-    pub installing: Gauge,
-    pub heartbeats_late: Counter,
-    pub leases_expired: Counter,
-    /// Alarms that were raised at any time since the start.
-    alarms_seen: Mutex<BTreeSet<(MemberId, AlarmType)>>,
-    pub leader_changes: Counter,
-    /// When the last one was seen, in milliseconds since 1970.
-    pub leader_since_ms: AtomicU64,
-    pub disk_stalls: Counter,
-    pub relocations: Counter,
-    /// How often the database was found to be damaged.
-    pub damages: Counter,
-    /// Members whose log lacked what they had acknowledged.
-    pub logs_lost: Counter,
-    pub slow_applies: Counter,
-    pub proposals_failed: Counter,
-    pub reads_failed: Counter,
-    pub reads_slow: Counter,
+declare_metrics! {
+    /// All counters, gauges and histograms that the server updates.
+    pub struct Metrics {
+        // Consensus.
+        /// Leader changes that this member has observed.
+        "etcd_server_leader_changes_seen_total" => pub leader_changes: Counter,
+        /// Proposals that failed without a result, for example by timing out.
+        "etcd_server_proposals_failed_total" => pub proposals_failed: Counter,
+        /// Linearizable reads that failed to get a read index.
+        "etcd_server_read_indexes_failed_total" => pub reads_failed: Counter,
+        /// Linearizable reads that did not get a read index in time.
+        "etcd_server_slow_read_indexes_total" => pub reads_slow: Counter,
+        /// Heartbeats that this member sent too late while it was the leader.
+        "etcd_server_heartbeat_send_failures_total" => pub heartbeats_late: Counter,
+        /// Requests that took longer to apply than the warning threshold.
+        "etcd_server_slow_apply_total" => pub slow_applies: Counter,
+        /// Learners that this member promoted to voting members.
+        "etcd_server_learner_promote_successes" => pub promotions: Counter,
+        /// 1 while a snapshot from another member is being installed, otherwise 0.
+        "etcd_server_snapshot_apply_in_progress_total" => pub installing: Gauge,
+        /// Leadership transfers that this member started because its disk stalled.
+        "quorate_disk_stalls_total" => pub disk_stalls: Counter,
+        /// Leadership transfers that this member started because its network links were slow.
+        "quorate_leader_relocations_total" => pub relocations: Counter,
+        /// Times that this member found its database corrupt and requested a copy from a peer.
+        "quorate_database_damages_total" => pub damages: Counter,
+        /// Times that this leader found acknowledged entries missing from a follower's log.
+        "quorate_peer_logs_lost_total" => pub logs_lost: Counter,
+
+        // Clients.
+        /// Bytes of gRPC requests received from clients.
+        "etcd_network_client_grpc_received_bytes_total" => pub received_bytes: Counter,
+        /// Bytes of gRPC responses sent to clients.
+        "etcd_network_client_grpc_sent_bytes_total" => pub sent_bytes: Counter,
+        /// Requests to /health that reported a healthy member.
+        "etcd_server_health_success" => pub health_success: Counter,
+        /// Requests to /health that reported an unhealthy member.
+        "etcd_server_health_failures" => pub health_failures: Counter,
+
+        // Keys and leases.
+        /// Put operations on this member.
+        "etcd_mvcc_put_total" => pub puts: Counter,
+        /// Range operations on this member.
+        "etcd_mvcc_range_total" => pub ranges: Counter,
+        /// Delete operations on this member.
+        "etcd_mvcc_delete_total" => pub deletes: Counter,
+        /// Transactions with more than one operation on this member.
+        "etcd_mvcc_txn_total" => pub txns: Counter,
+        /// Bytes of all keys and values written by put operations.
+        "etcd_debugging_mvcc_total_put_size_in_bytes" => put_bytes: Gauge,
+        /// Time to serve a range request.
+        "etcd_server_range_duration_seconds" => pub range_seconds: Outcomes(0.0001, 20),
+        /// Time to hash the entire database.
+        "etcd_mvcc_hash_duration_seconds" => pub hash_seconds: Histogram(0.01, 15),
+        /// Time to hash the keys up to a revision.
+        "etcd_mvcc_hash_rev_duration_seconds" => pub hash_rev_seconds: Histogram(0.01, 15),
+        /// Leases that were granted.
+        "etcd_debugging_lease_granted_total" => pub leases_granted: Counter,
+        /// Lease renewals that this member processed.
+        "etcd_debugging_lease_renewed_total" => pub leases_renewed: Counter,
+        /// Leases that were revoked, including expired ones.
+        "etcd_debugging_lease_revoked_total" => pub leases_revoked: Counter,
+        /// Expired leases that this member revoked while it was the leader.
+        "etcd_debugging_server_lease_expired_total" => pub leases_expired: Counter,
+        /// TTLs of the granted leases, in seconds.
+        "etcd_debugging_lease_ttl_total" => lease_ttls: Histogram(1.0, 24),
+
+        // Compaction.
+        /// Total time that a compaction took to remove old revisions.
+        "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds" =>
+            compaction_millis: Histogram(100.0, 14),
+        /// Time of one compaction step that removes revisions from the key index.
+        "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds" =>
+            index_slice_millis: Histogram(0.5, 14),
+        /// Time of one compaction step that removes rows from the database.
+        "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds" =>
+            row_slice_millis: Histogram(1.0, 13),
+        /// Database rows removed by compactions.
+        "etcd_debugging_mvcc_db_compaction_keys_total" => rows_removed: Counter,
+        /// Unix time at which the last compaction finished, or 0 if none has since the start.
+        "etcd_debugging_mvcc_db_compaction_last" => compacted_at: Gauge,
+
+        // Disk.
+        /// Time to sync the write-ahead log to disk.
+        "etcd_disk_wal_fsync_duration_seconds" => wal_sync_seconds: Histogram(0.001, 14),
+        /// Time of one write to the write-ahead log.
+        "etcd_disk_wal_write_duration_seconds" => wal_write_seconds: Histogram(0.001, 14),
+        /// Bytes written to the write-ahead log.
+        "etcd_disk_wal_write_bytes_total" => wal_write_bytes: Gauge,
+        /// Time to commit a batch of changes to the database.
+        "etcd_disk_backend_commit_duration_seconds" => commit_seconds: Histogram(0.001, 14),
+        /// Time that a database commit spends building its pages.
+        "etcd_debugging_disk_backend_commit_spill_duration_seconds" =>
+            commit_spill_seconds: Histogram(0.001, 14),
+        /// Time that a database commit spends writing and syncing its pages.
+        "etcd_debugging_disk_backend_commit_write_duration_seconds" =>
+            commit_write_seconds: Histogram(0.001, 14),
+        /// Time to serve a defragmentation request.
+        "etcd_disk_backend_defrag_duration_seconds" => defragment_seconds: Histogram(0.1, 13),
+        /// Defragmentation requests in progress.
+        "etcd_disk_defrag_inflight" => defragmenting: Gauge,
+
+        // Snapshots.
+        /// Time to send a database snapshot to a client.
+        "etcd_disk_backend_snapshot_duration_seconds" => pub snapshot_seconds: Histogram(0.01, 17),
+        /// Time to encode a raft snapshot file.
+        "etcd_debugging_snap_save_marshalling_duration_seconds" =>
+            snap_marshal_seconds: Histogram(0.001, 14),
+        /// Time to encode and save a raft snapshot file.
+        "etcd_debugging_snap_save_total_duration_seconds" =>
+            snap_save_seconds: Histogram(0.001, 14),
+        /// Time to sync a raft snapshot file to disk.
+        "etcd_snap_fsync_duration_seconds" => snap_sync_seconds: Histogram(0.001, 14),
+        /// Time to sync a database received from another member to disk.
+        "etcd_snap_db_fsync_duration_seconds" => received_sync_seconds: Histogram(0.001, 14),
+        /// Time to receive and save a database from another member.
+        "etcd_snap_db_save_total_duration_seconds" => pub received_save_seconds: Histogram(0.1, 10),
+    }
+    custom {
+        methods: Vec<MethodMetrics> = METHODS.iter().map(|_| MethodMetrics::default()).collect(),
+        client_requests: Versions,
+        health_checks: Mutex<BTreeMap<(&'static str, &'static str), HealthCheck>>,
+        /// The number of failed learner promotions for each reason.
+        promotions_failed: Mutex<BTreeMap<String, u64>>,
+        /// The number of watch streams opened.
+        pub watch_streams: Counter,
+        /// The number of watch streams closed.
+        pub watch_streams_ended: Counter,
+        /// The number of watchers created.
+        pub watchers: Counter,
+        /// The number of watchers canceled or closed.
+        pub watchers_ended: Counter,
+        /// The send times of watch streams.
+        pub watch_loop: WatchLoop,
+        broken_streams: [Counter; 2],
+        /// The durations of requests that go through raft, indexed by operation.
+        request_seconds: Vec<Outcomes> = by_operation(|| Outcomes::exponential(0.001, 14)),
+        /// The durations of range requests.
+        pub read_seconds: Outcomes = Outcomes::exponential(0.001, 14),
+        /// The durations of read-only transactions.
+        pub read_txn_seconds: Outcomes = Outcomes::exponential(0.001, 14),
+        /// The times to apply log entries, indexed by operation.
+        apply_seconds: Vec<Outcomes> = by_operation(|| Outcomes::exponential(0.0001, 20)),
+        scrapes: scrape::Scrapes,
+        /// The disk writes and syncs that are in progress.
+        disk: disk::InFlight,
+        /// The nanoseconds spent writing and syncing the database since its last commit.
+        database_writes: AtomicU64,
+        /// All alarms raised since the start. A cleared alarm is still exported, with the value 0.
+        alarms_seen: Mutex<BTreeSet<(MemberId, AlarmType)>>,
+        /// The time of the last leader change, in milliseconds since the Unix epoch.
+        pub leader_since_ms: AtomicU64,
+    }
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -224,96 +292,22 @@ struct HealthCheck {
     errors: u64,
 }
 
-impl Default for Metrics {
-    fn default() -> Self {
-        Self {
-            methods: METHODS.iter().map(|_| MethodMetrics::default()).collect(),
-            client_requests: Versions::default(),
-            health_checks: Mutex::default(),
-            promotions: Counter::default(),
-            promotions_failed: Mutex::default(),
-            received_bytes: Counter::default(),
-            sent_bytes: Counter::default(),
-            health_success: Counter::default(),
-            health_failures: Counter::default(),
-            puts: Counter::default(),
-            ranges: Counter::default(),
-            deletes: Counter::default(),
-            txns: Counter::default(),
-            leases_granted: Counter::default(),
-            leases_renewed: Counter::default(),
-            leases_revoked: Counter::default(),
-            watch_streams: Counter::default(),
-            watch_streams_ended: Counter::default(),
-            watchers: Counter::default(),
-            watchers_ended: Counter::default(),
-            watch_loop: WatchLoop::default(),
-            broken_streams: Default::default(),
-            hash_seconds: Histogram::exponential(0.01, 15),
-            hash_rev_seconds: Histogram::exponential(0.01, 15),
-            range_seconds: Outcomes::exponential(0.0001, 20),
-            request_seconds: by_operation(|| Outcomes::exponential(0.001, 14)),
-            read_seconds: Outcomes::exponential(0.001, 14),
-            read_txn_seconds: Outcomes::exponential(0.001, 14),
-            apply_seconds: by_operation(|| Outcomes::exponential(0.0001, 20)),
-            lease_ttls: Histogram::exponential(1.0, 24),
-            compaction_millis: Histogram::exponential(100.0, 14),
-            index_slice_millis: Histogram::exponential(0.5, 14),
-            row_slice_millis: Histogram::exponential(1.0, 13),
-            rows_removed: Counter::default(),
-            compacted_at: AtomicU64::new(0),
-            put_bytes: Counter::default(),
-            scrapes: scrape::Scrapes::default(),
-            snapshot_seconds: Histogram::exponential(0.01, 17),
-            disk: disk::InFlight::default(),
-            wal_sync_seconds: Histogram::exponential(0.001, 14),
-            wal_write_seconds: Histogram::exponential(0.001, 14),
-            wal_write_bytes: Counter::default(),
-            commit_seconds: Histogram::exponential(0.001, 14),
-            commit_spill_seconds: Histogram::exponential(0.001, 14),
-            commit_write_seconds: Histogram::exponential(0.001, 14),
-            database_writes: AtomicU64::new(0),
-            defragment_seconds: Histogram::exponential(0.1, 13),
-            defragmenting: Gauge::default(),
-            snap_marshal_seconds: Histogram::exponential(0.001, 14),
-            snap_save_seconds: Histogram::exponential(0.001, 14),
-            snap_sync_seconds: Histogram::exponential(0.001, 14),
-            received_sync_seconds: Histogram::exponential(0.001, 14),
-            received_save_seconds: Histogram::exponential(0.1, 10),
-            installing: Gauge::default(),
-            heartbeats_late: Counter::default(),
-            leases_expired: Counter::default(),
-            alarms_seen: Mutex::default(),
-            leader_changes: Counter::default(),
-            leader_since_ms: AtomicU64::default(),
-            disk_stalls: Counter::default(),
-            relocations: Counter::default(),
-            damages: Counter::default(),
-            logs_lost: Counter::default(),
-            slow_applies: Counter::default(),
-            proposals_failed: Counter::default(),
-            reads_failed: Counter::default(),
-            reads_slow: Counter::default(),
-        }
-    }
-}
-
 fn by_operation(histograms: impl Fn() -> Outcomes) -> Vec<Outcomes> {
     Operation::ALL.iter().map(|_| histograms()).collect()
 }
 
 impl Metrics {
-    /// Notes the time of a request that waited for the log. It succeeded unless it could not be
-    /// proposed: its result does not count, as in etcd.
+    /// Records the duration of a request that went through raft. As in etcd, the request counts as
+    /// successful if it was proposed, regardless of its result.
     pub fn requested(&self, operation: Operation, is_proposed: bool, took: Duration) {
         self.request_seconds[operation as usize].observe(is_proposed, took);
     }
 
-    /// Counts an applied entry.
+    /// Records the metrics of an applied log entry.
     pub fn applied(&self, applied: &Applied, took: Duration) {
         let Some(operation) = applied.operation else { return };
-        let is_good = matches!(applied.result, Ok(_) | Err(ApplyError::Compacted));
-        self.apply_seconds[operation as usize].observe(is_good, took);
+        let is_ok = matches!(applied.result, Ok(_) | Err(ApplyError::Compacted));
+        self.apply_seconds[operation as usize].observe(is_ok, took);
         self.count(applied.counts);
         match &applied.result {
             Ok(Response::LeaseGrant(granted)) => {
@@ -332,7 +326,7 @@ impl Metrics {
         }
     }
 
-    /// Notes a commit of the database.
+    /// Records the duration of a database commit, split into building the pages and writing them.
     pub fn committed(&self, took: Duration) {
         self.commit_seconds.observe(took);
         let written = Duration::from_nanos(self.database_writes.swap(0, Ordering::Relaxed));
@@ -340,19 +334,19 @@ impl Metrics {
         self.commit_spill_seconds.observe(took.saturating_sub(written));
     }
 
-    /// Notes a write or a sync of the database.
+    /// Adds a database write or sync to the I/O time of the current commit.
     fn database_written(&self, took: Duration) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         self.database_writes.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// Notes a snapshot file: how long it took to make its bytes, and in all.
+    /// Records how long a snapshot file took to encode, and how long it took to save in total.
     pub fn snapshot_saved(&self, marshalled: Duration, took: Duration) {
         self.snap_marshal_seconds.observe(marshalled);
         self.snap_save_seconds.observe(took);
     }
 
-    /// Notes one slice of a compaction.
+    /// Records one incremental step of a compaction.
     pub fn slice_swept(&self, swept: Swept, took: Duration) {
         let millis = took.as_millis() as f64;
         match swept {
@@ -365,7 +359,7 @@ impl Metrics {
         }
     }
 
-    /// Runs a client's request to defragment, and measures it.
+    /// Runs a defragmentation and records its duration.
     pub async fn defragment<T>(&self, work: impl Future<Output = T>) -> T {
         let (begun, _underway) = (std::time::Instant::now(), self.defragmenting.enter());
         let done = work.await;
@@ -373,17 +367,16 @@ impl Metrics {
         done
     }
 
-    /// Counts a stream that its client has broken.
+    /// Counts a stream that failed because its client sent an invalid message.
     pub fn broken(&self, what: Broken) {
         self.broken_streams[what as usize].increment();
     }
 
-    /// Counts the operations of a request.
+    /// Counts the key-value operations that a request performed.
     pub fn count(&self, counts: Counts) {
         for (counter, count) in [
             (&self.ranges, counts.ranges),
             (&self.puts, counts.puts),
-            (&self.put_bytes, counts.put_bytes),
             (&self.deletes, counts.deletes),
             (&self.txns, counts.txns),
         ] {
@@ -391,27 +384,29 @@ impl Metrics {
                 counter.add(count);
             }
         }
+        if counts.put_bytes > 0 {
+            self.put_bytes.add(counts.put_bytes);
+        }
     }
 
-    /// Notes a read of an interval by itself.
-    pub fn ranged(&self, is_good: bool, took: Duration) {
+    /// Records a range request that is not part of a transaction.
+    pub fn ranged(&self, is_ok: bool, took: Duration) {
         self.ranges.increment();
-        self.range_seconds.observe(is_good, took);
+        self.range_seconds.observe(is_ok, took);
     }
 
-    /// Notes that a compaction has removed its rows.
+    /// Records that a compaction has finished removing its rows.
     pub fn compacted(&self, took: Duration) {
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        self.compacted_at.store(now.map_or(0, |time| time.as_secs()), Ordering::Relaxed);
+        self.compacted_at.set(jiff::Timestamp::now().as_second().try_into().unwrap_or(0));
         self.compaction_millis.observe_value(took.as_millis() as f64);
     }
 
-    /// What is counted of `method`.
+    /// Returns the metrics of a gRPC method.
     pub fn method(&self, method: Method) -> &MethodMetrics {
         &self.methods[method as usize]
     }
 
-    /// Counts the end of a call.
+    /// Counts a finished gRPC call by its status code, and records its duration if it was timed.
     pub fn handled(&self, method: Method, code: usize, took: Option<Duration>) {
         let counted = &self.methods[method as usize];
         counted.handled[code.min(Code::ALL.len() - 1)].increment();
@@ -420,12 +415,12 @@ impl Metrics {
         }
     }
 
-    /// Counts a call by its client's version.
+    /// Counts a gRPC call by the API version of its client.
     pub fn client_request(&self, is_stream: bool, version: &str) {
         self.client_requests.count(is_stream, version);
     }
 
-    /// Counts a learner that was not promoted.
+    /// Counts a failed learner promotion by its reason.
     pub fn promotion_failed(&self, reason: String) {
         let mut all = self.promotions_failed.lock();
         if all.len() < REASONS_MAX || all.contains_key(&reason) {
@@ -433,8 +428,8 @@ impl Metrics {
         }
     }
 
-    /// Notes the result of one health check: its kind and name. A quiet one is not shown before it
-    /// has failed once.
+    /// Records the result of a health check, identified by its type and name. A quiet check is not
+    /// exported until it has failed once.
     pub fn health_check(&self, check: (&'static str, &'static str), is_ok: bool, is_quiet: bool) {
         let mut all = self.health_checks.lock();
         if is_quiet && is_ok && !all.contains_key(&check) {

@@ -1,58 +1,68 @@
-//! Counters and histograms that many threads update at once.
+//! Counters, gauges and histograms that many threads can update concurrently.
 //!
-//! *Invariants.* Adding takes no lock, allocates nothing and makes no text: a counter is one
-//! atomic addition, a duration in a histogram is two.
+//! *Invariants.* An update takes no lock, allocates nothing and formats no text. Updating a counter
+//! is one atomic addition, and recording a duration in a histogram is two.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A number that only grows.
+/// A counter that only increases.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Counts up by `amount`.
+    /// Increases the counter by `amount`.
     pub fn add(&self, amount: u64) {
         self.0.fetch_add(amount, Ordering::Relaxed);
     }
 
-    /// Counts up by one.
+    /// Increases the counter by one.
     pub fn increment(&self) {
         self.add(1);
     }
 
-    /// The value now.
+    /// Returns the current count.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// How many of something there are now.
+/// A value that can increase and decrease, such as the number of operations in progress.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicU64);
 
-/// One of them, until it is dropped.
+/// A guard that decrements its gauge when dropped.
 #[derive(Debug)]
 pub struct GaugeGuard<'a>(&'a Gauge);
 
 impl Gauge {
-    /// One more, until the returned guard is dropped.
+    /// Increments the gauge until the returned guard is dropped.
     pub fn enter(&self) -> GaugeGuard<'_> {
         self.increment();
         GaugeGuard(self)
     }
 
-    /// One more; the caller has to call `decrement` for it.
+    /// Increments the gauge. The caller must call [`Self::decrement`] later.
     pub fn increment(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.add(1);
     }
 
-    /// One less.
+    /// Increases the gauge by `amount`.
+    pub fn add(&self, amount: u64) {
+        self.0.fetch_add(amount, Ordering::Relaxed);
+    }
+
+    /// Sets the gauge to `value`.
+    pub fn set(&self, value: u64) {
+        self.0.store(value, Ordering::Relaxed);
+    }
+
+    /// Decrements the gauge.
     pub fn decrement(&self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// The value now.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -64,23 +74,25 @@ impl Drop for GaugeGuard<'_> {
     }
 }
 
-/// How often a measured value fell into which bucket.
+/// Counts observed values in buckets.
 #[derive(Debug)]
 pub struct Histogram {
-    /// Ascending upper bounds.
+    /// The upper bounds of the buckets, in ascending order.
     bounds: Vec<f64>,
-    /// The same in nanoseconds, where the unit is a second.
+    /// The upper bounds converted from seconds to nanoseconds, so that recording a duration needs
+    /// no floating-point arithmetic.
     nanos: Vec<u64>,
-    /// One more than `bounds`: the last is without bound.
+    /// The count of each bucket. There is one more bucket than bounds, for values above the last
+    /// bound.
     buckets: Vec<Counter>,
     /// The sum of all durations, in nanoseconds.
     sum_nanos: AtomicU64,
-    /// The sum of all other values, as the bits of a float.
+    /// The sum of the values from [`Self::observe_value`], as the bits of an `f64`.
     sum: AtomicU64,
 }
 
 impl Histogram {
-    /// Buckets up to these bounds.
+    /// Creates a histogram with these upper bounds, which must be in ascending order.
     pub fn new(bounds: impl IntoIterator<Item = f64>) -> Self {
         let bounds: Vec<f64> = bounds.into_iter().collect();
         let nanos = bounds.iter().map(|bound| (bound * 1e9).round() as u64).collect();
@@ -89,39 +101,35 @@ impl Histogram {
         Self { bounds, nanos, buckets, sum_nanos, sum }
     }
 
-    /// `count` buckets, each twice as wide as the one before.
+    /// Creates a histogram with `count` upper bounds that start at `first` and double each time.
     pub fn exponential(first: f64, count: usize) -> Self {
         Self::new(std::iter::successors(Some(first), |bound| Some(bound * 2.0)).take(count))
     }
 
-    /// The buckets of Prometheus' own libraries.
+    /// Creates a histogram with the default buckets of the Prometheus client libraries.
     pub fn with_default_buckets() -> Self {
         Self::new([0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0])
     }
 
-    /// Counts a duration, in seconds.
+    /// Records a duration in a histogram whose bounds are in seconds.
     pub fn observe(&self, duration: Duration) {
-        self.observe_many(duration, 1);
-    }
-
-    /// Counts several of the same duration.
-    pub fn observe_many(&self, duration: Duration, count: u64) {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         let at = self.nanos.partition_point(|bound| *bound < nanos);
-        self.buckets[at].add(count);
-        self.sum_nanos.fetch_add(nanos.saturating_mul(count), Ordering::Relaxed);
+        self.buckets[at].increment();
+        self.sum_nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// Counts a value, in the unit of the bounds. For what is not frequent.
+    /// Records a value in the unit of the bounds. This is slower than [`Self::observe`], so use it
+    /// only for infrequent events.
     pub fn observe_value(&self, value: f64) {
         let at = self.bounds.partition_point(|bound| *bound < value);
         self.buckets[at].increment();
         let add = |bits: u64| Some((f64::from_bits(bits) + value).to_bits());
-        // Never refused: `add` always has a value.
+        // The update cannot fail, because `add` always returns `Some`.
         let _sum = self.sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 
-    /// Its counts so far.
+    /// Returns a snapshot of the current counts.
     pub fn counted(&self) -> HistogramSnapshot {
         let sum = f64::from_bits(self.sum.load(Ordering::Relaxed))
             + self.sum_nanos.load(Ordering::Relaxed) as f64 / 1e9;
@@ -129,20 +137,20 @@ impl Histogram {
         HistogramSnapshot { bounds: self.bounds.clone(), buckets, sum }
     }
 
-    /// Whether it has counted nothing.
+    /// Returns whether the histogram has no observations.
     pub fn is_unused(&self) -> bool {
         self.buckets.iter().all(|bucket| bucket.get() == 0)
     }
 }
 
-/// What a histogram has counted at one moment.
+/// The counts of a histogram at one point in time.
 #[derive(Debug, Clone)]
 pub struct HistogramSnapshot {
-    /// Ascending upper bounds.
+    /// The upper bounds of the buckets, in ascending order.
     pub bounds: Vec<f64>,
-    /// What fell into each bucket and into none before it; one more than there are bounds.
+    /// The count of each bucket, not cumulative. The last bucket has no upper bound.
     pub buckets: Vec<u64>,
-    /// Of all values.
+    /// The sum of all observed values.
     pub sum: f64,
 }
 
@@ -157,25 +165,25 @@ impl<const N: usize> From<&peer::Histogram<N>> for HistogramSnapshot {
     }
 }
 
-/// A histogram of successes and one of failures.
+/// A pair of duration histograms: one for successful and one for failed operations.
 #[derive(Debug)]
 pub struct Outcomes {
-    /// Those that succeeded.
-    pub good: Histogram,
-    /// Those that failed.
-    pub bad: Histogram,
+    /// The durations of successful operations.
+    pub succeeded: Histogram,
+    /// The durations of failed operations.
+    pub failed: Histogram,
 }
 
 impl Outcomes {
-    /// Buckets from `first` on, each twice the one before.
+    /// Creates both histograms with the buckets of [`Histogram::exponential`].
     pub fn exponential(first: f64, count: usize) -> Self {
         let histogram = || Histogram::exponential(first, count);
-        Self { good: histogram(), bad: histogram() }
+        Self { succeeded: histogram(), failed: histogram() }
     }
 
-    /// Notes how long one took.
-    pub fn observe(&self, is_good: bool, duration: Duration) {
-        if is_good { &self.good } else { &self.bad }.observe(duration);
+    /// Records the duration of an operation that succeeded or failed.
+    pub fn observe(&self, is_ok: bool, duration: Duration) {
+        if is_ok { &self.succeeded } else { &self.failed }.observe(duration);
     }
 }
 
@@ -184,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_hold_what_is_not_above_their_bound() {
+    fn bucket_bounds_are_inclusive() {
         let histogram = Histogram::exponential(0.001, 3);
         for micros in [500, 1_000, 1_001, 4_000, 4_001, 9_000_000] {
             histogram.observe(Duration::from_micros(micros));
@@ -205,17 +213,5 @@ mod tests {
             let sums = (by_time.counted().sum, by_value.counted().sum);
             assert!((sums.0 - sums.1).abs() < 1e-6, "{sums:?}");
         }
-    }
-
-    #[test]
-    fn many_at_once_are_as_many_one_by_one() {
-        let (at_once, one_by_one) =
-            (Histogram::with_default_buckets(), Histogram::with_default_buckets());
-        at_once.observe_many(Duration::from_millis(30), 3);
-        for _ in 0..3 {
-            one_by_one.observe(Duration::from_millis(30));
-        }
-        assert_eq!(at_once.counted().buckets, one_by_one.counted().buckets);
-        assert!((at_once.counted().sum - one_by_one.counted().sum).abs() < 1e-9);
     }
 }

@@ -1,4 +1,4 @@
-//! The resources of this process, from `/proc`.
+//! Reads the resource usage of this process from `/proc`.
 
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
-/// The values of `/proc/self` at one moment.
+/// A snapshot of the resource usage and the limits of this process.
 #[derive(Debug, Clone, Copy, Default)]
 #[expect(missing_docs, reason = "fields are named as what they count")]
 pub struct Process {
@@ -16,15 +16,15 @@ pub struct Process {
     pub virtual_max: u64,
     pub open_files: u64,
     pub files_max: u64,
-    /// Seconds since 1970.
+    /// The start time of the process, in seconds since the Unix epoch.
     pub started: f64,
-    /// Bytes that the network of this process has received and sent; `None` when they cannot be
-    /// read.
+    /// The bytes received and sent in the process's network namespace, or `None` if they are
+    /// unavailable.
     pub network: Option<(u64, u64)>,
 }
 
 impl Process {
-    /// Reads them now; what cannot be read is 0.
+    /// Reads the current values. A value that cannot be read is 0.
     pub fn now() -> Self {
         let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let virtual_max = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
@@ -32,7 +32,8 @@ impl Process {
         let known =
             Self { files_max, open_files, virtual_max, network: network(), ..Self::default() };
         let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return known };
-        // After the name in parentheses: field 3 and on.
+        // proc(5) numbers the fields from 1, and the first field after the parenthesized name is
+        // number 3.
         let tail = stat.rsplit_once(')').map_or("", |(_, tail)| tail);
         let fields: Vec<u64> =
             tail.split_whitespace().map(|field| field.parse().unwrap_or(0)).collect();
@@ -55,7 +56,8 @@ fn boot_time() -> Option<f64> {
     Some(SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs_f64() - uptime)
 }
 
-/// The traffic of the process's network namespace, other processes in it included.
+/// Returns the bytes received and sent in the network namespace, including the traffic of other
+/// processes in it.
 fn network() -> Option<(u64, u64)> {
     let text = fs::read_to_string("/proc/self/net/netstat").ok()?;
     let mut lines = text.lines().filter_map(|line| line.strip_prefix("IpExt: "));

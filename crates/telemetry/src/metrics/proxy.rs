@@ -1,4 +1,4 @@
-//! The metrics of the HTTP proxy: `--proxy`.
+//! The metrics of the v2 HTTP proxy (`--proxy`).
 //!
 //! *Contract.* `proxy/httpproxy/metrics.go` of etcd v3.4.
 
@@ -12,18 +12,19 @@ use super::Histogram;
 use super::families::process;
 use super::text::Page;
 
-/// Methods with a count of their own; clients can think of any number of others.
+/// The HTTP methods that get their own label. All others share one, because clients can invent any
+/// number of methods.
 const METHODS: [&str; 7] = ["DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT"];
 const OTHER: &str = "other";
 
-/// Why a request got no response.
+/// The reason why the proxy could not get a response to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Dropped {
-    /// No member is known, or all are unavailable.
+    /// No member is known, or all members are unavailable.
     NoEndpoints,
-    /// It could not be sent to a member.
+    /// The request could not be sent to a member.
     NotSent,
-    /// No member has responded.
+    /// No member responded to the request.
     NoAnswer,
 }
 
@@ -37,7 +38,7 @@ impl Dropped {
     }
 }
 
-/// Counts of one proxy. Few requests a second go through it, so that a lock is cheap.
+/// The counters of one HTTP proxy. The request rate is low, so a single lock is cheap enough.
 #[derive(Debug, Default)]
 pub struct ProxyMetrics(Mutex<Counts>);
 
@@ -54,12 +55,12 @@ fn name(method: &Method) -> &'static str {
 }
 
 impl ProxyMetrics {
-    /// A request has come.
+    /// Counts a request from a client.
     pub fn requested(&self, method: &Method) {
         *self.0.lock().requests.entry(name(method)).or_default() += 1;
     }
 
-    /// A member has responded to it.
+    /// Counts a request that a member has responded to.
     pub fn handled(&self, method: &Method, status: StatusCode, took: Duration) {
         let mut counts = self.0.lock();
         *counts.handled.entry((status.as_u16(), name(method))).or_default() += 1;
@@ -67,35 +68,31 @@ impl ProxyMetrics {
         times.or_insert_with(|| Histogram::exponential(0.0005, 13)).observe(took);
     }
 
-    /// None has.
+    /// Counts a request that got no response from any member.
     pub fn dropped(&self, method: &Method, why: Dropped) {
         *self.0.lock().dropped.entry((name(method), why)).or_default() += 1;
     }
 
-    /// The text of `/metrics`.
+    /// Renders the response body for `/metrics`.
     pub fn render(&self) -> String {
         let mut page = Page::default();
         let counts = self.0.lock();
         for (method, count) in &counts.requests {
-            let help = "Requests of clients.";
+            let help = "Requests received from clients.";
             page.count("etcd_proxy_requests_total", help, &[("method", method)], *count);
         }
         for ((code, method), count) in &counts.handled {
             let labels = [("code", &*code.to_string()), ("method", method)];
-            page.count(
-                "etcd_proxy_handled_total",
-                "Requests answered by members.",
-                &labels,
-                *count,
-            );
+            let help = "Requests to which a member responded.";
+            page.count("etcd_proxy_handled_total", help, &labels, *count);
         }
         for ((method, why), count) in &counts.dropped {
             let labels = [("method", *method), ("proxying_error", why.text())];
-            let help = "Requests that a member or all of them have not answered.";
+            let help = "Requests that got no response from a member, by reason.";
             page.count("etcd_proxy_dropped_total", help, &labels, *count);
         }
         for (method, times) in &counts.times {
-            let (name, help) = ("etcd_proxy_handling_duration_seconds", "Times until an answer.");
+            let (name, help) = ("etcd_proxy_handling_duration_seconds", "Time until a response.");
             page.counted(name, help, &[("method", method)], &times.counted());
         }
         drop(counts);

@@ -1,11 +1,12 @@
-//! Serves scrapers, without waiting for them.
+//! Serves `/metrics` so that slow or numerous scrapers cannot slow the member down.
 //!
-//! *Invariants.* 1. A text is rendered after the request that it is for. 2. Of any number of
-//! requests at once, at most one is being rendered, off the executors; all that came before it
-//! began share it. So many scrapers cost concurrent writes next to nothing (measured: with 5000
-//! requests at once the p99 of writes was 1.5 s when each had its own). 3. With any number of
-//! stalled readers, [`TEXTS_MAX`] texts are held: a new one replaces the oldest, whose readers'
-//! connections end then.
+//! *Invariants.*
+//! 1. Every response is rendered after its request arrived, so it is never stale.
+//! 2. At most one response is rendered at a time, on the blocking pool, and all requests that
+//!    arrived before rendering began share it. Many scrapers therefore barely affect writes.
+//!    (Without sharing, 5,000 concurrent scrapes raised the p99 write latency to 1.5 s.)
+//! 3. At most [`TEXTS_MAX`] responses are held for stalled readers. A new response evicts the
+//!    oldest one, which closes the connections of its readers.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,33 +18,33 @@ use parking_lot::Mutex;
 
 use super::{Counter, Scraped, families};
 
-/// Texts that are being read.
+/// The maximum number of rendered responses that are held for scrapers still reading them.
 const TEXTS_MAX: usize = 16;
 
-/// The texts that are being read, the oldest first.
+/// The rendered responses that scrapers are still reading, oldest first.
 type Reading = Mutex<VecDeque<Weak<Shared>>>;
 
-/// The texts that are being read, and counts of them.
+/// The shared state and the counters of `/metrics` requests.
 #[derive(Debug, Default)]
 pub(super) struct Scrapes {
     begun: AtomicU64,
-    /// The number of the newest text, and that text. It is locked while one is rendered, by the
-    /// thread that does: the request may have been cancelled.
+    /// The sequence number and the body of the newest response. The rendering thread holds this
+    /// lock, rather than the request, because the request may be canceled.
     newest: Arc<tokio::sync::Mutex<(u64, Arc<Shared>)>>,
     read: Arc<Reading>,
     pub answered: Counter,
-    /// Requests refused because the process stops.
+    /// The number of requests rejected because the process is shutting down.
     pub refused: Counter,
     open: Arc<()>,
 }
 
 impl Scrapes {
-    /// How many responses are in progress.
+    /// Returns the number of `/metrics` requests in progress.
     pub(super) fn open(&self) -> usize {
         Arc::strong_count(&self.open) - 1
     }
 
-    /// A text that was begun after this call. `None` while the process stops.
+    /// Returns a response whose rendering began after this call, or `None` during shutdown.
     async fn text(&self, render: impl FnOnce() -> String + Send + 'static) -> Option<Text> {
         let _asking = Arc::clone(&self.open);
         let begun_before = self.begun.load(Ordering::SeqCst);
@@ -66,7 +67,8 @@ impl Scrapes {
     }
 }
 
-/// Holds a text for its readers; when there are too many, the oldest is revoked.
+/// Stores a rendered response for its readers, and evicts the oldest response if there are too
+/// many.
 fn hold(read: &Reading, text: String) -> Arc<Shared> {
     let shared = Arc::new(Mutex::new(text.into()));
     let mut read = read.lock();
@@ -80,7 +82,7 @@ fn hold(read: &Reading, text: String) -> Arc<Shared> {
     shared
 }
 
-/// The text of `/metrics`; `None` while the process stops.
+/// Returns the response body for `/metrics`, or `None` during shutdown.
 pub async fn scrape(scraped: &Arc<Scraped>) -> Option<Text> {
     let source = Arc::clone(scraped);
     scraped.metrics.scrapes.text(move || families::render(&source)).await
@@ -97,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_text_leaves_in_pieces() {
+    async fn a_response_is_read_in_chunks() {
         let scrapes = Scrapes::default();
         let mut text = scrapes.text(|| "x".repeat(2 * PIECE_BYTES + 1)).await.unwrap();
         assert_eq!(text.left(), 2 * PIECE_BYTES + 1);
@@ -117,14 +119,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn scrapers_that_give_up_do_not_make_texts_at_once() {
+    async fn a_canceled_scrape_does_not_allow_concurrent_rendering() {
         let (scrapes, made) = (Scrapes::default(), Arc::new(AtomicU64::new(0)));
         let (open, closed) = std::sync::mpsc::channel::<()>();
         let render = {
             let made = Arc::clone(&made);
             move || {
                 made.fetch_add(1, Ordering::SeqCst);
-                // Until the test lets it go on.
+                // Block until the test drops the sender.
                 let _closed = closed.recv();
                 String::new()
             }
@@ -137,7 +139,7 @@ mod tests {
         drop(first);
         let mut second = Box::pin(scrapes.text(|| "text".to_owned()));
         assert!(poll_once(second.as_mut()).is_pending());
-        assert_eq!(scrapes.begun.load(Ordering::SeqCst), 1, "the first one is still being made");
+        assert_eq!(scrapes.begun.load(Ordering::SeqCst), 1, "the first is still rendering");
         drop(open);
         assert_eq!(second.await.map(|text| text.left()), Some(4));
     }
@@ -162,13 +164,13 @@ mod tests {
                 let text =
                     scrapes.text(render).await.and_then(|mut text| text.next_piece()).unwrap();
                 let number: u64 = String::from_utf8_lossy(&text).parse().unwrap();
-                assert!(number > before, "{number} was begun before the question");
+                assert!(number > before, "{number} was rendered before the request");
             }));
         }
         for one in scrapers {
             one.await.unwrap();
         }
         let made = made.load(Ordering::SeqCst);
-        assert!((1..=2).contains(&made), "{made} texts for a crowd that asked at once");
+        assert!((1..=2).contains(&made), "{made} renderings for concurrent requests");
     }
 }

@@ -1,27 +1,28 @@
-//! Prometheus text, families in the order of their names.
+//! Writes the Prometheus text format, with metric families sorted by name.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::number::HistogramSnapshot;
-use super::{Counter, Histogram, Outcomes};
+use super::{Counter, Gauge, Histogram, Outcomes};
 
-/// What kind of value a family has.
+/// The Prometheus type of a metric family.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
-    /// It only grows.
+    /// A value that only increases.
     Counter,
-    /// It goes up and down.
+    /// A value that can increase and decrease.
     Gauge,
-    /// Counts by bucket.
+    /// Counts of observations in buckets.
     Histogram,
 }
 
-/// The families of one response.
+/// The metric families of one `/metrics` response.
 #[derive(Default)]
 pub struct Page(BTreeMap<&'static str, String>);
 
-/// A value as etcd shows it: Go's shortest form, with an exponent below 1e-4 and from 1e6 on.
+/// Formats a value as etcd does: in Go's shortest form, with an exponent below 1e-4 and from 1e6
+/// upwards.
 fn number(value: f64) -> String {
     if value.is_infinite() {
         return if value > 0.0 { "+Inf".to_owned() } else { "-Inf".to_owned() };
@@ -49,23 +50,23 @@ impl Page {
         })
     }
 
-    /// A gauge without labels.
+    /// Adds a gauge without labels.
     pub fn gauge(&mut self, name: &'static str, help: &str, value: f64) {
         self.sample(name, help, Kind::Gauge, &[], value);
     }
 
-    /// A counter without labels.
+    /// Adds a counter without labels.
     pub fn counter(&mut self, name: &'static str, help: &str, counter: &Counter) {
         self.count(name, help, &[], counter.get());
     }
 
-    /// A counter.
+    /// Adds one labeled series of a counter.
     pub fn count(&mut self, name: &'static str, help: &str, labels: &[(&str, &str)], value: u64) {
         let family = self.family(name, help, Kind::Counter);
-        let _ = writeln!(family, "{name}{} {value}", show(labels, None));
+        let _ = writeln!(family, "{name}{} {value}", format_labels(labels, None));
     }
 
-    /// One value of a family.
+    /// Adds one labeled series of a counter or a gauge with a floating-point value.
     pub fn sample(
         &mut self,
         name: &'static str,
@@ -75,15 +76,11 @@ impl Page {
         value: f64,
     ) {
         let family = self.family(name, help, kind);
-        let _ = writeln!(family, "{name}{} {}", show(labels, None), number(value));
+        let _ = writeln!(family, "{name}{} {}", format_labels(labels, None), number(value));
     }
 
-    /// A histogram.
-    pub fn histogram(&mut self, name: &'static str, help: &str, histogram: &Histogram) {
-        self.counted(name, help, &[], &histogram.counted());
-    }
-
-    /// A family of two histograms; one that has counted nothing is not shown, as in etcd.
+    /// Adds a pair of histograms with the label `success`. As in etcd, a histogram without
+    /// observations is omitted.
     pub fn outcomes(
         &mut self,
         name: &'static str,
@@ -91,7 +88,7 @@ impl Page {
         label: &[(&str, &str)],
         outcomes: &Outcomes,
     ) {
-        for (success, histogram) in [("false", &outcomes.bad), ("true", &outcomes.good)] {
+        for (success, histogram) in [("false", &outcomes.failed), ("true", &outcomes.succeeded)] {
             if !histogram.is_unused() {
                 let mut labels = [&[("success", success)][..], label].concat();
                 labels.sort_unstable();
@@ -100,7 +97,7 @@ impl Page {
         }
     }
 
-    /// One histogram of a family.
+    /// Adds one labeled series of a histogram.
     pub fn counted(
         &mut self,
         name: &'static str,
@@ -113,20 +110,49 @@ impl Page {
         let bounds = counted.bounds.iter().copied().chain([f64::INFINITY]);
         for (bound, count) in bounds.zip(&counted.buckets) {
             total += count;
-            let labels = show(labels, Some(&number(bound)));
+            let labels = format_labels(labels, Some(&number(bound)));
             let _ = writeln!(family, "{name}_bucket{labels} {total}");
         }
-        let (labels, sum) = (show(labels, None), number(counted.sum));
+        let (labels, sum) = (format_labels(labels, None), number(counted.sum));
         let _ = writeln!(family, "{name}_sum{labels} {sum}\n{name}_count{labels} {total}");
     }
 
-    /// The complete text.
+    /// Returns the complete response body.
     pub fn finish(self) -> String {
         self.0.into_values().collect()
     }
 }
 
-fn show(labels: &[(&str, &str)], bound: Option<&str>) -> String {
+/// A metric that can be exported as a family of its own, without further labels.
+pub(super) trait Render {
+    fn render(&self, page: &mut Page, name: &'static str, help: &str);
+}
+
+impl Render for Counter {
+    fn render(&self, page: &mut Page, name: &'static str, help: &str) {
+        page.counter(name, help, self);
+    }
+}
+
+impl Render for Gauge {
+    fn render(&self, page: &mut Page, name: &'static str, help: &str) {
+        page.gauge(name, help, self.get() as f64);
+    }
+}
+
+impl Render for Histogram {
+    fn render(&self, page: &mut Page, name: &'static str, help: &str) {
+        page.counted(name, help, &[], &self.counted());
+    }
+}
+
+impl Render for Outcomes {
+    fn render(&self, page: &mut Page, name: &'static str, help: &str) {
+        page.outcomes(name, help, &[], self);
+    }
+}
+
+fn format_labels(labels: &[(&str, &str)], bound: Option<&str>) -> String {
     let mut parts: Vec<_> =
         labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escape(value))).collect();
     parts.extend(bound.map(|bound| format!("le=\"{bound}\"")));
@@ -142,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_go_s() {
+    fn numbers_are_formatted_as_in_go() {
         for (value, text) in [
             (0.0, "0"),
             (1.0, "1"),

@@ -1,19 +1,20 @@
-//! Counts calls by the versions that clients report.
+//! Counts gRPC calls by the API version that the client reports.
 //!
-//! *Invariants.* Whatever clients send, there are `VERSIONS_MAX` texts of `VERSION_BYTES_MAX` bytes
-//! at most. Only the first call of a version allocates; no call takes a lock.
+//! *Invariants.* Regardless of what clients send, at most `VERSIONS_MAX` version strings of
+//! `VERSION_BYTES_MAX` bytes each are stored. Only the first call with a new version allocates, and
+//! no call takes a lock.
 
 use std::sync::OnceLock;
 
 use super::Counter;
 
-/// Versions that are counted apart; further ones count as [`OTHER`].
+/// The maximum number of distinct versions. Further versions are counted as [`OTHER`].
 const VERSIONS_MAX: usize = 64;
 
-/// A longer text is no version.
+/// The maximum length of a version string. Longer strings are counted as [`OTHER`].
 const VERSION_BYTES_MAX: usize = 64;
 
-/// What is counted together.
+/// The label for all versions that have no counter of their own.
 const OTHER: &str = "other";
 
 #[derive(Debug, Default)]
@@ -24,13 +25,13 @@ struct Slot {
 }
 
 impl Slot {
-    /// Whether this slot is the version's; a free one becomes it.
+    /// Returns whether this slot counts `version`. An unused slot is claimed for that version.
     fn is_for(&self, version: &str) -> bool {
         self.version.get_or_init(|| version.into()).as_ref() == version
     }
 }
 
-/// The calls of each version.
+/// The number of unary and streaming calls for each client version.
 #[derive(Debug)]
 pub(super) struct Versions {
     slots: Vec<Slot>,
@@ -46,18 +47,18 @@ impl Default for Versions {
 }
 
 impl Versions {
-    /// Counts a call.
+    /// Counts a call from a client with this version.
     pub(super) fn count(&self, is_stream: bool, version: &str) {
         let slot = if version.len() > VERSION_BYTES_MAX {
             &self.other
         } else {
-            // A server sees few versions: the first slots suffice.
+            // A server sees few versions, so this linear search ends within the first slots.
             self.slots.iter().find(|slot| slot.is_for(version)).unwrap_or(&self.other)
         };
         if is_stream { &slot.streams } else { &slot.unary }.increment();
     }
 
-    /// Version, kind and number of what was counted.
+    /// Returns the version, the call type and the count of every non-zero counter.
     pub(super) fn counted(&self) -> impl Iterator<Item = (&str, &'static str, u64)> {
         self.slots.iter().chain([&self.other]).flat_map(|slot| {
             let version = slot.version.get().map_or("", AsRef::as_ref);
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_counted_apart_up_to_a_bound() {
+    fn versions_are_counted_separately_up_to_a_limit() {
         let versions = Versions::default();
         for number in 0..2 * VERSIONS_MAX {
             versions.count(false, &format!("3.{number}"));

@@ -1,59 +1,59 @@
-//! Memory profiles of the process's allocator.
+//! Controls the allocator's heap profiler.
 //!
-//! With the feature `jemalloc`, which published binaries have (docs/decisions/023), it can record
-//! the stacks of allocations. Any other build has the system's allocator, which cannot, and returns
-//! an error.
+//! With the `jemalloc` feature, which the published binaries have (docs/decisions/023), the
+//! allocator can record the stacks of allocations. Other builds use the system allocator, which
+//! cannot, so requests for a heap profile fail.
 
 #[cfg(feature = "jemalloc")]
-mod notes {
+mod imp {
     use tikv_jemalloc_ctl::{Access, AsName};
 
-    /// Names of the allocator's settings, in C's form.
+    use crate::profiles::Error;
+
+    /// The names of jemalloc's profiling controls, as C strings.
     const ACTIVE: &[u8] = b"prof.active\0";
     const DUMP: &[u8] = b"prof.dump\0";
     const POSSIBLE: &[u8] = b"opt.prof\0";
 
-    /// Why there is no profile.
-    const WITHOUT: &str = "this program was built without JEMALLOC_SYS_WITH_MALLOC_CONF=prof:true, \
-                           so that its allocator does not know who asked for memory";
+    const UNSUPPORTED: &str = "heap profiling is not compiled into jemalloc; rebuild with \
+                               JEMALLOC_SYS_WITH_MALLOC_CONF=prof:true";
 
-    /// Starts recording stacks.
-    pub(crate) fn begin() -> Result<(), String> {
-        ACTIVE.name().write(true).map_err(|error| error.to_string())
+    /// Starts recording the stacks of allocations.
+    pub(crate) fn begin() -> Result<(), Error> {
+        ACTIVE.name().write(true).map_err(|error| Error::Allocator(error.to_string()))
     }
 
-    /// Whether the allocator was built to record stacks; if not, why.
-    pub(crate) fn possible() -> Result<(), &'static str> {
+    /// Checks that jemalloc was built with profiling support.
+    pub(crate) fn check_support() -> Result<(), Error> {
         let is_possible = Access::<bool>::read(POSSIBLE.name()).unwrap_or(false);
-        if is_possible { Ok(()) } else { Err(WITHOUT) }
+        if is_possible { Ok(()) } else { Err(Error::Unsupported(UNSUPPORTED)) }
     }
 
-    /// Writes the records into the file at `path`, which ends with a zero byte.
-    pub(crate) fn dump(path: &'static [u8]) -> Result<(), String> {
-        DUMP.name().write(path).map_err(|error| format!("asking the allocator: {error}"))
+    /// Dumps the recorded samples to the file at `path`, which must end with a NUL byte.
+    pub(crate) fn dump(path: &'static [u8]) -> Result<(), Error> {
+        DUMP.name().write(path).map_err(|error| Error::Allocator(error.to_string()))
     }
 }
 
 #[cfg(not(feature = "jemalloc"))]
-mod notes {
-    /// Why there is no profile.
-    const WITHOUT: &str = "the allocator of this build does not know who asked for memory; that of \
-                           `cargo xtask dist` does";
+mod imp {
+    use crate::profiles::Error;
 
-    /// Does nothing; a request for a profile gets the error.
-    pub(crate) fn begin() -> Result<(), String> {
+    const UNSUPPORTED: &str = "this build uses the system allocator, which cannot record heap \
+                               profiles; use a binary built with `cargo xtask dist`";
+
+    /// Does nothing. The error is reported later, when a heap profile is requested.
+    pub(crate) fn begin() -> Result<(), Error> {
         Ok(())
     }
 
-    /// That there can be no profile, and why.
-    pub(crate) fn possible() -> Result<(), &'static str> {
-        Err(WITHOUT)
+    pub(crate) fn check_support() -> Result<(), Error> {
+        Err(Error::Unsupported(UNSUPPORTED))
     }
 
-    /// Fails.
-    pub(crate) fn dump(_: &'static [u8]) -> Result<(), String> {
-        Err(WITHOUT.to_owned())
+    pub(crate) fn dump(_: &'static [u8]) -> Result<(), Error> {
+        check_support()
     }
 }
 
-pub(super) use notes::{begin, dump, possible};
+pub(super) use imp::{begin, check_support, dump};

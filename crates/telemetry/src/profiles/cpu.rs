@@ -1,106 +1,91 @@
-//! Profiles of processor time.
+//! CPU profiles.
 //!
-//! A timer of the process's processor time interrupts the running thread and records its stack.
-//! Symbols are resolved at the end, on the pool: that takes a second of processor time.
+//! A CPU-time timer interrupts the running thread and records its stack. The symbols are resolved
+//! afterwards on the blocking pool, because that takes about a second of CPU time.
 
 use std::time::Duration;
 
 use grpc::Body;
 use grpc::plain::Query;
-use http::{Response, StatusCode};
+use http::Response;
 use pprof::{Frames, ProfilerGuard, Report, UnresolvedReport};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 
 use super::flame::Graph;
 use super::profile::{Builder, Symbol};
-use super::{OCTETS, SVG, attachment, failure};
+use super::{Error, OCTETS, SVG, attachment, blocking};
 use crate::log;
 
-/// Samples in a second of processor time; not a divisor of what the process does periodically.
+/// Samples per second of CPU time. It is 99 rather than 100 so that sampling does not run in
+/// lockstep with periodic tasks.
 const FREQUENCY: i32 = 99;
 
-/// Whose functions record a stack.
+/// The name prefixes of the functions that record a stack sample.
 const RECORDERS: [&str; 4] = ["backtrace::", "<backtrace::", "pprof::", "<pprof::"];
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// How long a profile takes by default.
+/// The default duration of a CPU profile, in seconds.
 const SECONDS_DEFAULT: u64 = 30;
 
-/// How long a profile may take.
+/// The maximum duration of a CPU profile, in seconds.
 pub(super) const SECONDS_MAX: u64 = 300;
 
-/// There is one timer.
+/// Allows one CPU profile at a time, because the process has only one profiling timer.
 static PERMIT: Semaphore = Semaphore::const_new(1);
 
-/// A profile for `go tool pprof`.
-pub(super) async fn profile(query: &Query) -> Response<Body> {
-    match take(query, encode).await {
-        Ok(file) => attachment(OCTETS, "profile", file),
-        Err(refusal) => *refusal,
+/// Serves a CPU profile in the format of `go tool pprof`.
+pub(super) async fn profile(query: &Query) -> Result<Response<Body>, Error> {
+    Ok(attachment(OCTETS, "profile", take(query, encode).await?))
+}
+
+/// Serves a CPU profile as an SVG flame graph.
+pub(super) async fn flamegraph(query: &Query) -> Result<Response<Body>, Error> {
+    let svg = take(query, draw).await?.ok_or(Error::NoSamples)?;
+    let mut response = attachment(SVG, "flamegraph.svg", svg.into_bytes());
+    // Without this header, browsers display the image instead of saving it.
+    response.headers_mut().remove(http::header::CONTENT_DISPOSITION);
+    Ok(response)
+}
+
+/// Parses the `seconds` parameter as Go does: anything but a positive number selects the default.
+fn seconds(query: &Query) -> Result<u64, Error> {
+    match query.first("seconds").and_then(|text| text.parse::<i64>().ok()) {
+        Some(seconds @ 1..) if seconds.unsigned_abs() > SECONDS_MAX => Err(Error::TooLong),
+        Some(seconds @ 1..) => Ok(seconds.unsigned_abs()),
+        _ => Ok(SECONDS_DEFAULT),
     }
 }
 
-/// The same as a flame graph.
-pub(super) async fn flamegraph(query: &Query) -> Response<Body> {
-    match take(query, draw).await {
-        Ok(Ok(picture)) => {
-            let mut response = attachment(SVG, "flamegraph.svg", picture);
-            // Browsers show it instead of saving it.
-            response.headers_mut().remove(http::header::CONTENT_DISPOSITION);
-            response
-        }
-        Ok(Err(reason)) => failure(StatusCode::INTERNAL_SERVER_ERROR, &reason),
-        Err(refusal) => *refusal,
-    }
-}
-
-/// Reads `seconds` as Go does: what is no positive number is the default.
-fn seconds(query: &Query) -> Result<u64, String> {
-    let seconds = query.first("seconds").and_then(|text| text.parse::<i64>().ok());
-    let seconds =
-        seconds.and_then(|seconds| u64::try_from(seconds).ok()).filter(|seconds| *seconds > 0);
-    match seconds.unwrap_or(SECONDS_DEFAULT) {
-        seconds if seconds > SECONDS_MAX => {
-            Err(format!("profile duration exceeds the bound of {SECONDS_MAX} seconds"))
-        }
-        seconds => Ok(seconds),
-    }
-}
-
-fn busy() -> String {
-    "Could not enable CPU profiling: cpu profiling already in use".to_owned()
-}
-
-/// A profile that is being taken, of a process that does one thing at a time.
+/// A CPU profile that is being recorded. Only one can exist per process.
 pub struct Recording(ProfilerGuard<'static>);
 
 impl Recording {
-    /// Starts the timer.
-    pub fn begin() -> Result<Self, String> {
-        ProfilerGuard::new(FREQUENCY).map(Self).map_err(|error| error.to_string())
+    /// Starts sampling.
+    pub fn begin() -> Result<Self, Error> {
+        Ok(Self(ProfilerGuard::new(FREQUENCY)?))
     }
 
-    fn end(self) -> Result<Report, String> {
-        let stacks = self.0.report().build_unresolved().map_err(|error| error.to_string());
-        // The timer stops: looking names up is not part of the profile.
+    fn end(self) -> Result<Report, Error> {
+        let stacks = self.0.report().build_unresolved();
+        // Stop the timer first, so that symbol resolution does not appear in the profile.
         drop(self);
         let UnresolvedReport { data, timing } = stacks?;
         let named = |(stack, count)| (without_recorder(Frames::from(stack)), count);
         let data = data.into_iter().map(named).collect();
-        // The debug information that was read is many times what the process needs otherwise.
+        // Free the cached debug information, which is many times the normal memory usage.
         backtrace::clear_symbol_cache();
         Ok(Report { data, timing })
     }
 
-    /// Ends the profile, and returns it for `go tool pprof`.
-    pub fn finish(self) -> Result<Vec<u8>, String> {
+    /// Stops sampling, and returns the profile in the format of `go tool pprof`.
+    pub fn finish(self) -> Result<Vec<u8>, Error> {
         self.end().map(encode)
     }
 }
 
-/// Drops the frames of the recording itself. The library leaves those that the compiler has not
-/// inlined.
+/// Removes the profiler's own frames from the top of a stack. The `pprof` crate leaves them in
+/// unless the compiler inlined them.
 fn without_recorder(mut stack: Frames) -> Frames {
     let is_recorder = |frame: &Vec<pprof::Symbol>| {
         frame.iter().all(|symbol| RECORDERS.iter().any(|name| symbol.name().starts_with(name)))
@@ -110,26 +95,18 @@ fn without_recorder(mut stack: Frames) -> Frames {
     stack
 }
 
-/// Takes a profile and converts it. Ends early when the client disconnects.
+/// Records a CPU profile and passes it to `convert`. Recording stops early if the client
+/// disconnects.
 async fn take<T: Send + 'static>(
     query: &Query,
     convert: impl FnOnce(Report) -> T + Send + 'static,
-) -> Result<T, Box<Response<Body>>> {
-    let seconds =
-        seconds(query).map_err(|reason| Box::new(failure(StatusCode::BAD_REQUEST, &reason)))?;
-    let failed = |reason: String| {
-        log::warn("failed to take a CPU profile").field("error", &reason).emit();
-        Box::new(failure(StatusCode::INTERNAL_SERVER_ERROR, &reason))
-    };
-    let permit: SemaphorePermit<'_> = PERMIT.try_acquire().map_err(|_| failed(busy()))?;
+) -> Result<T, Error> {
+    let seconds = seconds(query)?;
+    let _permit = PERMIT.try_acquire().map_err(|_| Error::CpuBusy)?;
     log::info("taking a CPU profile").field("seconds", &seconds).emit();
-    let stopped = |status: grpc::Status| failed(status.message.into_owned());
-    let recording = grpc::blocking(Recording::begin).await.map_err(stopped)?.map_err(failed)?;
+    let recording = blocking(Recording::begin).await?;
     tokio::time::sleep(Duration::from_secs(seconds)).await;
-    let made = grpc::blocking(move || recording.end().map(convert));
-    let made = made.await.map_err(stopped)?.map_err(failed);
-    drop(permit);
-    made
+    blocking(move || recording.end().map(convert)).await
 }
 
 fn encode(report: Report) -> Vec<u8> {
@@ -157,17 +134,16 @@ fn symbol(of: &pprof::Symbol) -> Symbol {
     }
 }
 
-fn draw(report: Report) -> Result<Vec<u8>, String> {
+fn draw(report: Report) -> Option<String> {
     let mut graph = Graph::default();
     for (stack, count) in &report.data {
-        // A sample has its innermost function first, and so has a frame with inlined ones.
+        // Samples list the innermost function first, also among the functions inlined in a frame.
         let outwards = stack.frames.iter().flatten().map(pprof::Symbol::name);
         let mut names: Vec<String> = outwards.collect();
         names.push(stack.thread_name_or_id());
         graph.add(names.into_iter().rev(), u64::try_from(*count).unwrap_or_default());
     }
-    let picture = graph.draw().ok_or("the process used no processor time")?;
-    Ok(picture.into_bytes())
+    graph.draw()
 }
 
 #[cfg(test)]
@@ -180,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stack_begins_with_what_was_interrupted() {
+    fn a_stack_begins_with_the_interrupted_function() {
         let recording = Recording::begin().unwrap();
         let begun = std::time::Instant::now();
         while begun.elapsed() < Duration::from_millis(300) {
@@ -197,14 +173,14 @@ mod tests {
     }
 
     #[test]
-    fn the_time_is_read_as_go_does_and_bounded() {
+    fn the_duration_is_parsed_as_in_go_and_limited() {
         let read = |text: &str| seconds(&Query::of(Some(text)));
         for (text, expected) in
             [("", 30), ("seconds=5", 5), ("seconds=0", 30), ("seconds=-1", 30), ("seconds=x", 30)]
         {
-            assert_eq!(read(text), Ok(expected), "{text}");
+            assert_eq!(read(text).ok(), Some(expected), "{text}");
         }
-        assert_eq!(read("seconds=300"), Ok(300));
-        assert!(read("seconds=301").is_err());
+        assert_eq!(read("seconds=300").ok(), Some(300));
+        assert!(matches!(read("seconds=301"), Err(Error::TooLong)));
     }
 }

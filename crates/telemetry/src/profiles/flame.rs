@@ -1,22 +1,23 @@
-//! A flame graph: each function as wide as its share of the samples, above its caller.
+//! Draws an SVG flame graph. Each function is a box above its caller, with a width proportional to
+//! its share of the samples.
 //!
-//! *Absent.* Scripts: names and shares show when the pointer rests on a box, as SVG titles do.
+//! *Absent.* JavaScript. Names and percentages appear as SVG tooltips.
 //!
-//! *Contract.* Brendan Gregg's flame graphs, as far as reading them goes.
+//! *Contract.* The layout of Brendan Gregg's flame graphs.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 const WIDTH: f64 = 1_200.0;
 const ROW: f64 = 16.0;
-/// Boxes narrower than this are left out.
+/// Boxes narrower than this many pixels are omitted.
 const BOX_MIN: f64 = 0.4;
-/// What a letter takes.
-const LETTER: f64 = 6.6;
-/// Calls inside each other that are drawn.
+/// The width of one character, in pixels.
+const CHAR_WIDTH: f64 = 6.6;
+/// The maximum call depth that is drawn.
 const DEPTH_MAX: usize = 256;
 
-/// Functions by name, with what they called.
+/// A node of the call tree: a function's sample count and its callees by name.
 #[derive(Default)]
 pub(super) struct Graph {
     samples: u64,
@@ -24,7 +25,7 @@ pub(super) struct Graph {
 }
 
 impl Graph {
-    /// Adds samples of one stack, the outermost function first.
+    /// Adds samples for one stack, which lists the outermost function first.
     pub(super) fn add(&mut self, stack: impl IntoIterator<Item = String>, samples: u64) {
         self.samples += samples;
         let mut at = self;
@@ -38,7 +39,7 @@ impl Graph {
         1 + self.calls.values().map(Self::depth).max().unwrap_or_default()
     }
 
-    /// The picture; `None` when there is nothing to see.
+    /// Renders the graph as SVG. Returns `None` if there are no samples.
     pub(super) fn draw(&self) -> Option<String> {
         if self.samples == 0 {
             return None;
@@ -61,9 +62,9 @@ impl Graph {
             return;
         }
         let (name, color) = (escaped(name), color(name));
-        let letters = (width / LETTER) as usize;
+        let letters = (width / CHAR_WIDTH) as usize;
         let shown = if name.len() <= letters { name.as_str() } else { "" };
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _written = writeln!(
             svg,
             "<g><title>{name}: {} samples, {:.2}%</title><rect x=\"{:.1}\" y=\"{:.1}\" \
@@ -84,7 +85,7 @@ impl Graph {
     }
 }
 
-/// The position of a box, and how many samples are the full width.
+/// The position of a box, and the total number of samples that corresponds to the full width.
 #[derive(Clone, Copy)]
 struct Row {
     left: f64,
@@ -92,7 +93,7 @@ struct Row {
     all: u64,
 }
 
-/// A warm color that is a function's own.
+/// Derives a warm color from the function's name, so that each function keeps its color.
 fn color(name: &str) -> String {
     let hash = name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31) + u32::from(byte));
     format!("rgb({},{},{})", 205 + hash % 50, 90 + hash / 50 % 120, hash / 6_000 % 60)
@@ -107,7 +108,7 @@ mod tests {
     use super::Graph;
 
     #[test]
-    fn callers_are_as_wide_as_what_they_call() {
+    fn a_caller_is_as_wide_as_its_callees() {
         let mut graph = Graph::default();
         let stack = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect::<Vec<_>>();
         graph.add(stack(&["main", "a<T>"]), 3);

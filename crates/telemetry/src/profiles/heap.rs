@@ -1,18 +1,20 @@
-//! Profiles of allocated memory, and of memory in use.
+//! Heap profiles of allocated memory and of memory in use.
 //!
-//! The allocator records the stack of about one allocation in [`SAMPLE_BYTES`], from the time that
-//! profiles are served; earlier allocations are missing. It dumps them as text into an anonymous
-//! file, and they are converted here to the form that `go tool pprof` reads.
+//! Once profiling is enabled, jemalloc records the stack of about one allocation per
+//! [`SAMPLE_BYTES`] bytes; earlier allocations are not recorded. jemalloc dumps the samples as text
+//! into an in-memory file, and this module converts them to the format of `go tool pprof`.
 //!
-//! *Invariants.* Numbers are estimates of all memory, not of the samples alone. One profile at a
-//! time; the text of a dump is in memory no longer than that takes.
+//! *Invariants.* The reported numbers are scaled from the samples to estimate all allocations. Only
+//! one profile is taken at a time, and its text dump is freed afterwards.
 //!
-//! *Absent.* Differences over `?seconds=N`: `go tool pprof -base` makes them of two files.
+//! *Absent.* Delta profiles with `?seconds=N`. Use `go tool pprof -base` with two profiles instead.
 //!
-//! *Contract.* jemalloc 5.3, `prof_dump` ("heap_v2"); the four kinds of values are those of Go.
+//! *Contract.* The "heap_v2" format of `prof_dump` in jemalloc 5.3, and the four sample types of
+//! Go's heap profile.
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::sync::OnceLock;
@@ -25,26 +27,27 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::profile::{Builder, Kind, Symbol};
-use super::{OCTETS, allocator, attachment, failure};
+use super::{Error, OCTETS, allocator, attachment, blocking};
 use crate::log;
 
-/// One stack is recorded for so many bytes, as in Go.
+/// The average number of allocated bytes between two samples, the same as in Go.
 const SAMPLE_BYTES: f64 = 524_288.0;
 
-/// The most text that is read of the allocator: half a million stacks.
+/// The maximum size of a jemalloc dump that is read, enough for about half a million stacks.
 const DUMP_BYTES_MAX: u64 = 256 << 20;
 
-/// The allocator's own functions, in C, by the names they are exported with.
+/// The symbol prefix of jemalloc's own C functions.
 const ALLOCATOR: &str = "_rjem_";
 
-/// The most frames that they have on a stack.
+/// The maximum number of frames that jemalloc's own functions occupy at the top of a stack.
 const ALLOCATOR_FRAMES_MAX: usize = 16;
 
-/// Functions of Rust that only forward an allocation; a stack begins with their caller.
+/// The name prefixes of Rust functions that only forward an allocation. Reported stacks start at
+/// their caller.
 const FORWARDING: [&str; 6] =
     ["<alloc::", "<tikv_jemallocator::", "__rust_", "__rustc", "alloc::", "tikv_jemallocator::"];
 
-/// The values of each sample.
+/// The types and units of the values in each sample.
 const KINDS: [Kind; 4] = [
     ("alloc_objects", "count"),
     ("alloc_space", "bytes"),
@@ -52,118 +55,100 @@ const KINDS: [Kind; 4] = [
     ("inuse_space", "bytes"),
 ];
 
-/// There is one file to dump into, and resolving symbols takes much memory.
+/// Allows one heap profile at a time, because there is only one dump file and resolving symbols
+/// needs a lot of memory.
 static PERMIT: Semaphore = Semaphore::const_new(1);
 
-/// Starts recording stacks, if the allocator can.
+/// Starts sampling allocations, if the allocator supports it.
 pub fn begin() {
     if let Err(error) = allocator::begin() {
-        log::warn("no heap profiles").field("error", &error).emit();
+        log::warn("failed to enable heap profiling").text("error", &error).emit();
     }
 }
 
-/// A profile for `go tool pprof`; `?debug=1` returns the allocator's own text. `name`: the
-/// requested profile, by which `go tool pprof` chooses the value to show first.
-pub(super) async fn profile(name: &'static str, query: &Query) -> Response<Body> {
-    if let Err(why) = allocator::possible() {
-        return failure(StatusCode::NOT_IMPLEMENTED, &format!("{name}: {why}"));
-    }
+/// Serves a heap profile for `go tool pprof`, or jemalloc's raw text with `?debug=1`. `name` is
+/// `heap` or `allocs`, and selects the sample type that pprof shows by default.
+pub(super) async fn profile(name: &'static str, query: &Query) -> Result<Response<Body>, Error> {
+    allocator::check_support()?;
     let is_text = query.first("debug").is_some_and(|level| level != "0");
-    let refused = |reason: String| {
-        log::warn("failed to take a heap profile").field("error", &reason).emit();
-        failure(StatusCode::INTERNAL_SERVER_ERROR, &reason)
-    };
-    let permit = match try_start() {
-        Ok(permit) => permit,
-        Err(reason) => return refused(reason),
-    };
-    let made = grpc::blocking(move || {
-        // It ends here, also when the client does not wait.
+    let permit = try_start()?;
+    blocking(move || {
+        // The blocking task holds the permit, because it keeps running if the client disconnects.
         let _permit = permit;
         let text = dump()?;
-        Ok::<_, String>(if is_text { text.into_bytes() } else { encode(name, &parse(&text)) })
-    });
-    match made.await {
-        Ok(Ok(bytes)) if is_text => {
-            response::text(StatusCode::OK, String::from_utf8_lossy(&bytes).into_owned())
-        }
-        Ok(Ok(bytes)) => attachment(OCTETS, name, bytes),
-        Ok(Err(reason)) => refused(reason),
-        Err(_) => failure(StatusCode::SERVICE_UNAVAILABLE, "the server stops"),
-    }
+        Ok(if is_text {
+            response::text(StatusCode::OK, text)
+        } else {
+            attachment(OCTETS, name, encode(name, &parse(&text)))
+        })
+    })
+    .await
 }
 
-/// Why this process has no profiles of memory, if it has none.
-pub fn heap_possible() -> Result<(), &'static str> {
-    allocator::possible()
+/// Checks that this build can take heap profiles.
+pub fn heap_possible() -> Result<(), Error> {
+    allocator::check_support()
 }
 
-/// A profile of the memory in use, for `go tool pprof`.
-pub fn heap() -> Result<Vec<u8>, String> {
-    allocator::possible()?;
+/// Returns a profile of the memory in use, in the format of `go tool pprof`.
+pub fn heap() -> Result<Vec<u8>, Error> {
+    allocator::check_support()?;
     let _permit = try_start()?;
     Ok(encode("heap", &parse(&dump()?)))
 }
 
-fn try_start() -> Result<SemaphorePermit<'static>, String> {
-    let busy = "Could not enable heap profiling: heap profiling already in use";
-    PERMIT.try_acquire().map_err(|_| busy.to_owned())
+fn try_start() -> Result<SemaphorePermit<'static>, Error> {
+    PERMIT.try_acquire().map_err(|_| Error::HeapBusy)
 }
 
-/// The file that the allocator writes into, and its name for the allocator, which wants one that
-/// lasts as long as the process.
+/// The in-memory file that jemalloc dumps into, and its path. The jemalloc API requires the path to
+/// be `'static`.
 struct Target {
     file: File,
     path: &'static [u8],
 }
 
-fn target() -> Result<&'static Target, String> {
-    static TARGET: OnceLock<Result<Target, String>> = OnceLock::new();
-    let made = TARGET.get_or_init(|| {
-        let file = memfd_create("heap", MemfdFlags::CLOEXEC)
-            .map_err(|error| format!("making a file in memory: {error}"))?;
-        let file = File::from(file);
-        let path = format!("/proc/self/fd/{}\0", file.as_raw_fd());
-        Ok(Target { file, path: Box::leak(path.into_bytes().into_boxed_slice()) })
-    });
-    made.as_ref().map_err(Clone::clone)
+fn target() -> Result<&'static Target, Error> {
+    static TARGET: OnceLock<Target> = OnceLock::new();
+    if let Some(target) = TARGET.get() {
+        return Ok(target);
+    }
+    let file = File::from(memfd_create("heap", MemfdFlags::CLOEXEC).map_err(io::Error::from)?);
+    let path = format!("/proc/self/fd/{}\0", file.as_raw_fd());
+    Ok(TARGET.get_or_init(|| Target { file, path: path.into_bytes().leak() }))
 }
 
-/// The allocator's dump, as text. The caller holds the permit.
-fn dump() -> Result<String, String> {
+/// Returns jemalloc's profile dump as text. The caller must hold the permit.
+fn dump() -> Result<String, Error> {
     let Target { file, path } = target()?;
     take_text(file, allocator::dump(path))
 }
 
-/// Reads the file and empties it, also after an error.
-fn take_text(file: &File, dumped: Result<(), String>) -> Result<String, String> {
+/// Reads the dump file and then truncates it to free its memory, even after an error.
+fn take_text(file: &File, dumped: Result<(), Error>) -> Result<String, Error> {
     let text = dumped.and_then(|()| read_text(file));
-    file.set_len(0).map_err(failed)?;
+    file.set_len(0)?;
     text
 }
 
-fn read_text(file: &File) -> Result<String, String> {
-    let length = file.metadata().map_err(failed)?.len();
+fn read_text(file: &File) -> Result<String, Error> {
+    let length = file.metadata()?.len();
     if length > DUMP_BYTES_MAX {
-        return Err(format!("the allocator wrote {length} bytes, more than {DUMP_BYTES_MAX}"));
+        return Err(io::Error::other(format!("its {length} bytes exceed {DUMP_BYTES_MAX}")).into());
     }
     let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
-    file.read_exact_at(&mut bytes, 0).map_err(failed)?;
+    file.read_exact_at(&mut bytes, 0)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn failed(error: std::io::Error) -> String {
-    format!("reading what the allocator wrote: {error}")
-}
-
-/// How many objects and bytes were recorded.
+/// A number of sampled allocations and their total size.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Amount {
     objects: u64,
     bytes: u64,
 }
 
-/// A stack, innermost return address first, what it holds and what it ever allocated.
+/// A sampled stack, innermost return address first, with its live and its cumulative allocations.
 #[derive(Debug, PartialEq, Eq)]
 struct Trace {
     stack: Vec<usize>,
@@ -171,8 +156,8 @@ struct Trace {
     allocated: Amount,
 }
 
-/// Reads stacks and their sums (`t*`); the sums of single threads, and the loaded maps, are
-/// skipped.
+/// Parses the stacks of a jemalloc dump with their totals (`t*`). Skips the per-thread counts and
+/// the list of mapped libraries.
 fn parse(text: &str) -> Vec<Trace> {
     let mut traces: Vec<Trace> = Vec::new();
     for line in text.lines().take_while(|line| !line.starts_with("MAPPED_LIBRARIES")) {
@@ -193,7 +178,7 @@ fn parse(text: &str) -> Vec<Trace> {
     traces
 }
 
-/// Reads `objects: bytes`; what is no number counts as nothing.
+/// Parses `objects: bytes`. An invalid number counts as zero.
 fn amount(text: &str) -> Amount {
     let (objects, bytes) = text.split_once(':').unwrap_or_default();
     let number = |text: &str| text.trim().parse().unwrap_or_default();
@@ -201,8 +186,9 @@ fn amount(text: &str) -> Amount {
 }
 
 impl Amount {
-    /// The estimate for all memory: an allocation is recorded the more likely the larger it is.
-    fn of_all(self) -> [i64; 2] {
+    /// Scales the samples to an estimate of all objects and bytes. Larger allocations are more
+    /// likely to be sampled, so they are scaled up less.
+    fn estimate_total(self) -> [i64; 2] {
         if self.objects == 0 || self.bytes == 0 {
             return [0, 0];
         }
@@ -216,20 +202,20 @@ fn encode(name: &str, traces: &[Trace]) -> Vec<u8> {
     let shown = if name == "allocs" { "alloc_space" } else { "inuse_space" };
     let mut builder = Builder::new(SystemTime::now(), Duration::ZERO, &KINDS)
         .period(("space", "bytes"), SAMPLE_BYTES as i64)
-        .shown(shown);
+        .default_kind(shown);
     let mut symbols: BTreeMap<usize, Vec<Symbol>> = BTreeMap::new();
     for trace in traces {
         let named = |&address| symbols.entry(address).or_insert_with(|| resolve(address)).clone();
         let stack = from_caller(trace.stack.iter().map(named).collect());
-        let values = [trace.allocated.of_all(), trace.held.of_all()].concat();
+        let values = [trace.allocated.estimate_total(), trace.held.estimate_total()].concat();
         builder.add(&stack, values, None);
     }
-    // The debug information that was read is many times what the process needs otherwise.
+    // Free the cached debug information, which is many times the normal memory usage.
     backtrace::clear_symbol_cache();
     builder.finish()
 }
 
-/// Drops the frames of the allocation itself.
+/// Removes the allocator's frames, so that the stack starts at the code that requested the memory.
 fn from_caller(stack: Vec<Vec<Symbol>>) -> Vec<Vec<Symbol>> {
     let is_allocator =
         |frame: &Vec<Symbol>| frame.iter().any(|one| one.system_name.starts_with(ALLOCATOR));
@@ -250,13 +236,14 @@ fn is_forwarding(symbol: &Symbol) -> bool {
     FORWARDING.iter().any(|prefix| symbol.name.starts_with(prefix))
 }
 
-/// The functions at an address to which a call returns; the call is in front of it.
+/// Resolves a return address to its functions. It looks up the preceding byte, which is part of the
+/// call instruction.
 fn resolve(address: usize) -> Vec<Symbol> {
     let mut found = Vec::new();
     backtrace::resolve(std::ptr::without_provenance_mut(address.saturating_sub(1)), |symbol| {
         let name = symbol.name();
         found.push(Symbol {
-            // Without the hash that the compiler adds.
+            // The `#` flag omits the hash that the compiler appends to a symbol name.
             name: name.as_ref().map(|name| format!("{name:#}")).unwrap_or_default(),
             system_name: name.and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default(),
             file: symbol
@@ -282,23 +269,24 @@ mod tests {
                           @ 0x77\n  t*: 2: 51424 [2: 51424]\nMAPPED_LIBRARIES:\n@ 0x99\n  t*: 9: 9 [9: 9]\n";
 
     #[test]
-    fn a_second_profile_at_once_is_refused() {
+    fn a_concurrent_profile_is_rejected() {
         let first = try_start().unwrap();
-        let refused = try_start().unwrap_err();
+        let refused = try_start().unwrap_err().to_string();
         assert_eq!(refused, "Could not enable heap profiling: heap profiling already in use");
         drop(first);
         drop(try_start().unwrap());
     }
 
     #[test]
-    fn nothing_of_a_dump_stays_in_memory() {
+    fn the_dump_file_is_always_truncated() {
         let file = File::from(memfd_create("test", MemfdFlags::CLOEXEC).unwrap());
         let held = || file.metadata().unwrap().len();
         file.write_all_at(b"text", 0).unwrap();
-        assert_eq!(take_text(&file, Ok(())), Ok("text".to_owned()));
+        assert_eq!(take_text(&file, Ok(())).unwrap(), "text");
         assert_eq!(held(), 0);
         file.write_all_at(b"te", 0).unwrap();
-        assert_eq!(take_text(&file, Err("full".to_owned())), Err("full".to_owned()));
+        let failed = take_text(&file, Err(Error::Allocator("full".to_owned())));
+        assert!(matches!(failed, Err(Error::Allocator(reason)) if reason == "full"));
         assert_eq!(held(), 0);
         file.set_len(DUMP_BYTES_MAX + 1).unwrap();
         assert!(take_text(&file, Ok(())).is_err());
@@ -334,7 +322,7 @@ mod tests {
             names.iter().map(symbol).collect()
         };
         let stack = vec![
-            frame(&["prof_backtrace", "prof_alloc_prep"]),
+            frame(&["prof_backtrace", "prestimate_totaloc_prep"]),
             frame(&["imalloc", "_rjem_malloc"]),
             frame(&["__rust_alloc"]),
             frame(&["alloc::raw_vec::grow"]),
@@ -351,11 +339,11 @@ mod tests {
 
     #[test]
     fn a_small_sample_stands_for_more_than_a_large_one() {
-        let [objects, bytes] = Amount { objects: 1, bytes: 1024 }.of_all();
-        // One in 512 of this size is noted.
+        let [objects, bytes] = Amount { objects: 1, bytes: 1024 }.estimate_total();
+        // About one in 512 allocations of this size is sampled.
         assert!((500..530).contains(&objects) && (500 << 10..530 << 10).contains(&bytes));
-        let [objects, bytes] = Amount { objects: 1, bytes: 64 << 20 }.of_all();
+        let [objects, bytes] = Amount { objects: 1, bytes: 64 << 20 }.estimate_total();
         assert_eq!((objects, bytes), (1, 64 << 20));
-        assert_eq!(Amount::default().of_all(), [0, 0]);
+        assert_eq!(Amount::default().estimate_total(), [0, 0]);
     }
 }

@@ -1,19 +1,18 @@
-//! Profiles of the running process under `/debug/pprof/`, with `--enable-pprof` or at log level
-//! debug.
+//! Serves profiles of the running process under `/debug/pprof/`. The endpoints are enabled by
+//! `--enable-pprof` or by log level debug.
 //!
 //! ```text
-//!  profile     where processor time goes, as `go tool pprof` reads it
-//!  flamegraph  the same as a picture
-//!  heap        who holds memory (`allocs`: who allocated it), for `go tool pprof`
-//!  threads     every thread, what it does and has used (also by the names `goroutine` and
-//!              `threadcreate`)
+//!  profile     a CPU profile for `go tool pprof`
+//!  flamegraph  a CPU profile as an SVG flame graph
+//!  heap        memory in use (`allocs`: all memory allocated), for `go tool pprof`
+//!  threads     the state and CPU time of every thread (aliases: `goroutine`, `threadcreate`)
 //! ```
 //!
-//! *Invariants.* One profile of memory and one of time are taken at a time, the latter for
-//! `cpu::SECONDS_MAX` at most.
+//! *Invariants.* At most one heap profile and one CPU profile are taken at a time. A CPU profile
+//! lasts at most `cpu::SECONDS_MAX` seconds.
 //!
-//! *Absent.* What only Go's runtime has: `block`, `mutex`, `trace`. They are recognized, and
-//! refused with the reason.
+//! *Absent.* The `block`, `mutex` and `trace` profiles, which need the Go runtime. Requests for
+//! them get an error that explains this.
 //!
 //! *Contract.* `net/http/pprof` of Go 1.26: paths, parameters, headers and texts.
 
@@ -31,27 +30,82 @@ use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 pub use cpu::Recording;
 pub use heap::{begin as begin_heap_profile, heap, heap_possible};
 
-/// The path of all profiles.
+/// The common path prefix of all profiles.
 const ROOT: &str = "/debug/pprof/";
 
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
 const SVG: HeaderValue = HeaderValue::from_static("image/svg+xml");
 const OCTETS: HeaderValue = HeaderValue::from_static("application/octet-stream");
-/// What Go's profiler adds to its errors.
+/// The header that Go's pprof handlers add to error responses.
 const GO_PPROF: HeaderName = HeaderName::from_static("x-go-pprof");
 
-/// What the index lists: names, and what is there.
+/// The names and descriptions of the profiles on the index page.
 const LISTED: [(&str, &str); 7] = [
-    ("allocs", "Who asked for memory since the start, for go tool pprof."),
+    ("allocs", "All memory allocations since the start, for go tool pprof."),
     ("cmdline", "The command line of this process."),
-    ("flamegraph", "Where processor time goes, as a picture. ?seconds=N says for how long."),
-    ("heap", "Who holds memory, for go tool pprof. ?debug=1: as the allocator tells it."),
-    ("profile", "Where processor time goes, for go tool pprof. ?seconds=N says for how long."),
-    ("symbol", "Names of addresses; profiles have theirs already."),
-    ("threads", "Every thread, its state and its processor time."),
+    ("flamegraph", "A CPU profile as a flame graph. ?seconds=N sets the duration."),
+    ("heap", "Memory in use, for go tool pprof. ?debug=1 returns the allocator's raw dump."),
+    ("profile", "A CPU profile for go tool pprof. ?seconds=N sets the duration."),
+    ("symbol", "Symbol lookup. It is empty, because profiles already contain their symbols."),
+    ("threads", "The state and CPU time of every thread."),
 ];
 
-/// Whether a path is for this module.
+/// The reason why a profile could not be taken.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// This build cannot take heap profiles. The text gives the remedy.
+    #[error("{0}")]
+    Unsupported(&'static str),
+    /// Another CPU profile is being recorded. The text is Go's.
+    #[error("Could not enable CPU profiling: cpu profiling already in use")]
+    CpuBusy,
+    /// Another heap profile is being taken.
+    #[error("Could not enable heap profiling: heap profiling already in use")]
+    HeapBusy,
+    /// The requested duration of a CPU profile is too long.
+    #[error("profile duration exceeds the limit of {} seconds", cpu::SECONDS_MAX)]
+    TooLong,
+    /// A flame graph was requested, but the profile has no samples.
+    #[error("the process used no CPU time during the profile; try again under load")]
+    NoSamples,
+    /// The CPU profiler failed.
+    #[error("the CPU profiler failed: {0}")]
+    Profiler(#[from] pprof::Error),
+    /// jemalloc rejected a profiling command.
+    #[error("the allocator's profiler failed: {0}")]
+    Allocator(String),
+    /// The allocator's dump could not be created or read.
+    #[error("cannot read the allocator's heap dump: {0}")]
+    Dump(#[from] std::io::Error),
+    /// The blocking pool no longer runs tasks.
+    #[error("the server is shutting down")]
+    Stopping,
+}
+
+impl Error {
+    /// Converts the error to an HTTP response, and logs it if it is a failure of the server.
+    fn respond(&self, log_message: &str) -> Response<Body> {
+        let code = match self {
+            Self::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
+            Self::TooLong => StatusCode::BAD_REQUEST,
+            Self::Stopping => StatusCode::SERVICE_UNAVAILABLE,
+            _ => {
+                crate::log::warn(log_message).text("error", self).emit();
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
+        };
+        failure(code, &self.to_string())
+    }
+}
+
+/// Runs `work` on the blocking pool.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    grpc::blocking(work).await.map_err(|_| Error::Stopping)?
+}
+
+/// Returns whether `path` is a profiling endpoint.
 pub fn is_profile(path: &str) -> bool {
     path.starts_with(ROOT) || path == ROOT.trim_end_matches('/')
 }
@@ -60,24 +114,27 @@ pub fn is_profile(path: &str) -> bool {
 pub async fn serve<B>(request: &Request<B>) -> Response<Body> {
     let Some(name) = request.uri().path().strip_prefix(ROOT) else { return redirect() };
     let query = Query::of(request.uri().query());
+    let cpu_failed = |error: Error| error.respond("failed to take a CPU profile");
+    let heap_failed = |error: Error| error.respond("failed to take a heap profile");
     match name {
         "" => page(&index()),
         "cmdline" => response::text(StatusCode::OK, cmdline()),
-        "profile" => cpu::profile(&query).await,
-        "flamegraph" => cpu::flamegraph(&query).await,
-        "heap" => heap::profile("heap", &query).await,
-        "allocs" => heap::profile("allocs", &query).await,
+        "profile" => cpu::profile(&query).await.unwrap_or_else(cpu_failed),
+        "flamegraph" => cpu::flamegraph(&query).await.unwrap_or_else(cpu_failed),
+        "heap" => heap::profile("heap", &query).await.unwrap_or_else(heap_failed),
+        "allocs" => heap::profile("allocs", &query).await.unwrap_or_else(heap_failed),
         "symbol" => response::text(StatusCode::OK, "num_symbols: 0\n".to_owned()),
         "threads" | "goroutine" | "threadcreate" => {
-            // Thousands of the system's files are read where no other connection waits.
+            // This may read thousands of files in `/proc`, so keep it off the threads that serve
+            // connections.
             match grpc::blocking(threads::listing).await {
                 Ok(listing) => response::text(StatusCode::OK, listing),
-                Err(_) => failure(StatusCode::SERVICE_UNAVAILABLE, "the server stops"),
+                Err(_) => failure(StatusCode::SERVICE_UNAVAILABLE, &Error::Stopping.to_string()),
             }
         }
         "block" | "mutex" | "trace" => {
             let text =
-                format!("{name}: there is no such profile of a process without Go's runtime");
+                format!("{name}: this profile needs the Go runtime, which Quorate does not use");
             failure(StatusCode::NOT_IMPLEMENTED, &text)
         }
         _ => failure(StatusCode::NOT_FOUND, "Unknown profile"),
@@ -111,14 +168,14 @@ fn index() -> String {
     )
 }
 
-/// The words of the command line, with a zero byte between them.
+/// Returns the command-line arguments, separated by NUL bytes.
 fn cmdline() -> String {
     let words: Vec<_> =
         std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     words.join("\0")
 }
 
-/// A file to download.
+/// Builds a response that browsers save as a file.
 fn attachment(kind: HeaderValue, name: &'static str, bytes: Vec<u8>) -> Response<Body> {
     let mut response = response::text(StatusCode::OK, String::new());
     *response.body_mut() = Body::Plain(bytes.into());
@@ -141,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_index_lists_what_is_there() {
+    fn the_index_links_every_profile() {
         let index = index();
         for (name, _) in LISTED {
             assert!(index.contains(&format!("<a href=\"{name}\">")), "{name}");

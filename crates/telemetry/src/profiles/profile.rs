@@ -1,6 +1,6 @@
-//! The file that `go tool pprof` reads: gzip around one protobuf message.
+//! Builds the file that `go tool pprof` reads: a gzip-compressed protobuf message.
 //!
-//! *Contract.* `proto/profile.proto` of google/pprof: numbers and meaning of the fields.
+//! *Contract.* The field numbers and semantics of `proto/profile.proto` in google/pprof.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -10,7 +10,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message;
 
-/// A type of value and its unit, by indices in the table of strings.
+/// The type and the unit of a sample value, as indices into the string table.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct ValueType {
     #[prost(int64, tag = "1")]
@@ -19,7 +19,7 @@ pub(super) struct ValueType {
     unit: i64,
 }
 
-/// One stack, leaf first, and how much of each kind was found there.
+/// A stack, leaf first, with one value for each sample type.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Sample {
     #[prost(uint64, repeated, tag = "1")]
@@ -30,7 +30,7 @@ pub(super) struct Sample {
     label: Vec<Label>,
 }
 
-/// A label of a sample.
+/// A key-value label on a sample, as indices into the string table.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct Label {
     #[prost(int64, tag = "1")]
@@ -39,7 +39,7 @@ pub(super) struct Label {
     text: i64,
 }
 
-/// A location in the program; inlined functions first.
+/// A location in the program, with its inlined functions listed first.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Location {
     #[prost(uint64, tag = "1")]
@@ -48,7 +48,7 @@ pub(super) struct Location {
     line: Vec<Line>,
 }
 
-/// A line of a function.
+/// A source line within a function.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct Line {
     #[prost(uint64, tag = "1")]
@@ -57,7 +57,7 @@ pub(super) struct Line {
     line: i64,
 }
 
-/// A function, by indices in the table of strings.
+/// A function. Its names and its file are indices into the string table.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct Function {
     #[prost(uint64, tag = "1")]
@@ -95,7 +95,7 @@ pub(super) struct Profile {
     default_sample_type: i64,
 }
 
-/// A function on a stack.
+/// A resolved function and source line in a stack frame.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Symbol {
     pub name: String,
@@ -104,10 +104,10 @@ pub(super) struct Symbol {
     pub line: u32,
 }
 
-/// What is counted, and in what unit.
+/// The name and the unit of a sample type, such as `("cpu", "nanoseconds")`.
 pub(super) type Kind = (&'static str, &'static str);
 
-/// Builds a profile.
+/// Builds a profile, deduplicating its strings, functions and locations.
 #[derive(Default)]
 pub(super) struct Builder {
     profile: Profile,
@@ -116,8 +116,8 @@ pub(super) struct Builder {
     locations: BTreeMap<Vec<(u64, i64)>, u64>,
 }
 
-/// The next number from 1 on.
-fn next(count: usize) -> u64 {
+/// Returns the next ID for a table with `count` entries. IDs start at 1.
+fn next_id(count: usize) -> u64 {
     count as u64 + 1
 }
 
@@ -126,10 +126,10 @@ fn nanos(duration: Duration) -> i64 {
 }
 
 impl Builder {
-    /// `kinds`: what the values of every sample are.
+    /// Starts a profile in which every sample has one value for each of `kinds`.
     pub(super) fn new(begun: SystemTime, took: Duration, kinds: &[Kind]) -> Self {
         let mut builder = Self::default();
-        // The first string is empty by the format.
+        // The format requires the first entry of the string table to be empty.
         builder.string("");
         let begun = begun.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         builder.profile = Profile {
@@ -141,15 +141,15 @@ impl Builder {
         builder
     }
 
-    /// The sampling period, and its kind.
+    /// Sets the sampling period and its unit.
     pub(super) fn period(mut self, kind: Kind, period: i64) -> Self {
         self.profile.period_type = Some(self.kind(kind));
         self.profile.period = period;
         self
     }
 
-    /// The kind that is shown by default.
-    pub(super) fn shown(mut self, kind: &str) -> Self {
+    /// Sets the sample type that pprof shows by default.
+    pub(super) fn default_kind(mut self, kind: &str) -> Self {
         self.profile.default_sample_type = self.string(kind);
         self
     }
@@ -173,13 +173,13 @@ impl Builder {
         let file = self.string(&symbol.file);
         let functions = &mut self.profile.function;
         *self.functions.entry((name, system_name, file)).or_insert_with(|| {
-            let id = next(functions.len());
+            let id = next_id(functions.len());
             functions.push(Function { id, name, system_name, file });
             id
         })
     }
 
-    /// A location, with the functions that are inlined there first.
+    /// Returns the ID of the location with these symbols, adding the location if it is new.
     fn location(&mut self, symbols: &[Symbol]) -> u64 {
         let lines: Vec<_> =
             symbols.iter().map(|one| (self.function(one), i64::from(one.line))).collect();
@@ -187,14 +187,15 @@ impl Builder {
         if let Some(known) = self.locations.get(&lines) {
             return *known;
         }
-        let id = next(locations.len());
+        let id = next_id(locations.len());
         let line = lines.iter().map(|&(function, line)| Line { function, line }).collect();
         locations.push(Location { id, line });
         self.locations.insert(lines, id);
         id
     }
 
-    /// Adds a stack, leaf first, with a value of each kind, and the thread it was found in.
+    /// Adds a sample: its stack (leaf first), one value per sample type, and the name of its
+    /// thread.
     pub(super) fn add(&mut self, stack: &[Vec<Symbol>], value: Vec<i64>, thread: Option<&str>) {
         let location = stack.iter().map(|symbols| self.location(symbols)).collect();
         let label =
@@ -202,7 +203,7 @@ impl Builder {
         self.profile.sample.push(Sample { location, value, label: label.into_iter().collect() });
     }
 
-    /// The file.
+    /// Returns the encoded and compressed profile.
     pub(super) fn finish(mut self) -> Vec<u8> {
         let mut strings: Vec<_> = self.strings.into_iter().collect();
         strings.sort_by_key(|(_, index)| *index);

@@ -5,27 +5,27 @@ use std::fs;
 
 use rustix::param::clock_ticks_per_second;
 
-/// Threads that are listed.
+/// The maximum number of threads that are listed.
 const THREADS_MAX: usize = 4_096;
 
-/// One thread.
+/// The name, state and CPU time of a thread.
 #[derive(Debug, PartialEq, Eq)]
 struct Thread {
     name: String,
-    /// `R` runs, `S` sleeps, `D` waits for a disk.
+    /// The scheduler state: `R` is running, `S` is sleeping, `D` is waiting for I/O.
     state: char,
-    /// Clock ticks of processor time, its own and the kernel's.
+    /// The CPU time in user mode and, below, in kernel mode, in clock ticks.
     user: u64,
     system: u64,
 }
 
-/// Reads a thread's `stat`.
+/// Parses a thread's `stat` file from `/proc`.
 fn read(stat: &str) -> Option<Thread> {
-    // The name may have any character, parentheses as well.
+    // The name may itself contain parentheses, so split at the last one.
     let (head, tail) = stat.rsplit_once(')')?;
     let name = head.split_once('(')?.1.to_owned();
     let fields: Vec<&str> = tail.split_whitespace().collect();
-    // After the name: field 3 and on.
+    // proc(5) numbers the fields from 1, and the first field after the name is number 3.
     let field = |number: usize| fields.get(number - 3).copied();
     Some(Thread {
         name,
@@ -35,17 +35,18 @@ fn read(stat: &str) -> Option<Thread> {
     })
 }
 
-/// One line a thread, and how many there are in which state.
+/// Returns the number of threads, followed by one line for each thread.
 pub(super) fn listing() -> String {
     let Ok(tasks) = fs::read_dir("/proc/self/task") else {
-        return "threads: the system does not tell\n".to_owned();
+        return "threads: cannot read /proc/self/task\n".to_owned();
     };
     let mut threads: BTreeMap<u64, (Thread, String)> = BTreeMap::new();
     for task in tasks.flatten().take(THREADS_MAX) {
         let number = task.file_name().to_string_lossy().parse().unwrap_or_default();
         let read_file = |file: &str| fs::read_to_string(task.path().join(file)).unwrap_or_default();
         if let Some(thread) = read(&read_file("stat")) {
-            // Where in the kernel it waits: `0` or nothing when it does not.
+            // `wchan` names the kernel function in which the thread waits. It is `0` or empty for a
+            // running thread.
             threads.insert(number, (thread, read_file("wchan")));
         }
     }

@@ -1,7 +1,7 @@
-//! The log lines for changes of users and roles, on every member.
+//! Logs changes to users and roles. Every member logs them as it applies them.
 //!
-//! *Contract.* The messages of `server/auth/store.go` of etcd v3.7; fields with the full state
-//! after a change are left out.
+//! *Contract.* The log messages of `server/auth/store.go` of etcd v3.7, without the fields that
+//! list the full state after a change.
 
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::InternalRaftRequest;
@@ -9,10 +9,10 @@ use proto::raftpb::Entry;
 
 use crate::log;
 
-/// Logs an entry that has changed users or roles.
+/// Logs an applied entry that changed users or roles.
 pub fn log(entry: &Entry) {
     let data = entry.data.clone().unwrap_or_default();
-    // It was decoded before, to be applied.
+    // Decoding cannot fail here, because the entry has already been decoded and applied.
     let Ok(request) = proto::decode::<InternalRaftRequest>(data) else { return };
     if let Some(line) = line(&request) {
         line.emit();
@@ -44,7 +44,7 @@ fn line(request: &InternalRaftRequest) -> Option<log::Line> {
     } else if let Some(change) = &request.auth_role_grant_permission {
         let permission = change.perm.clone().unwrap_or_default();
         let kind = Type::try_from(permission.perm_type).map_or("", |kind| kind.as_str_name());
-        // etcd names the role so.
+        // etcd logs the role's name under `user-name`, so do the same.
         of_user("granted/updated a permission to a user", &change.name)
             .field("permission-name", kind)
             .field("key", &text(&permission.key))

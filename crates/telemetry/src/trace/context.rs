@@ -1,4 +1,4 @@
-//! The trace context of a request, from its headers.
+//! Parses the trace context in a request's `traceparent` and `tracestate` headers.
 //!
 //! *Contract.* W3C Trace Context.
 
@@ -6,28 +6,28 @@ use http::HeaderMap;
 
 const VERSION: u8 = 0;
 const SAMPLED: u8 = 1;
-/// `00-` 32 digits `-` 16 digits `-` 2 digits.
+/// The length of a `traceparent` header: `00-<32 hex digits>-<16 hex digits>-<2 hex digits>`.
 const LENGTH: usize = 55;
-/// Bytes of `tracestate` that are propagated; a longer one is dropped.
+/// The maximum length of a `tracestate` header that is propagated. A longer one is dropped.
 const STATE_MAX: usize = 512;
 
-/// The caller's span.
+/// The caller's span, which becomes the parent of the spans of this request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Caller {
     pub trace: [u8; 16],
     pub span: [u8; 8],
     pub is_sampled: bool,
-    /// `tracestate`, propagated unread.
+    /// The `tracestate` header, which is propagated without being parsed.
     pub state: String,
 }
 
 impl Caller {
-    /// Reads the headers; `None` where they are missing or malformed.
+    /// Parses the trace headers. Returns `None` if `traceparent` is missing or malformed.
     pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
         let parent = headers.get("traceparent")?.as_bytes();
         let (version, rest) = (digits::<1>(parent.get(..2)?)?[0], parent.get(2..)?);
         let is_ours = version == VERSION && parent.len() == LENGTH;
-        // A later version may have more behind it.
+        // Future versions of the header may append more fields after a dash.
         let is_later = version > VERSION
             && version < u8::MAX
             && (parent.len() == LENGTH || parent.get(LENGTH) == Some(&b'-'));
@@ -46,7 +46,7 @@ impl Caller {
     }
 }
 
-/// Reads small hexadecimal digits.
+/// Decodes exactly `N` bytes from lowercase hex digits.
 fn digits<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     let mut bytes = [0; N];
     if text.len() != 2 * N {

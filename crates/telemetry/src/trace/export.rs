@@ -1,17 +1,18 @@
-//! Sends spans to a collector, in batches.
+//! Exports spans to an OTLP collector in batches.
 //!
 //! ```text
-//!  finished spans ─► queue of SPANS_MAX ─► task: a batch is full, or old ─► Export
-//!                      full: dropped │ ▲ refused for good: dropped
-//!                                                └──┘ may be taken later: again, after a pause
+//!  spans ─► queue (drops when full) ─► batch (sent when full or old) ─► collector
+//!                                        ▲  transient error: retry later   │
+//!                                        └─────────────────────────────────┘
 //! ```
 //!
-//! *Invariants.* No request waits for the queue. One batch is sent again, for [`TRIES_TIME_MAX`] at
-//! most; meanwhile the queue fills, and what does not fit in is lost. The end of the process does
-//! not wait for a pause.
+//! *Invariants.* No request waits for the queue. A failed batch is retried for at most
+//! [`RETRY_TIME_MAX`]; meanwhile new spans are queued, and dropped when the queue is full. Shutdown
+//! interrupts the pause between retries.
 //!
 //! *Contract.* OTLP 1.10, "OTLP/gRPC Response".
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -27,31 +28,32 @@ use tonic::transport::Endpoint;
 use super::{Settings, retry};
 use crate::log;
 
-/// Spans that may wait, and those that are sent together.
+/// The maximum number of spans in the queue, and in one batch.
 const SPANS_MAX: usize = 2_048;
 const BATCH_MAX: usize = 512;
 
-/// How long a span waits for others, unless this variable has it in milliseconds.
+/// How long a span waits for its batch to fill. The environment variable below overrides it, in
+/// milliseconds.
 const DELAY: Duration = Duration::from_secs(5);
 const DELAY_VARIABLE: &str = "OTEL_BSP_SCHEDULE_DELAY";
 
-/// How long the collector may take.
+/// The timeout for connecting to the collector, and for each export call.
 const EXPORT_MAX: Duration = Duration::from_secs(10);
 
-/// How long a batch is retried.
-const TRIES_TIME_MAX: Duration = Duration::from_secs(60);
+/// How long a failed batch is retried before it is dropped.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The first pause between two tries, and the longest that grows out of it.
+/// The first and the longest pause between retries. The pause doubles after each attempt.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// How long the end of the process waits for the last batch.
+/// How long shutdown waits for the last batch to be exported.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 
-/// How often lost spans may be logged.
+/// The minimum interval between log lines about dropped spans.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The instrumentation scope of a span: that of the call, or that of the member's work in it.
+/// The instrumentation scope of a span: the gRPC call, or the member's operation within that call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     Call,
@@ -68,13 +70,13 @@ enum Message {
     Flush(oneshot::Sender<()>),
 }
 
-/// The queue of finished spans.
+/// The sending end of the queue of finished spans.
 pub(super) struct Exporter {
     messages: mpsc::Sender<Message>,
-    /// Spans that did not fit in, and are not logged yet.
-    lost: std::sync::Arc<Mutex<u64>>,
-    /// The process ends.
-    ends: watch::Sender<bool>,
+    /// The number of dropped spans that have not been logged yet.
+    lost: Arc<Mutex<u64>>,
+    /// Set to true when the process shuts down.
+    shutdown: watch::Sender<bool>,
 }
 
 pub(super) fn attribute(key: &str, value: Value) -> KeyValue {
@@ -82,11 +84,11 @@ pub(super) fn attribute(key: &str, value: Value) -> KeyValue {
 }
 
 impl Exporter {
-    /// Starts the task that sends.
+    /// Spawns the task that exports the spans.
     pub(super) fn start(tracing: &Settings) -> Self {
         let (messages, waiting) = mpsc::channel(SPANS_MAX);
-        let lost = std::sync::Arc::<Mutex<u64>>::default();
-        let (ends, ending) = watch::channel(false);
+        let lost = Arc::<Mutex<u64>>::default();
+        let (shutdown, ending) = watch::channel(false);
         let text = |text: &str| Value::StringValue(text.to_owned());
         let mut attributes = vec![attribute("service.name", text(&tracing.service_name))];
         if !tracing.instance_id.is_empty() {
@@ -97,38 +99,38 @@ impl Exporter {
             client: client(&tracing.address),
             resource: Resource { attributes },
             batch: Vec::new(),
-            lost: std::sync::Arc::clone(&lost),
+            lost: Arc::clone(&lost),
             last_logged: None,
             unlogged: None,
             ending,
             delay: delay.map_or(DELAY, Duration::from_millis),
         };
         tokio::spawn(sender.run(waiting));
-        Self { messages, lost, ends }
+        Self { messages, lost, shutdown }
     }
 
-    /// Queues a span. Never waits.
+    /// Queues a span without blocking, or drops it if the queue is full.
     pub(super) fn send(&self, scope: Scope, span: Span) {
         if self.messages.try_send(Message::Span(scope, Box::new(span))).is_err() {
             *self.lost.lock() += 1;
         }
     }
 
-    /// Waits until everything is sent, but not for long.
+    /// Waits until the queued spans are exported, for at most [`FLUSH_MAX`].
     pub(super) async fn flush(&self) {
-        self.ends.send_replace(true);
+        self.shutdown.send_replace(true);
         let (done, sent) = oneshot::channel();
         let flushed = async {
             if self.messages.send(Message::Flush(done)).await.is_ok() {
                 let _ended = sent.await;
             }
         };
-        // What is not sent by then is lost.
+        // Spans that are not exported before the timeout are lost.
         drop(tokio::time::timeout(FLUSH_MAX, flushed).await);
     }
 }
 
-/// Connects when something is to be sent.
+/// Creates a client that connects to the collector on first use.
 fn client(address: &str) -> Result<rpc::Client, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
     let endpoint = endpoint.map_err(|error| error.to_string())?;
@@ -140,9 +142,9 @@ struct Sender {
     client: Result<rpc::Client, String>,
     resource: Resource,
     batch: Vec<(Scope, Span)>,
-    lost: std::sync::Arc<Mutex<u64>>,
+    lost: Arc<Mutex<u64>>,
     last_logged: Option<Instant>,
-    /// Why spans were lost since the last line.
+    /// The reason for dropped spans that could not be logged yet because of the rate limit.
     unlogged: Option<String>,
     ending: watch::Receiver<bool>,
     delay: Duration,
@@ -202,9 +204,9 @@ impl Sender {
                     *lost > 0
                 };
                 if rejected > 0 {
-                    self.log_lost(&format!("the collector refused a part: {error_message}"));
+                    self.log_lost(&format!("the collector rejected some spans: {error_message}"));
                 } else if !error_message.is_empty() && self.may_log() {
-                    log::warn("the collector of traces has a warning")
+                    log::warn("the trace collector returned a warning")
                         .field("warning", &error_message)
                         .emit();
                 } else if is_lost {
@@ -219,14 +221,14 @@ impl Sender {
         }
     }
 
-    /// Sends a batch, and retries where that may help. Returns the collector's report of the spans
-    /// that it did not accept, or why it accepted none.
+    /// Exports a batch, retrying after transient errors. Returns the collector's report of
+    /// partially rejected spans, or the error that made the entire batch fail.
     async fn send(
         &mut self,
         request: ExportTraceServiceRequest,
     ) -> Result<ExportTracePartialSuccess, String> {
         let client = self.client.as_ref().map_err(|reason| reason.clone())?;
-        let until = Instant::now() + TRIES_TIME_MAX;
+        let until = Instant::now() + RETRY_TIME_MAX;
         let mut pause = PAUSE_MIN;
         loop {
             let status = match client.unary(&rpc::trace_service::EXPORT, &request).await {
@@ -237,7 +239,7 @@ impl Sender {
             let again = retry::pause(&status).and_then(after);
             match again.filter(|at| *at < until && !*self.ending.borrow()) {
                 Some(at) => {
-                    // At the end there is one more try.
+                    // Shutdown cuts the pause short, which allows one last attempt.
                     let ended = self.ending.wait_for(|is_ending| *is_ending);
                     drop(tokio::time::timeout_at(at, ended).await);
                 }
@@ -247,7 +249,8 @@ impl Sender {
         }
     }
 
-    /// Whether another line may be logged; if so, the interval starts anew.
+    /// Returns whether [`LOG_INTERVAL`] has passed since the last log line, and if so restarts the
+    /// interval.
     fn may_log(&mut self) -> bool {
         let may = self.last_logged.is_none_or(|last_logged| last_logged.elapsed() >= LOG_INTERVAL);
         if may {
@@ -256,14 +259,14 @@ impl Sender {
         may
     }
 
-    /// Logs that spans are lost, at most once in an interval.
+    /// Logs the number of dropped spans, at most once per [`LOG_INTERVAL`].
     fn log_lost(&mut self, reason: &str) {
         if !self.may_log() {
             self.unlogged = Some(reason.to_owned());
             return;
         }
         let count = std::mem::take(&mut *self.lost.lock());
-        log::warn("spans were not sent to the collector of traces")
+        log::warn("spans were not sent to the trace collector")
             .field("count", &count)
             .field("error", reason)
             .emit();

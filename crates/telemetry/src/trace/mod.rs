@@ -1,19 +1,22 @@
-//! Traces of single requests: log lines of slow ones, and spans for a collector.
+//! Traces individual requests: logs the slow ones, and exports spans to an OpenTelemetry collector.
 //!
 //! ```text
-//!  request ─► timing (what it waited for) ─┬─ slow ─────► slow ─► log
+//!  request ─► timing (time spent in raft) ─┬─ slow ─────► slow ─► log
 //!                                          └─ sampled ──► span ─► export ─► collector (OTLP)
 //! ```
 //!
-//! *Invariants.* 1. A request that is neither slow nor sampled costs a few bytes in its own future
-//! and a few readings of the clock. 2. No value of a key is ever shown, and no password. 3. A
-//! collector that is slow, or unreachable, delays nothing: it is retried for a while, then its
-//! spans are dropped, and counted in a log line.
+//! *Invariants.*
+//! 1. A request that is neither slow nor sampled costs only a few bytes in its future and a few
+//!    clock reads.
+//! 2. Traces never contain the value of a key or a password.
+//! 3. A slow or unreachable collector delays no request. The export is retried for a while; then
+//!    the spans are dropped and their count is logged.
 //!
-//! *Absent.* Spans of single watchers and keepalives in a stream, and of the member's threads.
+//! *Absent.* Spans for individual watchers and keepalives within a stream, and for the member's
+//! background threads.
 //!
-//! *Contract.* `server/embed/config_tracing.go` of etcd v3.7, its spans, and those of otelgrpc
-//! v0.68; OTLP 1.10 by gRPC.
+//! *Contract.* `server/embed/config_tracing.go` of etcd v3.7, the spans of etcd and of otelgrpc
+//! v0.68, and OTLP 1.10 over gRPC.
 
 pub mod changes;
 mod context;
@@ -34,18 +37,18 @@ use export::Exporter;
 /// The sampling rate that samples every request.
 const RATE_MAX: i64 = 1_000_000;
 
-/// Traces by OTLP.
+/// The values of the distributed tracing flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Whether spans are sent.
+    /// Whether spans are exported.
     pub enabled: bool,
-    /// The collector.
+    /// The `host:port` of the OTLP collector.
     pub address: String,
-    /// The service in each span.
+    /// The `service.name` attribute of the exported spans.
     pub service_name: String,
-    /// The member in each span.
+    /// The `service.instance.id` attribute, which identifies this member.
     pub instance_id: String,
-    /// Of a million requests.
+    /// The number of requests to sample per million.
     pub sampling_rate: i64,
 }
 
@@ -61,9 +64,10 @@ impl Default for Settings {
     }
 }
 
-/// Makes and sends spans, where tracing is enabled.
+/// Samples requests and exports their spans. It exists only if tracing is enabled.
 struct Tracer {
-    /// Traces whose number is below this are sampled, unless the caller has decided.
+    /// A new trace is sampled if the number derived from its ID is below this threshold. A caller's
+    /// sampling decision takes precedence.
     threshold: u64,
     random: RandomState,
     counter: AtomicU64,
@@ -72,7 +76,7 @@ struct Tracer {
 
 static TRACER: OnceLock<Tracer> = OnceLock::new();
 
-/// Refuses invalid settings.
+/// Validates the tracing settings. The errors have the same text as etcd's, including its typo.
 pub fn check(tracing: &Settings) -> Result<(), String> {
     let refused =
         |reason: String| Err(format!("distributed tracing configurition is not valid: ({reason})"));
@@ -86,7 +90,8 @@ pub fn check(tracing: &Settings) -> Result<(), String> {
     }
 }
 
-/// Starts sending spans, if tracing is enabled. To be called on the runtime that sends them.
+/// Starts exporting spans if tracing is enabled. Call this on the runtime that should run the
+/// exporter.
 pub fn start(tracing: &Settings) {
     if !tracing.enabled {
         return;
@@ -97,11 +102,11 @@ pub fn start(tracing: &Settings) {
         .field("service-instance-id", &tracing.instance_id)
         .field("sampling-rate", &tracing.sampling_rate)
         .emit();
-    // A process has one configuration.
+    // Only the first call has an effect, because a process has a single tracer.
     let _started = TRACER.set(Tracer::new(tracing));
 }
 
-/// Sends the queued spans, up to a timeout.
+/// Exports the queued spans before shutdown, waiting only for a short timeout.
 pub async fn stop() {
     if let Some(tracer) = TRACER.get() {
         tracer.exporter.flush().await;
@@ -120,13 +125,14 @@ impl Tracer {
         }
     }
 
-    /// A random number. It need not be secret.
-    fn number(&self) -> u64 {
+    /// Returns a non-zero random number for trace and span IDs. It need not be cryptographically
+    /// secure.
+    fn random_id(&self) -> u64 {
         self.random.hash_one(self.counter.fetch_add(1, Ordering::Relaxed)).max(1)
     }
 
     fn trace_id(&self) -> [u8; 16] {
-        let (high, low) = (self.number().to_be_bytes(), self.number().to_be_bytes());
+        let (high, low) = (self.random_id().to_be_bytes(), self.random_id().to_be_bytes());
         let mut id = [0; 16];
         id[..8].copy_from_slice(&high);
         id[8..].copy_from_slice(&low);
@@ -134,10 +140,10 @@ impl Tracer {
     }
 
     fn span_id(&self) -> [u8; 8] {
-        self.number().to_be_bytes()
+        self.random_id().to_be_bytes()
     }
 
-    /// Whether a trace that begins here is sampled.
+    /// Decides whether to sample a trace that starts at this member.
     fn is_sampled(&self, id: [u8; 16]) -> bool {
         let [.., a, b, c, d, e, f, g, h] = id;
         u64::from_be_bytes([a, b, c, d, e, f, g, h]) >> 1 < self.threshold
@@ -153,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_rate_is_refused_in_etcds_words() {
+    fn an_invalid_rate_is_rejected_with_etcds_error() {
         assert_eq!(check(&tracing(false, -1)), Ok(()));
         assert_eq!(check(&tracing(true, 0)), Ok(()));
         assert_eq!(check(&tracing(true, 1_000_000)), Ok(()));
@@ -167,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_rate_is_of_a_million() {
+    async fn the_sampling_rate_is_per_million() {
         for (rate, from, to) in [(0, 0, 0), (1_000_000, 10_000, 10_000), (500_000, 4_500, 5_500)] {
             let tracer = Tracer::new(&tracing(true, rate));
             let sampled = (0..10_000).filter(|_| tracer.is_sampled(tracer.trace_id())).count();

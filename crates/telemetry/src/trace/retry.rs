@@ -1,18 +1,19 @@
-//! Which errors of a collector are worth a retry.
+//! Decides which errors from a trace collector are retried.
 //!
-//! *Contract.* The table of "OTLP/gRPC Response" of OTLP 1.10, and "OTLP/gRPC Throttling".
+//! *Contract.* The sections "OTLP/gRPC Response" and "OTLP/gRPC Throttling" of OTLP 1.10.
 
 use std::time::Duration;
 
 use proto::otlp::{Refusal, RetryInfo};
 use tonic::{Code, Status};
 
-/// The name of a detail with the delay of a retry, behind the last slash of its URL.
+/// The type of the error detail that carries a retry delay. It is the last segment of the detail's
+/// type URL.
 const RETRY_INFO: &str = "google.rpc.RetryInfo";
 
-/// The shortest pause before a retry; `None` when there should be none.
+/// Returns the minimum pause before a retry, or `None` if the error is permanent.
 pub(super) fn pause(status: &Status) -> Option<Duration> {
-    let asked = asked(status.details());
+    let asked = requested_delay(status.details());
     match status.code() {
         Code::Cancelled
         | Code::DeadlineExceeded
@@ -20,17 +21,18 @@ pub(super) fn pause(status: &Status) -> Option<Duration> {
         | Code::OutOfRange
         | Code::Unavailable
         | Code::DataLoss => Some(asked.unwrap_or_default()),
-        // A collector that expects to recover sends the delay.
+        // This error is retried only if the collector sends a delay, which signals that it expects
+        // to recover.
         Code::ResourceExhausted => asked,
         _ => None,
     }
 }
 
-/// The pause that the collector asks for.
-fn asked(details: &[u8]) -> Option<Duration> {
+/// Extracts the retry delay that the collector requests in its error details.
+fn requested_delay(details: &[u8]) -> Option<Duration> {
     let refusal: Refusal = prost::Message::decode(details).ok()?;
-    let is_asked = |url: &str| url.rsplit('/').next() == Some(RETRY_INFO);
-    let detail = refusal.details.into_iter().find(|detail| is_asked(&detail.type_url))?;
+    let is_retry_info = |url: &str| url.rsplit('/').next() == Some(RETRY_INFO);
+    let detail = refusal.details.into_iter().find(|detail| is_retry_info(&detail.type_url))?;
     let info: RetryInfo = prost::Message::decode(detail.value).ok()?;
     let delay = info.retry_delay.unwrap_or_default();
     let seconds = Duration::from_secs(u64::try_from(delay.seconds).unwrap_or(0));
@@ -60,11 +62,11 @@ mod tests {
         let delayed = Duration::from_millis(2_500);
         for number in 1..=16 {
             let code = Code::from_i32(number);
-            let passes = [1, 4, 10, 11, 14, 15].contains(&number);
+            let is_transient = [1, 4, 10, 11, 14, 15].contains(&number);
             let plain = pause(&Status::new(code, "busy"));
-            assert_eq!(plain, passes.then_some(Duration::ZERO), "{code:?}");
+            assert_eq!(plain, is_transient.then_some(Duration::ZERO), "{code:?}");
             let asked = pause(&refused(code, delay));
-            assert_eq!(asked, (passes || number == 8).then_some(delayed), "{code:?}");
+            assert_eq!(asked, (is_transient || number == 8).then_some(delayed), "{code:?}");
         }
         let negative = Some(Delay { seconds: -1, nanos: -1 });
         assert_eq!(pause(&refused(Code::Unavailable, negative)), Some(Duration::ZERO));

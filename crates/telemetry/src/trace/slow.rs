@@ -1,8 +1,8 @@
-//! The lines of slow requests, with where their time went.
+//! Logs slow requests, with a breakdown of where they spent their time.
 //!
 //! *Contract.* The messages and fields of `server/etcdserver/txn/util.go` and
-//! `api/v3rpc/interceptor.go` of etcd v3.7; `queue`, `sync`, `quorum`, `apply` and `send` are
-//! Quorate's.
+//! `api/v3rpc/interceptor.go` of etcd v3.7. The fields `queue`, `sync`, `quorum`, `apply` and
+//! `send` exist only in Quorate.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
@@ -23,7 +23,7 @@ use super::timing::Timing;
 use crate::log::{self, Level, Line};
 use crate::metrics::Metrics;
 
-/// The durations from which on a request is slow.
+/// The durations above which a request is logged as slow.
 #[derive(Debug, Default)]
 pub struct Thresholds {
     apply_ns: AtomicU64,
@@ -31,29 +31,30 @@ pub struct Thresholds {
 }
 
 impl Thresholds {
-    /// Sets both: for applying, and for all of a request.
+    /// Sets the thresholds for applying a request and for handling an entire request.
     pub fn set(&self, apply: Duration, request: Duration) {
         let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         self.apply_ns.store(nanos(apply), Ordering::Relaxed);
         self.request_ns.store(nanos(request), Ordering::Relaxed);
     }
 
-    /// Requests that take longer to apply are logged.
+    /// Returns the apply duration above which a request is logged as slow.
     pub fn apply(&self) -> Duration {
         Duration::from_nanos(self.apply_ns.load(Ordering::Relaxed))
     }
 
-    /// Whether a request is logged that took so long.
+    /// Returns whether to log a request with this duration. At level debug, every request is
+    /// logged.
     pub fn is_slow(&self, took: Duration) -> bool {
         took > Duration::from_nanos(self.request_ns.load(Ordering::Relaxed))
             || log::is_enabled(Level::Debug)
     }
 }
 
-/// The message of both kinds of applying: from the log, and by reading alone.
+/// etcd's log message for a slow apply. It covers both log entries and read-only requests.
 const APPLY: &str = "apply request took too long";
 
-/// Fields of [`APPLY`].
+/// Starts the log line for a slow apply.
 fn apply(took: Duration, expected: Duration, prefix: &str, request: &str, response: &str) -> Line {
     log::warn(APPLY)
         .duration("took", took)
@@ -63,25 +64,25 @@ fn apply(took: Duration, expected: Duration, prefix: &str, request: &str, respon
         .field("response", response)
 }
 
-/// An entry of the log took long to apply.
+/// Logs a raft entry that was slow to apply.
 pub fn log_apply(applied: &Applied, entry: &Entry, took: Duration, expected: Duration) {
-    let size = |message: &dyn Fn() -> usize| format!("size:{}", message());
-    let response = match &applied.result {
-        Ok(Response::Put(response)) => size(&|| response.encoded_len()),
-        Ok(Response::Range(response)) => size(&|| response.encoded_len()),
-        Ok(Response::DeleteRange(response)) => size(&|| response.encoded_len()),
-        Ok(Response::Txn(response)) => size(&|| response.encoded_len()),
-        Ok(Response::Compaction(response)) => size(&|| response.encoded_len()),
-        Ok(Response::LeaseGrant(response)) => size(&|| response.encoded_len()),
-        Ok(Response::LeaseRevoke(response)) => size(&|| response.encoded_len()),
-        Ok(Response::Alarm(response)) => size(&|| response.encoded_len()),
+    let size = match &applied.result {
+        Ok(Response::Put(response)) => Some(response.encoded_len()),
+        Ok(Response::Range(response)) => Some(response.encoded_len()),
+        Ok(Response::DeleteRange(response)) => Some(response.encoded_len()),
+        Ok(Response::Txn(response)) => Some(response.encoded_len()),
+        Ok(Response::Compaction(response)) => Some(response.encoded_len()),
+        Ok(Response::LeaseGrant(response)) => Some(response.encoded_len()),
+        Ok(Response::LeaseRevoke(response)) => Some(response.encoded_len()),
+        Ok(Response::Alarm(response)) => Some(response.encoded_len()),
         Ok(Response::Deferred(deferred)) => {
-            size(&|| deferred.1.selections.iter().map(|(_, rows)| rows.delimited_bytes).sum())
+            Some(deferred.1.selections.iter().map(|(_, rows)| rows.delimited_bytes).sum())
         }
         Ok(Response::LeaseCheckpoint | Response::Auth(_) | Response::V2(_) | Response::Empty)
-        | Err(_) => String::new(),
+        | Err(_) => None,
     };
-    // A change of the members is shown by its index alone.
+    let response = size.map(|size| format!("size:{size}")).unwrap_or_default();
+    // An entry that is not a request, such as a membership change, is identified only by its index.
     let data = entry.data.clone().unwrap_or_default();
     let request = InternalRaftRequest::decode(data)
         .map_or_else(|_| format!("index:{}", applied.index.get()), |request| text::entry(&request));
@@ -92,84 +93,79 @@ pub fn log_apply(applied: &Applied, entry: &Entry, took: Duration, expected: Dur
     }
 }
 
-/// A range took long, with all that it waited for.
+/// Logs a slow range request. `took` includes the time that the request spent waiting, and `result`
+/// holds the number of rows and the response size.
 pub fn log_range(
-    (thresholds, metrics): (&Thresholds, &Metrics),
+    context: (&Thresholds, &Metrics),
     request: &RangeRequest,
     took: Duration,
     result: Result<(i64, usize), &str>,
 ) {
-    let response = result.map_or_else(
-        |_| String::new(),
-        |(rows, size)| format!("range_response_count:{rows} size:{size}"),
-    );
-    let expected = thresholds.apply();
-    let line = apply(took, expected, "read-only range ", &text::range(request), &response);
-    metrics.slow_applies.increment();
-    match result {
-        Ok(_) => line.emit(),
-        Err(error) => line.field("error", bare(error)).emit(),
-    }
+    let response = result.map(|(rows, size)| format!("range_response_count:{rows} size:{size}"));
+    log_read(context, "read-only range ", &text::range(request), took, response);
 }
 
-/// The store's error, without the prefix for clients.
-fn bare(error: &str) -> &str {
-    let bare = error.strip_prefix("etcdserver: ").filter(|bare| bare.starts_with("mvcc:"));
-    bare.unwrap_or(error)
-}
-
-/// A transaction that only reads took long, with all that it waited for. The result has the rows of
-/// each of its ranges, and its size.
+/// Logs a slow read-only transaction. `took` includes the time that the request spent waiting, and
+/// `result` holds the number of rows of each range and the response size.
 pub fn log_read_txn(
-    (thresholds, metrics): (&Thresholds, &Metrics),
+    context: (&Thresholds, &Metrics),
     request: &TxnRequest,
     took: Duration,
     result: Result<(&[usize], usize), &str>,
 ) {
-    let response = result.map_or_else(
-        |_| String::new(),
-        |(rows, size)| {
-            let count = |rows: &usize| format!("range_response_count:{rows}");
-            let parts: Vec<_> = rows.iter().map(count).collect();
-            format!("responses:<{}> size:{size}", parts.join(" "))
-        },
-    );
-    let expected = thresholds.apply();
-    let line = apply(took, expected, "read-only txn ", &text::txn(request), &response);
-    metrics.slow_applies.increment();
-    match result {
-        Ok(_) => line.emit(),
-        Err(error) => line.field("error", bare(error)).emit(),
-    }
+    let response = result.map(|(rows, size)| {
+        let parts: Vec<_> =
+            rows.iter().map(|rows| format!("range_response_count:{rows}")).collect();
+        format!("responses:<{}> size:{size}", parts.join(" "))
+    });
+    log_read(context, "read-only txn ", &text::txn(request), took, response);
 }
 
-/// Counts and sizes of a request and its response; -1 where etcd does not count.
+fn log_read(
+    (thresholds, metrics): (&Thresholds, &Metrics),
+    prefix: &str,
+    request: &str,
+    took: Duration,
+    response: Result<String, &str>,
+) {
+    metrics.slow_applies.increment();
+    let line = apply(took, thresholds.apply(), prefix, request, response.as_deref().unwrap_or(""));
+    let Err(error) = response else { return line.emit() };
+    // etcd logs MVCC errors without the prefix that clients see.
+    let mvcc = error.strip_prefix("etcdserver: ").filter(|rest| rest.starts_with("mvcc:"));
+    line.field("error", mvcc.unwrap_or(error)).emit();
+}
+
+/// The item counts and byte sizes of a request and its response. They are -1 for methods that etcd
+/// does not count.
 struct Counts {
     request: (i64, i64),
     response: (i64, i64),
     content: String,
 }
 
-/// A unary request as it is logged.
+/// The details of a unary request for the `request stats` log line.
 pub struct Request<'a> {
-    /// Its method.
+    /// The gRPC method that was called.
     pub method: Method,
-    /// Its client.
+    /// The address of the client.
     pub remote: &'a dyn std::fmt::Display,
-    /// `None` when it was released already: then its contents are not logged.
+    /// The encoded request. If it has already been freed, this is `None` and the contents are not
+    /// logged.
     pub message: Option<&'a bytes::Bytes>,
-    /// The count in the response (keys found, or deleted), and its bytes.
+    /// The number of keys found or deleted, and the size of the response in bytes.
     pub result: Option<(i64, usize)>,
-    /// For a transaction: whether it took the branch of success.
+    /// For a transaction, whether its comparisons succeeded.
     pub succeeded: bool,
-    /// From its first byte to its response.
+    /// The time from the request's first byte to its response.
     pub took: Duration,
-    /// What it waited for.
+    /// The times that the request spent waiting for raft.
     pub timing: Timing,
 }
 
 impl Request<'_> {
-    /// Logs it, at level debug when that is enabled, as etcd does.
+    /// Logs the request: at level debug if that level is enabled, and otherwise at level warn, as
+    /// etcd does.
     pub fn log(&self, member: &Member, now: Moment) {
         let counts = self.counts().unwrap_or_else(|| Counts {
             request: (-1, -1),
@@ -190,7 +186,7 @@ impl Request<'_> {
         self.steps(member, now, line).emit();
     }
 
-    /// Adds where the time went.
+    /// Adds fields that break the request's duration down by stage.
     fn steps(&self, member: &Member, now: Moment, line: Line) -> Line {
         let add = |line: Line, (name, took): (&str, Option<Duration>)| match took {
             Some(took) => line.duration(name, took),
@@ -201,6 +197,7 @@ impl Request<'_> {
             let read = confirmed.map(|confirmed| self.took.saturating_sub(confirmed));
             return [("quorum", confirmed), ("read", read)].into_iter().fold(line, add);
         };
+        // Convert the submission time from an `Instant` to the member's clock.
         let offered = now - Moment::default();
         let offered = offered.saturating_sub(Instant::now() - proposal.offered);
         let offered = Moment::default() + offered;

@@ -1,6 +1,6 @@
-//! The spans of one call: the call itself, and inside it the member's operation.
+//! Builds the spans of a gRPC call: one for the call, and a child span for the member's operation.
 //!
-//! *Contract.* Names, attributes and events as etcd v3.7 exports them.
+//! *Contract.* The span names, attributes and events that etcd v3.7 exports.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -23,7 +23,8 @@ use super::export::{Scope, attribute};
 use super::timing::Timing;
 use super::{TRACER, Tracer};
 
-/// Bits of a span's flags: sampled; it is known whether the parent is another process; it is.
+/// The OTLP span flags: the span is sampled, it is known whether the parent is remote, and the
+/// parent is remote.
 const SAMPLED: u32 = 1;
 const HAS_REMOTE: u32 = 0x100;
 const IS_REMOTE: u32 = 0x200;
@@ -31,18 +32,20 @@ const IS_REMOTE: u32 = 0x200;
 const CANCELED: usize = 1;
 const OUT_OF_RANGE: usize = 11;
 
-/// Bytes that a text of a span may have: spans wait in a queue, and keys may be large.
+/// The maximum length in bytes of a string in a span. Keys can be large, and spans wait in a queue.
 const ATTRIBUTE_MAX: usize = 1024;
 
-/// Codes that make a span one of an error: the server's fault, and not the client's.
-const FAULTS: [usize; 6] = [2, 4, 12, 13, 14, 15];
+/// The gRPC codes that mark a span as failed, because they indicate a server error rather than a
+/// client error.
+const SERVER_ERRORS: [usize; 6] = [2, 4, 12, 13, 14, 15];
 
-/// A sampled call. When it is dropped unfinished, its client is gone.
+/// A gRPC call that is being traced. Dropping it without [`Self::finish`] records the call as
+/// canceled.
 pub struct SampledCall {
     tracer: &'static Tracer,
     trace: [u8; 16],
     span: [u8; 8],
-    /// Empty when the trace begins here.
+    /// The ID of the caller's span. It is empty if the trace starts at this member.
     parent: Vec<u8>,
     state: String,
     path: &'static str,
@@ -51,7 +54,7 @@ pub struct SampledCall {
     is_finished: bool,
 }
 
-/// Starts the spans of a call, if it is sampled.
+/// Starts tracing a call. Returns `None` if tracing is disabled or the call is not sampled.
 pub fn begin(headers: &HeaderMap, authority: &str, path: &'static str) -> Option<Box<SampledCall>> {
     let tracer = TRACER.get()?;
     let caller = Caller::of(headers);
@@ -72,34 +75,34 @@ pub fn begin(headers: &HeaderMap, authority: &str, path: &'static str) -> Option
         parent,
         state,
         path,
-        authority: cut(authority.as_bytes()),
+        authority: truncated(authority.as_bytes()),
         begun: Instant::now(),
         is_finished: false,
     }))
 }
 
-/// How a call ended.
+/// The outcome of a traced call.
 pub struct Ended<'a> {
-    /// The request.
+    /// The encoded request.
     pub message: &'a Bytes,
-    /// What it waited for.
+    /// The times that the request spent waiting for raft.
     pub timing: Timing,
-    /// The number of its gRPC code.
+    /// The numeric gRPC status code.
     pub code: usize,
-    /// The text of its status.
+    /// The gRPC status message.
     pub reason: &'a str,
 }
 
 impl SampledCall {
-    /// The call has ended: its spans are sent.
+    /// Ends the call and queues its spans for export.
     pub fn finish(mut self, ended: &Ended<'_>) {
         let Ended { message, timing, code, reason } = ended;
-        // A call that is refused before it reaches the member has no inner span.
-        let is_asked = *code == 0
+        // A call that was rejected before it reached the member has no child span.
+        let reached_member = *code == 0
             || *code == OUT_OF_RANGE
             || timing.proposal.is_some()
             || timing.confirmed.is_some();
-        if is_asked && let Some((name, attributes)) = inside(self.path, message) {
+        if reached_member && let Some((name, attributes)) = child_span(self.path, message) {
             let events = timing.proposal.iter().flat_map(|proposal| {
                 [
                     ("Send raft proposal", proposal.offered),
@@ -116,7 +119,7 @@ impl SampledCall {
                 kind: SpanKind::Internal as i32,
                 attributes,
                 events: events.collect(),
-                ..self.bare()
+                ..self.common_fields()
             };
             self.tracer.exporter.send(Scope::Member, inner);
         }
@@ -126,7 +129,7 @@ impl SampledCall {
     fn end(&mut self, code: usize, reason: &str) {
         self.is_finished = true;
         let method = self.path.trim_start_matches('/');
-        let text = |text: &str| Value::StringValue(cut(text.as_bytes()));
+        let text = |text: &str| Value::StringValue(truncated(text.as_bytes()));
         let mut attributes =
             vec![attribute("rpc.method", text(method)), attribute("rpc.system.name", text("grpc"))];
         match self.authority.rsplit_once(':') {
@@ -141,27 +144,27 @@ impl SampledCall {
         }
         let name = Code::ALL.get(code).unwrap_or(&Code::Unknown).constant();
         attributes.push(attribute("rpc.response.status_code", text(name)));
-        let status = if FAULTS.contains(&code) {
-            Status { code: StatusCode::Error as i32, message: cut(reason.as_bytes()) }
+        let status = if SERVER_ERRORS.contains(&code) {
+            Status { code: StatusCode::Error as i32, message: truncated(reason.as_bytes()) }
         } else {
             Status::default()
         };
         let span = Span {
             span_id: self.span.to_vec().into(),
             parent_span_id: self.parent.clone().into(),
-            // As in etcd, also where there is no parent.
+            // etcd sets the remote flags even if the span has no parent.
             flags: SAMPLED | HAS_REMOTE | IS_REMOTE,
             name: method.to_owned(),
             kind: SpanKind::Server as i32,
             attributes,
             status: Some(status),
-            ..self.bare()
+            ..self.common_fields()
         };
         self.tracer.exporter.send(Scope::Call, span);
     }
 
-    /// What both spans have.
-    fn bare(&self) -> Span {
+    /// Returns a span with the fields that the call span and its child have in common.
+    fn common_fields(&self) -> Span {
         Span {
             trace_id: self.trace.to_vec().into(),
             trace_state: self.state.clone(),
@@ -181,17 +184,17 @@ impl Drop for SampledCall {
     }
 }
 
-/// That moment on the wall clock.
+/// Converts a monotonic instant to wall-clock nanoseconds since the Unix epoch.
 fn nanos(at: Instant) -> u64 {
     let ago: Duration = at.elapsed();
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.saturating_sub(ago).as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The beginning of a text, as much of it as a span may have.
-fn cut(bytes: &[u8]) -> String {
+/// Converts bytes to a string of at most [`ATTRIBUTE_MAX`] bytes.
+fn truncated(bytes: &[u8]) -> String {
     let mut end = bytes.len().min(ATTRIBUTE_MAX);
-    // Not within a character, if it is one.
+    // Back up to the start of a UTF-8 character, so that the cut does not split it.
     while end < bytes.len() && end + 3 > ATTRIBUTE_MAX && bytes[end] & 0xC0 == 0x80 {
         end -= 1;
     }
@@ -201,11 +204,12 @@ fn cut(bytes: &[u8]) -> String {
 }
 
 fn text(name: &str, bytes: &[u8]) -> KeyValue {
-    attribute(name, Value::StringValue(cut(bytes)))
+    attribute(name, Value::StringValue(truncated(bytes)))
 }
 
-/// The span inside the call: its name and its attributes.
-fn inside(path: &str, message: &Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
+/// Returns the name and attributes of the child span for a request, or `None` if the method has no
+/// child span.
+fn child_span(path: &str, message: &Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
     fn read<M: Shaped>(message: &Bytes) -> Option<M> {
         proto::decode(message.clone()).ok()
     }
@@ -288,12 +292,8 @@ fn txn(request: &TxnRequest) -> Vec<KeyValue> {
         count("compare_len", request.compare.len()),
         count("success_len", request.success.len()),
         count("failure_len", request.failure.len()),
-        flag_read_only(request),
+        attribute("read_only", Value::BoolValue(store::is_read_only(request))),
     ]
-}
-
-fn flag_read_only(request: &TxnRequest) -> KeyValue {
-    attribute("read_only", Value::BoolValue(store::is_read_only(request)))
 }
 
 #[cfg(test)]
@@ -301,19 +301,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_text_of_a_span_is_large() {
-        assert_eq!(cut(b"key"), "key");
-        assert_eq!(cut(&[b'a'; ATTRIBUTE_MAX]).len(), ATTRIBUTE_MAX);
-        assert_eq!(cut(&[b'a'; 5_000]).len(), ATTRIBUTE_MAX);
-        // Bytes that are no text, which get longer by being shown.
-        let shown = cut(&[0xff; 5_000]);
+    fn strings_in_spans_are_truncated() {
+        assert_eq!(truncated(b"key"), "key");
+        assert_eq!(truncated(&[b'a'; ATTRIBUTE_MAX]).len(), ATTRIBUTE_MAX);
+        assert_eq!(truncated(&[b'a'; 5_000]).len(), ATTRIBUTE_MAX);
+        // Invalid UTF-8 grows when each byte becomes a three-byte replacement character.
+        let shown = truncated(&[0xff; 5_000]);
         assert!(shown.len() <= ATTRIBUTE_MAX && shown.len() + 3 > ATTRIBUTE_MAX);
-        let shown = cut("a\u{20ac}".repeat(1_000).as_bytes());
+        let shown = truncated("a\u{20ac}".repeat(1_000).as_bytes());
         assert!(shown.len() <= ATTRIBUTE_MAX && !shown.contains('\u{fffd}'), "{shown}");
 
         let request = PutRequest { key: vec![b'k'; 1 << 20].into(), ..PutRequest::default() };
         let message = prost::Message::encode_to_vec(&request).into();
-        let (_, attributes) = inside("/etcdserverpb.KV/Put", &message).unwrap();
+        let (_, attributes) = child_span("/etcdserverpb.KV/Put", &message).unwrap();
         let size = |attribute: &KeyValue| format!("{attribute:?}").len();
         assert!(attributes.iter().map(size).sum::<usize>() < 2 * ATTRIBUTE_MAX);
     }

@@ -1,10 +1,11 @@
-//! Requests as log lines show them.
+//! Formats requests for log lines.
 //!
-//! *Invariants.* Values of keys are shown by their size, and what may hold a password not at all.
-//! A text is bounded by [`TEXT_MAX`].
+//! *Invariants.* The value of a key is replaced with its size, and requests that may contain a
+//! password are omitted. The output is truncated at [`TEXT_MAX`].
 //!
-//! *Contract.* The `Loggable…` forms in `api/etcdserverpb/raft_internal_stringer.go` of etcd
-//! v3.7, and protobuf's text format on one line, where etcd's own library varies the spaces.
+//! *Contract.* The `Loggable…` types in `api/etcdserverpb/raft_internal_stringer.go` of etcd v3.7,
+//! and protobuf's single-line text format. etcd's protobuf library randomizes the spacing, which is
+//! not reproduced.
 
 use std::fmt::Write;
 
@@ -16,10 +17,10 @@ use proto::etcdserverpb::{
     RequestOp, TxnRequest,
 };
 
-/// Bytes of a text; what is longer is cut.
+/// The maximum length of a formatted request, in bytes.
 const TEXT_MAX: usize = 64 * 1024;
 
-/// Fields of a message, as they are shown.
+/// Builds the space-separated `name:value` pairs of a message.
 #[derive(Default)]
 struct Fields(String);
 
@@ -28,7 +29,7 @@ impl Fields {
         if !self.0.is_empty() {
             self.0.push(' ');
         }
-        // Writing to memory cannot fail.
+        // Writing to a `String` cannot fail.
         let _always = write!(self.0, "{name}:{value}");
         self
     }
@@ -46,8 +47,8 @@ impl Fields {
     }
 }
 
-/// Cuts a text that is too long.
-fn bounded(mut text: String) -> String {
+/// Truncates `text` at [`TEXT_MAX`] and marks the cut with `...`.
+fn truncated(mut text: String) -> String {
     if text.len() > TEXT_MAX {
         text.truncate(text.floor_char_boundary(TEXT_MAX));
         text.push_str("...");
@@ -78,7 +79,7 @@ fn quoted(bytes: &[u8]) -> String {
     text
 }
 
-/// A put, without its value.
+/// Formats a put request, with the size of the value instead of the value.
 pub(super) fn put(request: &PutRequest) -> String {
     let size = i64::try_from(request.value.len()).unwrap_or(i64::MAX);
     let mut fields = Fields::default();
@@ -89,10 +90,10 @@ pub(super) fn put(request: &PutRequest) -> String {
         .flag("prev_kv", request.prev_kv)
         .flag("ignore_value", request.ignore_value)
         .flag("ignore_lease", request.ignore_lease);
-    bounded(fields.0 + " ")
+    truncated(fields.0 + " ")
 }
 
-/// A range.
+/// Formats a range request.
 pub(super) fn range(request: &RangeRequest) -> String {
     let mut fields = Fields::default();
     fields
@@ -118,17 +119,17 @@ pub(super) fn range(request: &RangeRequest) -> String {
         .number("max_mod_revision", request.max_mod_revision)
         .number("min_create_revision", request.min_create_revision)
         .number("max_create_revision", request.max_create_revision);
-    bounded(fields.0)
+    truncated(fields.0)
 }
 
-/// A deletion.
+/// Formats a delete request.
 pub(super) fn delete_range(request: &DeleteRangeRequest) -> String {
     let mut fields = Fields::default();
     fields
         .bytes("key", &request.key)
         .bytes("range_end", &request.range_end)
         .flag("prev_kv", request.prev_kv);
-    bounded(fields.0)
+    truncated(fields.0)
 }
 
 fn compaction(request: &CompactionRequest) -> String {
@@ -179,21 +180,21 @@ fn operation(operation: &RequestOp) -> String {
     }
 }
 
-/// A transaction.
+/// Formats a transaction.
 pub(super) fn txn(request: &TxnRequest) -> String {
     let compares: Vec<_> = request.compare.iter().map(compare).collect();
     let operations = |list: &[RequestOp]| list.iter().map(operation).collect::<Vec<_>>().join(" ");
     let (success, failure) = (operations(&request.success), operations(&request.failure));
     let compares = compares.join(" ");
     let text = format!("compare:<{compares}> success:<{success}> failure:<{failure}>");
-    bounded(text)
+    truncated(text)
 }
 
-/// An entry of the log.
+/// Formats the request in a raft log entry.
 pub(super) fn entry(request: &InternalRaftRequest) -> String {
     let id = request.header.as_ref().map_or(0, |header| header.id);
     let angled = |name: &str, text: String| format!("header:<ID:{id}> {name}:<{text}>");
-    let curled = |name: &str, text: String| format!("header:{{ID:{id}}} {name}:{{{text}}}");
+    let braced = |name: &str, text: String| format!("header:{{ID:{id}}} {name}:{{{text}}}");
     if let Some(request) = &request.put {
         angled("put", put(request))
     } else if let Some(request) = &request.txn {
@@ -204,9 +205,9 @@ pub(super) fn entry(request: &InternalRaftRequest) -> String {
     } else if let Some(request) = &request.lease_revoke {
         angled("lease_revoke", format!("id:{:016x}", request.id))
     } else if let Some(request) = &request.delete_range {
-        curled("delete_range", delete_range(request))
+        braced("delete_range", delete_range(request))
     } else if let Some(request) = &request.compaction {
-        curled("compaction", compaction(request))
+        braced("compaction", compaction(request))
     } else {
         format!("header:{{ID:{id}}}")
     }
