@@ -1,13 +1,15 @@
-//! How programs that a command runs end, in Go's words.
+//! Starts child processes, and describes their failures with Go's error texts.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 
 use base::go;
 
 use crate::command::Arg;
 
-/// The names of signals, from the first on.
+/// Go's names of the signals 1 to 15.
 const SIGNALS: [&str; 15] = [
     "hangup",
     "interrupt",
@@ -26,7 +28,14 @@ const SIGNALS: [&str; 15] = [
     "terminated",
 ];
 
-/// Why a program could not be started.
+/// Prepares a child process. `words` are the program and its arguments, and must not be empty.
+pub fn command(words: &[Arg]) -> Command {
+    let mut command = Command::new(OsStr::from_bytes(&words[0]));
+    command.args(words[1..].iter().map(|word| OsStr::from_bytes(word)));
+    command
+}
+
+/// Describes why the program `name` could not be started.
 pub fn start_reason(name: &Arg, error: &std::io::Error) -> String {
     if name.contains(&b'/') {
         let name = String::from_utf8_lossy(name);
@@ -36,7 +45,7 @@ pub fn start_reason(name: &Arg, error: &std::io::Error) -> String {
     }
 }
 
-/// How a program ended that did not succeed.
+/// Describes the exit status of a program that failed.
 pub fn exit_reason(status: ExitStatus) -> String {
     if let Some(code) = status.code() {
         return format!("exit status {code}");
@@ -53,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_are_reported_as_by_go() {
+    fn exit_statuses_have_the_text_of_go() {
         for (status, text) in [
             (7 << 8, "exit status 7"),
             (9, "signal: killed"),

@@ -1,14 +1,14 @@
-//! Finds the command that a line of arguments means, and reads its flags.
+//! Finds the command that a command line names, and parses the command's flags.
 //!
 //! ```text
 //!  etcdctl -w json lease grant --x=1 100
-//!     find() -> [etcdctl, lease, grant]      the words that name commands are taken out
+//!     find() -> [etcdctl, lease, grant]      the command names are removed from the line
 //!    parse() -> {write-out: json, x: 1}      flags may stand anywhere before `--`
 //!               ["100"]                      the rest are positional
 //! ```
 //!
-//! *Absent.* lexopt or a like parser: the texts of errors and the way command names are looked
-//! for among flags are cobra's own, and users of etcdctl compare them.
+//! *Absent.* A parser library such as lexopt: scripts written for etcdctl depend on cobra's error
+//! texts, and on how cobra finds command names among flags.
 //!
 //! *Contract.* cobra v1.10.2 `command.go`.
 
@@ -23,7 +23,8 @@ use crate::flag::{Flag, HELP, Kind, Values, parse_flags};
 /// One word of the command line; keys and values need not be UTF-8.
 pub type Arg = Vec<u8>;
 
-/// Text of a message. Go's client finds out that it is none when it sends it.
+/// Converts an argument for a protobuf string field. Invalid UTF-8 fails with the error that Go's
+/// client reports when it sends such a field.
 pub fn utf8(bytes: &[u8]) -> Outcome<String> {
     String::from_utf8(bytes.to_vec()).map_err(|_| {
         let reason = "rpc error: code = Internal desc = grpc: error while marshaling: string \
@@ -32,26 +33,27 @@ pub fn utf8(bytes: &[u8]) -> Outcome<String> {
     })
 }
 
-/// A command under way.
+/// The future that runs a command.
 pub type Running<'a> = Pin<Box<dyn Future<Output = Outcome> + 'a>>;
 
-/// How a tool's texts are laid out; that of the root counts.
+/// The layout of a tool's help and errors. Only the root command's style is used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Style {
-    /// Commands in groups, global flags on a page of their own, descriptions above the usage.
+    /// Help lists commands under group headings, and the `options` command lists global flags.
     Grouped,
-    /// Help is the usage alone, and errors of usage are printed before and after it.
+    /// Help has one list of commands and shows global flags on every page. A usage error is printed
+    /// both before and after the usage text.
     Plain,
 }
 
 /// How many positional arguments a command takes.
 #[derive(Clone, Copy)]
 pub enum Args {
-    /// The command itself refuses what it does not like.
+    /// Any number; the command validates its arguments itself.
     Any,
-    /// As many as this.
+    /// Exactly this number.
     Exactly(usize),
-    /// One of these words.
+    /// Exactly one argument, which must be in this list.
     OneOf(&'static [&'static str]),
 }
 
@@ -75,64 +77,66 @@ impl Args {
     }
 }
 
-/// The names of the commands of a path.
+/// The name of each command in `path`, starting with the root.
 pub fn names(path: &[&'static Command]) -> Vec<&'static str> {
     path.iter().map(|command| command.name).collect()
 }
 
-/// The heading under which a command stands in the help of the root.
+/// The heading under which the root's help lists a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Group {
-    /// Only sub-commands and the root itself.
+    /// No heading: for subcommands and the root itself.
     None,
-    /// Reads and writes keys.
+    /// Commands that read and write keys.
     KeyValue,
-    /// Looks after members and clusters.
+    /// Commands that maintain members and clusters.
     Maintenance,
     /// Locks and elections.
     Concurrency,
     /// Users and roles.
     Authentication,
-    /// Help, completion and the like.
+    /// Help, completion and other utilities.
     Utility,
 }
 
-/// One command: its help, its flags and its effect.
+/// The definition of a command: its help, its flags and the function that runs it.
 pub struct Command {
-    /// The word that stands for it in a line.
+    /// The word that selects the command on the command line.
     pub name: &'static str,
-    /// What follows the name in the usage line.
+    /// The positional arguments as the usage line shows them.
     pub usage: &'static str,
-    /// One line of the help of the command above.
+    /// The one-line summary in the parent command's help.
     pub short: &'static str,
-    /// Printed instead of `short` in the command's own help, if not empty.
+    /// Replaces `short` in the command's own help, unless empty. `{tool}` stands for the name by
+    /// which the tool was called.
     pub long: &'static str,
-    /// Lines under "Examples" in its help.
+    /// The unindented lines of the "Examples" section of the help. `{tool}` is replaced as in
+    /// `long`.
     pub example: &'static str,
-    /// Counts in the root alone.
+    /// The layout of the help; ignored except in the root command.
     pub style: Style,
     /// The heading in the root's help.
     pub group: Group,
-    /// Whether help of the command above leaves it out, because etcd does not have it.
+    /// Whether help and completion omit the command.
     pub hidden: bool,
-    /// Whether the words behind the name are no flags of this command, whatever they look like.
+    /// Whether flag parsing is off, so that every word after the name is a positional argument.
     pub raw: bool,
-    /// Whether the usage line leaves out that there are flags.
+    /// Whether the usage line omits `[flags]`.
     pub hides_flags: bool,
-    /// The positional arguments it takes.
+    /// The positional arguments that the command accepts.
     pub args: Args,
-    /// Its own flags.
+    /// The flags that only this command accepts.
     pub flags: &'static [Flag],
-    /// Flags that the sub-commands take too.
+    /// The flags that this command and all its subcommands accept.
     pub inherited: &'static [Flag],
-    /// Its sub-commands.
+    /// The subcommands.
     pub commands: &'static [&'static Command],
-    /// None: a group, which prints its help.
+    /// The function that runs the command. `None` for a group of commands, which prints its help.
     pub run: Option<for<'a> fn(&'a mut Call) -> Running<'a>>,
 }
 
 impl Command {
-    /// A command without anything, to be filled by struct update.
+    /// A command with every field empty, for use with struct update syntax.
     pub const EMPTY: Command = Command {
         name: "",
         usage: "",
@@ -152,28 +156,28 @@ impl Command {
     };
 }
 
-/// A command with what was given to it.
+/// A command together with its parsed flags and arguments.
 pub struct Call {
     /// The tool that was called.
     pub root: &'static Command,
-    /// The command that the line names.
+    /// The command that the command line names.
     pub command: &'static Command,
-    /// Its flags and those it inherits.
+    /// The values of the command's own and inherited flags.
     pub values: Values,
     /// The positional arguments.
     pub args: Vec<Arg>,
-    /// The entire line, flags and `--` included.
+    /// The entire command line, including flags and `--`.
     pub line: Vec<Arg>,
-    /// The flags that come from above the command, which the environment may set.
+    /// The flags inherited from parent commands. Environment variables may set these.
     pub inherited: Vec<&'static Flag>,
 }
 
-/// The flags that a command inherits, its own inheritable ones not included.
+/// The flags that the last command of `path` inherits from its parents.
 pub fn inherited(path: &[&'static Command]) -> Vec<&'static Flag> {
     path[..path.len() - 1].iter().flat_map(|command| command.inherited).collect()
 }
 
-/// The flags that stand under "Flags" in a command's help.
+/// The flags that the last command of `path` declares itself, which its help lists under "Flags".
 pub fn local(path: &[&'static Command]) -> Vec<&'static Flag> {
     let command = path[path.len() - 1];
     command.flags.iter().chain(command.inherited).collect()
@@ -182,7 +186,7 @@ pub fn local(path: &[&'static Command]) -> Vec<&'static Flag> {
 fn flags_of(path: &[&'static Command]) -> Vec<&'static Flag> {
     let mut flags = local(path);
     flags.extend(inherited(path));
-    // While a command is looked for, only the root knows `--help`.
+    // During the search for a command, cobra knows `--help` only for the root.
     if path.len() == 1 {
         flags.push(&HELP);
     }
@@ -204,7 +208,7 @@ fn takes_next(arg: &[u8], flags: &[&'static Flag]) -> bool {
     !found.is_some_and(|flag| flag.kind == Kind::Bool)
 }
 
-/// The words of `args` that are neither flags nor values of flags, by their positions.
+/// The indexes of the words in `args` that are neither flags nor flag values.
 fn words(args: &[Arg], flags: &[&'static Flag]) -> Vec<usize> {
     let mut found = Vec::new();
     let mut at = 0;
@@ -226,6 +230,7 @@ fn words(args: &[Arg], flags: &[&'static Flag]) -> Vec<usize> {
     found
 }
 
+// Finds the subcommand that `word` names, either exactly or as a unique prefix.
 fn next(command: &'static Command, word: &[u8]) -> Option<&'static Command> {
     let all = command.commands.iter().copied();
     if let Some(found) = all.clone().find(|command| command.name.as_bytes() == word) {
@@ -235,8 +240,8 @@ fn next(command: &'static Command, word: &[u8]) -> Option<&'static Command> {
     matches.next().filter(|_| matches.next().is_none())
 }
 
-/// Follows the words that name commands from the root down, and takes them out of `args`. The
-/// error is the word that names no command of the root.
+/// Resolves the command names in `args`, starting at the root. Returns the path of commands and the
+/// remaining arguments. The error is a first word that names no command.
 pub fn find(
     root: &'static Command,
     mut args: Vec<Arg>,
@@ -258,15 +263,16 @@ pub fn find(
     Ok((path, args))
 }
 
-/// The outcome of reading a command's flags.
+/// The result of parsing a command's flags.
 pub enum Parsed {
-    /// The line requests the command's help.
+    /// The command line asks for the command's help.
     Help,
-    /// The command is to run.
+    /// The command should run with these flags and arguments.
     Call(Call),
 }
 
-/// Reads the flags of the command at the end of `path`. The error is the text without `Error: `.
+/// Parses the flags of the last command of `path`. The error is a message without the `Error: `
+/// prefix.
 pub fn parse(path: &[&'static Command], line: Vec<Arg>, args: Vec<Arg>) -> Result<Parsed, String> {
     let inherited = inherited(path);
     let mut all = local(path);

@@ -7,35 +7,40 @@
 //!
 //! *Contract.* `GetClient` in `client/pkg/srv/srv.go` of etcd v3.7.
 
-use net::dns::{RESOLV_CONF, Resolver, Settings, Srv};
+use base::go;
+use net::dns::{RESOLV_CONF, Resolver, Settings};
 
-use crate::failure::{self, Failure, Outcome};
+use crate::failure::{Outcome, fail};
+use crate::output::report;
 
-/// The endpoints that the records of `domain` name.
-pub fn endpoints(domain: &str, service_name: &str) -> Outcome<Vec<String>> {
-    let found = std::thread::scope(|scope| {
-        let look = || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.map(|runtime| runtime.block_on(look(domain, service_name)))
-        };
-        // The command's own runtime is running on this thread, which therefore cannot wait.
-        scope.spawn(look).join().expect("looking up does not panic")
-    });
-    found
-        .map_err(|error| error.to_string())
-        .flatten()
-        .map_err(|reason| Failure::new(failure::ERROR, reason))
+/// Looks up the client endpoints of `domain`; an empty domain has none. Unless `allow_insecure` is
+/// set, endpoints without TLS are dropped with a warning.
+pub fn endpoints(domain: &str, service_name: &str, allow_insecure: bool) -> Outcome<Vec<String>> {
+    if domain.is_empty() {
+        return Ok(Vec::new());
+    }
+    let look_up = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let resolver = Resolver::new(Settings::read(RESOLV_CONF));
+        runtime.map_err(fail)?.block_on(resolver.members(domain, service_name)).map_err(fail)
+    };
+    // This thread already runs the command's runtime and cannot block on another runtime, so the
+    // lookup gets its own thread.
+    let records = std::thread::scope(|scope| scope.spawn(look_up).join());
+    let mut found = Vec::new();
+    for (scheme, srv) in records.expect("the lookup does not panic")? {
+        let url = format!("{scheme}://{}:{}", url_host(&srv.host), srv.port);
+        if allow_insecure || !url.starts_with("http://") {
+            found.push(url);
+        } else {
+            report(format!("ignoring discovered insecure endpoint {}", go::quote(url.as_bytes())));
+        }
+    }
+    Ok(found)
 }
 
-async fn look(domain: &str, service_name: &str) -> Result<Vec<String>, String> {
-    let resolver = Resolver::new(Settings::read(RESOLV_CONF));
-    let found = resolver.members(domain, service_name).await?;
-    let url =
-        |(scheme, srv): &(_, Srv)| format!("{scheme}://{}:{}", bracketed(&srv.host), srv.port);
-    Ok(found.iter().map(url).collect())
-}
-
-/// A host as it stands before a port; that of a record has its dot at the end.
-fn bracketed(host: &str) -> String {
+/// Formats the host of an SRV record for a URL: an IPv6 address in brackets, or a name with a
+/// trailing dot.
+fn url_host(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { format!("{host}.") }
 }

@@ -1,26 +1,26 @@
-//! How a command ends when it does not succeed: one line on stderr, one exit code.
+//! The failure of a command: a message for stderr and an exit code.
 //!
 //! *Contract.* `pkg/cobrautl/error.go` of etcd v3.7.
 
-/// Any failure that has no code of its own.
+/// The exit code of any failure that has no specific code.
 pub const ERROR: u8 = 1;
-/// The cluster could not be reached, or a lease request failed.
+/// The exit code when the cluster is unreachable or a lease request fails.
 pub const BAD_CONNECTION: u8 = 2;
-/// What was read from stdin (a transaction, watch requests) makes no sense.
+/// The exit code when a transaction or a watch request from stdin is invalid.
 pub const INVALID_INPUT: u8 = 3;
-/// A valid flag with a value that is not supported.
+/// The exit code when a flag has an unsupported value.
 pub const BAD_FEATURE: u8 = 4;
-/// A watch or a snapshot ended before its time.
+/// The exit code when a watch or a snapshot download is interrupted.
 pub const INTERRUPTED: u8 = 5;
-/// The arguments are wrong.
+/// The exit code when the arguments are invalid.
 pub const BAD_ARGS: u8 = 128;
 
-/// The end of a command that did not succeed.
+/// The message and the exit code of a failed command.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The exit code of the process.
     pub code: u8,
-    /// Everything still to be written to stderr, line ends included; may be empty.
+    /// The text to write to stderr, including newlines. It may be empty.
     pub text: String,
 }
 
@@ -30,16 +30,26 @@ impl Failure {
         Failure { code, text: format!("Error: {reason}\n") }
     }
 
-    /// The text without what stands around it.
+    /// The message without the `Error: ` prefix and the final newline.
     pub fn reason(&self) -> &str {
         self.text.trim_start_matches("Error: ").trim_end()
     }
 
-    /// A failure about which everything has been printed already.
+    /// A failure whose message has already been printed.
     pub fn silent(code: u8) -> Failure {
         Failure { code, text: String::new() }
     }
 }
 
-/// What a command returns.
+/// A failure with the exit code [`ERROR`].
+pub fn fail(reason: impl std::fmt::Display) -> Failure {
+    Failure::new(ERROR, reason)
+}
+
+/// A failure with the exit code [`BAD_ARGS`].
+pub fn bad_args(reason: impl std::fmt::Display) -> Failure {
+    Failure::new(BAD_ARGS, reason)
+}
+
+/// The result of a command.
 pub type Outcome<T = ()> = Result<T, Failure>;

@@ -1,6 +1,6 @@
-//! The flags of commands: what they are, and how their values are read from a line.
+//! Declares command-line flags and parses their values.
 //!
-//! *Invariants.* A flag's default parses (a test builds every command's values), so that
+//! *Invariants.* Every flag's default is valid (a test parses the defaults of every command), so
 //! [`Values`] holds a value of the declared kind for every flag of the command.
 //!
 //! *Contract.* pflag v1.0.10 `flag.go`.
@@ -12,29 +12,29 @@ use base::go;
 
 use crate::command::Arg;
 
-/// What kind of value a flag takes.
+/// The type of a flag's value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// On or off; `--name` alone means on.
+    /// A boolean; `--name` without a value means true.
     Bool,
-    /// A number of 64 bits with a sign.
+    /// A signed 64-bit integer.
     Int,
-    /// A number of 64 bits without a sign.
+    /// An unsigned 64-bit integer.
     Uint,
-    /// A number of 32 bits without a sign.
+    /// An unsigned 32-bit integer.
     Uint32,
-    /// A number with a fraction.
+    /// A floating-point number.
     Float,
-    /// Any text.
+    /// A string.
     Text,
-    /// Texts between commas; each further use of the flag adds to them.
+    /// A comma-separated list of strings. Repeating the flag appends to the list.
     Words,
-    /// A duration in Go's form.
+    /// A duration in Go's syntax, such as `1m30s`.
     Duration,
 }
 
 impl Kind {
-    /// The name of the kind in help; empty for booleans, which take no value.
+    /// The name of the type in help; empty for booleans, which take no value.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Bool => "",
@@ -67,7 +67,7 @@ impl Kind {
     }
 }
 
-/// Comma separated words, of which some may be quoted.
+/// Splits a comma-separated list. An item may be quoted as in CSV.
 fn split_csv(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     if text.is_empty() {
@@ -91,29 +91,29 @@ fn split_csv(text: &str) -> Vec<String> {
     words
 }
 
-/// The usage of a flag that help leaves out, because etcd does not have it.
-pub const HIDDEN: &str = "not in etcd";
+/// A flag with this description is omitted from help.
+pub const HIDDEN: &str = "hidden";
 
 /// One flag of a command.
 pub struct Flag {
-    /// Without the dashes.
+    /// The long name, without the dashes.
     pub name: &'static str,
-    /// The letter that stands for it behind one dash.
+    /// The one-letter name, used after a single dash.
     pub short: Option<char>,
-    /// What its value is.
+    /// The type of the value.
     pub kind: Kind,
-    /// The value where none is given, as a user would write it.
+    /// The default value, as a user would write it.
     pub default: &'static str,
-    /// Its line in help.
+    /// The description in help.
     pub usage: &'static str,
-    /// Whether the command does nothing without it.
+    /// Whether the command fails if the flag is missing.
     pub required: bool,
-    /// What shells complete its value to.
+    /// The values that shell completion offers.
     pub values: &'static [&'static str],
 }
 
 impl Flag {
-    /// A flag without a letter that may be left out.
+    /// An optional flag without a one-letter name.
     pub const fn new(
         name: &'static str,
         kind: Kind,
@@ -123,40 +123,40 @@ impl Flag {
         Flag { name, short: None, kind, default, usage, required: false, values: &[] }
     }
 
-    /// A boolean that is false unless given.
+    /// A boolean flag that defaults to false.
     pub const fn bool(name: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Bool, "false", usage)
     }
 
-    /// A number that is zero unless given.
+    /// An integer flag that defaults to zero.
     pub const fn int(name: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Int, "0", usage)
     }
 
-    /// A flag that takes any text.
+    /// A string flag.
     pub const fn text(name: &'static str, default: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Text, default, usage)
     }
 
-    /// The same flag with a letter.
+    /// Adds a one-letter name.
     pub const fn short(mut self, short: char) -> Flag {
         self.short = Some(short);
         self
     }
 
-    /// The same flag, without which the command fails.
+    /// Makes the flag mandatory.
     pub const fn required(mut self) -> Flag {
         self.required = true;
         self
     }
 
-    /// The same flag, whose value shells complete to one of these.
+    /// Sets the values that shell completion offers.
     pub const fn one_of(mut self, values: &'static [&'static str]) -> Flag {
         self.values = values;
         self
     }
 
-    /// The flag as error texts name it.
+    /// The flag's name as error messages show it.
     fn display(&self) -> String {
         match self.short {
             Some(short) => format!("-{short}, --{}", self.name),
@@ -179,11 +179,11 @@ enum Value {
 struct Slot {
     flag: &'static Flag,
     value: Value,
-    /// Given on the command line or by the environment.
+    /// Whether the command line or the environment set the flag.
     changed: bool,
 }
 
-/// The values of all flags of a command, given or default.
+/// The values of all flags of a command, including defaults.
 pub struct Values {
     slots: BTreeMap<&'static str, Slot>,
 }
@@ -201,7 +201,7 @@ impl Values {
         self.slots.get(name).expect("a command asks only for flags that it declares")
     }
 
-    /// Sets a flag from text; the error is the reason alone.
+    /// Parses `text` and sets the flag. The error gives the reason, without the flag's name.
     pub fn set(&mut self, name: &str, text: &str) -> Result<(), String> {
         let slot = self.slots.get_mut(name).expect("only declared flags are set");
         let value = slot.flag.kind.parse(text)?;
@@ -285,10 +285,10 @@ impl Values {
     }
 }
 
-/// The flag that every command has.
-pub static HELP: Flag = Flag::bool("help", "help for ").short('h');
+/// The `--help` flag, which every command has.
+pub static HELP: Flag = Flag::bool("help", "Show this help").short('h');
 
-/// Reads flags until `--`; what is no flag is positional.
+/// Parses `args` into flag values and positional arguments. Every word after `--` is positional.
 pub fn parse_flags(flags: &[&'static Flag], args: Vec<Arg>) -> Result<(Values, Vec<Arg>), String> {
     let mut values = Values::new(flags.iter().copied());
     let mut positional = Vec::new();
@@ -309,7 +309,8 @@ pub fn parse_flags(flags: &[&'static Flag], args: Vec<Arg>) -> Result<(Values, V
     Ok((values, positional))
 }
 
-/// A flag or its value. Another text would name another file.
+/// Decodes a flag or its value. Invalid UTF-8 is rejected, because a lossy conversion could name a
+/// different file.
 fn word(bytes: &[u8]) -> Result<&str, String> {
     std::str::from_utf8(bytes).map_err(|_| format!("{} is not UTF-8", go::quote(bytes)))
 }
@@ -357,7 +358,7 @@ fn parse_short(
             .find(|flag| flag.short == Some(c))
             .ok_or_else(|| format!("unknown shorthand flag: {quoted} in -{rest}"))?;
         let (value, remaining) = if let Some(value) = after.strip_prefix('=') {
-            // A lone `=` is the value itself, as for pflag.
+            // As in pflag, `-x=` sets the value `=`.
             (if value.is_empty() { "=" } else { value }.to_owned(), "")
         } else if flag.kind == Kind::Bool {
             ("true".to_owned(), after)

@@ -1,4 +1,4 @@
-//! Help and usage texts, laid out as cobra lays them out.
+//! Renders help and usage texts in cobra's layout.
 //!
 //! *Contract.* cobra v1.10.2 `command.go` (templates), pflag v1.0.10 `FlagUsages`.
 
@@ -8,6 +8,7 @@ use base::go;
 
 use crate::command::{Arg, Command, Group, Style, inherited, local, names};
 use crate::flag::{Flag, HELP, HIDDEN, Kind};
+use crate::tool;
 
 const GROUPS: &[(Group, &str)] = &[
     (Group::KeyValue, "Key-value commands"),
@@ -17,42 +18,40 @@ const GROUPS: &[(Group, &str)] = &[
     (Group::Utility, "Utility commands"),
 ];
 
-/// Names are padded to this width at least.
+/// The minimum width of the column of command names.
 const NAME_WIDTH_MIN: usize = 11;
 
-/// The full help of the command at the end of `path`.
+/// The full help of the last command of `path`.
 pub fn help(path: &[&'static Command]) -> String {
-    let command = path[path.len() - 1];
-    let usage = usage(path);
-    match path[0].style {
-        Style::Plain if command.long.is_empty() => usage,
-        Style::Plain => format!("{}\n\n{usage}", command.long.trim_end()),
-        Style::Grouped => {
-            let long = if command.long.is_empty() { command.short } else { command.long };
-            let hint = if path[0].inherited.is_empty() {
-                String::new()
-            } else {
-                format!(
-                    "Use \"{} options\" for a list of global command-line options (applies to all \
-                     commands).\n",
-                    path[0].name
-                )
-            };
-            format!("{}\n\n{usage}{hint}", long.trim_end())
-        }
+    let (root, command) = (path[0], path[path.len() - 1]);
+    let tool = tool::name(root);
+    let description = if command.long.is_empty() { command.short } else { command.long };
+    let mut out = format!("{}\n\n{}", description.trim_end().replace("{tool}", tool), usage(path));
+    if root.style == Style::Grouped && !root.inherited.is_empty() {
+        let _ =
+            writeln!(out, "Run \"{tool} options\" to list the global flags, such as --endpoints.");
     }
+    out
 }
 
-/// The usage of the command at the end of `path`.
+/// Formats the lines of an example for help: indented, and with `{tool}` replaced by `tool`.
+pub fn example(text: &str, indent: &str, tool: &str) -> String {
+    let line =
+        |line: &str| format!("{indent}{}", line.replace("{tool}", tool)).trim_end().to_owned();
+    text.lines().map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// The usage text of the last command of `path`: its help without the description.
 pub fn usage(path: &[&'static Command]) -> String {
     usage_with(path, true)
 }
 
-/// The same; `help` is whether the command knows `--help` already, which it does when it was
-/// called.
+/// Like [`usage`], but lists the `--help` flag only if `help` is set. cobra lists it only for the
+/// command that was called.
 pub fn usage_with(path: &[&'static Command], help: bool) -> String {
     let command = path[path.len() - 1];
-    let name = names(path).join(" ");
+    let tool = tool::name(path[0]);
+    let name = [vec![tool], names(&path[1..])].concat().join(" ");
     let grouped = path[0].style == Style::Grouped;
     let mut out = String::from("Usage:");
     if command.run.is_some() {
@@ -68,30 +67,23 @@ pub fn usage_with(path: &[&'static Command], help: bool) -> String {
         let _ = write!(out, "\n  {name} [command]");
     }
     if !command.example.is_empty() {
-        let _ = write!(out, "\n\nExamples:\n{}", command.example);
+        let _ = write!(out, "\n\nExamples:\n{}", example(command.example, "  ", tool));
     }
     if !command.commands.is_empty() {
         commands(&mut out, command, grouped && path.len() == 1);
     }
-    // The root's own flags are global, and those are hidden where commands stand in groups.
+    // The root's flags are global. In the grouped style only `options` lists them.
     if path.len() > 1 || !grouped {
-        let mut flags: Vec<(&Flag, String)> =
-            local(path).into_iter().map(|flag| (flag, flag.usage.to_owned())).collect();
-        if help {
-            flags.push((&HELP, format!("{}{}", HELP.usage, command.name)));
-        }
+        let mut flags = local(path);
+        flags.extend(help.then_some(&HELP));
         let _ = write!(out, "\n\nFlags:\n{}", flag_usages(flags).trim_end());
         let above = inherited(if grouped { &path[1..] } else { path });
         if !above.is_empty() {
-            let above = above.into_iter().map(|flag| (flag, flag.usage.to_owned())).collect();
             let _ = write!(out, "\n\nGlobal Flags:\n{}", flag_usages(above).trim_end());
         }
     }
     if !command.commands.is_empty() {
-        let _ = write!(
-            out,
-            "\n\nUse \"{name} [command] --help\" for more information about a command."
-        );
+        let _ = write!(out, "\n\nRun \"{name} [command] --help\" to see its flags and examples.");
     }
     out.push('\n');
     out
@@ -118,12 +110,12 @@ fn commands(out: &mut String, command: &Command, grouped: bool) {
 }
 
 /// The lines that describe flags, sorted by name.
-fn flag_usages(mut flags: Vec<(&Flag, String)>) -> String {
-    flags.retain(|(flag, _)| flag.usage != HIDDEN);
-    flags.sort_by_key(|(flag, _)| flag.name);
+fn flag_usages(mut flags: Vec<&Flag>) -> String {
+    flags.retain(|flag| flag.usage != HIDDEN);
+    flags.sort_by_key(|flag| flag.name);
     let heads: Vec<String> = flags
         .iter()
-        .map(|(flag, _)| {
+        .map(|flag| {
             let short = flag.short.map_or("    ".to_owned(), |short| format!("-{short}, "));
             let kind = flag.kind.name();
             let gap = if kind.is_empty() { "" } else { " " };
@@ -132,8 +124,8 @@ fn flag_usages(mut flags: Vec<(&Flag, String)>) -> String {
         .collect();
     let width = heads.iter().map(String::len).max().unwrap_or(0);
     let mut out = String::new();
-    for ((flag, usage), head) in flags.iter().zip(heads) {
-        let _ = write!(out, "{head:width$}   {usage}");
+    for (flag, head) in flags.iter().zip(heads) {
+        let _ = write!(out, "{head:width$}   {}", flag.usage);
         let zero = match flag.kind {
             Kind::Bool => flag.default == "false",
             Kind::Int | Kind::Uint | Kind::Uint32 | Kind::Float | Kind::Duration => {
@@ -153,13 +145,16 @@ fn flag_usages(mut flags: Vec<(&Flag, String)>) -> String {
     out
 }
 
-/// What the command `options` of a tool prints.
+/// The output of the `options` command: all global flags.
 pub fn options(root: &Command) -> String {
-    let flags = root.inherited.iter().map(|flag| (flag, flag.usage.to_owned())).collect();
-    format!("The following options can be passed to any command:\n\n{}", flag_usages(flags))
+    format!(
+        "Every command accepts these flags. An environment variable can also set each flag:\n\
+         --dial-timeout by ETCDCTL_DIAL_TIMEOUT, for example.\n\nGlobal Flags:\n{}",
+        flag_usages(root.inherited.iter().collect())
+    )
 }
 
-/// The error of a first word that names no command.
+/// The error message for an unknown command, with suggestions of similar names.
 pub fn unknown_command(root: &Command, word: &Arg) -> String {
     let mut out = format!("unknown command {} for \"{}\"", go::quote(word), root.name);
     let lower = word.to_ascii_lowercase();
@@ -169,7 +164,7 @@ pub fn unknown_command(root: &Command, word: &Arg) -> String {
         .filter(|command| !command.hidden)
         .map(|command| command.name)
         .filter(|name| {
-            // Nobody means help when they mean something else.
+            // As in cobra, `help` is never suggested.
             *name != HELP.name
                 && (distance(&lower, name.as_bytes()) <= 2 || name.as_bytes().starts_with(&lower))
         })
@@ -183,8 +178,8 @@ pub fn unknown_command(root: &Command, word: &Arg) -> String {
     out
 }
 
-/// The Levenshtein distance.
-fn distance(a: &[u8], b: &[u8]) -> usize {
+/// The Levenshtein distance between two words.
+pub fn distance(a: &[u8], b: &[u8]) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {
         let mut diagonal = row[0];

@@ -1,15 +1,14 @@
-//! What the command-line tools share: how a line is understood, helped with, completed and ended.
+//! Code that all command-line tools share: argument parsing, help, shell completion, output and
+//! exit codes.
 //!
 //! ```text
-//!  a tool's tree of commands ─► tool ─► command, flag   which command a line names, and its flags
-//!                                │      help, completion
-//!                                └────► the command ─► target, tls: how a member is reached
-//!                                                      output, table, bar
-//!                                                      failure: a line and an exit code
+//!  arguments ─► tool ─► command, flag      find the command and parse its flags
+//!                ├─────► help, completion
+//!                └─────► the command ─► output, table, bar, failure
 //! ```
 //!
-//! *Absent.* The commands themselves, and the names of tools: `ctl`, `ctl2`, `utl` and the binary
-//! hand in their trees of commands.
+//! *Absent.* The commands themselves and the names of the tools: `ctl`, `utl`, `bench` and the
+//! binary each pass in their own tree of commands.
 
 pub mod bar;
 pub mod child;
@@ -22,6 +21,4 @@ pub mod help;
 pub mod output;
 pub mod password;
 pub mod table;
-pub mod target;
-pub mod tls;
 pub mod tool;

@@ -1,6 +1,6 @@
-//! The formats of `--write-out`, and stdout.
+//! Accesses the standard streams, and defines the formats of `--write-out`.
 
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 
 use base::go;
 
@@ -10,36 +10,31 @@ use crate::flag::Values;
 /// A value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Lines for people.
+    /// Human-readable lines.
     Simple,
     /// One JSON object.
     Json,
-    /// Each field in a line, by its name.
+    /// One `"Name" : value` line for each field.
     Fields,
     /// A table with borders.
     Table,
-    /// The message as the member sent it.
+    /// The binary protobuf message, as the member sent it.
     Protobuf,
 }
 
-/// All of them by name.
+/// The names of all formats.
 pub const FORMATS: [&str; 5] = ["fields", "json", "protobuf", "simple", "table"];
 
 impl Format {
     /// The format that `--write-out` names.
     pub fn of(values: &Values) -> Outcome<Format> {
-        Format::parse(values.text("write-out"))
-            .ok_or_else(|| Failure::new(failure::BAD_FEATURE, "unsupported output format"))
-    }
-
-    fn parse(name: &str) -> Option<Format> {
-        Some(match name {
+        Ok(match values.text("write-out") {
             "simple" => Format::Simple,
             "json" => Format::Json,
             "fields" => Format::Fields,
             "table" => Format::Table,
             "protobuf" => Format::Protobuf,
-            _ => return None,
+            _ => return Err(Failure::new(failure::BAD_FEATURE, "unsupported output format")),
         })
     }
 }
@@ -50,20 +45,25 @@ pub fn print(bytes: &[u8]) -> Outcome {
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| not_written(&error))
 }
 
-/// Prints the version of a tool as etcd's tool of that name does.
+/// Writes `line` and a newline to stderr. A write error is ignored, because it cannot be reported.
+pub fn report(line: impl std::fmt::Display) {
+    let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
+}
+
+/// Reads all of stdin. Returns `None` if stdin is empty or cannot be read.
+pub fn read_stdin() -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    io::stdin().read_to_end(&mut bytes).is_ok_and(|count| count > 0).then_some(bytes)
+}
+
+/// Prints the version in the format of etcd's tool with the name `tool`.
 pub fn print_version(tool: &str) -> Outcome {
     use base::etcd::{API_VERSION, VERSION};
     print(format!("{tool} version: {VERSION}\nAPI version: {API_VERSION}\n").as_bytes())
 }
 
-/// Where in the program the caller is, as log lines show it: `utl/defrag.rs:70`.
-#[track_caller]
-pub fn caller() -> String {
-    let at = std::panic::Location::caller();
-    format!("{}:{}", go::short_file(at.file()), at.line())
-}
-
-/// A reader that has gone ends the command quietly; a full disk must not.
+/// Converts a write error. A closed pipe fails silently; other errors, such as a full disk, are
+/// reported.
 fn not_written(error: &io::Error) -> Failure {
     if error.kind() == io::ErrorKind::BrokenPipe {
         return Failure::silent(failure::ERROR);
@@ -71,7 +71,7 @@ fn not_written(error: &io::Error) -> Failure {
     Failure::new(failure::ERROR, format!("write /dev/stdout: {}", go::error_text(error)))
 }
 
-/// The failure of a command whose output the format cannot show.
+/// The failure for a command that does not support the output format `format`.
 pub fn unsupported(format: &str) -> Failure {
     Failure::new(failure::BAD_FEATURE, format!("{format} not supported as output format"))
 }
@@ -79,12 +79,6 @@ pub fn unsupported(format: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_caller_is_a_directory_and_a_file() {
-        let caller = caller();
-        assert!(caller.starts_with("cli/output.rs:"), "{caller}");
-    }
 
     #[test]
     fn a_full_disk_is_reported_and_a_closed_pipe_is_not() {

@@ -1,12 +1,12 @@
-//! Prompts for a password: on a terminal without showing it.
+//! Prompts for a password, without echo if stdin is a terminal.
 //!
-//! *Invariants.* The terminal is put back as it was before anything else happens, also when the
-//! user interrupts and when a signal of `ENDING` comes. What these signals do before and after
-//! the prompt is not touched.
+//! *Invariants.* The terminal's settings are restored before anything else happens, even if the
+//! user interrupts or one of `FATAL_SIGNALS` arrives. The handling of these signals before and
+//! after the prompt is unchanged.
 //!
-//! *Contract.* `speakeasy` as etcdctl v3.7 uses it: the prompt and a line end go to stdout, one
-//! line is read from stdin, blanks around it do not count; a signal ends the process as Ctrl-C
-//! does. Without a terminal etcdctl lets `stty` complain on stderr, which is left out.
+//! *Contract.* `speakeasy` as etcdctl v3.7 uses it. The prompt and a newline go to stdout, one line
+//! is read from stdin, and surrounding whitespace is removed. A signal has the same effect as
+//! Ctrl-C. Without a terminal etcdctl also prints an error from `stty`; this module does not.
 
 use std::io::{self, Read, Write as _};
 use std::os::fd::AsFd as _;
@@ -20,14 +20,15 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use crate::command::utf8;
 use crate::failure::{self, Failure, Outcome};
 
-/// A password that is longer is cut here.
+/// A longer password is truncated to this length.
 const PASSWORD_BYTES_MAX: usize = 64 << 10;
-/// How the process ends when the user or a signal interrupts instead of typing.
+/// The exit code when Ctrl-C or a signal interrupts the prompt.
 const INTERRUPTED: u8 = 255;
-/// The signals that would end the process while the terminal is silent.
-const ENDING: [Signal; 4] = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
+/// The signals that would otherwise kill the process while terminal echo is off.
+const FATAL_SIGNALS: [Signal; 4] =
+    [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
 
-/// What a byte from the terminal means.
+/// The meaning of a byte typed at the prompt.
 #[derive(Debug, PartialEq, Eq)]
 enum Key {
     Text(u8),
@@ -35,8 +36,8 @@ enum Key {
     EraseAll,
     End,
     Interrupt,
-    /// Nobody means it as a part of a password.
-    Nothing,
+    /// A control key that is dropped instead of becoming part of the password.
+    Ignored,
 }
 
 impl Key {
@@ -44,8 +45,8 @@ impl Key {
         match byte {
             b'\n' | b'\r' | 4 => Key::End,
             3 | 28 => Key::Interrupt,
-            // Ctrl-Z: a process that stopped would leave the terminal silent.
-            26 => Key::Nothing,
+            // Ctrl-Z is ignored, because suspending the process would leave echo turned off.
+            26 => Key::Ignored,
             8 | 0x7f => Key::Erase,
             21 => Key::EraseAll,
             text => Key::Text(text),
@@ -53,7 +54,7 @@ impl Key {
     }
 }
 
-/// Prompts for the password that a connection needs.
+/// Prompts for the password to log in with.
 pub fn prompt(prompt: &str) -> Outcome<String> {
     let text = utf8(&read(prompt)?);
     let text = text.map_err(|failure| Failure { code: failure::BAD_CONNECTION, ..failure })?;
@@ -62,18 +63,18 @@ pub fn prompt(prompt: &str) -> Outcome<String> {
 
 /// Shows the prompt and reads a line from stdin.
 pub fn read(prompt: &str) -> Outcome<Vec<u8>> {
-    let refused = |error: io::Error| {
+    let failed = |error: io::Error| {
         let error = go::error_text(&error);
         Failure::new(failure::ERROR, format!("failed during password entry: {error}"))
     };
     let read = match tcgetattr(io::stdin()) {
         Ok(before) => {
-            let signals = Signals::hold().map_err(refused)?;
-            // The prompt is shown when one may type.
-            silence(&before).map_err(refused)?;
-            let read = show(prompt).map(|()| line(Watched(&signals), Key::of));
+            let signals = Signals::hold().map_err(failed)?;
+            // Turn echo off before showing the prompt, so that no typed character is echoed.
+            disable_echo(&before).map_err(failed)?;
+            let read = show(prompt).map(|()| line(Interruptible(&signals), Key::of));
             tcsetattr(io::stdin(), OptionalActions::Now, &before)
-                .map_err(|error| refused(error.into()))?;
+                .map_err(|error| failed(error.into()))?;
             read
         }
         Err(_) => show(prompt).map(|()| {
@@ -83,7 +84,7 @@ pub fn read(prompt: &str) -> Outcome<Vec<u8>> {
     match read? {
         Ok(Some(password)) => show("\n").map(|()| password),
         Ok(None) => Err(Failure::silent(INTERRUPTED)),
-        Err(error) => show("\n").and_then(|()| Err(refused(error))),
+        Err(error) => show("\n").and_then(|()| Err(failed(error))),
     }
 }
 
@@ -95,15 +96,15 @@ fn show(text: &str) -> Outcome {
         .map_err(|_| Failure::silent(failure::ERROR))
 }
 
-/// From now on the terminal shows nothing and sends no signals.
-fn silence(before: &Termios) -> io::Result<()> {
+/// Turns off echo, line buffering and the keys that send signals.
+fn disable_echo(before: &Termios) -> io::Result<()> {
     let mut silent = before.clone();
     silent.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
     Ok(tcsetattr(io::stdin(), OptionalActions::Flush, &silent)?)
 }
 
-/// Reads until the line ends; nothing if the user or a signal interrupts. Not a byte more is taken
-/// from stdin, since the command may read it, too.
+/// Reads one line, or returns `None` if the user or a signal interrupts. Reads byte by byte,
+/// because the command may need the rest of stdin.
 fn line(mut stdin: impl Read, key: impl Fn(u8) -> Key) -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     let mut byte = [0];
@@ -117,11 +118,11 @@ fn line(mut stdin: impl Read, key: impl Fn(u8) -> Key) -> io::Result<Option<Vec<
         match key(byte[0]) {
             Key::End => break,
             Key::Interrupt => return Ok(None),
-            Key::Nothing => {}
+            Key::Ignored => {}
             Key::Text(byte) => line.push(byte),
             Key::EraseAll => line.clear(),
             Key::Erase => {
-                // A character may be several bytes.
+                // Remove all bytes of the last UTF-8 character.
                 while line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {}
             }
         }
@@ -129,7 +130,7 @@ fn line(mut stdin: impl Read, key: impl Fn(u8) -> Key) -> io::Result<Option<Vec<
     Ok(Some(line))
 }
 
-/// Stdin, from which nothing is read ahead.
+/// Reads stdin without buffering.
 struct Unbuffered;
 
 impl Read for Unbuffered {
@@ -138,21 +139,21 @@ impl Read for Unbuffered {
     }
 }
 
-/// The same, until a signal interrupts.
-struct Watched<'a>(&'a Signals);
+/// Reads stdin without buffering, and fails with `Interrupted` when a signal arrives.
+struct Interruptible<'a>(&'a Signals);
 
-impl Read for Watched<'_> {
+impl Read for Interruptible<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.0.come_before_input()? {
+        if self.0.arrives_before_input()? {
             return Err(io::ErrorKind::Interrupted.into());
         }
         Unbuffered.read(buffer)
     }
 }
 
-/// The signals of `ENDING`, held back until this is dropped. They are not caught, because the
-/// action they had could not be given back to them. The only other threads that a command has are
-/// started when it connects, and that is after the prompts.
+/// Blocks `FATAL_SIGNALS` until dropped. A signal handler is not used, because the previous action
+/// could not be restored afterwards. Blocking them on this thread is enough: a command starts other
+/// threads only when it connects, which is after all prompts.
 struct Signals {
     queue: SignalFd,
     mask_before: SigSet,
@@ -160,13 +161,14 @@ struct Signals {
 
 impl Signals {
     fn hold() -> io::Result<Signals> {
-        let set: SigSet = ENDING.into_iter().collect();
+        let set: SigSet = FATAL_SIGNALS.into_iter().collect();
         let queue = SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC)?;
         Ok(Signals { queue, mask_before: set.thread_swap_mask(SigmaskHow::SIG_BLOCK)? })
     }
 
-    /// Waits for something to read from stdin or for a signal, which is taken.
-    fn come_before_input(&self) -> io::Result<bool> {
+    /// Waits until stdin is readable or a signal arrives. Returns true for a signal, and consumes
+    /// it.
+    fn arrives_before_input(&self) -> io::Result<bool> {
         let stdin = io::stdin();
         let of = |fd| PollFd::new(fd, PollFlags::POLLIN);
         let mut sources = [of(self.queue.as_fd()), of(stdin.as_fd())];
@@ -202,7 +204,7 @@ mod tests {
             (b'\n', Key::End),
             (4, Key::End),
             (3, Key::Interrupt),
-            (26, Key::Nothing),
+            (26, Key::Ignored),
             (0x7f, Key::Erase),
             (21, Key::EraseAll),
         ] {

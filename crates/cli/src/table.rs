@@ -2,7 +2,7 @@
 //!
 //! *Contract.* tablewriter v1, as etcd v3.7 configures it, and v0, as etcd v3.4 did.
 
-/// The characters of which lines are drawn.
+/// The characters that draw a table's borders.
 struct Lines {
     across: &'static str,
     down: &'static str,
@@ -27,12 +27,12 @@ const ASCII: Lines = Lines {
     bottom: ["+", "+", "+"],
 };
 
-/// A table with its headings centred and its cells to the right.
+/// Renders a table with centred headings and right-aligned cells.
 pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     draw(head, rows, &BOXES)
 }
 
-/// The same as it looked before 3.6.
+/// Renders a table with ASCII borders, as etcd's tools did before 3.6.
 pub fn ascii_table(head: &[&str], rows: &[Vec<String>]) -> String {
     draw(head, rows, &ASCII)
 }

@@ -1,4 +1,4 @@
-//! Runs one of the tools: finds the command, reads its flags, performs it.
+//! Runs a tool: finds the command, parses its flags and executes it.
 //!
 //! *Contract.* cobra v1.10.2 `command.go`, and `main.go` of etcdctl and of etcdutl v3.7.
 
@@ -6,22 +6,43 @@ use std::ffi::OsString;
 use std::io::Write as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use crate::command::{self, Arg, Call, Command, Parsed, Running, Style};
 use crate::failure::{self, Failure, Outcome};
 use crate::help;
 use crate::output::print;
 
-/// The command that shows the help of others; a tool adds the text of its own help.
+/// The name by which the user called the tool.
+static NAME: OnceLock<String> = OnceLock::new();
+
+/// Records the name by which the user called the tool, such as `quorate ctl` or `etcdctl`. Only
+/// the first call has an effect.
+pub fn set_name(name: String) {
+    let _ = NAME.set(name);
+}
+
+/// The name by which the user called the tool, or the name of `root` if none was recorded. A root
+/// without a name, such as that of the commands inside a transaction, stays nameless.
+pub fn name(root: &Command) -> &'static str {
+    if root.name.is_empty() { "" } else { name_or(root.name) }
+}
+
+/// The name by which the user called the tool, or `default` if none was recorded.
+pub fn name_or(default: &'static str) -> &'static str {
+    NAME.get().map_or(default, String::as_str)
+}
+
+/// The `help` command.
 pub const HELP: Command = Command {
     name: "help",
     usage: "[command]",
-    short: "Help about any command",
+    short: "Show the help of a command",
     run: Some(run_help),
     ..Command::EMPTY
 };
 
-/// Whether this is the command that shows the help of others.
+/// Whether `command` is the `help` command.
 pub(crate) fn is_help(command: &Command) -> bool {
     command.name == HELP.name
 }
@@ -45,13 +66,13 @@ fn run_help(call: &mut Call) -> Running<'_> {
     })
 }
 
-/// Runs the command of `root` that `args` (without the program's name) mean, and returns the exit
-/// code.
+/// Runs the subcommand of `root` that `args` name, and returns the exit code. `args` excludes the
+/// program's name.
 pub fn main(root: &'static Command, args: impl Iterator<Item = OsString>) -> ExitCode {
     exit(args, |line| dispatch(root, line))
 }
 
-/// Does what `args` (without the program's name) mean to `dispatch`, and returns the exit code.
+/// Passes `args` to `dispatch`, prints the failure if there is one, and returns the exit code.
 pub fn exit(
     args: impl Iterator<Item = OsString>,
     dispatch: impl FnOnce(Vec<Arg>) -> Outcome,
@@ -65,8 +86,8 @@ pub fn exit(
     }
 }
 
-/// The failure of a line that is no call of a command.
-pub fn misused(root: &Command, reason: &str, advice: &str) -> Failure {
+/// The failure for an invalid command line: `reason`, followed by `advice`.
+pub fn usage_error(root: &Command, reason: &str, advice: &str) -> Failure {
     let mut text = format!("Error: {reason}\n{advice}\n");
     if root.style == Style::Plain {
         text += &format!("Error: {reason}\n");
@@ -74,22 +95,22 @@ pub fn misused(root: &Command, reason: &str, advice: &str) -> Failure {
     Failure { code: failure::ERROR, text }
 }
 
-/// The effect of a command.
+/// The function that runs a command.
 type Run = for<'a> fn(&'a mut Call) -> Running<'a>;
 
-/// The effect that a line means, and what it is given. The line is one tool's call of another, and
-/// requests no help.
+/// Parses a command line that one tool passes to another, and returns the function to run and its
+/// arguments. A request for help is an error here.
 pub fn resolve(root: &'static Command, line: Vec<Arg>) -> Outcome<(Run, Call)> {
-    match understand(root, line)? {
+    match interpret(root, line)? {
         Meaning::Call(run, call) => Ok((run, call)),
         Meaning::Help(text) => Err(Failure { code: failure::ERROR, text }),
     }
 }
 
-/// The call that a line means, for somebody else to run; nothing where it requests help, which is
-/// printed.
+/// Parses a command line for a caller that runs the command itself. If the line asks for help,
+/// prints the help and returns `None`.
 pub fn read(root: &'static Command, line: Vec<Arg>) -> Outcome<Option<Call>> {
-    match understand(root, line)? {
+    match interpret(root, line)? {
         Meaning::Call(_, call) => Ok(Some(call)),
         Meaning::Help(text) => print(text.as_bytes()).map(|()| None),
     }
@@ -100,16 +121,16 @@ enum Meaning {
     Help(String),
 }
 
-fn understand(root: &'static Command, line: Vec<Arg>) -> Outcome<Meaning> {
+fn interpret(root: &'static Command, line: Vec<Arg>) -> Outcome<Meaning> {
     let (path, args) = command::find(root, line.clone()).map_err(|word| {
-        let advice = format!("Run '{} --help' for usage.", root.name);
-        misused(root, &help::unknown_command(root, &word), &advice)
+        let advice = format!("Run '{} --help' for usage.", name(root));
+        usage_error(root, &help::unknown_command(root, &word), &advice)
     })?;
     let command = path[path.len() - 1];
     let call = match command::parse(&path, line, args) {
         Ok(Parsed::Call(call)) => call,
         Ok(Parsed::Help) => return Ok(Meaning::Help(help::help(&path))),
-        Err(reason) => return Err(misused(root, &reason, &help::usage(&path))),
+        Err(reason) => return Err(usage_error(root, &reason, &help::usage(&path))),
     };
     Ok(match command.run {
         Some(run) => Meaning::Call(run, call),
@@ -117,24 +138,23 @@ fn understand(root: &'static Command, line: Vec<Arg>) -> Outcome<Meaning> {
     })
 }
 
-/// Does what the words of a line mean, as far as the exit.
+/// Parses a command line and runs the command to completion.
 pub fn dispatch(root: &'static Command, line: Vec<Arg>) -> Outcome {
-    let (run, mut call) = match understand(root, line)? {
-        Meaning::Call(run, call) => (run, call),
-        Meaning::Help(text) => return print(text.as_bytes()),
-    };
-    perform(run(&mut call))
+    match interpret(root, line)? {
+        Meaning::Call(run, mut call) => perform(run(&mut call)),
+        Meaning::Help(text) => print(text.as_bytes()),
+    }
 }
 
-/// Lets a command run to its end.
+/// Runs a command's future to completion on a single-threaded runtime.
 pub fn perform(running: impl Future<Output = Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::new(failure::ERROR, error))?;
-    // Everything runs on this thread, so nothing needs to be sent to another.
+        .map_err(failure::fail)?;
+    // A `LocalSet` lets commands spawn tasks that are not `Send`.
     let outcome = tokio::task::LocalSet::new().block_on(&runtime, running);
-    // A thread that waits for stdin must not hold the process back.
+    // A thread that is blocked on stdin must not delay the exit.
     runtime.shutdown_background();
     outcome
 }

@@ -1,4 +1,4 @@
-//! What may follow in a line that is not finished.
+//! Computes the completions of the last word of a partial command line.
 
 use std::io::Write as _;
 
@@ -8,10 +8,11 @@ use crate::flag::{Flag, HELP, Kind, parse_flags};
 use crate::output::print;
 use crate::{help, tool};
 
-/// For the scripts of shells that show descriptions.
+/// Prints completions with descriptions. It is hidden because only completion scripts call it.
 pub static COMPLETE: Command = Command {
     name: "__complete",
     usage: "[command-line]",
+    short: "Print the completions of a partial command line",
     hides_flags: true,
     hidden: true,
     raw: true,
@@ -19,7 +20,7 @@ pub static COMPLETE: Command = Command {
     ..Command::EMPTY
 };
 
-/// The same without descriptions.
+/// Prints completions without descriptions. It is hidden because only completion scripts call it.
 pub static COMPLETE_NAMES: Command = Command {
     name: "__completeNoDesc",
     hidden: true,
@@ -28,16 +29,16 @@ pub static COMPLETE_NAMES: Command = Command {
     ..Command::EMPTY
 };
 
-/// What the shell is to do with the candidates.
+/// Tells the shell whether to fall back to file names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Directive {
-    /// Complete files if there is no word.
+    /// Complete file names if there is no candidate.
     Default,
-    /// Complete these words only.
+    /// Never complete file names.
     NoFiles,
 }
 
-/// One word that may follow.
+/// A completion candidate.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Word {
     pub(super) text: String,
@@ -53,7 +54,7 @@ impl Word {
         Word { text: command.name.to_owned(), description: command.short.to_owned() }
     }
 
-    /// One line, without what follows in others.
+    /// Formats the candidate for the shell. A description is cut off after its first line.
     fn line(&self, described: bool) -> String {
         let text = if described && !self.description.is_empty() {
             format!("{}\t{}", self.text, self.description)
@@ -88,24 +89,24 @@ fn run(call: &mut Call, described: bool) -> Outcome {
     Ok(())
 }
 
-/// The failure of a call without a line.
+/// The usage error of `__complete` without arguments.
 fn no_line(root: &'static Command) -> Failure {
     let usage = help::usage(&[root, &COMPLETE]).replacen(
         "\n\nFlags:",
         "\n\nAliases:\n  __complete, __completeNoDesc\n\nFlags:",
         1,
     );
-    tool::misused(root, "requires at least 1 arg(s), only received 0", &usage)
+    tool::usage_error(root, "requires at least 1 arg(s), only received 0", &usage)
 }
 
-/// Words in the way in which Go prints a list.
+/// Formats `words` as Go prints a slice: `[a b]`.
 fn list(words: &[Arg]) -> String {
     let words: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
     format!("[{}]", words.join(" "))
 }
 
-/// The words that may stand instead of the last of `line`. The error is why the words before
-/// it make no sense.
+/// The candidates for the last word of `line`. The error explains why the preceding words are
+/// invalid.
 pub(super) fn complete(
     root: &'static Command,
     line: &[Arg],
@@ -118,15 +119,15 @@ pub(super) fn complete(
     let position = Position::new(path);
     let value = position.value_of(&args, last);
     let args = match &value {
-        // Its name stands there without a value.
+        // The last complete word is a flag that still lacks its value, so do not parse it.
         Ok(Some(_)) if !last.starts_with(b"-") => &args[..args.len() - 1],
         _ => &args[..],
     };
-    let all: Vec<_> = position.above.iter().chain(&position.own).copied().collect();
+    let all: Vec<_> = position.inherited_flags.iter().chain(&position.own).copied().collect();
     let (values, positional) = parse_flags(&all, args.to_vec()).map_err(|reason| {
         format!("Error while parsing flags from args {}: {reason}", list(args))
     })?;
-    // Behind `--` nothing is a flag; one more is an argument there.
+    // Detect whether `--` has already ended the flags: a second `--` is then a positional argument.
     let more = parse_flags(&all, [args, &[b"--".to_vec()]].concat());
     let flags_end = more.is_ok_and(|(_, more)| more.len() > positional.len());
     let value = match value {
@@ -180,7 +181,7 @@ fn starts(word: &str, with: &[u8]) -> bool {
     word.as_bytes().starts_with(with)
 }
 
-/// The sub-commands that help shows, by name.
+/// The subcommands that are not hidden, sorted by name.
 fn sorted(command: &Command) -> Vec<&'static Command> {
     let mut commands: Vec<_> =
         command.commands.iter().copied().filter(|command| !command.hidden).collect();
@@ -188,35 +189,35 @@ fn sorted(command: &Command) -> Vec<&'static Command> {
     commands
 }
 
-/// Where in the tree of commands a line has come to, with the flags that may follow.
+/// The command that a partial command line has reached, and the flags that it accepts.
 struct Position {
     path: Vec<&'static Command>,
-    /// Those of the commands above, by name.
-    above: Vec<&'static Flag>,
-    /// Those of the command itself, by name.
+    /// The flags inherited from parent commands, sorted by name.
+    inherited_flags: Vec<&'static Flag>,
+    /// The command's own flags, sorted by name.
     own: Vec<&'static Flag>,
 }
 
 impl Position {
     fn new(path: Vec<&'static Command>) -> Position {
-        let (mut above, mut own) = (inherited(&path), local(&path));
+        let (mut inherited_flags, mut own) = (inherited(&path), local(&path));
         own.push(&HELP);
-        above.sort_by_key(|flag| flag.name);
+        inherited_flags.sort_by_key(|flag| flag.name);
         own.sort_by_key(|flag| flag.name);
-        Position { path, above, own }
+        Position { path, inherited_flags, own }
     }
 
     fn command(&self) -> &'static Command {
         self.path[self.path.len() - 1]
     }
 
-    /// The flag whose value `last` is, or None for a word that is no value. The error names a flag
-    /// that the command does not have.
+    /// The flag that `last` is a value for, or `None` if `last` is not a flag value. Fails if the
+    /// command has no such flag.
     fn value_of(&self, args: &[Arg], last: &[u8]) -> Result<Option<&'static Flag>, String> {
         let with_equal = last.starts_with(b"-").then(|| last.iter().position(|b| *b == b'='));
         let (name, with_equal) = match with_equal {
             Some(Some(at)) => (name(&last[..at]), true),
-            // The name of a flag.
+            // `last` is the name of a flag, not a value.
             Some(None) => return Ok(None),
             None => match args.last() {
                 Some(flag) if is_flag(flag) && !flag.contains(&b'=') => (name(flag), false),
@@ -226,7 +227,7 @@ impl Position {
         if name.is_empty() {
             return Ok(None);
         }
-        let mut all = self.own.iter().chain(&self.above);
+        let mut all = self.own.iter().chain(&self.inherited_flags);
         let found = all.find(|flag| match name {
             [short] => flag.short == Some(char::from(*short)),
             name => flag.name.as_bytes() == name,
@@ -242,30 +243,25 @@ impl Position {
         }
     }
 
-    /// The names of flags that begin with `last`, of those that are wanted.
+    /// The flag names that start with `last`, limited to the flags that `wanted` accepts.
     fn flags(&self, last: &[u8], wanted: impl Fn(&Flag) -> bool) -> Vec<Word> {
         let grouped = self.path[0].style == Style::Grouped;
         let root = self.path[0];
-        // Where commands stand in groups, the root's flags are on a page of their own.
+        // In the grouped style, global flags are not offered; only `options` lists them.
         let hidden = |flag: &Flag| {
             grouped
                 && (root.inherited.iter().any(|global| std::ptr::eq(global, flag))
                     || (self.path.len() == 1 && flag.name == HELP.name))
         };
         let mut words = Vec::new();
-        for flag in self.above.iter().chain(&self.own) {
+        for flag in self.inherited_flags.iter().chain(&self.own) {
             if hidden(flag) || !wanted(flag) {
                 continue;
             }
-            let description = if flag.name == HELP.name {
-                format!("{}{}", flag.usage, self.command().name)
-            } else {
-                flag.usage.to_owned()
-            };
             let short = flag.short.map(|short| format!("-{short}"));
             for text in [format!("--{}", flag.name)].into_iter().chain(short) {
                 if starts(&text, last) {
-                    words.push(Word { text, description: description.clone() });
+                    words.push(Word { text, description: flag.usage.to_owned() });
                 }
             }
         }
@@ -273,7 +269,8 @@ impl Position {
     }
 }
 
-/// The name in a word that begins with dashes; of a cluster of short flags it is the last.
+/// The flag name in a word that starts with a dash. For combined short flags (`-abc`), this is the
+/// last letter.
 fn name(word: &[u8]) -> &[u8] {
     match word.strip_prefix(b"--") {
         Some(name) => name,
@@ -282,9 +279,5 @@ fn name(word: &[u8]) -> &[u8] {
 }
 
 fn is_flag(word: &[u8]) -> bool {
-    match word {
-        [b'-', b'-', rest @ ..] => !rest.is_empty(),
-        [b'-', rest @ ..] => !rest.is_empty(),
-        _ => false,
-    }
+    word.starts_with(b"-") && word != b"-" && word != b"--"
 }

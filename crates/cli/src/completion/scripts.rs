@@ -1,10 +1,11 @@
 //! The scripts that `completion` prints.
 //!
-//! *Invariants.* No script runs what stands in the line but the tool itself, and none needs another
-//! package of the shell.
+//! *Invariants.* A script executes only the tool itself, never other text from the command line. No
+//! script needs an extra shell package.
 //!
-//! *Absent.* cobra's scripts. Windows PowerShell drops empty arguments, so that script cannot call
-//! it for what may follow a blank: it knows commands and flags itself.
+//! *Absent.* cobra's scripts. The PowerShell script does not call `__complete`, because Windows
+//! PowerShell drops the empty argument that follows a space; it embeds all commands and flags
+//! instead.
 
 use std::fmt::Write as _;
 
@@ -13,7 +14,7 @@ use crate::failure::Outcome;
 use crate::flag::HELP;
 use crate::output::print;
 
-/// Prints the script of a shell.
+/// Prints the completion script for `shell`.
 pub(super) fn print_script(root: &'static Command, shell: &[u8]) -> Outcome {
     print(script(root, shell).as_bytes())
 }
@@ -27,8 +28,8 @@ pub(super) fn script(root: &'static Command, shell: &[u8]) -> String {
     }
 }
 
-/// Bash takes words apart at `=` and `:`, which stand in flags and addresses, and wants the last
-/// part alone to be completed.
+/// The Bash script. Bash splits words at `=` and `:`, which occur in flags and addresses. The
+/// script joins the pieces for `__complete`, and completes only the last piece.
 const BASH: &str = r#"# bash completion for TOOL
 _TOOL() {
     local index last out directive word current="${COMP_WORDS[COMP_CWORD]}" words=()
@@ -105,11 +106,11 @@ complete -c TOOL -e
 complete -c TOOL -f -a '(__TOOL_complete)'
 "#;
 
-/// A position in a line, named by the commands before it, and the words that may follow.
+/// A path of commands, and the words that may follow it.
 struct Position {
     path: String,
     commands: Vec<&'static str>,
-    /// Flags with their dashes.
+    /// The flag names, including their dashes.
     flags: Vec<String>,
 }
 
@@ -120,7 +121,7 @@ impl Position {
     }
 }
 
-/// The position behind the command at the end of `path`, and those behind its sub-commands.
+/// The completion positions of the last command of `path` and of all its subcommands.
 fn positions(path: &[&'static Command]) -> Vec<Position> {
     let command = path[path.len() - 1];
     let mut flags = Vec::new();

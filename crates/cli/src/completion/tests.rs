@@ -1,4 +1,4 @@
-//! What lines are completed to, and that the scripts of each shell request it.
+//! Tests the completion candidates, and that each shell's script calls the tool.
 
 use super::candidates::{Directive, complete};
 use super::scripts::script;
@@ -13,7 +13,7 @@ static GLOBAL: [Flag; 2] = [
     Flag::text("write-out", "simple", "").short('w').one_of(&FORMATS),
 ];
 
-/// A tool in which a command of each kind stands.
+/// A test tool with one command of each kind.
 static ROOT: Command = Command {
     name: "tool",
     style: Style::Plain,
@@ -45,8 +45,8 @@ static ROOT: Command = Command {
 
 const LEAF: Command = Command { run: Some(|_| Box::pin(async { Ok(()) })), ..Command::EMPTY };
 
-/// The words that may follow, and a `:` in front where files may follow, too.
-fn follow(line: &[&str]) -> String {
+/// The candidates for `line`, prefixed with `:` if the shell may also complete file names.
+fn candidates(line: &[&str]) -> String {
     let line: Vec<Arg> = line.iter().map(|word| word.as_bytes().to_vec()).collect();
     match complete(&ROOT, &line) {
         Ok((words, directive)) => {
@@ -59,7 +59,7 @@ fn follow(line: &[&str]) -> String {
 }
 
 #[test]
-fn what_follows_depends_on_what_is_there() {
+fn candidates_depend_on_the_preceding_words() {
     for (line, words) in [
         (&[""][..], "completion hashkv help migrate snapshot"),
         (&["sn"], "snapshot"),
@@ -69,7 +69,7 @@ fn what_follows_depends_on_what_is_there() {
         (&["completion", "f"], "fish"),
         (&["completion", "fish", ""], ":"),
         (&["help", "snapshot", "r"], "restore"),
-        // What is required comes first.
+        // While required flags are missing, only these flags are offered.
         (&["migrate", ""], ":--data-dir --target-version"),
         (&["migrate", "--data-dir", "x", "--"], "--target-version"),
         (&["hashkv", "--r"], "--rev"),
@@ -92,7 +92,7 @@ fn what_follows_depends_on_what_is_there() {
              flag: strconv.ParseInt: parsing \"x\": invalid syntax",
         ),
     ] {
-        assert_eq!(follow(line), words, "{line:?}");
+        assert_eq!(candidates(line), words, "{line:?}");
     }
 }
 

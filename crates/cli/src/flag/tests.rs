@@ -1,4 +1,4 @@
-//! Flags in every form, and wrong ones.
+//! Tests the parsing of valid and invalid flags.
 
 use super::*;
 
