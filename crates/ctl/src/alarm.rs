@@ -1,7 +1,7 @@
 //! `alarm`: lists and disarms alarms.
 
 use cli::command::{Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{Outcome, bad_args};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 
@@ -11,8 +11,7 @@ use super::print::Output;
 
 pub(crate) static ALARM: Command = Command {
     name: "alarm",
-    short: "Alarm related commands. Use `etcdctl alarm --help` to see subcommands",
-    long: "Alarm related commands",
+    short: "List and clear alarms, such as NOSPACE",
     group: Group::Maintenance,
     commands: &[&DISARM, &LIST],
     ..Command::EMPTY
@@ -20,46 +19,50 @@ pub(crate) static ALARM: Command = Command {
 
 static LIST: Command = Command {
     name: "list",
-    short: "Lists all alarms",
+    short: "List the active alarms",
+    example: "{tool} alarm list",
     run: Some(|call| Box::pin(run_list(call))),
     ..Command::EMPTY
 };
 
 static DISARM: Command = Command {
     name: "disarm",
-    short: "Disarms all alarms",
+    short: "Clear every active alarm",
+    long: "Clear every active alarm.\n\n\
+           Remove the cause first, or the alarm is raised again. For NOSPACE, run compaction\n\
+           and defrag.",
+    example: "{tool} alarm disarm",
     run: Some(|call| Box::pin(run_disarm(call))),
     ..Command::EMPTY
 };
 
 async fn run_list(call: &mut Call) -> Outcome {
     let client = connect(call, "list").await?;
-    let response = list(&client).await.map_err(RequestError::fail)?;
+    let response = list(&client).await?;
     global::printer(call).print(&Output::Alarms(response))
 }
 
 async fn run_disarm(call: &mut Call) -> Outcome {
     let client = connect(call, "disarm").await?;
-    let response = disarm(&client).await.map_err(RequestError::fail)?;
+    let response = disarm(&client).await?;
     global::printer(call).print(&Output::Alarms(response))
 }
 
 async fn connect(call: &mut Call, name: &str) -> Outcome<Client> {
     if !call.args.is_empty() {
         let reason = format!("alarm {name} command accepts no arguments");
-        return Err(Failure::new(failure::BAD_ARGS, reason));
+        return Err(bad_args(reason));
     }
-    let settings = global::settings(call)?;
-    Client::connect(&settings).await
+    global::connect(call).await
 }
 
-/// All alarms.
+/// Fetches all active alarms.
 pub(crate) async fn list(client: &Client) -> Result<pb::AlarmResponse, RequestError> {
     let request = pb::AlarmRequest { action: AlarmAction::Get as i32, ..Default::default() };
     client.send_repeatable(&rpc::maintenance::ALARM, &request).await
 }
 
-/// Disarms every alarm that is raised now. The response has no header, since it stands for many.
+/// Disarms every active alarm. The result has no header, because it merges several responses.
 async fn disarm(client: &Client) -> Result<pb::AlarmResponse, RequestError> {
     let mut disarmed = pb::AlarmResponse::default();
     for pb::AlarmMember { member_id, alarm } in list(client).await?.alarms {

@@ -1,7 +1,7 @@
-//! `auth`: whether the cluster authenticates its clients.
+//! `auth`: enables, disables and shows authentication.
 
 use cli::command::{Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{Outcome, bad_args};
 use proto::etcdserverpb as pb;
 
 use super::client::{Client, RequestError};
@@ -11,8 +11,7 @@ use super::why::WHY;
 
 pub(crate) static AUTH: Command = Command {
     name: "auth",
-    short: "Enable or disable authentication. Use `etcdctl auth --help` to see subcommands",
-    long: "Enable or disable authentication",
+    short: "Turn authentication on or off, and explain permissions",
     group: Group::Authentication,
     commands: &[&DISABLE, &ENABLE, &STATUS, &WHY],
     ..Command::EMPTY
@@ -20,35 +19,41 @@ pub(crate) static AUTH: Command = Command {
 
 static ENABLE: Command = Command {
     name: "enable",
-    short: "Enables authentication",
+    short: "Require clients to log in",
+    long: "Require clients to log in.\n\n\
+           The user root must exist. If it lacks the role root, the role is created and\n\
+           granted.",
+    example: "{tool} user add root\n{tool} auth enable",
     run: Some(|call| Box::pin(enable(call))),
     ..Command::EMPTY
 };
 
 static DISABLE: Command = Command {
     name: "disable",
-    short: "Disables authentication",
+    short: "Allow every request without a login",
+    example: "{tool} auth disable --user root",
     run: Some(|call| Box::pin(disable(call))),
     ..Command::EMPTY
 };
 
 static STATUS: Command = Command {
     name: "status",
-    short: "Returns authentication status",
+    short: "Show whether authentication is on",
+    example: "{tool} auth status",
     run: Some(|call| Box::pin(status(call))),
     ..Command::EMPTY
 };
 
-/// The role that may do everything, and the user who must have it.
+/// The name of the superuser, and of the role that it must have.
 const ROOT: &str = "root";
 const ROOT_HAS_NO_ROLE: &str = "etcdserver: root user does not have root role";
 
 async fn connect(call: &mut Call, name: &str) -> Outcome<Client> {
     if !call.args.is_empty() {
         let reason = format!("auth {name} command does not accept any arguments");
-        return Err(Failure::new(failure::BAD_ARGS, reason));
+        return Err(bad_args(reason));
     }
-    Client::connect(&global::settings(call)?).await
+    global::connect(call).await
 }
 
 async fn enable(call: &mut Call) -> Outcome {
@@ -59,32 +64,29 @@ async fn enable(call: &mut Call) -> Outcome {
     };
     match enable().await {
         Err(RequestError::Status(status)) if status.message() == ROOT_HAS_NO_ROLE => {
+            // As etcdctl does, create the root role, grant it to the root user and try again.
             let request = pb::AuthRoleAddRequest { name: ROOT.to_owned() };
-            let added = client.send(&rpc::auth::ROLE_ADD, &request).await;
-            added.map_err(RequestError::fail)?;
+            client.send(&rpc::auth::ROLE_ADD, &request).await?;
             let request =
                 pb::AuthUserGrantRoleRequest { user: ROOT.to_owned(), role: ROOT.to_owned() };
-            client.send(&rpc::auth::USER_GRANT_ROLE, &request).await.map_err(RequestError::fail)?;
-            enable().await.map_err(RequestError::fail)?;
+            client.send(&rpc::auth::USER_GRANT_ROLE, &request).await?;
+            enable().await?;
         }
-        response => drop(response.map_err(RequestError::fail)?),
+        response => drop(response?),
     }
     print(b"Authentication Enabled\n")
 }
 
 async fn disable(call: &mut Call) -> Outcome {
     let client = connect(call, "disable").await?;
-    let request = pb::AuthDisableRequest {};
-    let response = client.send(&rpc::auth::AUTH_DISABLE, &request).await;
-    response.map_err(RequestError::fail)?;
+    client.send(&rpc::auth::AUTH_DISABLE, &pb::AuthDisableRequest {}).await?;
     print(b"Authentication Disabled\n")
 }
 
 async fn status(call: &mut Call) -> Outcome {
     let client = connect(call, "status").await?;
     let request = pb::AuthStatusRequest {};
-    // etcd's client does not send this one again, though it only reads.
-    let response = client.send(&rpc::auth::AUTH_STATUS, &request).await;
-    let response = response.map_err(RequestError::fail)?;
+    // etcd's client does not retry this request, although it is read-only.
+    let response = client.send(&rpc::auth::AUTH_STATUS, &request).await?;
     global::printer(call).print_auth(&AuthOutput::Status(response))
 }

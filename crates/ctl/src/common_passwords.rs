@@ -1,85 +1,19 @@
-//! Passwords that everybody tries first.
+//! Detects passwords that are easy to guess.
 //!
-//! *Absent.* A refusal: it is the operator's cluster. A warning goes to stderr, which etcdctl does
-//! not print.
+//! *Absent.* Rejecting such a password, which is the operator's decision. The command only prints a
+//! warning to stderr; etcdctl prints none.
 
-/// What lists of leaked passwords begin with, year after year, without digits and signs behind.
-const WORDS: &[&str] = &[
-    "",
-    "a",
-    "abc",
-    "abcd",
-    "abcdef",
-    "access",
-    "admin",
-    "administrator",
-    "asdf",
-    "asdfgh",
-    "azerty",
-    "baseball",
-    "batman",
-    "changeme",
-    "charlie",
-    "daniel",
-    "default",
-    "dragon",
-    "etcd",
-    "football",
-    "foobar",
-    "freedom",
-    "guest",
-    "hello",
-    "hunter",
-    "iloveyou",
-    "jessica",
-    "jordan",
-    "killer",
-    "kubernetes",
-    "letmein",
-    "login",
-    "lovely",
-    "master",
-    "michael",
-    "monkey",
-    "nothing",
-    "pass",
-    "passw",
-    "passwd",
-    "passwort",
-    "password",
-    "pokemon",
-    "princess",
-    "qazwsx",
-    "qwe",
-    "qwer",
-    "qwert",
-    "qwerty",
-    "qwertyuiop",
-    "qwertz",
-    "robert",
-    "root",
-    "secret",
-    "shadow",
-    "solo",
-    "starwars",
-    "sunshine",
-    "superman",
-    "temp",
-    "test",
-    "testing",
-    "thomas",
-    "toor",
-    "trustno",
-    "user",
-    "welcome",
-    "whatever",
-    "zaq",
-    "zxcvbn",
-    "zxcvbnm",
-];
+/// The most frequent words in lists of leaked passwords, without trailing digits and symbols.
+const WORDS: &str = "\
+    a abc abcd abcdef access admin administrator asdf asdfgh azerty baseball batman changeme \
+    charlie daniel default dragon etcd football foobar freedom guest hello hunter iloveyou \
+    jessica jordan killer kubernetes letmein login lovely master michael monkey nothing pass \
+    passw passwd passwort password pokemon princess qazwsx qwe qwer qwert qwerty qwertyuiop \
+    qwertz robert root secret shadow solo starwars sunshine superman temp test testing thomas \
+    toor trustno user welcome whatever zaq zxcvbn zxcvbnm";
 
-/// Why a password is none that should be used, if it is a common one.
-pub(super) fn reason(user: &str, password: &str) -> Option<String> {
+/// The warning to print if `password` is easy to guess. An empty password gets no warning.
+pub(super) fn warning(user: &str, password: &str) -> Option<String> {
     if password.is_empty() {
         return None;
     }
@@ -94,17 +28,19 @@ pub(super) fn reason(user: &str, password: &str) -> Option<String> {
         })
         .collect();
     let is_letter = |letter: char| letter.is_alphabetic();
-    let is_common = [password.to_lowercase(), plain]
-        .iter()
-        .any(|text| WORDS.contains(&text.trim_end_matches(|letter| !is_letter(letter))));
-    let what = if password.eq_ignore_ascii_case(user) {
-        "is its name"
+    let is_common = [password.to_lowercase(), plain].iter().any(|text| {
+        // A password of only digits and symbols has an empty stem, and counts as common.
+        let stem = text.trim_end_matches(|letter| !is_letter(letter));
+        stem.is_empty() || WORDS.split(' ').any(|word| word == stem)
+    });
+    let weakness = if password.eq_ignore_ascii_case(user) {
+        "equals the user name"
     } else if is_common {
-        "is on lists of common ones"
+        "is a common password"
     } else {
         return None;
     };
-    Some(format!("Warning: the password of {user} {what}, and is easily guessed\n"))
+    Some(format!("Warning: the password of {user} {weakness}, so it is easy to guess"))
 }
 
 #[cfg(test)]
@@ -112,13 +48,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_everybody_tries_first_is_reported() {
+    fn common_passwords_get_a_warning() {
         for password in ["123456", "Password1!", "p@ssw0rd", "QWERTY123", "root", "letmein", "ann"]
         {
-            assert!(reason("ann", password).is_some(), "{password}");
+            assert!(warning("ann", password).is_some(), "{password}");
         }
         for password in ["", "pw", "bla", "correct horse", "x7Gq-1", "2f4d8a"] {
-            assert_eq!(reason("ann", password), None, "{password}");
+            assert_eq!(warning("ann", password), None, "{password}");
         }
     }
 }

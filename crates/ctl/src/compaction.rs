@@ -1,38 +1,35 @@
-//! `compaction`: forgets history up to a revision.
+//! `compaction`: discards the history before a revision.
 
 use base::go;
 use cli::command::{Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{self, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 
-use super::client::{Client, RequestError};
 use super::global;
 use super::print::print;
 
 pub(crate) static COMPACTION: Command = Command {
     name: "compaction",
     usage: "[options] <revision>",
-    short: "Compacts the event history in etcd",
+    short: "Discard the history before a revision",
+    long: "Discard the history before a revision.\n\n\
+           Older revisions can then no longer be read or watched. The database reuses the\n\
+           freed space; run defrag to shrink the file.",
+    example: "{tool} compaction 12000",
     group: Group::KeyValue,
-    flags: &[Flag::bool(
-        "physical",
-        "'true' to wait for compaction to physically remove all old revisions",
-    )],
+    flags: &[Flag::bool("physical", "Wait until the old revisions are deleted from the database")],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
 async fn run(call: &mut Call) -> Outcome {
     let [revision] = call.args.as_slice() else {
-        return Err(Failure::new(failure::BAD_ARGS, "compaction command needs 1 argument"));
+        return Err(bad_args("compaction command needs 1 argument"));
     };
-    let revision = go::parse_int(&String::from_utf8_lossy(revision), 10)
-        .map_err(|error| Failure::new(failure::ERROR, error))?;
+    let revision = go::parse_int(&String::from_utf8_lossy(revision), 10).map_err(failure::fail)?;
     let request = pb::CompactionRequest { revision, physical: call.values.bool("physical") };
-    let settings = global::settings(call)?;
-    let client = Client::connect(&settings).await?;
-    let response = client.send(&rpc::kv::COMPACT, &request).await;
-    response.map_err(RequestError::fail)?;
+    let client = global::connect(call).await?;
+    client.send(&rpc::kv::COMPACT, &request).await?;
     print(format!("compacted revision {revision}\n").as_bytes())
 }

@@ -1,6 +1,4 @@
-//! `defrag`: gives the space back that a member's database does not use.
-
-use std::io::Write as _;
+//! `defrag`: returns the unused space in a member's database file to the file system.
 
 use base::go;
 use cli::command::{Call, Command, Group};
@@ -9,32 +7,35 @@ use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use tokio::time::Instant;
 
-use super::endpoint::{connect, endpoints};
+use super::client::Client;
+use super::endpoint::{endpoints, query};
 use super::global;
+use super::hint;
 use super::print::print;
 
 pub(crate) static DEFRAG: Command = Command {
     name: "defrag",
-    short: "Defragments the storage of the etcd members with given endpoints",
+    short: "Shrink members' database files by removing unused space",
+    example: "{tool} defrag --cluster --command-timeout 5m",
     group: Group::Maintenance,
-    inherited: &[Flag::bool("cluster", "use all endpoints from the cluster member list")],
+    inherited: &[Flag::bool(
+        "cluster",
+        "Defragment every member of the cluster, not only --endpoints",
+    )],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
-/// One member after the other; one that fails does not keep the others from it.
+/// Defragments the members one at a time, and continues after a member fails.
 async fn run(call: &mut Call) -> Outcome {
     let settings = global::settings(call)?;
     let mut failed = false;
     for endpoint in endpoints(call, &settings).await? {
         let start = Instant::now();
-        let response = match connect(&settings, &endpoint).await? {
-            Ok(client) => {
-                let request = pb::DefragmentRequest {};
-                client.send(&rpc::maintenance::DEFRAGMENT, &request).await
-            }
-            Err(error) => Err(error),
+        let request = async |client: &Client| {
+            client.send(&rpc::maintenance::DEFRAGMENT, &pb::DefragmentRequest {}).await
         };
+        let response = query(&settings, &endpoint, request).await?;
         let took = go::format_duration(start.elapsed());
         match response {
             Ok(_) => {
@@ -43,10 +44,9 @@ async fn run(call: &mut Call) -> Outcome {
             }
             Err(error) => {
                 failed = true;
-                let line = format!(
-                    "Failed to defragment etcd member[{endpoint}]. took {took}. ({error})\n"
-                );
-                let _ = std::io::stderr().write_all(line.as_bytes());
+                hint::report(&format!(
+                    "Failed to defragment etcd member[{endpoint}]. took {took}. ({error})"
+                ));
             }
         }
     }

@@ -1,35 +1,36 @@
-//! `del`: removes a key or a range of keys.
+//! `del`: deletes a key or a range of keys.
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use base::go;
 use cli::command::{Arg, Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Values};
+use cli::output::report;
 use proto::etcdserverpb as pb;
 
-use super::client::{Client, RequestError};
 use super::global;
 use super::print::Output;
 use super::range::widen;
 
-/// How long a range may still be thought better of.
+/// How long the user has to interrupt the deletion of a range without `--range`.
 const WARNING_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) static DEL: Command = Command {
     name: "del",
     usage: "[options] <key> [range_end]",
-    short: "Removes the specified key or range of keys [key, range_end)",
+    short: "Delete keys, and print how many were deleted",
+    long: "Delete a key, or all keys from <key> up to but not including range_end, and print\n\
+           how many were deleted.",
+    example: "{tool} del /config/mode\n\
+              {tool} del /cache/ --prefix\n\
+              {tool} del --range /log/2024 /log/2025",
     group: Group::KeyValue,
     flags: &[
-        Flag::bool("prefix", "delete keys with matching prefix"),
-        Flag::bool("prev-kv", "return deleted key-value pairs"),
-        Flag::bool(
-            "from-key",
-            "delete keys that are greater than or equal to the given key using byte compare",
-        ),
-        Flag::bool("range", "delete range of keys"),
+        Flag::bool("prefix", "Delete every key that starts with <key>"),
+        Flag::bool("prev-kv", "Also print the deleted keys and values"),
+        Flag::bool("from-key", "Delete <key> and every key that sorts after it"),
+        Flag::bool("range", "Delete up to range_end without the two-second warning"),
     ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
@@ -37,43 +38,42 @@ pub(crate) static DEL: Command = Command {
 
 async fn run(call: &mut Call) -> Outcome {
     let request = request(&call.values, &call.args).await?;
-    let settings = global::settings(call)?;
-    let client = Client::connect(&settings).await?;
-    let response = client.send(&rpc::kv::DELETE_RANGE, &request).await;
-    global::printer(call).print(&Output::Del(response.map_err(RequestError::fail)?))
+    let client = global::connect(call).await?;
+    let response = client.send(&rpc::kv::DELETE_RANGE, &request).await?;
+    global::printer(call).print(&Output::Del(response))
 }
 
-/// The request that the flags and arguments of `del` mean. A range that is given by two keys
-/// without `--range` is announced, and time given to interrupt.
+/// Builds the request from the flags and arguments of `del`. For a range given as two keys without
+/// `--range`, prints a warning and waits so that the user can interrupt.
 pub(crate) async fn request(values: &Values, args: &[Arg]) -> Outcome<pb::DeleteRangeRequest> {
-    let bad_args = |reason: &str| Err(Failure::new(failure::BAD_ARGS, reason));
-    let [key, rest @ ..] = args else { return bad_args(USAGE) };
+    let [key, rest @ ..] = args else { return Err(bad_args(USAGE)) };
     if rest.len() > 1 {
-        return bad_args(USAGE);
+        return Err(bad_args(USAGE));
     }
     let (prefix, from_key) = (values.bool("prefix"), values.bool("from-key"));
     if prefix && from_key {
-        return bad_args("`--prefix` and `--from-key` cannot be set at the same time, choose one");
+        return Err(bad_args(
+            "`--prefix` and `--from-key` cannot be set at the same time, choose one",
+        ));
     }
     let (first, mut range_end) = widen(key.clone(), prefix, from_key);
     if let Some(end) = rest.first() {
         if prefix || from_key {
-            return bad_args(
+            return Err(bad_args(
                 "too many arguments, only accept one argument when `--prefix` or `--from-key` \
                  is set",
-            );
+            ));
         }
         range_end.clone_from(end);
         if !values.bool("range") {
-            let warning = format!(
+            report(format!(
                 "Warning: Keys between {} and {} will be deleted. Please interrupt the command \
                  within next {} seconds to cancel. You can provide `--range` flag to avoid the \
-                 delay.\n",
+                 delay.",
                 go::quote(key),
                 go::quote(end),
                 WARNING_TIME.as_secs()
-            );
-            let _ = std::io::stderr().write_all(warning.as_bytes());
+            ));
             tokio::time::sleep(WARNING_TIME).await;
         }
     }

@@ -1,19 +1,17 @@
-//! `downgrade`: takes the version of the cluster down.
+//! `downgrade`: lowers the version of the cluster.
 
 use cli::command::{Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{Outcome, bad_args};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use super::client::{Client, RequestError};
 use super::global;
 use super::print::Output;
 
 pub(crate) static DOWNGRADE: Command = Command {
     name: "downgrade",
     usage: "<TARGET_VERSION>",
-    short: "Downgrade related commands. Use `etcdctl downgrade --help` to see subcommands",
-    long: "Downgrade related commands",
+    short: "Prepare the cluster to run the previous minor version",
     group: Group::Maintenance,
     commands: &[&CANCEL, &ENABLE, &VALIDATE],
     ..Command::EMPTY
@@ -22,7 +20,8 @@ pub(crate) static DOWNGRADE: Command = Command {
 static VALIDATE: Command = Command {
     name: "validate",
     usage: "<TARGET_VERSION>",
-    short: "Validate downgrade capability before starting downgrade",
+    short: "Check whether a downgrade is possible, without starting it",
+    example: "{tool} downgrade validate 3.6",
     run: Some(|call| Box::pin(validate(call))),
     ..Command::EMPTY
 };
@@ -30,14 +29,16 @@ static VALIDATE: Command = Command {
 static ENABLE: Command = Command {
     name: "enable",
     usage: "<TARGET_VERSION>",
-    short: "Start a downgrade action to cluster",
+    short: "Lower the cluster version, so that older binaries can replace members",
+    example: "{tool} downgrade enable 3.6",
     run: Some(|call| Box::pin(enable(call))),
     ..Command::EMPTY
 };
 
 static CANCEL: Command = Command {
     name: "cancel",
-    short: "Cancel the ongoing downgrade action to cluster",
+    short: "Stop a downgrade that is in progress",
+    example: "{tool} downgrade cancel",
     run: Some(|call| Box::pin(cancel(call))),
     ..Command::EMPTY
 };
@@ -56,7 +57,7 @@ async fn cancel(call: &mut Call) -> Outcome {
     change(call, DowngradeAction::Cancel, "cancel", String::new()).await
 }
 
-/// The only argument: the version to go to.
+/// The target version, which must be the only argument.
 fn target(call: &Call) -> Outcome<String> {
     let reason = match call.args.as_slice() {
         [] => "TARGET_VERSION not provided",
@@ -64,7 +65,7 @@ fn target(call: &Call) -> Outcome<String> {
         [version] => return Ok(String::from_utf8_lossy(version).into_owned()),
         _ => "too many arguments",
     };
-    Err(Failure::new(failure::BAD_ARGS, reason))
+    Err(bad_args(reason))
 }
 
 async fn change(
@@ -74,9 +75,7 @@ async fn change(
     version: String,
 ) -> Outcome {
     let request = pb::DowngradeRequest { action: action.into(), version };
-    let settings = global::settings(call)?;
-    let client = Client::connect(&settings).await?;
-    let response = client.send(&rpc::maintenance::DOWNGRADE, &request).await;
-    let response = response.map_err(RequestError::fail)?;
+    let client = global::connect(call).await?;
+    let response = client.send(&rpc::maintenance::DOWNGRADE, &request).await?;
     global::printer(call).print(&Output::Downgrade { step, response })
 }

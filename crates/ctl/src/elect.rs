@@ -1,9 +1,9 @@
-//! `elect`: stands for an election, or watches who wins it.
+//! `elect`: campaigns in an election, or observes its leader.
 //!
-//! *Invariants.* However the command ends, a leader first resigns, and a candidate leaves the
-//! queue. A second signal does not wait for that.
+//! *Invariants.* Before exiting for any reason, a leader resigns and a candidate leaves the queue.
+//! A second signal exits without waiting for that request.
 //!
-//! *Absent.* A lease for observers: etcdctl grants one that it has no use for.
+//! *Absent.* A lease for observers. etcdctl grants one, but never uses it.
 //!
 //! *Contract.* `command/elect_command.go` and `client/v3/concurrency/election.go` of etcd v3.7.
 
@@ -13,7 +13,7 @@ use std::rc::Rc;
 use base::key::prefix_end;
 use bytes::Bytes;
 use cli::command::{Arg, Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
@@ -29,36 +29,40 @@ use super::session::{
     operation,
 };
 
-/// The lease of a candidate or of a leader is lost.
+/// The error when the lease of a candidate or a leader expires.
 const EXPIRED: &str = "elect: session expired";
 
 pub(crate) static ELECT: Command = Command {
     name: "elect",
     usage: "<election-name> [proposal]",
-    short: "Observes and participates in leader election",
+    short: "Campaign in a leader election, or follow its leader",
+    long: "Campaign in an election among clients, or follow its leader.\n\n\
+           With a proposal, the command waits until it is elected, prints its key and the\n\
+           proposal, and stays leader until it is interrupted. This is unrelated to the raft\n\
+           leader of the cluster.",
+    example: "{tool} elect scheduler host-a\n{tool} elect scheduler --listen",
     group: Group::Concurrency,
-    flags: &[Flag::bool("listen", "observation mode").short('l')],
+    flags: &[Flag::bool("listen", "Print each new leader instead of campaigning").short('l')],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    let bad_args = |reason| Err(Failure::new(failure::BAD_ARGS, reason));
     let listen = call.values.bool("listen");
     let (name, proposal) = match call.args.as_slice() {
         [name] => (name.clone(), None),
         [name, proposal] => (name.clone(), Some(proposal.clone())),
         _ => {
-            return bad_args(
+            return Err(bad_args(
                 "elect takes one election name argument and an optional proposal argument",
-            );
+            ));
         }
     };
     let settings = global::settings(call)?;
     let prefix = [name.as_slice(), b"/"].concat();
     match proposal {
-        None if !listen => bad_args("no proposal argument but -l not set"),
-        Some(_) if listen => bad_args("proposal given but -l is set"),
+        None if !listen => Err(bad_args("no proposal argument but -l not set")),
+        Some(_) if listen => Err(bad_args("proposal given but -l is set")),
         None => {
             let mut interrupts = Interrupts::new()?;
             let printer = global::printer(call);
@@ -71,7 +75,7 @@ async fn run(call: &mut Call) -> Outcome {
     }
 }
 
-/// Becomes leader, reports it, and stays it until a signal.
+/// Campaigns until elected, prints the leader key, and stays leader until a signal arrives.
 async fn campaign(settings: Settings, prefix: &[u8], proposal: Arg, printer: &Printer) -> Outcome {
     let session = Session::open(settings, TTL_DEFAULT).await?;
     let mut interrupts = Interrupts::new()?;
@@ -81,17 +85,17 @@ async fn campaign(settings: Settings, prefix: &[u8], proposal: Arg, printer: &Pr
     ended.and(left)
 }
 
-/// A position in the queue of an election.
+/// This process's entry in the queue of an election.
 struct Candidate {
     session: Session,
     key: Arg,
-    /// That of the position in the queue, once it is known.
+    /// The create revision of `key`, which is the position in the queue; `None` until it is known.
     revision: Cell<Option<i64>>,
 }
 
 impl Candidate {
-    /// Wins, reports it, and stays leader until a signal comes. The caller resigns, whatever comes
-    /// of this.
+    /// Waits to be elected, prints the leader key, and stays leader until a signal arrives. The
+    /// caller must resign, even after an error.
     async fn lead(
         &self,
         prefix: &[u8],
@@ -109,7 +113,7 @@ impl Candidate {
         self.session.hold(interrupts, EXPIRED).await
     }
 
-    /// Enters the queue with a proposal, and returns the revision of the position in it.
+    /// Joins the queue with `proposal` as the value, and returns the create revision of the key.
     async fn enter(&self, proposal: &Arg) -> Outcome<i64> {
         let put = || {
             operation(Request::RequestPut(pb::PutRequest {
@@ -130,7 +134,8 @@ impl Candidate {
             self.revision.set(Some(now));
             return Ok(now);
         }
-        // The key of a lease that was granted a moment ago: somebody else knows its id.
+        // The key already exists, so another client uses this new lease's ID. Keep the key's
+        // position in the queue and replace its value.
         let held = response.responses.into_iter().next().and_then(|response| response.response);
         let Some(Response::ResponseRange(held)) = held else {
             return Err(fail("election: not leader"));
@@ -146,8 +151,8 @@ impl Candidate {
         if response.succeeded { Ok(revision) } else { Err(fail("election: not leader")) }
     }
 
-    /// Leaves the queue, unless another has taken the key meanwhile. Whoever was stopped before its
-    /// position was known leaves whatever position it has.
+    /// Deletes the candidate's key, unless another client has recreated it. If the create revision
+    /// is not known yet, deletes the key unconditionally.
     async fn resign(&self) -> Result<(), RequestError> {
         let delete = pb::DeleteRangeRequest { key: self.key.clone().into(), ..Default::default() };
         let request = pb::TxnRequest {
@@ -160,7 +165,7 @@ impl Candidate {
     }
 }
 
-/// Prints each leader, and each of its proposals.
+/// Prints every new leader, and every change of the leader's proposal.
 async fn observe(settings: Settings, prefix: &[u8], printer: &Printer) -> Outcome {
     let settings = Rc::new(settings);
     let client = Client::connect_unbounded(&settings).await?;

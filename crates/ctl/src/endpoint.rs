@@ -1,52 +1,53 @@
-//! `endpoint`: health, status and hash of the members behind the endpoints.
+//! `endpoint`: queries the health, status or keyspace hash of individual members.
 
-use std::io::Write as _;
 use std::rc::Rc;
 
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome};
 use cli::flag::Flag;
+use cli::output::report;
 use proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::alarm;
 use super::client::{Client, RequestError};
 use super::global::{self, Settings};
 use super::print::{Health, Output};
+use super::{alarm, hint};
 
 pub(crate) static ENDPOINT: Command = Command {
     name: "endpoint",
-    short: "Endpoint related commands. Use `etcdctl endpoint --help` to see subcommands",
-    long: "Endpoint related commands",
+    short: "Query the health, status or hash of individual members",
     group: Group::Maintenance,
-    inherited: &[Flag::bool("cluster", "use all endpoints from the cluster member list")],
+    inherited: &[Flag::bool("cluster", "Query every member of the cluster, not only --endpoints")],
     commands: &[&HEALTH, &STATUS, &HASHKV],
     ..Command::EMPTY
 };
 
 static HEALTH: Command = Command {
     name: "health",
-    short: "Checks the healthiness of endpoints specified in `--endpoints` flag",
+    short: "Check that each member can serve reads and has no alarm",
+    example: "{tool} endpoint health --cluster",
     run: Some(|call| Box::pin(health(call))),
     ..Command::EMPTY
 };
 
 static STATUS: Command = Command {
     name: "status",
-    short: "Prints out the status of endpoints specified in `--endpoints` flag",
-    long: "When --write-out is set to simple, this command prints out comma-separated status \
-           lists for each endpoint.\n\
-           The items in the lists are endpoint, ID, version, db size, is leader, is learner, raft \
-           term, raft index, raft applied index, errors.\n",
+    short: "Print each member's version, database size and raft state",
+    long: "Print each member's version, database size and raft state.\n\n\
+           The default output has one comma-separated line per member. Use -w table to see\n\
+           the names of the columns.",
+    example: "{tool} endpoint status --cluster -w table",
     run: Some(|call| Box::pin(status(call))),
     ..Command::EMPTY
 };
 
 static HASHKV: Command = Command {
     name: "hashkv",
-    short: "Prints the KV history hash for each endpoint in --endpoints",
-    flags: &[Flag::int("rev", "maximum revision to hash (default: latest revision)")],
+    short: "Print a hash of each member's keyspace, to compare members",
+    example: "{tool} endpoint hashkv --cluster --rev 1000",
+    flags: &[Flag::int("rev", "Hash the history up to this revision; 0 means the current one")],
     run: Some(|call| Box::pin(hash_kv(call))),
     ..Command::EMPTY
 };
@@ -57,10 +58,10 @@ async fn health(call: &mut Call) -> Outcome {
     for endpoint in endpoints(call, &settings).await? {
         tasks.spawn_local(check(settings.clone(), endpoint));
     }
-    // In the order in which the responses come.
+    // Results are listed in the order of their arrival.
     let mut list = Vec::new();
     while let Some(result) = tasks.join_next().await {
-        list.push(result.map_err(|error| Failure::new(failure::ERROR, error))??);
+        list.push(result.map_err(failure::fail)??);
     }
     let unhealthy = list.iter().any(|health| !health.error.is_empty());
     global::printer(call).print(&Output::Health(list))?;
@@ -69,25 +70,20 @@ async fn health(call: &mut Call) -> Outcome {
 
 /// A member is healthy if it serves a linearizable read and has no alarm.
 async fn check(settings: Rc<Settings>, endpoint: String) -> Outcome<Health> {
+    let unreachable = |error| Ok(Health { endpoint: endpoint.clone(), took: None, error });
     let client = match connect(&settings, &endpoint).await {
-        Ok(client) => client.map_err(RequestError::fail),
-        // Only wrong flags end the command.
+        Ok(Ok(client)) => client,
+        Ok(Err(error)) => return unreachable(error.to_string()),
+        // Only invalid flags abort the command; other failures mark this endpoint unhealthy.
         Err(failure) if failure.code == failure::BAD_ARGS => return Err(failure),
-        Err(failure) => Err(failure),
-    };
-    let client = match client {
-        Ok(client) => client,
-        Err(failure) => {
-            let error = failure.reason().to_owned();
-            return Ok(Health { endpoint, took: None, error });
-        }
+        Err(failure) => return unreachable(failure.reason().to_owned()),
     };
     let start = Instant::now();
     let request = pb::RangeRequest { key: "health".into(), ..Default::default() };
     let response = client.send_repeatable(&rpc::kv::RANGE, &request).await;
     let took = Some(start.elapsed());
     let error = match response {
-        // Who must not read has been refused by consensus.
+        // "Permission denied" also shows that the member can reach consensus.
         Err(RequestError::Status(status)) if status.message() == PERMISSION_DENIED => None,
         Err(error) => Some(error.to_string()),
         Ok(_) => None,
@@ -121,17 +117,13 @@ async fn status(call: &mut Call) -> Outcome {
     let mut list = Vec::new();
     let mut failed = false;
     for endpoint in endpoints(call, &settings).await? {
-        let response = match connect(&settings, &endpoint).await? {
-            Ok(client) => {
-                let request = pb::StatusRequest::default();
-                client.send_repeatable(&rpc::maintenance::STATUS, &request).await
-            }
-            Err(error) => Err(error),
+        let request = async |client: &Client| {
+            client.send_repeatable(&rpc::maintenance::STATUS, &pb::StatusRequest::default()).await
         };
-        match response {
+        match query(&settings, &endpoint, request).await? {
             Ok(response) => list.push((endpoint, response)),
             Err(error) => {
-                complain("status", &endpoint, &error);
+                hint::report(&format!("Failed to get the status of endpoint {endpoint} ({error})"));
                 failed = true;
             }
         }
@@ -146,14 +138,13 @@ async fn hash_kv(call: &mut Call) -> Outcome {
     let mut list = Vec::new();
     let mut last = None;
     for endpoint in endpoints(call, &settings).await? {
-        let response = match connect(&settings, &endpoint).await? {
-            Ok(client) => client.send_repeatable(&rpc::maintenance::HASH_KV, &request).await,
-            Err(error) => Err(error),
+        let request = async |client: &Client| {
+            client.send_repeatable(&rpc::maintenance::HASH_KV, &request).await
         };
-        match response {
+        match query(&settings, &endpoint, request).await? {
             Ok(response) => list.push((endpoint, response)),
             Err(error) => {
-                complain("hash", &endpoint, &error);
+                report(format!("Failed to get the hash of endpoint {endpoint} ({error})"));
                 last = Some(error);
             }
         }
@@ -162,17 +153,21 @@ async fn hash_kv(call: &mut Call) -> Outcome {
     last.map_or(Ok(()), |error| Err(error.fail()))
 }
 
-fn complain(what: &str, endpoint: &str, error: &RequestError) {
-    let line = format!("Failed to get the {what} of endpoint {endpoint} ({error})\n");
-    let _ = std::io::stderr().write_all(line.as_bytes());
-}
-
-/// Connects to one endpoint, for as long as a command may take. That the member does not respond
-/// is an error of this endpoint alone; a user whom it refuses ends the command.
-pub(super) async fn connect(
+/// Connects to one endpoint and runs `request`. The errors are nested as for [`connect`].
+pub(super) async fn query<T>(
     settings: &Settings,
     endpoint: &str,
-) -> Outcome<Result<Client, RequestError>> {
+    request: impl AsyncFnOnce(&Client) -> Result<T, RequestError>,
+) -> Outcome<Result<T, RequestError>> {
+    Ok(match connect(settings, endpoint).await? {
+        Ok(client) => request(&client).await,
+        Err(error) => Err(error),
+    })
+}
+
+/// Connects to one endpoint, with the command timeout as the deadline. The inner error means that
+/// this endpoint is unavailable. The outer error, such as a rejected login, aborts the command.
+async fn connect(settings: &Settings, endpoint: &str) -> Outcome<Result<Client, RequestError>> {
     let deadline = Instant::now() + settings.command_timeout;
     let client = Client::begin(settings, &[endpoint.to_owned()], Some(deadline))?;
     match client.log_in().await {
@@ -182,7 +177,7 @@ pub(super) async fn connect(
     }
 }
 
-/// The endpoints that get the request: as given, or all that the cluster's members advertise.
+/// The endpoints to query: `--endpoints`, or with `--cluster` the client URLs of all members.
 pub(super) async fn endpoints(call: &Call, settings: &Settings) -> Outcome<Vec<String>> {
     if !call.values.bool("cluster") {
         return Ok(call.values.words("endpoints").to_vec());

@@ -1,9 +1,9 @@
-//! Watches keys for commands that act on what they see instead of printing it.
+//! Watches keys for commands that act on the events: `lock`, `elect` and `make-mirror`.
 //!
-//! *Invariants.* [`Follower`] gives every event from its start revision on exactly once, over as
-//! many streams as that takes. When it cannot, it reports that history is missing or why it ended.
+//! *Invariants.* [`Follower`] delivers every event from its start revision exactly once, even if it
+//! has to reconnect. Otherwise it fails with the reason, such as a compaction.
 //!
-//! *Absent.* Many watches on one stream, and printing: see `watch`.
+//! *Absent.* Several watches on one stream, and printing; `watch` does both.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,18 +18,18 @@ use tonic::Status;
 use super::client::{Client, RequestError};
 use super::global::Settings;
 
-/// Between a stream that broke and the next one.
+/// The delay before a broken stream is reopened.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// etcd's text when the requested history is gone.
+/// etcd's error text for a revision that has been compacted.
 pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
-/// Why no more events come.
+/// The reason why a watch stopped delivering events.
 #[derive(Debug)]
 pub(super) enum Ended {
-    /// The revisions to begin at are not retained any more.
+    /// The start revision has been compacted.
     Compacted,
-    /// The member does not allow the watch, for this reason.
+    /// The member rejected the watch with this reason.
     Refused(String),
     /// The stream broke.
     Broken(RequestError),
@@ -45,16 +45,16 @@ impl std::fmt::Display for Ended {
     }
 }
 
-/// One watch on one stream.
+/// A single watch on its own stream.
 pub(super) struct Events {
     client: Rc<Client>,
-    /// Held, since a stream whose requests have ended is ended by the member.
+    /// Keeps the request stream open; the member ends the watch when that stream closes.
     _requests: mpsc::Sender<pb::WatchRequest>,
     responses: rpc::Responses<pb::WatchResponse>,
 }
 
 impl Events {
-    /// Requests a watch; whether it is granted shows in the first call of [`Events::next`].
+    /// Sends the create request. The first call of [`Events::next`] reports a rejection.
     pub(super) async fn open(
         client: Rc<Client>,
         request: pb::WatchCreateRequest,
@@ -67,7 +67,7 @@ impl Events {
         Ok(Events { client, _requests: requests, responses })
     }
 
-    /// The next events, or none with the revision up to which there are none.
+    /// Waits for the next response: either events, or a progress notification without events.
     pub(super) async fn next(&mut self) -> Result<pb::WatchResponse, Ended> {
         loop {
             let response = self.client.next(&mut self.responses).await.map_err(Ended::Broken)?;
@@ -88,16 +88,16 @@ impl Events {
     }
 }
 
-/// A watch that goes on over another stream when one breaks.
+/// A watch that resumes on a new stream when its stream breaks.
 pub(super) struct Follower {
     settings: Rc<Settings>,
-    /// Its start revision moves on with what has been given out.
+    /// The request that creates the watch. Its start revision advances as events are delivered.
     request: pb::WatchCreateRequest,
     events: Option<Events>,
 }
 
 impl Follower {
-    /// Watches a range of keys from a revision on.
+    /// Creates a follower for a key range, starting at `start_revision`.
     pub(super) fn new(
         settings: Rc<Settings>,
         (key, range_end): (Bytes, Bytes),
@@ -108,7 +108,7 @@ impl Follower {
         Follower { settings, request, events: None }
     }
 
-    /// The next response that has events.
+    /// Waits for the next response that contains events.
     pub(super) async fn next(&mut self) -> Result<pb::WatchResponse, Ended> {
         loop {
             match self.try_next().await {
@@ -142,8 +142,8 @@ impl Follower {
     }
 }
 
-/// Connects and logs in for as long as it takes, for a command that has been under way already.
-/// That the member knows the user no more is an error like any other then.
+/// Reconnects a running command, and retries the login until a member responds. A rejected login is
+/// returned as an ordinary request error.
 pub(super) async fn connect(settings: &Settings) -> Result<Client, RequestError> {
     let client = Client::begin(settings, &settings.endpoints, None)
         .map_err(|failure| Status::failed_precondition(failure.reason().to_owned()))?;

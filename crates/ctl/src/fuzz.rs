@@ -1,5 +1,5 @@
-//! What users type, almost right. How to run these for longer, and a failure again: see the crate
-//! `fuzz`.
+//! Fuzzes the parsers of `txn` and `watch` with almost valid input. The `fuzz` crate explains how
+//! to run longer and how to reproduce a failure.
 
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -16,7 +16,8 @@ const TXN: &str = "mod(\"k\") > \"5\"\nlease(`l`) = \"1f\"\nval(\"v\\x41\\u00e9\
 
 const WATCH: &str = "key \"end\\n\" --rev 7 --prefix=false --progress-notify -- sh -c 'x'";
 
-/// What Go's functions read is what they have written, and nothing else ends the program.
+/// Checks that the Go-compatible parsers read back what the formatters wrote, and never panic on
+/// mutated input.
 fn check_go(u: &mut Unstructured<'_>) -> Result<()> {
     let mut bytes = b"a \"\\\x07\xff\xc3\xa9\xf0\x9f\x98\x80'`\n".to_vec();
     mutate(u, &mut bytes)?;
@@ -56,7 +57,7 @@ fn lines_are_refused_or_understood() {
         let text = mutate_text(u, TXN)?;
         let mut input = text.as_bytes();
         let reading = std::pin::pin!(txn::read(&mut input, false));
-        // Before much is deleted there is a wait, for the user to think again; not here.
+        // A `del` of a range sleeps so that the user can interrupt it. Skip such inputs.
         let Poll::Ready(read) = reading.poll(&mut Context::from_waker(Waker::noop())) else {
             return Ok(Verdict::Refused);
         };

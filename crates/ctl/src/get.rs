@@ -1,7 +1,7 @@
 //! `get`: reads a key or a range of keys.
 
 use cli::command::{Arg, Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::{Flag, Values};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -14,29 +14,37 @@ use super::range::widen;
 pub(crate) static GET: Command = Command {
     name: "get",
     usage: "[options] <key> [range_end]",
-    short: "Gets the key or a range of keys",
+    short: "Print keys and their values",
+    long: "Print a key and its value, or all keys from <key> up to but not including\nrange_end.",
+    example: "{tool} get /config/mode\n\
+              {tool} get /config/ --prefix --keys-only\n\
+              # The value at an earlier revision\n\
+              {tool} get /config/mode --rev 42 --print-value-only\n\
+              # Count all keys\n\
+              {tool} get \"\" --prefix --count-only -w fields",
     group: Group::KeyValue,
     flags: &[
-        Flag::text("consistency", "l", "Linearizable(l) or Serializable(s)").one_of(&["l", "s"]),
-        Flag::text("order", "", "Order of results; ASCEND or DESCEND (ASCEND by default)")
-            .one_of(&["ASCEND", "DESCEND"]),
-        Flag::text("sort-by", "", "Sort target; CREATE, KEY, MODIFY, VALUE, or VERSION")
+        Flag::text(
+            "consistency",
+            "l",
+            "l (linearizable) is always current; s (serializable) may be stale",
+        )
+        .one_of(&["l", "s"]),
+        Flag::text("order", "", "Sort direction: ASCEND or DESCEND").one_of(&["ASCEND", "DESCEND"]),
+        Flag::text("sort-by", "", "Sort by KEY, VALUE, VERSION, CREATE or MODIFY revision")
             .one_of(&["CREATE", "KEY", "MODIFY", "VALUE", "VERSION"]),
-        Flag::int("limit", "Maximum number of results"),
-        Flag::bool("prefix", "Get keys with matching prefix"),
-        Flag::bool(
-            "from-key",
-            "Get keys that are greater than or equal to the given key using byte compare",
-        ),
-        Flag::int("rev", "Specify the kv revision"),
-        Flag::bool("keys-only", "Get only the keys"),
-        Flag::bool("count-only", "Get only the count"),
-        Flag::bool("print-value-only", "Only write values when using the \"simple\" output format"),
-        Flag::int("min-create-rev", "Minimum create revision"),
-        Flag::int("max-create-rev", "Maximum create revision"),
-        Flag::int("min-mod-rev", "Minimum modification revision"),
-        Flag::int("max-mod-rev", "Maximum modification revision"),
-        Flag::bool("stream", "Use the RangeStream RPC"),
+        Flag::int("limit", "Print at most this many keys; 0 means all"),
+        Flag::bool("prefix", "Read every key that starts with <key>"),
+        Flag::bool("from-key", "Read <key> and every key that sorts after it"),
+        Flag::int("rev", "Read the keys as they were at this revision; 0 means now"),
+        Flag::bool("keys-only", "Omit the values"),
+        Flag::bool("count-only", "Print only the number of keys; requires -w fields"),
+        Flag::bool("print-value-only", "Omit the keys; requires -w simple"),
+        Flag::int("min-create-rev", "Skip keys created before this revision"),
+        Flag::int("max-create-rev", "Skip keys created after this revision"),
+        Flag::int("min-mod-rev", "Skip keys last changed before this revision"),
+        Flag::int("max-mod-rev", "Skip keys last changed after this revision"),
+        Flag::bool("stream", "Receive the result in chunks, for very large ranges"),
     ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
@@ -44,30 +52,28 @@ pub(crate) static GET: Command = Command {
 
 async fn run(call: &mut Call) -> Outcome {
     let request = request(&call.values, &call.args)?;
-    let settings = global::settings(call)?;
-    let client = Client::connect(&settings).await?;
+    let client = global::connect(call).await?;
     let response = if call.values.bool("stream") {
         stream(&client, &request).await
     } else {
         client.send_repeatable(&rpc::kv::RANGE, &request).await
-    };
-    let response = response.map_err(RequestError::fail)?;
+    }?;
     let mut printer = global::printer(call);
     if call.values.bool("count-only") && printer.format != Format::Fields {
         let reason = "--count-only is only for `--write-out=fields`";
-        return Err(Failure::new(failure::BAD_ARGS, reason));
+        return Err(bad_args(reason));
     }
     if call.values.bool("print-value-only") {
         if printer.format != Format::Simple {
             let reason = "print-value-only is only for `--write-out=simple`";
-            return Err(Failure::new(failure::BAD_ARGS, reason));
+            return Err(bad_args(reason));
         }
         printer.value_only = true;
     }
     printer.print(&Output::Get(response))
 }
 
-/// Reads by `RangeStream`, and puts the pieces together.
+/// Reads with the `RangeStream` RPC and merges the chunks into one response.
 async fn stream(
     client: &Client,
     request: &pb::RangeRequest,
@@ -88,7 +94,8 @@ async fn stream(
     Ok(response)
 }
 
-/// Whether a value of `--consistency` means a serializable read.
+/// Whether `--consistency` selects a serializable read. The error for an invalid value quotes
+/// `shown`.
 pub(crate) fn is_serializable(values: &Values, shown: &str) -> Outcome<bool> {
     match values.text("consistency") {
         "s" => Ok(true),
@@ -100,29 +107,30 @@ pub(crate) fn is_serializable(values: &Values, shown: &str) -> Outcome<bool> {
     }
 }
 
-/// The request that the flags and arguments of `get` mean.
+/// Builds the request from the flags and arguments of `get`.
 pub(crate) fn request(values: &Values, args: &[Arg]) -> Outcome<pb::RangeRequest> {
-    let bad_args = |reason: &str| Err(Failure::new(failure::BAD_ARGS, reason));
     let Some(key) = args.first() else {
-        return bad_args(
+        return Err(bad_args(
             "get command needs one argument as key and an optional argument as range_end",
-        );
+        ));
     };
     let (prefix, from_key) = (values.bool("prefix"), values.bool("from-key"));
     let (keys_only, count_only) = (values.bool("keys-only"), values.bool("count-only"));
     if prefix && from_key {
-        return bad_args("`--prefix` and `--from-key` cannot be set at the same time, choose one");
+        return Err(bad_args(
+            "`--prefix` and `--from-key` cannot be set at the same time, choose one",
+        ));
     }
     if keys_only && count_only {
-        return bad_args(
+        return Err(bad_args(
             "`--keys-only` and `--count-only` cannot be set at the same time, choose one",
-        );
+        ));
     }
     let serializable = is_serializable(values, values.text("consistency"))?;
     if args.len() > 1 && (prefix || from_key) {
-        return bad_args(
+        return Err(bad_args(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
-        );
+        ));
     }
     let (target, order) = sorting(values)?;
     let (key, mut range_end) = widen(key.clone(), prefix, from_key);
@@ -166,12 +174,13 @@ fn sorting(values: &Values) -> Outcome<(SortTarget, SortOrder)> {
         "VERSION" => SortTarget::Version,
         _ => return Err(bad("target", sort_by)),
     };
-    // Keys come in ascending order anyhow, and the server need not read all to sort them.
+    // Keys are returned in ascending order anyway. An explicit order would make the server read all
+    // keys to sort them.
     let sorted = target == SortTarget::Key && order == SortOrder::Ascend;
     Ok((target, if sorted { SortOrder::None } else { order }))
 }
 
-/// The bounds `--min-X-rev` and `--max-X-rev`.
+/// The values of `--min-NAME-rev` and `--max-NAME-rev`. The error message uses `shown` for NAME.
 fn revisions(values: &Values, name: &str, shown: &str) -> Outcome<(i64, i64)> {
     let min = values.int(&format!("min-{name}-rev"));
     let max = values.int(&format!("max-{name}-rev"));

@@ -1,112 +1,84 @@
-//! The flags that every command takes, and the `ETCDCTL_*` variables that set them.
+//! The global flags, which every command accepts, and the `ETCDCTL_*` variables that set them.
 //!
-//! *Invariants.* A flag given on the command line and set by the environment is refused, so that
-//! neither silently wins.
+//! *Invariants.* Setting a flag both on the command line and in the environment is an error, so
+//! that neither silently overrides the other.
 //!
 //! *Contract.* `etcdctl/ctlv3/ctl.go`, `command/global.go` and `pkg/flags/flag.go` of etcd
 //! v3.7.
 
-use std::io::Write as _;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use base::go;
 use cli::command::Call;
 use cli::failure::{self, Failure, Outcome};
 use cli::flag::{Flag, Kind};
-use cli::output::caller;
+use cli::output::report;
 use cli::{discover, password};
 
+use super::client::{Client, RequestError};
 use super::print::{Format, Printer};
-use cli::tls::TlsOptions;
+pub(crate) use rpc::Credentials;
+use rpc::TlsOptions;
 
-/// The flags of the root, in the order of their names.
+/// The global flags, sorted by name.
 pub(crate) static FLAGS: [Flag; 21] = [
-    Flag::text(
-        "auth-jwt-token",
-        "",
-        "JWT token used for authentication (if this option is used, --user and --password should \
-         not be set)",
-    ),
-    Flag::text(
-        "cacert",
-        "",
-        "verify certificates of TLS-enabled secure servers using this CA bundle",
-    ),
-    Flag::text("cert", "", "identify secure client using this TLS certificate file"),
+    Flag::text("auth-jwt-token", "", "Authenticate with this JSON Web Token instead of --user"),
+    Flag::text("cacert", "", "Trust servers whose certificate is signed by a CA in this file"),
+    Flag::text("cert", "", "File with the TLS client certificate"),
     Flag::new(
         "command-timeout",
         Kind::Duration,
         "5s",
-        "timeout for short running command (excluding dial timeout)",
+        "Time limit of a command that does not wait for events",
     ),
-    Flag::bool("debug", "enable client-side debug logging"),
-    Flag::new("dial-timeout", Kind::Duration, "2s", "dial timeout for client connections"),
-    Flag::text(
-        "discovery-srv",
-        "",
-        "domain name to query for SRV records describing cluster endpoints",
-    )
-    .short('d'),
-    Flag::text("discovery-srv-name", "", "service name to query when using DNS discovery"),
-    Flag::new("endpoints", Kind::Words, "127.0.0.1:2379", "gRPC endpoints"),
-    Flag::bool("hex", "print byte strings as hex encoded strings"),
+    Flag::bool("debug", "Print the value of every global flag to stderr"),
+    Flag::new("dial-timeout", Kind::Duration, "2s", "Time limit for connecting and logging in"),
+    Flag::text("discovery-srv", "", "Find the endpoints in the SRV records of this domain")
+        .short('d'),
+    Flag::text("discovery-srv-name", "", "Suffix of the service name for --discovery-srv"),
+    Flag::new("endpoints", Kind::Words, "127.0.0.1:2379", "Client addresses of the members"),
+    Flag::bool("hex", "Print keys and values in hexadecimal"),
     Flag::new(
         "insecure-discovery",
         Kind::Bool,
         "true",
-        "accept insecure SRV records describing cluster endpoints",
+        "Also use endpoints without TLS that --discovery-srv finds",
     ),
     Flag::bool(
         "insecure-skip-tls-verify",
-        "skip server certificate verification (CAUTION: this option should be enabled only for \
-         testing purposes)",
+        "Accept any server certificate; this is unsafe outside of tests",
     ),
     Flag::new(
         "insecure-transport",
         Kind::Bool,
         "true",
-        "disable transport security for client connections",
+        "Connect without TLS unless the endpoint or a certificate flag asks for it",
     ),
-    Flag::new("keepalive-time", Kind::Duration, "2s", "keepalive time for client connections"),
+    Flag::new(
+        "keepalive-time",
+        Kind::Duration,
+        "2s",
+        "Interval between pings; at least 10s is used",
+    ),
     Flag::new(
         "keepalive-timeout",
         Kind::Duration,
         "6s",
-        "keepalive timeout for client connections",
+        "Close a connection if a ping gets no answer within this time",
     ),
-    Flag::text("key", "", "identify secure client using this TLS key file"),
-    Flag::int(
-        "max-recv-bytes",
-        "client-side response receive limit in bytes (if 0, it defaults to \"math.MaxInt32\")",
-    ),
-    Flag::int(
-        "max-request-bytes",
-        "client-side request send limit in bytes (if 0, it defaults to 2.0 MiB (2 * 1024 * 1024).)",
-    ),
-    Flag::text(
-        "password",
-        "",
-        "password for authentication (if this option is used, --user option shouldn't include \
-         password)",
-    ),
-    Flag::text(
-        "user",
-        "",
-        "username[:password] for authentication (prompt if password is not supplied)",
-    ),
-    Flag::text(
-        "write-out",
-        "simple",
-        "set the output format (fields, json, protobuf, simple, table)",
-    )
-    .short('w')
-    .one_of(&cli::output::FORMATS),
+    Flag::text("key", "", "File with the private key for --cert"),
+    Flag::int("max-recv-bytes", "Largest response to accept, in bytes; 0 means 2 GiB"),
+    Flag::int("max-request-bytes", "Largest request to send, in bytes; 0 means 2 MiB"),
+    Flag::text("password", "", "Password of --user; all of --user is then the name"),
+    Flag::text("user", "", "Log in as NAME:PASSWORD, or as NAME with a password prompt"),
+    Flag::text("write-out", "simple", "Output format: simple, json, fields, table or protobuf")
+        .short('w')
+        .one_of(&cli::output::FORMATS),
 ];
 
-/// Variables that `watch` reads itself.
+/// The environment variables that `watch` reads itself.
 const WATCH_VARIABLES: [&str; 2] = ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
-/// What the client needs to know.
+/// The connection settings, taken from the global flags.
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
@@ -114,27 +86,19 @@ pub(crate) struct Settings {
     pub(crate) command_timeout: Duration,
     pub(crate) keepalive_time: Duration,
     pub(crate) keepalive_timeout: Duration,
-    /// Only if they were given.
+    /// The limit on a request's size; `None` selects the default.
     pub(crate) send_bytes_max: Option<usize>,
     pub(crate) receive_bytes_max: Option<usize>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) tls: TlsOptions,
 }
 
-/// Who sends the requests.
-#[derive(Clone)]
-pub(crate) enum Credentials {
-    Token(String),
-    Password { user: String, password: String },
-}
-
-/// Takes the environment in, checks the global flags and returns the settings of the client.
+/// Applies the environment, validates the global flags and returns the connection settings.
 pub(crate) fn settings(call: &mut Call) -> Outcome<Settings> {
     take_environment(call)?;
     if call.values.bool("debug") {
-        let mut stderr = std::io::stderr().lock();
-        for (variable, value) in shown(call) {
-            let _ = writeln!(stderr, "{variable}={}", without_secret(&variable, &value));
+        for (variable, value) in debug_variables(call) {
+            report(format!("{variable}={}", without_secret(&variable, &value)));
         }
     }
     let endpoints = endpoints(call)?;
@@ -156,12 +120,28 @@ pub(crate) fn settings(call: &mut Call) -> Outcome<Settings> {
     })
 }
 
+/// Connects for a command that must finish within `--command-timeout`.
+pub(crate) async fn connect(call: &mut Call) -> Outcome<Client> {
+    Client::connect(&settings(call)?).await
+}
+
+/// Connects for a command that has no timeout.
+pub(crate) async fn connect_unbounded(call: &mut Call) -> Outcome<Client> {
+    Client::connect_unbounded(&settings(call)?).await
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Failure {
+        error.fail()
+    }
+}
+
 fn is_watch(call: &Call) -> bool {
     call.command.name == "watch"
 }
 
-/// Every inherited flag as its variable, with its value.
-fn shown(call: &Call) -> Vec<(String, String)> {
+/// The variable name and the current value of every inherited flag, for `--debug`.
+fn debug_variables(call: &Call) -> Vec<(String, String)> {
     let show = |flag: &&Flag| (variable(flag.name), call.values.show(flag.name));
     let mut shown: Vec<_> = call.inherited.iter().map(show).collect();
     if is_watch(call) {
@@ -171,29 +151,13 @@ fn shown(call: &Call) -> Vec<(String, String)> {
     shown
 }
 
-/// The endpoints of the SRV records, or those that were given.
+/// The endpoints from SRV records, or `--endpoints` if there are no such records.
 fn endpoints(call: &Call) -> Outcome<Vec<String>> {
     let values = &call.values;
-    let domain = values.text("discovery-srv");
-    let mut found = Vec::new();
-    if !domain.is_empty() {
-        found = discover::endpoints(domain, values.text("discovery-srv-name"))?;
-    }
-    if !values.bool("insecure-discovery") {
-        found.retain(|endpoint| {
-            let is_secure = !endpoint.starts_with("http://");
-            if !is_secure {
-                let endpoint = go::quote(endpoint.as_bytes());
-                let line = format!("ignoring discovered insecure endpoint {endpoint}\n");
-                let _ = std::io::stderr().write_all(line.as_bytes());
-            }
-            is_secure
-        });
-    }
-    if found.is_empty() {
-        found = values.words("endpoints").iter().map(|e| e.trim().to_owned()).collect();
-    }
-    Ok(found)
+    let (domain, name) = (values.text("discovery-srv"), values.text("discovery-srv-name"));
+    let found = discover::endpoints(domain, name, values.bool("insecure-discovery"))?;
+    let given = values.words("endpoints").iter().map(|endpoint| endpoint.trim().to_owned());
+    Ok(if found.is_empty() { given.collect() } else { found })
 }
 
 fn tls(call: &Call) -> Outcome<TlsOptions> {
@@ -204,9 +168,9 @@ fn tls(call: &Call) -> Outcome<TlsOptions> {
             return Err(Failure::new(failure::BAD_ARGS, reason));
         }
     }
-    // Records that must be trusted name servers of their domain.
-    let is_loose = values.bool("insecure-discovery");
-    let server_name = if is_loose { "" } else { values.text("discovery-srv") };
+    // With secure discovery, servers must belong to the discovery domain.
+    let is_insecure = values.bool("insecure-discovery");
+    let server_name = if is_insecure { "" } else { values.text("discovery-srv") };
     Ok(TlsOptions {
         cert: values.text("cert").to_owned(),
         key: values.text("key").to_owned(),
@@ -217,13 +181,13 @@ fn tls(call: &Call) -> Outcome<TlsOptions> {
     })
 }
 
-/// How the response is to be printed.
+/// The printer that `--write-out` and `--hex` select.
 pub(crate) fn printer(call: &Call) -> Printer {
     let format = Format::of(&call.values).unwrap_or(Format::Simple);
     Printer { format, hex: call.values.bool("hex"), value_only: false }
 }
 
-/// Sets flags that are not given from the environment.
+/// Sets flags that are missing from the command line from their `ETCDCTL_*` variables.
 pub(super) fn take_environment(call: &mut Call) -> Outcome {
     let mut used = Vec::new();
     for flag in &call.inherited {
@@ -234,7 +198,7 @@ pub(super) fn take_environment(call: &mut Call) -> Outcome {
         if let Ok(value) = std::env::var(&variable)
             && !value.is_empty()
         {
-            // As etcdctl does, a value that does not parse leaves the default.
+            // As in etcdctl, an invalid value is ignored and the default stays.
             let _ = call.values.set(flag.name, &value);
             used.push(variable);
         }
@@ -264,12 +228,7 @@ pub(super) fn take_environment(call: &mut Call) -> Outcome {
         if name.starts_with("ETCDCTL_") {
             let value = value.to_string_lossy();
             let setting = format!("{name}={}", without_secret(&name, &value));
-            let text = log_line(
-                "warn",
-                "unrecognized environment variable",
-                &[("environment-variable", &setting)],
-            );
-            let _ = std::io::stderr().write_all(text.as_bytes());
+            log("warn", "unrecognized environment variable", &[("environment-variable", &setting)]);
         }
     }
     Ok(())
@@ -292,17 +251,17 @@ fn credentials(call: &Call) -> Outcome<Option<Credentials>> {
     Ok(Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() }))
 }
 
-/// `dial-timeout` becomes `ETCDCTL_DIAL_TIMEOUT`.
+/// The environment variable of a flag: `dial-timeout` becomes `ETCDCTL_DIAL_TIMEOUT`.
 fn variable(flag: &str) -> String {
     format!("ETCDCTL_{}", flag.replace('-', "_").to_ascii_uppercase())
 }
 
-/// Shown instead of a secret.
+/// The placeholder that is printed instead of a secret.
 const HIDDEN: &str = "***";
-/// What a variable's name contains whose value is secret.
+/// A variable is secret if its name contains one of these words.
 const SECRETS: [&str; 3] = ["PASSWORD", "SECRET", "TOKEN"];
 
-/// The value of a variable, as others may see it. A user may come with a password.
+/// The value of a variable with secrets masked, including the password in `user:password`.
 fn without_secret(variable: &str, value: &str) -> String {
     if value.is_empty() {
         return String::new();
@@ -316,24 +275,22 @@ fn without_secret(variable: &str, value: &str) -> String {
     }
 }
 
-/// A log line as etcd's tools write it to stderr.
+/// Writes a JSON log line to stderr.
+#[track_caller]
+pub(crate) fn log(level: &str, message: &str, fields: &[(&str, &str)]) {
+    report(log_line(level, message, fields).trim_end());
+}
+
+/// Formats a JSON log line in the format of etcd's tools. `level` is `info`, `warn` or `fatal`.
 #[track_caller]
 pub(crate) fn log_line(level: &str, message: &str, fields: &[(&str, &str)]) -> String {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let caller = caller();
-    let time = go::timestamp(now, 0);
-    let mut out = String::from("{");
-    let head = [("level", level), ("ts", time.as_str()), ("caller", &caller), ("msg", message)];
-    for (index, (name, value)) in head.iter().chain(fields).enumerate() {
-        if index > 0 {
-            out.push(',');
-        }
-        go::json_string(&mut out, name);
-        out.push(':');
-        go::json_string(&mut out, value);
-    }
-    out.push_str("}\n");
-    out
+    let line = match level {
+        "info" => telemetry::log::info(message),
+        "fatal" => telemetry::log::fatal(message),
+        _ => telemetry::log::warn(message),
+    };
+    let entry = fields.iter().fold(line, |line, (name, value)| line.field(name, value)).finish();
+    entry.map_or(String::new(), |entry| String::from_utf8_lossy(&entry.bytes).into_owned())
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! `lease`: grants, revokes, inspects and keeps leases alive.
+//! `lease`: grants, revokes, inspects and renews leases.
 
 use std::time::Duration;
 
 use base::go;
 use cli::command::{Arg, Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use tokio::sync::mpsc;
@@ -15,13 +15,12 @@ use super::client::{Client, RequestError};
 use super::global;
 use super::print::{Format, Output, Printer, print};
 
-/// Between two attempts to open the stream again.
+/// The delay before the keepalive stream is reopened.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) static LEASE: Command = Command {
     name: "lease",
-    short: "Lease related commands. Use `etcdctl lease --help` to see subcommands",
-    long: "Lease related commands",
+    short: "Manage leases, which delete their keys when they expire",
     group: Group::KeyValue,
     commands: &[&GRANT, &REVOKE, &TIME_TO_LIVE, &LIST, &KEEP_ALIVE],
     ..Command::EMPTY
@@ -30,7 +29,8 @@ pub(crate) static LEASE: Command = Command {
 static GRANT: Command = Command {
     name: "grant",
     usage: "<ttl>",
-    short: "Creates leases",
+    short: "Create a lease with a TTL in seconds, and print its ID",
+    example: "{tool} lease grant 60\n{tool} put /workers/1 up --lease 694d77aa9e38260f",
     run: Some(|call| Box::pin(grant(call))),
     ..Command::EMPTY
 };
@@ -38,7 +38,8 @@ static GRANT: Command = Command {
 static REVOKE: Command = Command {
     name: "revoke",
     usage: "<leaseID>",
-    short: "Revokes leases",
+    short: "End a lease now, and delete its keys",
+    example: "{tool} lease revoke 694d77aa9e38260f",
     run: Some(|call| Box::pin(revoke(call))),
     ..Command::EMPTY
 };
@@ -46,15 +47,17 @@ static REVOKE: Command = Command {
 static TIME_TO_LIVE: Command = Command {
     name: "timetolive",
     usage: "<leaseID> [options]",
-    short: "Get lease information",
-    flags: &[Flag::bool("keys", "Get keys attached to this lease")],
+    short: "Show a lease's granted and remaining TTL",
+    example: "{tool} lease timetolive 694d77aa9e38260f --keys",
+    flags: &[Flag::bool("keys", "Also list the keys that are attached to the lease")],
     run: Some(|call| Box::pin(time_to_live(call))),
     ..Command::EMPTY
 };
 
 static LIST: Command = Command {
     name: "list",
-    short: "List all active leases",
+    short: "List the IDs of all leases",
+    example: "{tool} lease list",
     run: Some(|call| Box::pin(list(call))),
     ..Command::EMPTY
 };
@@ -62,32 +65,31 @@ static LIST: Command = Command {
 static KEEP_ALIVE: Command = Command {
     name: "keep-alive",
     usage: "[options] <leaseID>",
-    short: "Keeps leases alive (renew)",
-    flags: &[Flag::bool(
-        "once",
-        "Resets the keep-alive time to its original value and cobrautl.Exits immediately",
-    )],
+    short: "Renew a lease repeatedly until interrupted",
+    example: "{tool} lease keep-alive 694d77aa9e38260f",
+    flags: &[Flag::bool("once", "Renew the lease once and exit")],
     run: Some(|call| Box::pin(keep_alive(call))),
     ..Command::EMPTY
 };
 
-/// The only argument, which must be there.
+/// The command's only argument. `usage` is the error for any other number of arguments.
 fn argument<'a>(call: &'a Call, usage: &str) -> Outcome<&'a Arg> {
     match call.args.as_slice() {
         [only] => Ok(only),
-        _ => Err(Failure::new(failure::BAD_ARGS, usage)),
+        _ => Err(bad_args(usage)),
     }
 }
 
-/// A lease id as people write it.
+/// Parses a hexadecimal lease ID.
 fn lease_id(arg: &Arg) -> Outcome<i64> {
     go::parse_int(&String::from_utf8_lossy(arg), 16).map_err(|error| {
         let reason = format!("bad lease ID arg ({error}), expecting ID in Hex");
-        Failure::new(failure::BAD_ARGS, reason)
+        bad_args(reason)
     })
 }
 
-/// The end of a lease command other than `grant` and `revoke`.
+/// Converts the error of a lease command other than `grant` and `revoke`, with etcdctl's exit code
+/// 2.
 fn fail(error: RequestError) -> Failure {
     Failure::new(failure::BAD_CONNECTION, error)
 }
@@ -95,10 +97,9 @@ fn fail(error: RequestError) -> Failure {
 async fn grant(call: &mut Call) -> Outcome {
     let ttl = argument(call, "lease grant command needs TTL argument")?;
     let ttl = go::parse_int(&String::from_utf8_lossy(ttl), 10)
-        .map_err(|error| Failure::new(failure::BAD_ARGS, format!("bad TTL ({error})")))?;
+        .map_err(|error| bad_args(format!("bad TTL ({error})")))?;
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let settings = global::settings(call)?;
-    let client = Client::connect(&settings).await?;
+    let client = global::connect(call).await?;
     let response = client.send_repeatable(&rpc::lease::LEASE_GRANT, &request).await;
     let response = response.map_err(|error| {
         Failure::new(failure::ERROR, format!("failed to grant lease ({error})"))
@@ -109,8 +110,7 @@ async fn grant(call: &mut Call) -> Outcome {
 async fn revoke(call: &mut Call) -> Outcome {
     let id = lease_id(argument(call, "lease revoke command needs 1 argument")?)?;
     let request = pb::LeaseRevokeRequest { id };
-    let settings = global::settings(call)?;
-    let client = Client::connect(&settings).await?;
+    let client = global::connect(call).await?;
     let response = client.send_repeatable(&rpc::lease::LEASE_REVOKE, &request).await;
     let response = response.map_err(|error| {
         Failure::new(failure::ERROR, format!("failed to revoke lease ({error})"))
@@ -122,16 +122,14 @@ async fn time_to_live(call: &mut Call) -> Outcome {
     let id = lease_id(argument(call, "lease timetolive command needs lease ID as argument")?)?;
     let keys = call.values.bool("keys");
     let request = pb::LeaseTimeToLiveRequest { id, keys };
-    let settings = global::settings(call)?;
-    let client = Client::connect_unbounded(&settings).await?;
+    let client = global::connect_unbounded(call).await?;
     let response = client.send_repeatable(&rpc::lease::LEASE_TIME_TO_LIVE, &request).await;
     let response = response.map_err(fail)?;
     global::printer(call).print(&Output::TimeToLive { response, keys })
 }
 
 async fn list(call: &mut Call) -> Outcome {
-    let settings = global::settings(call)?;
-    let client = Client::connect_unbounded(&settings).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::LeaseLeasesRequest {};
     let response = client.send_repeatable(&rpc::lease::LEASE_LEASES, &request).await;
     let response = response.map_err(fail)?;
@@ -142,7 +140,8 @@ async fn keep_alive(call: &mut Call) -> Outcome {
     let id = lease_id(argument(call, "lease keep-alive command needs lease ID as argument")?)?;
     let settings = global::settings(call)?;
     let printer = global::printer(call);
-    // Until the first response nobody knows how long the lease lives.
+    // The lease's TTL is unknown until the first response, so wait a little longer than the dial
+    // timeout.
     let mut until = Instant::now() + settings.dial_timeout + Duration::from_secs(1);
     let client = Client::connect_unbounded(&settings).await?;
     if call.values.bool("once") {
@@ -156,7 +155,7 @@ async fn keep_alive(call: &mut Call) -> Outcome {
     }
     while renew(&client, id, &printer, &mut until).await? && Instant::now() < until {
         sleep(RETRY_INTERVAL).await;
-        // The member that knew the token may have gone.
+        // The member that issued the auth token may be down, so get a new token.
         if let Ok(again) = timeout_at(until, client.log_in_again()).await {
             again.map_err(fail)?;
         }
@@ -167,8 +166,8 @@ async fn keep_alive(call: &mut Call) -> Outcome {
     Ok(())
 }
 
-/// Renews the lease over one stream for as long as that lasts, and moves the moment until which
-/// the lease lives. Returns whether another stream may go on with it.
+/// Renews the lease over one stream until that stream fails, and advances `until` to the lease's
+/// expiry time. Returns whether a new stream should be tried.
 async fn renew(client: &Client, id: i64, printer: &Printer, until: &mut Instant) -> Outcome<bool> {
     let opened = timeout_at(*until, Stream::open(client, id)).await;
     let Ok(opened) = opened else { return Ok(false) };
@@ -193,23 +192,24 @@ async fn renew(client: &Client, id: i64, printer: &Printer, until: &mut Instant)
     }
 }
 
-/// A stream of renewals of one lease.
+/// A keepalive stream for one lease.
 pub(super) struct Stream {
     requests: mpsc::Sender<pb::LeaseKeepAliveRequest>,
     responses: rpc::Responses<pb::LeaseKeepAliveResponse>,
-    /// The request that opened the stream has got no response yet.
-    fresh: bool,
+    /// Whether the response to the initial request is still unread.
+    is_first_pending: bool,
 }
 
 impl Stream {
-    /// Opens the stream with a first renewal, since a server may send nothing before one.
+    /// Opens the stream and sends the first renewal, because a server may send nothing until it
+    /// gets a request.
     pub(super) async fn open(client: &Client, id: i64) -> Result<Stream, RequestError> {
         let (requests, queue) = mpsc::channel(1);
         let first = pb::LeaseKeepAliveRequest { id };
         requests.try_send(first).expect("a new channel has room for one");
         let method = &rpc::lease::LEASE_KEEP_ALIVE;
         let responses = client.open(method, ReceiverStream::new(queue)).await?;
-        Ok(Stream { requests, responses, fresh: true })
+        Ok(Stream { requests, responses, is_first_pending: true })
     }
 
     pub(super) async fn renew(
@@ -217,8 +217,8 @@ impl Stream {
         client: &Client,
         id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, RequestError> {
-        let broken = || tonic::Status::unavailable("the stream has ended");
-        if !std::mem::take(&mut self.fresh) {
+        let broken = || tonic::Status::unavailable("the member closed the keepalive stream");
+        if !std::mem::take(&mut self.is_first_pending) {
             let request = pb::LeaseKeepAliveRequest { id };
             self.requests.send(request).await.map_err(|_| broken())?;
         }

@@ -1,4 +1,4 @@
-//! `quorate ctl`: sends requests to members from the command line, in etcdctl's words.
+//! `quorate ctl`: the command-line client, compatible with etcdctl.
 //!
 //! ```text
 //!  words ─► cli::tool ─► the command's module ─► client ─► pool ─► member
@@ -6,13 +6,13 @@
 //!                             print (simple, json, fields, table, protobuf)
 //! ```
 //!
-//! Each command is one `Command` in a module of its own: its help, its flags, its effect.
+//! Each command has a module that holds its help, its flags and its implementation.
 //!
-//! *Invariants.* stdout, stderr and exit codes are etcdctl's, byte for byte; what differs is
-//! listed in COMPAT.md.
+//! *Invariants.* stdout, stderr and exit codes equal etcdctl's byte for byte, except for help
+//! texts, the lines of `hint`, and the deviations listed in COMPAT.md.
 //!
-//! *Absent.* Files of members: `snapshot status` and `restore` are those of `utl`. The log lines
-//! that the Go client writes when it retries, and those of gRPC under `--debug`.
+//! *Absent.* Access to a member's files: `snapshot status` and `snapshot restore` call `utl`. The
+//! log lines of the Go client's retries, and gRPC's log lines under `--debug`.
 //!
 //! *Contract.* `etcdctl/` of etcd v3.7.
 
@@ -32,12 +32,12 @@ mod events;
 mod fuzz;
 mod get;
 mod global;
+mod hint;
 mod lease;
 mod lock;
 mod member;
 mod mirror;
 mod move_leader;
-mod pool;
 mod print;
 mod put;
 mod range;
@@ -57,13 +57,20 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use cli::command::{Command, Group};
+use cli::failure::Failure;
 use cli::{completion, help, tool};
 
 use print::print;
 
 static ROOT: Command = Command {
     name: "etcdctl",
-    short: "A simple command line client for etcd3.",
+    short: "Read and write keys, and administer a Quorate or etcd cluster",
+    long: "Read and write keys, and administer a Quorate or etcd cluster.\n\n\
+           Requests go to 127.0.0.1:2379 unless --endpoints names other members. Set\n\
+           ETCDCTL_API=2 for the commands of the v2 API.",
+    example: "{tool} put greeting hello\n\
+              {tool} get greeting\n\
+              {tool} --endpoints https://10.0.0.1:2379 --cacert ca.pem endpoint health",
     inherited: &global::FLAGS,
     commands: &[
         &get::GET,
@@ -97,73 +104,28 @@ static ROOT: Command = Command {
     ..Command::EMPTY
 };
 
-/// The help of `completion`.
-const COMPLETION_LONG: &str = "To load completions:
+static COMPLETION: Command = Command { group: Group::Utility, ..completion::COMPLETION };
 
-Bash:
-
-  $ source <(etcdctl completion bash)
-
-  # To load completions for each session, execute once:
-  # Linux:
-  $ etcdctl completion bash > /etc/bash_completion.d/etcdctl
-  # macOS:
-  $ etcdctl completion bash > /usr/local/etc/bash_completion.d/etcdctl
-
-Zsh:
-
-  # If shell completion is not already enabled in your environment,
-  # you will need to enable it.  You can execute the following once:
-
-  $ echo \"autoload -U compinit; compinit\" >> ~/.zshrc
-
-  # To load completions for each session, execute once:
-  $ etcdctl completion zsh > \"${fpath[1]}/_etcdctl\"
-
-  # You will need to start a new shell for this setup to take effect.
-
-fish:
-
-  $ etcdctl completion fish | source
-
-  # To load completions for each session, execute once:
-  $ etcdctl completion fish > ~/.config/fish/completions/etcdctl.fish
-
-PowerShell:
-
-  PS> etcdctl completion powershell | Out-String | Invoke-Expression
-
-  # To load completions for every new session, run:
-  PS> etcdctl completion powershell > etcdctl.ps1
-  # and source this file from your PowerShell profile.
-";
-
-static COMPLETION: Command =
-    Command { long: COMPLETION_LONG, group: Group::Utility, ..completion::COMPLETION };
-
-static HELP: Command = Command {
-    long: "Help provides help for any command in the application.\n\
-           Simply type etcdctl help [path to command] for full details.",
-    group: Group::Utility,
-    ..tool::HELP
-};
+static HELP: Command = Command { group: Group::Utility, ..tool::HELP };
 
 static OPTIONS: Command = Command {
     name: "options",
-    short: "Show the global command-line flags",
+    short: "List the flags that every command accepts",
     group: Group::Utility,
     run: Some(|_| Box::pin(async { print(help::options(&ROOT).as_bytes()) })),
     ..Command::EMPTY
 };
 
-/// Whether there is a command of this name.
+/// Whether the v3 API has a top-level command with this name.
 pub fn has_command(name: &str) -> bool {
     ROOT.commands.iter().any(|command| command.name == name)
 }
 
-/// Runs the command that `args` (without the program's name) mean, and returns the exit code.
+/// Runs the command that `args` name, and returns the exit code. `args` excludes the program's
+/// name.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    tool::main(&ROOT, args)
+    let with_hint = |failure: Failure| Failure { text: hint::add(failure.text), ..failure };
+    tool::exit(args, |line| tool::dispatch(&ROOT, line).map_err(with_hint))
 }
 
 #[cfg(test)]
@@ -175,7 +137,7 @@ mod tests {
         text.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
     }
 
-    /// The path of names and the words left over, or the unknown word.
+    /// The command path and the remaining words of a command line, or its unknown word.
     fn found(text: &str) -> String {
         match command::find(&ROOT, words(text)) {
             Ok((path, rest)) => {
@@ -224,18 +186,37 @@ mod tests {
         visit(&[&ROOT]);
     }
 
+    /// An example that no longer parses would mislead users.
+    #[test]
+    fn examples_use_existing_commands_and_flags() {
+        fn visit(command: &'static Command) -> usize {
+            let mut count = 0;
+            for (_, line) in command.example.lines().filter_map(|line| line.split_once("{tool} ")) {
+                let (path, args) = command::find(&ROOT, words(line)).expect(line);
+                // The examples of `completion` continue with shell syntax.
+                let is_shell = command.name == "completion";
+                assert!(path[path.len() - 1].run.is_some(), "{line}");
+                assert!(is_shell || command::parse(&path, vec![], args).is_ok(), "{line}");
+                count += 1;
+            }
+            count + command.commands.iter().map(|child| visit(child)).sum::<usize>()
+        }
+        assert!(visit(&ROOT) > 50);
+    }
+
     #[test]
     fn help_is_laid_out_as_cobra_does() {
         let (path, _) = command::find(&ROOT, words("endpoint hashkv")).unwrap();
         assert_eq!(
             help::help(&path),
-            "Prints the KV history hash for each endpoint in --endpoints\n\n\
+            "Print a hash of each member's keyspace, to compare members\n\n\
              Usage:\n  etcdctl endpoint hashkv [flags]\n\n\
-             Flags:\n  -h, --help      help for hashkv\n      \
-             --rev int   maximum revision to hash (default: latest revision)\n\n\
-             Global Flags:\n      --cluster   use all endpoints from the cluster member list\n\
-             Use \"etcdctl options\" for a list of global command-line options \
-             (applies to all commands).\n"
+             Examples:\n  etcdctl endpoint hashkv --cluster --rev 1000\n\n\
+             Flags:\n  -h, --help      Show this help\n      \
+             --rev int   Hash the history up to this revision; 0 means the current one\n\n\
+             Global Flags:\n      --cluster   Query every member of the cluster, not only \
+             --endpoints\n\
+             Run \"etcdctl options\" to list the global flags, such as --endpoints.\n"
         );
         assert_eq!(
             help::unknown_command(&ROOT, &b"pit".to_vec()),

@@ -1,44 +1,53 @@
-//! `lock`: holds a named lock, for as long as a command runs or until a signal.
+//! `lock`: holds a named lock while a program runs, or until a signal arrives.
 //!
-//! *Invariants.* However the command ends, it first gives up the lock, or its position in the
-//! queue: a signal, a lost lease and every error come by there. A second signal does not wait for
-//! that.
+//! *Invariants.* Before exiting, the command releases the lock or leaves the queue, whether the
+//! cause is a signal, a lost lease or an error. A second signal exits without waiting for the
+//! release.
 //!
 //! *Contract.* `command/lock_command.go` and `client/v3/concurrency/mutex.go` of etcd v3.7.
 
 use std::ffi::OsStr;
-use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::process::{Command as Process, ExitStatus, Stdio};
+use std::process::{ExitStatus, Stdio};
 
-use cli::child::{exit_reason, start_reason};
+use cli::child::{self, exit_reason, start_reason};
 use cli::command::{Arg, Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{Failure, Outcome, bad_args};
 use cli::flag::{Flag, Kind};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 
 use super::client::RequestError;
-use super::global::{self, log_line};
+use super::global;
 use super::print::Output;
 use super::session::{
     Interrupts, Session, TTL_DEFAULT, created_at, fail, first_created, one_key, operation,
 };
 
-/// What a command that a signal killed counts as.
+/// The exit code when a signal killed the program that ran under the lock.
 const KILLED: u8 = 255;
-/// The lease of a holder is lost.
+/// The error when the lease expires while the lock is held.
 const EXPIRED: &str = "session expired";
-/// The lease of one who waits is lost.
-const EXPIRED_IN_LINE: &str = "mutex: session is expired";
+/// The error when the lease expires while waiting for the lock.
+const EXPIRED_IN_QUEUE: &str = "mutex: session is expired";
 
 pub(crate) static LOCK: Command = Command {
     name: "lock",
-    usage: "<lockname> [exec-command arg1 arg2 ...]",
-    short: "Acquires a named lock",
+    usage: "<name> [program [argument ...]]",
+    short: "Hold a distributed lock, optionally while a program runs",
+    long: "Wait for a distributed lock, and hold it while a program runs.\n\n\
+           The program gets the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and its exit code\n\
+           is passed on. Without a program, the lock is held until the command is\n\
+           interrupted.",
+    example: "{tool} lock migration -- ./migrate.sh --all",
     group: Group::Concurrency,
-    flags: &[Flag::new("ttl", Kind::Int, "10", "timeout for session")],
+    flags: &[Flag::new(
+        "ttl",
+        Kind::Int,
+        "10",
+        "Seconds until the lock is freed if this process dies",
+    )],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -46,7 +55,7 @@ pub(crate) static LOCK: Command = Command {
 async fn run(call: &mut Call) -> Outcome {
     if call.args.is_empty() {
         let reason = "lock takes a lock name argument and an optional command to execute";
-        return Err(Failure::new(failure::BAD_ARGS, reason));
+        return Err(bad_args(reason));
     }
     let settings = global::settings(call)?;
     let session = Session::open(settings, time_to_live(call.values.int("ttl"))).await?;
@@ -58,32 +67,31 @@ async fn run(call: &mut Call) -> Outcome {
     ended.and(released)
 }
 
-/// What was requested, or the default with etcd's line if that is no time.
+/// Returns `given` if it is positive. Otherwise logs etcd's warning and returns the default TTL.
 fn time_to_live(given: i64) -> i64 {
     if given > 0 {
         return given;
     }
-    let line = log_line(
+    global::log(
         "warn",
         "WithTTL(): TTL should be > 0, preserving current TTL",
         &[("current-session-ttl", &TTL_DEFAULT.to_string())],
     );
-    let _ = std::io::stderr().write_all(line.as_bytes());
     TTL_DEFAULT
 }
 
-/// A position in the queue for a lock.
+/// This process's entry in the queue for a lock.
 struct Lock {
     session: Session,
     key: Arg,
 }
 
 impl Lock {
-    /// Takes the lock, and holds it for as long as the command runs or until a signal comes. The
-    /// caller gives it up, whatever comes of this.
+    /// Acquires the lock, and holds it while the program runs or until a signal arrives. The caller
+    /// must release the lock, even after an error.
     async fn hold(&self, call: &Call, prefix: &[u8], interrupts: &mut Interrupts) -> Outcome {
         let session = &self.session;
-        let taken = session.unless_stopped(interrupts, EXPIRED_IN_LINE, self.take(prefix));
+        let taken = session.unless_stopped(interrupts, EXPIRED_IN_QUEUE, self.acquire(prefix));
         let revision = taken.await?;
         if call.args.len() > 1 {
             let command = execute(call.args[1..].to_vec(), self.key.clone(), revision);
@@ -99,9 +107,9 @@ impl Lock {
         session.hold(interrupts, EXPIRED).await
     }
 
-    /// Waits in the queue until the lock is this one's. Returns the revision at which that was
-    /// known.
-    async fn take(&self, prefix: &[u8]) -> Outcome<i64> {
+    /// Joins the queue and waits until this process holds the lock. Returns the revision at which
+    /// ownership was confirmed.
+    async fn acquire(&self, prefix: &[u8]) -> Outcome<i64> {
         let put = pb::PutRequest {
             key: self.key.clone().into(),
             lease: self.session.lease,
@@ -126,7 +134,7 @@ impl Lock {
         self.session.wait_for_turn(prefix, own).await.map_err(fail)?;
         let response = self.session.range(&one_key(&self.key)).await.map_err(fail)?;
         if response.kvs.is_empty() {
-            return Err(fail(EXPIRED_IN_LINE));
+            return Err(fail(EXPIRED_IN_QUEUE));
         }
         Ok(response.header.map_or(0, |header| header.revision))
     }
@@ -139,14 +147,14 @@ impl Lock {
     }
 }
 
-/// Runs the command of a lock. Signals are for it to take: a terminal sends them to both.
+/// Runs the program under the lock. Signals are not forwarded, because a terminal sends them to
+/// both processes.
 async fn execute(command: Vec<Arg>, key: Arg, revision: i64) -> Outcome {
     let name = command[0].clone();
     let run = move || -> std::io::Result<ExitStatus> {
-        let words: Vec<&OsStr> = command.iter().map(|word| OsStr::from_bytes(word)).collect();
-        let mut process = Process::new(words[0]);
-        process.args(&words[1..]).stdin(Stdio::null());
-        // A lock around this one keeps its variables, as with etcdctl.
+        let mut process = child::command(&command);
+        process.stdin(Stdio::null());
+        // As in etcdctl, the variables of an enclosing `lock` command take precedence.
         for (name, value) in [
             ("ETCD_LOCK_KEY", OsStr::from_bytes(&key)),
             ("ETCD_LOCK_REV", OsStr::new(&revision.to_string())),
@@ -157,7 +165,7 @@ async fn execute(command: Vec<Arg>, key: Arg, revision: i64) -> Outcome {
         }
         process.status()
     };
-    // The lease is renewed meanwhile, on this thread.
+    // Wait on a blocking thread, so that this thread can keep renewing the lease.
     match tokio::task::spawn_blocking(run).await.map_err(fail)? {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {

@@ -1,77 +1,53 @@
 //! `put`: writes a key.
 
-use std::io::Read as _;
-
 use base::go;
 use cli::command::{Arg, Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Values};
+use cli::output::read_stdin;
 use proto::etcdserverpb as pb;
 
-use super::client::{Client, RequestError};
 use super::global;
 use super::print::Output;
 
 pub(crate) static PUT: Command = Command {
     name: "put",
-    usage: "[options] <key> <value> (<value> can also be given from stdin)",
-    short: "Puts the given key into the store",
-    long: "
-Puts the given key into the store.
-
-When <value> begins with '-', <value> is interpreted as a flag.
-Insert '--' for workaround:
-
-$ put <key> -- <value>
-$ put -- <key> <value>
-
-If <value> isn't given as a command line argument and '--ignore-value' is not specified,
-this command tries to read the value from standard input.
-
-If <lease> isn't given as a command line argument and '--ignore-lease' is not specified,
-this command tries to read the value from standard input.
-
-For example,
-$ cat file | put <key>
-will store the content of the file to <key>.
-",
+    usage: "[options] <key> [value]",
+    short: "Store a value under a key",
+    long: "Store a value under a key, replacing any previous value.\n\n\
+           Without <value>, the value is read from stdin. Write -- before a key or a value\n\
+           that starts with a dash.",
+    example: "{tool} put /config/mode fast\n\
+              {tool} put /config/cert < cert.pem\n\
+              {tool} put /offset -- -5\n\
+              # Delete the key when the lease expires\n\
+              {tool} put /workers/1 up --lease 694d77aa9e38260f",
     group: Group::KeyValue,
     flags: &[
-        Flag::text("lease", "0", "lease ID (in hexadecimal) to attach to the key"),
-        Flag::bool("prev-kv", "return the previous key-value pair before modification"),
-        Flag::bool("ignore-value", "updates the key using its current value"),
-        Flag::bool("ignore-lease", "updates the key using its current lease"),
+        Flag::text("lease", "0", "Attach the key to the lease with this hexadecimal ID"),
+        Flag::bool("prev-kv", "Also print the key and the value that were replaced"),
+        Flag::bool("ignore-value", "Keep the current value, and change only the lease"),
+        Flag::bool("ignore-lease", "Keep the current lease, and change only the value"),
     ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    let request = request(&call.values, &call.args, read_stdin)?;
-    let settings = global::settings(call)?;
-    let client = Client::connect(&settings).await?;
-    let response = client.send(&rpc::kv::PUT, &request).await;
-    global::printer(call).print(&Output::Put(response.map_err(RequestError::fail)?))
+    let request = request(&call.values, &call.args, || read_stdin().unwrap_or_default())?;
+    let client = global::connect(call).await?;
+    let response = client.send(&rpc::kv::PUT, &request).await?;
+    global::printer(call).print(&Output::Put(response))
 }
 
-/// All of stdin; nothing if it cannot be read.
-fn read_stdin() -> Arg {
-    let mut value = Vec::new();
-    match std::io::stdin().read_to_end(&mut value) {
-        Ok(_) => value,
-        Err(_) => Vec::new(),
-    }
-}
-
-/// The request that the flags and arguments of `put` mean; `stdin` yields a value that is not
-/// among the arguments.
+/// Builds the request from the flags and arguments of `put`. Calls `stdin` for the value if the
+/// arguments have none.
 pub(crate) fn request(
     values: &Values,
     args: &[Arg],
     stdin: impl FnOnce() -> Arg,
 ) -> Outcome<pb::PutRequest> {
     const USAGE: &str = "put command needs 1 argument and input from stdin or 2 arguments";
-    let bad_args = |reason: &str| Failure::new(failure::BAD_ARGS, reason);
     let key = args.first().ok_or_else(|| bad_args(USAGE))?;
     let ignore_value = values.bool("ignore-value");
     let value = match args.get(1) {
@@ -89,7 +65,7 @@ pub(crate) fn request(
         }
     };
     let lease = go::parse_int(values.text("lease"), 16)
-        .map_err(|error| bad_args(&format!("bad lease ID ({error}), expecting ID in Hex")))?;
+        .map_err(|error| bad_args(format!("bad lease ID ({error}), expecting ID in Hex")))?;
     Ok(pb::PutRequest {
         key: key.clone().into(),
         value: value.into(),

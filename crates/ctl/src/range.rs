@@ -1,10 +1,10 @@
-//! Ranges of keys as the commands' flags name them.
+//! Converts `--prefix` and `--from-key` to key ranges.
 
 use base::key::prefix_end;
 use bytes::Bytes;
 use cli::command::Arg;
 
-/// The key and the range end that `--prefix` and `--from-key` make of a key.
+/// The key and the range end to request for `key`, given `--prefix` and `--from-key`.
 pub(crate) fn widen(key: Arg, prefix: bool, from_key: bool) -> (Arg, Arg) {
     match (prefix, from_key) {
         (true, false) if !key.is_empty() => {
@@ -12,12 +12,13 @@ pub(crate) fn widen(key: Arg, prefix: bool, from_key: bool) -> (Arg, Arg) {
             (key, end)
         }
         (false, false) => (key, Vec::new()),
-        // The empty prefix is every key, and no key is empty.
+        // The server rejects an empty key, so start at the smallest valid key. The range end `\0`
+        // means "no upper bound".
         _ => (if key.is_empty() { vec![0] } else { key }, vec![0]),
     }
 }
 
-/// The range of all keys with a prefix, as requests name it.
+/// The key and the range end that select all keys with `prefix`.
 pub(crate) fn every_key(prefix: &[u8]) -> (Bytes, Bytes) {
     let (key, range_end) = widen(prefix.to_vec(), true, false);
     (key.into(), range_end.into())

@@ -1,22 +1,20 @@
-//! `role`: named sets of permissions.
+//! `role`: manages roles, which are named sets of permissions.
 //!
-//! *Invariants.* These commands have no time limit, as in etcdctl: they wait for a member.
+//! *Invariants.* As in etcdctl, these commands have no timeout: they wait until a member responds.
 
 use base::key::prefix_end;
 use cli::command::{Arg, Call, Command, Group, utf8};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Values};
 use proto::authpb::{Permission, permission};
 use proto::etcdserverpb as pb;
 
-use super::client::{Client, RequestError};
 use super::global;
 use super::print::AuthOutput;
 
 pub(crate) static ROLE: Command = Command {
     name: "role",
-    short: "Role related commands. Use `etcdctl role --help` to see subcommands",
-    long: "Role related commands",
+    short: "Manage roles and their permissions",
     group: Group::Authentication,
     commands: &[&ADD, &DELETE, &GET, &GRANT_PERMISSION, &LIST, &REVOKE_PERMISSION],
     ..Command::EMPTY
@@ -25,7 +23,8 @@ pub(crate) static ROLE: Command = Command {
 static ADD: Command = Command {
     name: "add",
     usage: "<role name>",
-    short: "Adds a new role",
+    short: "Create a role without permissions",
+    example: "{tool} role add reader",
     run: Some(|call| Box::pin(add(call))),
     ..Command::EMPTY
 };
@@ -33,7 +32,8 @@ static ADD: Command = Command {
 static DELETE: Command = Command {
     name: "delete",
     usage: "<role name>",
-    short: "Deletes a role",
+    short: "Delete a role, and take it from all users",
+    example: "{tool} role delete reader",
     run: Some(|call| Box::pin(delete(call))),
     ..Command::EMPTY
 };
@@ -41,29 +41,28 @@ static DELETE: Command = Command {
 static GET: Command = Command {
     name: "get",
     usage: "<role name>",
-    short: "Gets detailed information of a role",
+    short: "Show the keys that a role may read and write",
+    example: "{tool} role get reader",
     run: Some(|call| Box::pin(get(call))),
     ..Command::EMPTY
 };
 
 static LIST: Command = Command {
     name: "list",
-    short: "Lists all roles",
+    short: "List the names of all roles",
     run: Some(|call| Box::pin(list(call))),
     ..Command::EMPTY
 };
 
 static GRANT_PERMISSION: Command = Command {
     name: "grant-permission",
-    usage: "[options] <role name> <permission type> <key> [endkey]",
-    short: "Grants a key to a role",
+    usage: "[options] <role name> <read|write|readwrite> <key> [range_end]",
+    short: "Allow a role to read or write a key or a range of keys",
+    example: "{tool} role grant-permission reader read /app/ --prefix\n\
+              {tool} role grant-permission editor readwrite /app/config",
     flags: &[
-        Flag::bool("prefix", "grant a prefix permission"),
-        Flag::bool(
-            "from-key",
-            "grant a permission of keys that are greater than or equal to the given key using \
-             byte compare",
-        ),
+        Flag::bool("prefix", "Cover every key that starts with <key>"),
+        Flag::bool("from-key", "Cover <key> and every key that sorts after it"),
     ],
     run: Some(|call| Box::pin(grant_permission(call))),
     ..Command::EMPTY
@@ -71,42 +70,34 @@ static GRANT_PERMISSION: Command = Command {
 
 static REVOKE_PERMISSION: Command = Command {
     name: "revoke-permission",
-    usage: "<role name> <key> [endkey]",
-    short: "Revokes a key from a role",
+    usage: "<role name> <key> [range_end]",
+    short: "Take a permission from a role",
+    long: "Take a permission from a role. Name the same key range that was granted.",
+    example: "{tool} role revoke-permission reader /app/ --prefix",
     flags: &[
-        Flag::bool("prefix", "revoke a prefix permission"),
-        Flag::bool(
-            "from-key",
-            "revoke a permission of keys that are greater than or equal to the given key using \
-             byte compare",
-        ),
+        Flag::bool("prefix", "Select the permission that was granted with --prefix"),
+        Flag::bool("from-key", "Select the permission that was granted with --from-key"),
     ],
     run: Some(|call| Box::pin(revoke_permission(call))),
     ..Command::EMPTY
 };
 
-fn bad(reason: impl std::fmt::Display) -> Failure {
-    Failure::new(failure::BAD_ARGS, reason)
-}
-
-/// The only argument, the role's name.
+/// The role name, which must be the only argument.
 fn name(call: &Call, command: &str) -> Outcome<String> {
     let [name] = call.args.as_slice() else {
-        return Err(bad(format_args!("role {command} command requires role name as its argument")));
+        return Err(bad_args(format_args!(
+            "role {command} command requires role name as its argument"
+        )));
     };
     utf8(name)
 }
 
-async fn connect(call: &mut Call) -> Outcome<Client> {
-    Client::connect_unbounded(&global::settings(call)?).await
-}
-
-/// The range that a permission is about; `ends` is what follows the key.
+/// The key range of a permission. `ends` holds the arguments after the key.
 fn range(values: &Values, key: &Arg, ends: &[Arg]) -> Outcome<(Arg, Arg)> {
     let (prefix, from_key) = (values.bool("prefix"), values.bool("from-key"));
-    // Behind the empty key, which stands for the first, etcdctl does not look at an end.
+    // An empty key means the smallest key, and etcdctl ignores a range end after it.
     if prefix && from_key && (key.is_empty() || ends.is_empty()) {
-        return Err(bad("--from-key and --prefix flags are mutually exclusive"));
+        return Err(bad_args("--from-key and --prefix flags are mutually exclusive"));
     }
     if key.is_empty() {
         return Ok((vec![0], if prefix || from_key { vec![0] } else { vec![] }));
@@ -114,7 +105,7 @@ fn range(values: &Values, key: &Arg, ends: &[Arg]) -> Outcome<(Arg, Arg)> {
     let flag = if prefix { "prefix" } else { "from-key" };
     let end = match ends.first() {
         Some(_) if prefix || from_key => {
-            return Err(bad(format_args!("unexpected endkey argument with --{flag} flag")));
+            return Err(bad_args(format_args!("unexpected endkey argument with --{flag} flag")));
         }
         Some(end) => end.clone(),
         None if prefix => prefix_end(key),
@@ -126,80 +117,79 @@ fn range(values: &Values, key: &Arg, ends: &[Arg]) -> Outcome<(Arg, Arg)> {
 
 async fn add(call: &mut Call) -> Outcome {
     let name = name(call, "add")?;
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleAddRequest { name };
-    let response = client.send(&rpc::auth::ROLE_ADD, &request).await;
-    let header = response.map_err(RequestError::fail)?.header;
+    let header = client.send(&rpc::auth::ROLE_ADD, &request).await?.header;
     let line = format!("Role {} created", request.name);
     global::printer(call).print_auth(&AuthOutput::done(line, header))
 }
 
 async fn delete(call: &mut Call) -> Outcome {
     let role = name(call, "delete")?;
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleDeleteRequest { role };
-    let response = client.send(&rpc::auth::ROLE_DELETE, &request).await;
-    let header = response.map_err(RequestError::fail)?.header;
+    let header = client.send(&rpc::auth::ROLE_DELETE, &request).await?.header;
     let line = format!("Role {} deleted", request.role);
     global::printer(call).print_auth(&AuthOutput::done(line, header))
 }
 
 async fn get(call: &mut Call) -> Outcome {
     let role = name(call, "get")?;
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleGetRequest { role };
-    let response = client.send_repeatable(&rpc::auth::ROLE_GET, &request).await;
-    let response = response.map_err(RequestError::fail)?;
+    let response = client.send_repeatable(&rpc::auth::ROLE_GET, &request).await?;
     global::printer(call).print_auth(&AuthOutput::Role { name: request.role, response })
 }
 
 async fn list(call: &mut Call) -> Outcome {
     if !call.args.is_empty() {
-        return Err(bad("role list command requires no arguments"));
+        return Err(bad_args("role list command requires no arguments"));
     }
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleListRequest {};
-    let response = client.send_repeatable(&rpc::auth::ROLE_LIST, &request).await;
-    global::printer(call).print_auth(&AuthOutput::Roles(response.map_err(RequestError::fail)?))
+    let response = client.send_repeatable(&rpc::auth::ROLE_LIST, &request).await?;
+    global::printer(call).print_auth(&AuthOutput::Roles(response))
 }
 
 async fn grant_permission(call: &mut Call) -> Outcome {
     let [role, kind, key, ends @ ..] = call.args.as_slice() else {
-        return Err(bad("role grant command requires role name, permission type, and key \
-                        [endkey] as its argument"));
+        return Err(bad_args(
+            "role grant command requires role name, permission type, and key \
+                        [endkey] as its argument",
+        ));
     };
     let kind = String::from_utf8_lossy(kind);
     let perm_type = permission::Type::from_str_name(&kind.to_uppercase())
-        .ok_or_else(|| bad(format_args!("invalid permission type: {kind}")))?;
+        .ok_or_else(|| bad_args(format_args!("invalid permission type: {kind}")))?;
     let (key, end) = range(&call.values, key, ends)?;
     let name = utf8(role)?;
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let perm = Permission { perm_type: perm_type.into(), key: key.into(), range_end: end.into() };
     let request = pb::AuthRoleGrantPermissionRequest { name, perm: Some(perm) };
-    let response = client.send(&rpc::auth::ROLE_GRANT_PERMISSION, &request).await;
-    let header = response.map_err(RequestError::fail)?.header;
+    let header = client.send(&rpc::auth::ROLE_GRANT_PERMISSION, &request).await?.header;
     let line = format!("Role {} updated", request.name);
     global::printer(call).print_auth(&AuthOutput::done(line, header))
 }
 
 async fn revoke_permission(call: &mut Call) -> Outcome {
     let [role, key, ends @ ..] = call.args.as_slice() else {
-        return Err(bad("role revoke-permission command requires role name and key [endkey] as \
-                        its argument"));
+        return Err(bad_args(
+            "role revoke-permission command requires role name and key [endkey] as \
+                        its argument",
+        ));
     };
     let shown = key.clone();
     let (key, end) = range(&call.values, key, ends)?;
     let role = utf8(role)?;
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request =
         pb::AuthRoleRevokePermissionRequest { role, key: key.into(), range_end: end.into() };
-    let response = client.send(&rpc::auth::ROLE_REVOKE_PERMISSION, &request).await;
-    let header = response.map_err(RequestError::fail)?.header;
+    let header = client.send(&rpc::auth::ROLE_REVOKE_PERMISSION, &request).await?.header;
     global::printer(call)
         .print_auth(&AuthOutput::done(revoked(&request.role, &shown, &request.range_end), header))
 }
 
-/// What was taken from a role. Keys need not be text.
+/// The message for a revoked permission. It is bytes, because keys need not be UTF-8.
 fn revoked(role: &str, key: &[u8], end: &[u8]) -> Arg {
     let (what, end) = match end {
         b"" => (&b"key "[..], Vec::new()),
@@ -240,7 +230,7 @@ mod tests {
             let found = range(&values, &args[0], &args[1..]);
             let expected = expected
                 .map(|(key, end)| (key.as_bytes().to_vec(), end.as_bytes().to_vec()))
-                .map_err(bad);
+                .map_err(bad_args);
             assert_eq!(found, expected, "{line:?}");
         }
     }

@@ -1,42 +1,41 @@
-//! Where a new password comes from: a terminal, on which it is typed twice, or stdin.
+//! Reads a new password, either from a prompt with confirmation or from stdin.
 //!
 //! *Contract.* `user_command.go` of etcdctl v3.7; `fmt.Scanf("%s")` of Go.
 
 use std::io::{self, BufRead as _, Read as _};
 
 use cli::command::utf8;
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{Outcome, bad_args};
 use cli::password;
 
-/// What follows in a longer line is no part of a password.
+/// The maximum number of bytes read from stdin for a password.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
-/// Prompts for a new password of `user`, twice.
+/// Prompts twice for the new password of `user`, and checks that both entries match.
 pub(crate) fn prompt(user: &str) -> Outcome<String> {
-    let bad = |reason| Failure::new(failure::BAD_ARGS, reason);
-    let first = question(&format!("Password of {user}: "))?;
+    let first = read_entry(&format!("Password of {user}: "))?;
     if first.is_empty() {
-        return Err(bad("empty password"));
+        return Err(bad_args("empty password"));
     }
-    if first != question(&format!("Type password of {user} again for confirmation: "))? {
-        return Err(bad("given passwords are different"));
+    if first != read_entry(&format!("Type password of {user} again for confirmation: "))? {
+        return Err(bad_args("given passwords are different"));
     }
     Ok(first)
 }
 
-fn question(prompt: &str) -> Outcome<String> {
+fn read_entry(prompt: &str) -> Outcome<String> {
     let response = password::read(prompt).map_err(|failure| match failure.reason() {
-        // The user has interrupted.
+        // An empty message means that the user interrupted the prompt.
         "" => failure,
-        reason => Failure::new(failure::BAD_ARGS, format!("failed to ask password: {reason}")),
+        reason => bad_args(format!("failed to ask password: {reason}")),
     })?;
     Ok(utf8(&response)?.trim().to_owned())
 }
 
-/// The first word of stdin's first line; nothing if there is none.
+/// The first word of the first line of stdin, or an empty string if the line has no word.
 pub(crate) fn word() -> Outcome<String> {
     let mut line = Vec::new();
-    // Go's reader does not report either that there is nothing to read.
+    // Read errors are ignored, as in etcdctl.
     let _ = io::stdin().lock().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
     first_word(&line)
 }
@@ -56,6 +55,6 @@ mod tests {
         {
             assert_eq!(first_word(line.as_bytes()), Ok(word.to_owned()), "{line:?}");
         }
-        assert_eq!(first_word(b"\xff\n").unwrap_err().code, failure::ERROR);
+        assert_eq!(first_word(b"\xff\n").unwrap_err().code, cli::failure::ERROR);
     }
 }

@@ -1,15 +1,15 @@
-//! A lease that lives as long as the command, and the queue of keys in which lockers and
-//! candidates stand.
+//! A lease that is kept alive while the command runs, and the queue of keys that `lock` and `elect`
+//! wait in.
 //!
 //! ```text
-//!  NAME/694d5e5b63a74f31   first in the queue (lowest create revision): holds
-//!  NAME/694d5e5b63a74f35   waits for the deletion of the key before it, and only of that
+//!  NAME/694d5e5b63a74f31   first in the queue (lowest create revision): the holder
+//!  NAME/694d5e5b63a74f35   waits only for the deletion of the preceding key
 //!  NAME/694d5e5b63a74f38   waits for ...35
 //! ```
 //!
-//! *Invariants.* The keys are those of the Go client's package `concurrency`, so that its users,
-//! etcdctl and these commands stand in one queue. A key dies with its lease, so that a holder that
-//! is gone does not hold for longer than the time to live.
+//! *Invariants.* The keys have the layout of the Go client's `concurrency` package, so Go programs,
+//! etcdctl and these commands share one queue. Each key is attached to the lease, so a crashed
+//! holder blocks the queue for at most the lease's TTL.
 //!
 //! *Contract.* `client/v3/concurrency/{session,key}.go` of etcd v3.7.
 
@@ -20,7 +20,8 @@ use std::time::Duration;
 use base::key::prefix_end;
 use bytes::Bytes;
 use cli::command::Arg;
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::Outcome;
+pub(super) use cli::failure::fail;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
@@ -34,15 +35,15 @@ use super::events::{Ended, Follower, connect};
 use super::global::Settings;
 use super::lease::Stream;
 
-/// How long a lease lives if nothing else is requested.
+/// The default TTL of a session's lease, in seconds.
 pub(super) const TTL_DEFAULT: i64 = 60;
-/// Between two attempts to open the stream of renewals again.
+/// The delay before the keepalive stream is reopened.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// A signal that comes so soon after something is begun to be given up is still the one that
-/// requested that, and not another by somebody who does not want to wait.
+/// A signal within this time after the start of a release counts as a duplicate of the first
+/// signal, not as a request to exit at once.
 const DUPLICATE_SIGNAL_MAX: Duration = Duration::from_millis(500);
 
-/// How a command ends that a signal stopped, in Go's words.
+/// Go's error text for a command that a signal interrupted.
 const CANCELED: &str = "context canceled";
 
 /// A lease that is kept alive.
@@ -51,11 +52,6 @@ pub(super) struct Session {
     pub(super) settings: Rc<Settings>,
     pub(super) lease: i64,
     lost: watch::Receiver<bool>,
-}
-
-/// A failure of a request.
-pub(super) fn fail(error: impl std::fmt::Display) -> Failure {
-    Failure::new(failure::ERROR, error)
 }
 
 impl Session {
@@ -78,12 +74,12 @@ impl Session {
     /// Waits until the lease is lost.
     pub(super) async fn lost(&self) {
         let mut lost = self.lost.clone();
-        // The sender goes only after it has sent that.
+        // The sender is dropped only after it has sent `true`, so an error also means "lost".
         let _ = lost.wait_for(|lost| *lost).await;
     }
 
-    /// Works until that is done, the lease is lost (reported in the words of `expired`), or a
-    /// signal comes.
+    /// Runs `work`. Fails early with the message `expired` if the lease is lost, or with `CANCELED`
+    /// if a signal arrives.
     pub(super) async fn unless_stopped<T>(
         &self,
         interrupts: &mut Interrupts,
@@ -97,7 +93,7 @@ impl Session {
         }
     }
 
-    /// Holds what was taken until a signal comes.
+    /// Waits for a signal. Fails with the message `expired` if the lease is lost first.
     pub(super) async fn hold(&self, interrupts: &mut Interrupts, expired: &str) -> Outcome {
         tokio::select! {
             () = self.lost() => Err(fail(expired)),
@@ -105,9 +101,9 @@ impl Session {
         }
     }
 
-    /// Gives up what was taken, however the command ends. What the lease holds no more needs
-    /// nobody who waits for a member that does not respond, and who does not want to wait sends
-    /// another signal.
+    /// Runs `release`, which gives up a lock or a leadership. Stops waiting for an unresponsive
+    /// member if another signal arrives, or one command timeout after the lease is lost, because
+    /// the key expires with the lease anyway.
     pub(super) async fn give_up(
         &self,
         interrupts: &mut Interrupts,
@@ -115,20 +111,20 @@ impl Session {
         release: impl Future<Output = Result<(), RequestError>>,
     ) -> Outcome {
         let begun = Instant::now();
-        let pressed = async {
+        let second_signal = async {
             interrupts.next().await;
             while begun.elapsed() < DUPLICATE_SIGNAL_MAX {
                 interrupts.next().await;
             }
         };
-        let useless = async {
+        let timed_out = async {
             self.lost().await;
             sleep(self.settings.command_timeout).await;
         };
         tokio::select! {
             released = release => released.map_err(fail),
-            () = useless => Err(fail(expired)),
-            () = pressed => Err(fail(CANCELED)),
+            () = timed_out => Err(fail(expired)),
+            () = second_signal => Err(fail(CANCELED)),
         }
     }
 
@@ -141,7 +137,7 @@ impl Session {
         self.client.send(&rpc::kv::TXN, txn).await
     }
 
-    /// Reads without an end of time, as etcdctl does here.
+    /// Reads a range without a timeout, as etcdctl does in `lock` and `elect`.
     pub(super) async fn range(
         &self,
         request: &pb::RangeRequest,
@@ -159,7 +155,7 @@ impl Session {
             let Some(before) = response.kvs.into_iter().next() else { return Ok(()) };
             let start = response.header.map_or(0, |header| header.revision);
             match wait_for_deletion(&self.settings, before.key, start).await {
-                // History went while this waited: whoever stands before now is looked for again.
+                // After a deletion or a compaction, look for the preceding key again.
                 Ok(()) | Err(Ended::Compacted) => {}
                 Err(ended) => return Err(ended),
             }
@@ -177,12 +173,12 @@ async fn wait_for_deletion(
     Ok(())
 }
 
-/// Whether an event removed its key.
+/// Whether an event deleted its key.
 pub(super) fn is_deletion(event: &mvccpb::Event) -> bool {
     event.r#type == mvccpb::event::EventType::Delete as i32
 }
 
-/// Requests the oldest key of the queue under `prefix`.
+/// Builds the request for the oldest key in the queue under `prefix`.
 pub(super) fn first_created(prefix: &[u8]) -> pb::RangeRequest {
     pb::RangeRequest {
         key: prefix.to_vec().into(),
@@ -194,12 +190,13 @@ pub(super) fn first_created(prefix: &[u8]) -> pb::RangeRequest {
     }
 }
 
-/// Requests one key.
+/// Builds the request that reads a single key.
 pub(super) fn one_key(key: &[u8]) -> pb::RangeRequest {
     pb::RangeRequest { key: key.to_vec().into(), ..Default::default() }
 }
 
-/// The condition that a key was created at this revision; 0: that there is none.
+/// Builds the comparison "`key` was created at `revision`". Revision 0 means that the key does not
+/// exist.
 pub(super) fn created_at(key: &[u8], revision: i64) -> pb::Compare {
     pb::Compare {
         result: pb::compare::CompareResult::Equal as i32,
@@ -210,12 +207,12 @@ pub(super) fn created_at(key: &[u8], revision: i64) -> pb::Compare {
     }
 }
 
-/// One operation of a transaction.
+/// Wraps a request as an operation of a transaction.
 pub(super) fn operation(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-/// Renews the lease until it is lost, over as many connections as that takes.
+/// Renews the lease, reconnecting as needed, and returns when the lease is lost.
 async fn renew(settings: &Settings, lease: i64, ttl: i64) {
     let seconds = |ttl: i64| Duration::from_secs(u64::try_from(ttl).unwrap_or(0));
     let mut until = Instant::now() + seconds(ttl);
@@ -242,14 +239,14 @@ async fn renew(settings: &Settings, lease: i64, ttl: i64) {
     }
 }
 
-/// The signals that end a command in good order.
+/// Receives SIGINT and SIGTERM, so that a command can clean up before it exits.
 pub(super) struct Interrupts {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Interrupts {
-    /// From now on these signals do not kill the process.
+    /// Installs the signal handlers. From then on, SIGINT and SIGTERM no longer kill the process.
     pub(super) fn new() -> Outcome<Interrupts> {
         let open = |kind| signal(kind).map_err(fail);
         let (interrupt, terminate) =
@@ -257,7 +254,7 @@ impl Interrupts {
         Ok(Interrupts { interrupt, terminate })
     }
 
-    /// Waits for one of them.
+    /// Waits for the next SIGINT or SIGTERM.
     pub(super) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -265,7 +262,8 @@ impl Interrupts {
         }
     }
 
-    /// Works on whatever signals come: they are for somebody else.
+    /// Runs `work` and discards the signals that arrive meanwhile, which are meant for a child
+    /// process.
     pub(super) async fn ignored_during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {

@@ -1,65 +1,50 @@
-//! `snapshot save`: stores a member's database in a file.
+//! `snapshot save`: downloads a member's database to a file.
 //!
-//! *Invariants.* The named file appears only when it is complete, synced and equal to the digest at
-//! its end; until then everything is in `FILE.part`, which is never gone on with, and which one run
-//! at a time has.
+//! *Invariants.* The target file appears only when it is complete, synced and matches its trailing
+//! SHA-256 digest. Until then the data is in `FILE.part`, which only one process uses at a time and
+//! which is never resumed.
 //!
-//! *Absent.* Going on in the middle of a download: a member makes its snapshot while it sends it,
-//! and the next one is of another moment. A stream that breaks is begun again.
+//! *Absent.* Resuming a download. A member streams its current state, so a second snapshot would
+//! differ from the first. After a broken stream the download restarts.
 //!
 //! *Contract.* `client/v3/snapshot/v3_snapshot.go` of etcd v3.7.
 
 mod part;
 
 use std::fs::File;
-use std::io::{IsTerminal as _, Seek as _, Write as _};
+use std::io::{Seek as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::go;
 use cli::command::{Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{self, Failure, Outcome, bad_args};
 use proto::etcdserverpb as pb;
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::client::{Client, RequestError};
-use super::global::{self, Settings, log_line};
+use super::global::{self, Settings, log};
 use super::print::print;
 use super::snapshot_legacy::{RESTORE, STATUS};
 use cli::bar::{Bar, Unit};
 use part::Part;
 
-const EXAMPLE: &str = "  # Save snapshot to a given file
-  etcdctl snapshot save /backup/etcd-snapshot.db
-  \n  # Get snapshot from given address and save it to file
-  etcdctl snapshot save --endpoints=127.0.0.1:3000 /backup/etcd-snapshot.db
-  \n  # Get snapshot from given address with certificates
-  etcdctl --endpoints=https://127.0.0.1:2379 --cacert=/etc/etcd/ca.crt \
---cert=/etc/etcd/etcd.crt --key=/etc/etcd/etcd.key snapshot save /backup/etcd-snapshot.db
-  \n  # Get snapshot with certain user and password
-  etcdctl --user=root --password=password123 snapshot save /backup/etcd-snapshot.db
-  \n  # Get snapshot from given address with timeout
-  etcdctl --endpoints=https://127.0.0.1:2379 --dial-timeout=20s snapshot save \
-/backup/etcd-snapshot.db
-  \n  # Save snapshot with desirable time format
-  etcdctl snapshot save /mnt/backup/etcd/backup_$(date +%Y%m%d_%H%M%S).db";
-
-/// The file ends with a digest of this length; the database is a multiple of the sector before.
+/// The length of the SHA-256 digest that ends a snapshot.
 const DIGEST_BYTES: usize = 32;
+// The length of the database before the digest is a multiple of this size.
 const SECTOR_BYTES: u64 = 512;
 
-/// How often a download is begun at most.
+/// The maximum number of download attempts.
 const ATTEMPTS_MAX: usize = 5;
-/// Between a stream that broke and the next one.
+/// The delay before a broken download restarts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) static SNAPSHOT: Command = Command {
     name: "snapshot",
-    short: "Manages etcd node snapshots",
-    example: EXAMPLE,
+    short: "Back up the database of a member",
     group: Group::Maintenance,
     commands: &[&SAVE, &RESTORE, &STATUS],
     ..Command::EMPTY
@@ -68,8 +53,12 @@ pub(crate) static SNAPSHOT: Command = Command {
 static SAVE: Command = Command {
     name: "save",
     usage: "<filename>",
-    short: "Stores an etcd node backend snapshot to a given file",
-    example: EXAMPLE,
+    short: "Download a member's database to a file",
+    long: "Download a consistent copy of a member's database to a file.\n\n\
+           --endpoints must name exactly one member. The file appears only after its checksum\n\
+           has been verified. Restore it with \"quorate utl snapshot restore\".",
+    example: "{tool} snapshot save backup.db\n\
+              {tool} snapshot save backup.db --endpoints https://10.0.0.2:2379 --cacert ca.pem",
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -77,11 +66,11 @@ static SAVE: Command = Command {
 async fn run(call: &mut Call) -> Outcome {
     let [name] = call.args.as_slice() else {
         let reason = "snapshot save expects one argument <filename>";
-        return Err(Failure::new(failure::BAD_ARGS, reason));
+        return Err(bad_args(reason));
     };
     let path = PathBuf::from(std::ffi::OsString::from_vec(name.clone()));
     let settings = global::settings(call)?;
-    // Only a time limit that was given ends a download.
+    // A download has no timeout unless `--command-timeout` is set explicitly.
     let deadline =
         call.values.changed("command-timeout").then(|| Instant::now() + settings.command_timeout);
     let version = save(&settings, deadline, &path).await?;
@@ -96,11 +85,7 @@ fn interrupted(reason: impl std::fmt::Display) -> Failure {
     Failure::new(failure::INTERRUPTED, reason)
 }
 
-fn log(line: &str) {
-    let _ = std::io::stderr().write_all(line.as_bytes());
-}
-
-/// Downloads beside `path` and renames; returns the server's version.
+/// Saves a snapshot to `path` by way of `path.part`, and returns the server's version.
 async fn save(settings: &Settings, deadline: Option<Instant>, path: &Path) -> Outcome<String> {
     let [endpoint] = settings.endpoints.as_slice() else {
         let list = settings.endpoints.join(" ");
@@ -108,17 +93,17 @@ async fn save(settings: &Settings, deadline: Option<Instant>, path: &Path) -> Ou
             format!("snapshot must be requested to one selected node, not multiple [{list}]");
         return Err(interrupted(reason));
     };
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".part");
-    let mut part = Part::open(beside.into()).map_err(interrupted)?;
-    let saved = fill(settings, deadline, endpoint, &mut part, path).await;
-    // Gone already if all went well.
+    let mut part_path = path.as_os_str().to_owned();
+    part_path.push(".part");
+    let mut part = Part::open(part_path.into()).map_err(interrupted)?;
+    let saved = download_and_rename(settings, deadline, endpoint, &mut part, path).await;
+    // After a successful rename there is no partial file left to remove.
     part.remove();
     saved
 }
 
-/// Downloads, and gives the file its name when it is complete.
-async fn fill(
+/// Downloads into `part`, syncs it and renames it to `path`.
+async fn download_and_rename(
     settings: &Settings,
     deadline: Option<Instant>,
     endpoint: &str,
@@ -126,7 +111,7 @@ async fn fill(
     path: &Path,
 ) -> Outcome<String> {
     let (shown, shown_part) = (path.display().to_string(), part.path.display().to_string());
-    log(&log_line("info", "created temporary db file", &[("path", &shown_part)]));
+    log("info", "created temporary db file", &[("path", &shown_part)]);
     let start = Instant::now();
     let Download { bytes, version } = fetch(settings, deadline, endpoint, part).await?;
     part.file
@@ -138,61 +123,57 @@ async fn fill(
         ("took", &go::format_duration(start.elapsed())),
         ("etcd-version", &version),
     ];
-    log(&log_line("info", "fetched snapshot", &fields));
+    log("info", "fetched snapshot", &fields);
     part.rename(path).map_err(|error| {
         let error = format!("rename {shown_part} {shown}: {}", go::error_text(&error));
         interrupted(format!("could not rename {shown_part} to {shown} ({error})"))
     })?;
     sync_directory(path)
         .map_err(|e| interrupted(format!("could not fsync directory: {}", go::error_text(&e))))?;
-    log(&log_line("info", "saved", &[("path", &shown)]));
+    log("info", "saved", &[("path", &shown)]);
     Ok(version)
 }
 
-/// Makes the name of a file as durable as the file is.
+/// Syncs the directory that contains `path`, so that the rename survives a crash.
 fn sync_directory(path: &Path) -> std::io::Result<()> {
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Downloads, from the beginning again when the stream breaks: the member retains no snapshot, so
-/// that the rest of one cannot be requested.
+/// Downloads the snapshot, and restarts from the beginning if the stream breaks. The member does
+/// not keep a snapshot, so the missing part cannot be requested.
 async fn fetch(
     settings: &Settings,
     deadline: Option<Instant>,
     endpoint: &str,
     part: &mut Part,
 ) -> Outcome<Download> {
-    let bar = std::io::stderr().is_terminal().then(|| Bar::start(0, Unit::Bytes));
+    let bar = Bar::start(0, Unit::Bytes);
     let mut attempt = 1;
     let fetched = loop {
         let client = Client::connect_to(settings, &settings.endpoints, deadline).await?;
         if attempt == 1 {
-            log(&log_line("info", "fetching snapshot", &[("endpoint", endpoint)]));
+            bar.suspend(|| log("info", "fetching snapshot", &[("endpoint", endpoint)]));
         }
-        let error = match download(&client, part, bar.as_ref()).await {
+        let error = match download(&client, part, &bar).await {
             Err(Broken::Stream { error, .. }) if error.is_transient() && attempt < ATTEMPTS_MAX => {
                 error.to_string()
             }
             Err(Broken::Stream { error, begun: true }) => {
                 break Err(interrupted(format!("could not write snapshot: {error}")));
             }
-            // What goes wrong on a stream is reported as it comes.
+            // As in etcdctl, an error before the first chunk keeps its gRPC prefix.
             Err(Broken::Stream { error, .. }) => break Err(interrupted(error.raw())),
             Err(Broken::Failed(failure)) => break Err(failure),
             Ok(download) => break Ok(download),
         };
         attempt += 1;
         let fields = [("error", error.as_str()), ("attempt", &attempt.to_string())];
-        log(&log_line("warn", "the snapshot stream broke, beginning again", &fields));
-        if let Some(bar) = &bar {
-            bar.restart();
-        }
+        bar.suspend(|| log("warn", "the snapshot stream broke, beginning again", &fields));
+        bar.restart();
         tokio::time::sleep(RETRY_INTERVAL).await;
     };
-    if let Some(bar) = bar {
-        bar.finish();
-    }
+    bar.finish();
     fetched
 }
 
@@ -201,15 +182,15 @@ struct Download {
     version: String,
 }
 
-/// Why there is no complete snapshot.
+/// The reason why a download attempt failed.
 enum Broken {
-    /// The stream ended early, or did not begin.
+    /// The stream could not be opened or ended early. `begun` is true if any data arrived.
     Stream { error: RequestError, begun: bool },
-    /// Another attempt would end alike.
+    /// A failure that a retry cannot fix.
     Failed(Failure),
 }
 
-async fn download(client: &Client, part: &mut Part, bar: Option<&Bar>) -> Result<Download, Broken> {
+async fn download(client: &Client, part: &mut Part, bar: &Bar) -> Result<Download, Broken> {
     let failed = |reason: String| Broken::Failed(interrupted(reason));
     let Part { file, path } = part;
     let not_written = |error: std::io::Error| {
@@ -226,7 +207,7 @@ async fn download(client: &Client, part: &mut Part, bar: Option<&Bar>) -> Result
     let mut remaining = 0;
     loop {
         let piece = client.next(&mut stream).await;
-        // A refusal comes instead of the first piece.
+        // If the member rejects the request, the error arrives instead of the first chunk.
         let begun = download.bytes > 0;
         let Some(piece) = piece.map_err(|error| Broken::Stream { error, begun })? else {
             break;
@@ -238,14 +219,12 @@ async fn download(client: &Client, part: &mut Part, bar: Option<&Bar>) -> Result
         digest.add(&piece.blob);
         download.bytes += piece.blob.len() as u64;
         remaining = piece.remaining_bytes;
-        if let Some(bar) = bar {
-            bar.add(piece.blob.len() as u64);
-            bar.set_total(download.bytes + remaining);
-        }
+        bar.add(piece.blob.len() as u64);
+        bar.set_total(download.bytes + remaining);
     }
     let bytes = download.bytes;
     if remaining > 0 {
-        let error = Status::unavailable(format!("{remaining} bytes are missing")).into();
+        let error = Status::unavailable(format!("the stream ended {remaining} bytes early")).into();
         return Err(Broken::Stream { error, begun: true });
     }
     if bytes % SECTOR_BYTES != DIGEST_BYTES as u64 {
@@ -255,11 +234,12 @@ async fn download(client: &Client, part: &mut Part, bar: Option<&Bar>) -> Result
     Ok(download)
 }
 
-/// Compares a snapshot with the digest at its end, as it comes in.
+/// Verifies a snapshot against its trailing digest while the data arrives.
 #[derive(Default)]
 struct Digest {
     hash: Sha256,
-    /// The end of what has come, which may be the digest.
+    /// The last `DIGEST_BYTES` bytes received. They are not hashed yet, because they may be the
+    /// digest.
     tail: Vec<u8>,
 }
 

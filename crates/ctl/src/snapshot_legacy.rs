@@ -1,14 +1,11 @@
-//! `snapshot status` and `snapshot restore` as etcdctl 3.4 had them, which are etcdutl's now.
+//! `snapshot status` and `snapshot restore` of etcdctl 3.4, which etcd later moved to etcdutl.
 //!
-//! etcdctl 3.7 prints help for these lines, and succeeds: a script of before would take that for a
-//! restored member. So they do what they did, report that they have moved, and stand in no help.
+//! For these commands etcdctl 3.7 prints help and exits with 0, which an old script would mistake
+//! for a successful restore. Here they still work, and print a deprecation notice.
 //!
-//! *Absent.* What they have learned in etcdutl since: other flags, other counts.
+//! *Absent.* The flags and the key counting that etcdutl has added since.
 //!
-//! *Contract.* stdout and exit codes of etcdctl v3.4 and v3.5, and the line in which the latter
-//! reports that they have moved.
-
-use std::io::Write as _;
+//! *Contract.* stdout and exit codes of etcdctl v3.4 and v3.5, and the deprecation notice of v3.5.
 
 use cli::command::{Arg, Call, Command};
 use cli::failure::Outcome;
@@ -20,10 +17,9 @@ use super::print::print;
 pub(crate) static STATUS: Command = Command {
     name: "status",
     usage: "<filename>",
-    short: "[deprecated] Gets backend snapshot status of a given file",
-    long: "The items in the list are hash, revision, total keys, total size.\n\n\
-           Moved to 'etcdutl snapshot status ...'\n",
-    hidden: true,
+    short: "Deprecated: use \"quorate utl snapshot status\"",
+    long: "Print the hash, revision, key count and size of a snapshot file.\n\n\
+           This command remains for old scripts. Use \"quorate utl snapshot status\" instead.",
     run: Some(|call| Box::pin(async { status(call) })),
     ..Command::EMPTY
 };
@@ -31,20 +27,20 @@ pub(crate) static STATUS: Command = Command {
 pub(crate) static RESTORE: Command = Command {
     name: "restore",
     usage: "<filename> [options]",
-    short: "[deprecated] Restores an etcd member snapshot to an etcd directory",
-    long: "Moved to 'etcdutl snapshot restore ...', which can bump revisions, too\n",
-    hidden: true,
+    short: "Deprecated: use \"quorate utl snapshot restore\"",
+    long: "Create a data directory from a snapshot file.\n\n\
+           This command remains for old scripts. Use \"quorate utl snapshot restore\" instead,\n\
+           which can also raise the revision.",
     flags: &legacy::RESTORE_FLAGS,
     run: Some(|call| Box::pin(restore(call))),
     ..Command::EMPTY
 };
 
-fn moved(name: &str) {
-    let line = format!("Deprecated: Use `etcdutl snapshot {name}` instead.\n\n");
-    let _ = std::io::stderr().write_all(line.as_bytes());
+fn report_deprecated(name: &str) {
+    cli::output::report(format!("Deprecated: Use `etcdutl snapshot {name}` instead.\n"));
 }
 
-/// The line of etcdutl that means the same, with those of the flags that were given.
+/// Builds the equivalent etcdutl command line, passing on each of `flags` that was given.
 fn line(call: &Call, name: &str, flags: &[&str]) -> Vec<Arg> {
     let mut line: Vec<Arg> = vec![b"snapshot".to_vec(), name.as_bytes().to_vec()];
     for flag in flags.iter().filter(|flag| call.values.changed(flag)) {
@@ -57,13 +53,13 @@ fn line(call: &Call, name: &str, flags: &[&str]) -> Vec<Arg> {
 
 fn status(call: &mut Call) -> Outcome {
     global::take_environment(call)?;
-    moved("status");
+    report_deprecated("status");
     print(legacy::status(line(call, "status", &["write-out"]))?.as_bytes())
 }
 
 async fn restore(call: &mut Call) -> Outcome {
     global::take_environment(call)?;
-    moved("restore");
+    report_deprecated("restore");
     let flags: Vec<&str> = RESTORE.flags.iter().map(|flag| flag.name).collect();
     legacy::perform(line(call, "restore", &flags)).await
 }

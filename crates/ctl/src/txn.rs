@@ -13,13 +13,13 @@ use std::io::BufRead;
 
 use base::go;
 use cli::command::{Arg, Call, Command, Group, Parsed, find, parse};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 
-use super::client::{Client, RequestError};
+use super::client::Client;
 use super::global;
 use super::print::{Output, print};
 use super::{del, get, help, put};
@@ -27,58 +27,47 @@ use super::{del, get, help, put};
 pub(crate) static TXN: Command = Command {
     name: "txn",
     usage: "[options]",
-    short: "Txn processes all the requests in one transaction",
-    long: "Txn reads multiple etcd requests from standard input and applies them as a single \
-atomic transaction.
-
-A transaction consists of three components:
-1) a list of conditions,
-2) a list of requests to apply if all the conditions are true,
-3) a list of requests to apply if any condition is false.
-
-Example interactive stdin usage:
-
----
-etcdctl txn -i
-# compares:
-mod(\"key1\") > \"0\"
-
-# success requests (get, put, delete):
-put key1 \"overwrote-key1\"
-
-# failure requests (get, put, delete):
-put key1 \"created-key1\"
-put key2 \"some extra key\"
----
-
-Refer to https://github.com/etcd-io/etcd/blob/main/etcdctl/README.md#txn-options.",
+    short: "Run several requests atomically, depending on conditions",
+    long: "Run a transaction that is read from stdin.\n\n\
+           The input has three blocks, and an empty line ends each block:\n\
+           \x20 1. the conditions, one per line\n\
+           \x20 2. the put, get and del commands to run if every condition holds\n\
+           \x20 3. the put, get and del commands to run otherwise\n\n\
+           A condition has the form TARGET(\"key\") OPERATOR \"value\". TARGET is value, \
+           version,\n\
+           create, mod or lease. OPERATOR is =, !=, < or >.",
+    example: "# Create a key unless it exists, and otherwise print it\n\
+              printf 'create(\"owner\") = \"0\"\\n\\nput owner me\\n\\nget owner\\n\\n' | \
+              {tool} txn\n\
+              # Type the blocks at prompts\n\
+              {tool} txn -i",
     group: Group::KeyValue,
-    flags: &[Flag::bool("interactive", "Input transaction in interactive mode").short('i')],
+    flags: &[Flag::bool("interactive", "Prompt for each block").short('i')],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
-/// What may stand in a block of requests.
+/// The commands that a transaction may contain.
 static OPERATIONS: Command =
     Command { commands: &[&put::PUT, &get::GET, &del::DEL], ..Command::EMPTY };
 
 async fn run(call: &mut Call) -> Outcome {
     if !call.args.is_empty() {
-        return Err(Failure::new(failure::BAD_ARGS, "txn command does not accept argument"));
+        return Err(bad_args("txn command does not accept argument"));
     }
     let settings = global::settings(call)?;
     let prompts = call.values.bool("interactive");
     let request = read(&mut std::io::stdin().lock(), prompts).await?;
     let client = Client::connect_unbounded(&settings).await?;
-    let response = client.send(&rpc::kv::TXN, &request).await;
-    global::printer(call).print(&Output::Txn(response.map_err(RequestError::fail)?))
+    let response = client.send(&rpc::kv::TXN, &request).await?;
+    global::printer(call).print(&Output::Txn(response))
 }
 
 fn invalid(reason: impl std::fmt::Display) -> Failure {
     Failure::new(failure::INVALID_INPUT, reason)
 }
 
-/// Reads the three blocks.
+/// Reads the comparisons, the success requests and the failure requests from `input`.
 pub(super) async fn read(input: &mut impl BufRead, prompts: bool) -> Outcome<pb::TxnRequest> {
     let prompt = |text: &[u8]| if prompts { print(text) } else { Ok(()) };
     let mut request = pb::TxnRequest::default();
@@ -97,7 +86,7 @@ pub(super) async fn read(input: &mut impl BufRead, prompts: bool) -> Outcome<pb:
     Ok(request)
 }
 
-/// The next line without the blanks around it; none at the end of a block.
+/// Reads the next line and trims it. Returns `None` for the empty line that ends a block.
 fn line(input: &mut impl BufRead) -> Outcome<Option<Arg>> {
     let mut line = Vec::new();
     input.read_until(b'\n', &mut line).map_err(|error| invalid(go::error_text(&error)))?;
@@ -108,7 +97,7 @@ fn line(input: &mut impl BufRead) -> Outcome<Option<Arg>> {
     Ok(if line.is_empty() { None } else { Some(line.to_vec()) })
 }
 
-/// Reads `put ...`, `get ...` or `del ...`.
+/// Parses a `put`, `get` or `del` line.
 async fn operation(line: &[u8]) -> Outcome<pb::RequestOp> {
     let shown = String::from_utf8_lossy(line);
     let unknown = || invalid(format!("invalid txn request: {shown}"));
@@ -126,7 +115,7 @@ async fn operation(line: &[u8]) -> Outcome<pb::RequestOp> {
         }
     };
     let request = match path[path.len() - 1].name {
-        // A value cannot come from stdin, which is the transaction's.
+        // The value cannot come from stdin, because stdin holds the transaction.
         "put" => Request::RequestPut(put::request(&call.values, &call.args, Vec::new)?),
         "get" => Request::RequestRange(get::request(&call.values, &call.args)?),
         "del" => Request::RequestDeleteRange(del::request(&call.values, &call.args).await?),
@@ -135,7 +124,7 @@ async fn operation(line: &[u8]) -> Outcome<pb::RequestOp> {
     Ok(pb::RequestOp { request: Some(request) })
 }
 
-/// Splits a line into words: `"..."` with Go's escapes, `'...'` as it is, else up to a blank.
+/// Splits a line at whitespace. `"..."` is one word with Go's escapes; `'...'` is one literal word.
 pub(crate) fn split_words(line: &[u8]) -> Result<Vec<Arg>, &'static str> {
     let mut words = Vec::new();
     let mut rest = line;
@@ -146,7 +135,7 @@ pub(crate) fn split_words(line: &[u8]) -> Result<Vec<Arg>, &'static str> {
             b if b.is_ascii_whitespace() => None,
             _ => Some(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len())),
         };
-        // A quote that nothing closes is passed over.
+        // Skip whitespace, and any quote that is never closed.
         let Some(taken) = taken else {
             rest = &rest[1..];
             continue;
@@ -162,7 +151,8 @@ pub(crate) fn split_words(line: &[u8]) -> Result<Vec<Arg>, &'static str> {
     Ok(words)
 }
 
-/// The length of the double quoted word at the start of `text`, if it is closed.
+/// The length of the double-quoted word at the start of `text`, or `None` if the quote is not
+/// closed.
 fn double_quoted(text: &[u8]) -> Option<usize> {
     let mut at = 1;
     loop {
@@ -174,7 +164,7 @@ fn double_quoted(text: &[u8]) -> Option<usize> {
     }
 }
 
-/// Reads `target("key") operator "value"`.
+/// Parses a comparison of the form `target("key") operator "value"`.
 fn comparison(line: &[u8]) -> Outcome<pb::Compare> {
     let shown = String::from_utf8_lossy(line);
     let malformed = |why: String| invalid(format!("malformed comparison: {shown}{why}"));
@@ -215,7 +205,8 @@ fn comparison(line: &[u8]) -> Outcome<pb::Compare> {
     })
 }
 
-/// What Go's `Sscanf("%q) %s %q")` finds; the first that is missing ends the scan.
+/// The parts of a comparison, as Go's `Sscanf("%q) %s %q")` finds them. Scanning stops at the first
+/// missing part.
 #[derive(Default)]
 struct Parts {
     key: Option<Arg>,
@@ -292,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_reported_as_by_etcdctl() {
+    fn invalid_input_gets_the_errors_of_etcdctl() {
         for (input, code, error) in [
             ("", 3, "EOF"),
             ("bad\n", 3, "malformed comparison: bad"),

@@ -1,24 +1,20 @@
-//! `user`: who may send requests, by which password, in which roles.
+//! `user`: manages users, their passwords and their roles.
 //!
-//! *Invariants.* These commands have no time limit, as in etcdctl: they wait for a member.
-
-use std::io::{self, Write as _};
+//! *Invariants.* As in etcdctl, these commands have no timeout: they wait until a member responds.
 
 use cli::command::{Call, Command, Group, utf8};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Kind};
 use proto::authpb::UserAddOptions;
 use proto::etcdserverpb as pb;
 
-use super::client::{Client, RequestError};
 use super::global;
 use super::print::{AuthOutput, print};
 use super::{common_passwords, secret};
 
 pub(crate) static USER: Command = Command {
     name: "user",
-    short: "User related commands. Use `etcdctl user --help` to see subcommands",
-    long: "User related commands",
+    short: "Manage users, their passwords and their roles",
     group: Group::Authentication,
     commands: &[&ADD, &DELETE, &GET, &GRANT_ROLE, &LIST, &PASSWD, &REVOKE_ROLE],
     ..Command::EMPTY
@@ -26,17 +22,22 @@ pub(crate) static USER: Command = Command {
 
 static ADD: Command = Command {
     name: "add",
-    usage: "<user name or user:password> [options]",
-    short: "Adds a new user",
+    usage: "<user name>[:password] [options]",
+    short: "Create a user",
+    example: "{tool} user add alice\n{tool} user add alice --interactive=false < password.txt",
     flags: &[
         Flag::new(
             "interactive",
             Kind::Bool,
             "true",
-            "Read password from stdin instead of interactive terminal",
+            "Prompt for the password; false reads it from stdin",
         ),
-        Flag::text("new-user-password", "", "Supply password from the command line flag"),
-        Flag::bool("no-password", "Create a user without password (CN based auth only)"),
+        Flag::text(
+            "new-user-password",
+            "",
+            "The password; other local users may see it in the process list",
+        ),
+        Flag::bool("no-password", "Create a user who can log in only with a client certificate"),
     ],
     run: Some(|call| Box::pin(add(call))),
     ..Command::EMPTY
@@ -45,7 +46,8 @@ static ADD: Command = Command {
 static DELETE: Command = Command {
     name: "delete",
     usage: "<user name>",
-    short: "Deletes a user",
+    short: "Delete a user",
+    example: "{tool} user delete alice",
     run: Some(|call| Box::pin(delete(call))),
     ..Command::EMPTY
 };
@@ -53,15 +55,16 @@ static DELETE: Command = Command {
 static GET: Command = Command {
     name: "get",
     usage: "<user name> [options]",
-    short: "Gets detailed information of a user",
-    flags: &[Flag::bool("detail", "Show permissions of roles granted to the user")],
+    short: "Show a user's roles",
+    example: "{tool} user get alice --detail",
+    flags: &[Flag::bool("detail", "Also show each role's permissions")],
     run: Some(|call| Box::pin(get(call))),
     ..Command::EMPTY
 };
 
 static LIST: Command = Command {
     name: "list",
-    short: "Lists all users",
+    short: "List the names of all users",
     run: Some(|call| Box::pin(list(call))),
     ..Command::EMPTY
 };
@@ -69,12 +72,13 @@ static LIST: Command = Command {
 static PASSWD: Command = Command {
     name: "passwd",
     usage: "<user name> [options]",
-    short: "Changes password of user",
+    short: "Change a user's password",
+    example: "{tool} user passwd alice",
     flags: &[Flag::new(
         "interactive",
         Kind::Bool,
         "true",
-        "If true, read password from stdin instead of interactive terminal",
+        "Prompt for the password; false reads it from stdin",
     )],
     run: Some(|call| Box::pin(passwd(call))),
     ..Command::EMPTY
@@ -83,7 +87,8 @@ static PASSWD: Command = Command {
 static GRANT_ROLE: Command = Command {
     name: "grant-role",
     usage: "<user name> <role name>",
-    short: "Grants a role to a user",
+    short: "Give a user a role",
+    example: "{tool} user grant-role alice reader",
     run: Some(|call| Box::pin(grant_role(call))),
     ..Command::EMPTY
 };
@@ -91,48 +96,40 @@ static GRANT_ROLE: Command = Command {
 static REVOKE_ROLE: Command = Command {
     name: "revoke-role",
     usage: "<user name> <role name>",
-    short: "Revokes a role from a user",
+    short: "Take a role from a user",
+    example: "{tool} user revoke-role alice reader",
     run: Some(|call| Box::pin(revoke_role(call))),
     ..Command::EMPTY
 };
 
-fn bad(reason: &str) -> Failure {
-    Failure::new(failure::BAD_ARGS, reason)
-}
-
-/// The only argument, the user's name.
+/// The user name, which must be the only argument.
 fn name(call: &Call, command: &str) -> Outcome<String> {
     let [name] = call.args.as_slice() else {
         let reason = format!("user {command} command requires user name as its argument");
-        return Err(bad(&reason));
+        return Err(bad_args(reason));
     };
     utf8(name)
 }
 
-/// The user's name and the role's.
+/// The two arguments: a user name and a role name. `reason` is the error for any other number.
 fn pair(call: &Call, reason: &str) -> Outcome<(String, String)> {
-    let [user, role] = call.args.as_slice() else { return Err(bad(reason)) };
+    let [user, role] = call.args.as_slice() else { return Err(bad_args(reason)) };
     Ok((utf8(user)?, utf8(role)?))
 }
 
-async fn connect(call: &mut Call) -> Outcome<Client> {
-    Client::connect_unbounded(&global::settings(call)?).await
-}
-
-/// The password, from where `--interactive` has it.
+/// Prompts for the password, or reads it from stdin with `--interactive=false`.
 fn new_password(call: &Call, user: &str) -> Outcome<String> {
     if call.values.bool("interactive") { secret::prompt(user) } else { secret::word() }
 }
 
-/// Warns on stderr that a password is a common one.
+/// Prints a warning to stderr if the password is easy to guess.
 fn warn(user: &str, password: &str) {
-    if let Some(line) = common_passwords::reason(user, password) {
-        // Nobody is left to report to.
-        drop(io::stderr().write_all(line.as_bytes()));
+    if let Some(line) = common_passwords::warning(user, password) {
+        cli::output::report(line);
     }
 }
 
-/// What to add: the flags win over a password behind the name.
+/// Builds the request of `user add`. The password flags take precedence over `name:password`.
 fn new_user(call: &Call) -> Outcome<pb::AuthUserAddRequest> {
     let name = name(call, "add")?;
     let given = call.values.text("new-user-password");
@@ -143,7 +140,7 @@ fn new_user(call: &Call) -> Outcome<pb::AuthUserAddRequest> {
         (name, given.to_owned())
     } else if let Some((name, password)) = name.split_once(':') {
         if name.is_empty() {
-            return Err(bad("empty user name is not allowed"));
+            return Err(bad_args("empty user name is not allowed"));
         }
         (name.to_owned(), password.to_owned())
     } else {
@@ -156,9 +153,8 @@ fn new_user(call: &Call) -> Outcome<pb::AuthUserAddRequest> {
 
 async fn add(call: &mut Call) -> Outcome {
     let request = new_user(call)?;
-    let client = connect(call).await?;
-    let response = client.send(&rpc::auth::USER_ADD, &request).await;
-    let header = response.map_err(RequestError::fail)?.header;
+    let client = global::connect_unbounded(call).await?;
+    let header = client.send(&rpc::auth::USER_ADD, &request).await?.header;
     let line = format!("User {} created", request.name);
     warn(&request.name, &request.password);
     global::printer(call).print_auth(&AuthOutput::done(line, header))
@@ -166,31 +162,28 @@ async fn add(call: &mut Call) -> Outcome {
 
 async fn delete(call: &mut Call) -> Outcome {
     let name = name(call, "delete")?;
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserDeleteRequest { name };
-    let response = client.send(&rpc::auth::USER_DELETE, &request).await;
-    let header = response.map_err(RequestError::fail)?.header;
+    let header = client.send(&rpc::auth::USER_DELETE, &request).await?.header;
     let line = format!("User {} deleted", request.name);
     global::printer(call).print_auth(&AuthOutput::done(line, header))
 }
 
 async fn get(call: &mut Call) -> Outcome {
     let name = name(call, "get")?;
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserGetRequest { name };
-    let response = client.send_repeatable(&rpc::auth::USER_GET, &request).await;
-    let response = response.map_err(RequestError::fail)?;
+    let response = client.send_repeatable(&rpc::auth::USER_GET, &request).await?;
     let name = request.name;
     if !call.values.bool("detail") {
         return global::printer(call).print_auth(&AuthOutput::User { name, response });
     }
-    // The roles are printed in the requested format, and what stands between them always so.
+    // As in etcdctl, only the roles use `--write-out`; the lines between them are plain text.
     print(format!("User: {name}\n").as_bytes())?;
     for name in response.roles {
         print(b"\n")?;
         let request = pb::AuthRoleGetRequest { role: name };
-        let response = client.send_repeatable(&rpc::auth::ROLE_GET, &request).await;
-        let response = response.map_err(RequestError::fail)?;
+        let response = client.send_repeatable(&rpc::auth::ROLE_GET, &request).await?;
         global::printer(call).print_auth(&AuthOutput::Role { name: request.role, response })?;
     }
     Ok(())
@@ -198,21 +191,20 @@ async fn get(call: &mut Call) -> Outcome {
 
 async fn list(call: &mut Call) -> Outcome {
     if !call.args.is_empty() {
-        return Err(bad("user list command requires no arguments"));
+        return Err(bad_args("user list command requires no arguments"));
     }
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserListRequest {};
-    let response = client.send_repeatable(&rpc::auth::USER_LIST, &request).await;
-    global::printer(call).print_auth(&AuthOutput::Users(response.map_err(RequestError::fail)?))
+    let response = client.send_repeatable(&rpc::auth::USER_LIST, &request).await?;
+    global::printer(call).print_auth(&AuthOutput::Users(response))
 }
 
 async fn passwd(call: &mut Call) -> Outcome {
     let name = name(call, "passwd")?;
     let password = new_password(call, &name)?;
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    let response = client.send(&rpc::auth::USER_CHANGE_PASSWORD, &request).await;
-    let header = response.map_err(RequestError::fail)?.header;
+    let header = client.send(&rpc::auth::USER_CHANGE_PASSWORD, &request).await?.header;
     warn(&request.name, &request.password);
     global::printer(call).print_auth(&AuthOutput::done("Password updated", header))
 }
@@ -220,10 +212,9 @@ async fn passwd(call: &mut Call) -> Outcome {
 async fn grant_role(call: &mut Call) -> Outcome {
     let reason = "user grant command requires user name and role name as its argument";
     let (user, role) = pair(call, reason)?;
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserGrantRoleRequest { user, role };
-    let response = client.send(&rpc::auth::USER_GRANT_ROLE, &request).await;
-    let header = response.map_err(RequestError::fail)?.header;
+    let header = client.send(&rpc::auth::USER_GRANT_ROLE, &request).await?.header;
     let line = format!("Role {} is granted to user {}", request.role, request.user);
     global::printer(call).print_auth(&AuthOutput::done(line, header))
 }
@@ -231,10 +222,9 @@ async fn grant_role(call: &mut Call) -> Outcome {
 async fn revoke_role(call: &mut Call) -> Outcome {
     let reason = "user revoke-role requires user name and role name as its argument";
     let (name, role) = pair(call, reason)?;
-    let client = connect(call).await?;
+    let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserRevokeRoleRequest { name, role };
-    let response = client.send(&rpc::auth::USER_REVOKE_ROLE, &request).await;
-    let header = response.map_err(RequestError::fail)?.header;
+    let header = client.send(&rpc::auth::USER_REVOKE_ROLE, &request).await?.header;
     let line = format!("Role {} is revoked from user {}", request.role, request.name);
     global::printer(call).print_auth(&AuthOutput::done(line, header))
 }

@@ -1,11 +1,11 @@
-//! `version`: prints which etcdctl this one stands in for.
+//! `version`: prints the etcdctl version that this tool is compatible with.
 
 use cli::command::{Command, Group};
 use cli::output::print_version;
 
 pub(crate) static VERSION: Command = Command {
     name: "version",
-    short: "Prints the version of etcdctl",
+    short: "Print the etcdctl version that this tool is compatible with",
     group: Group::Utility,
     run: Some(|_| Box::pin(async { print_version("etcdctl") })),
     ..Command::EMPTY

@@ -6,26 +6,23 @@
 //!                         +------ responses, by watch id <---------+
 //! ```
 //!
-//! *Invariants.* Watches are created one after another, so that the responses to creation come in
-//! the order of the requests. A watch whose stream breaks goes on behind the last change it
-//! printed.
+//! *Invariants.* Watches are created one at a time, so creation responses arrive in request order.
+//! After a broken stream, each watch resumes after the last event that it printed.
 //!
-//! *Absent.* Fragments: they are not requested.
+//! *Absent.* Fragmented responses, which this command never requests.
 //!
 //! *Contract.* `client/v3/watch.go` and `command/watch_command.go` of etcd v3.7.
 
 use std::collections::VecDeque;
-use std::ffi::OsStr;
-use std::io::{BufRead as _, Write as _};
-use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-use std::process::Command as Process;
+use std::io::BufRead as _;
+use std::os::unix::ffi::OsStringExt as _;
 use std::rc::Rc;
 use std::time::Duration;
 
 use base::go;
-use cli::child::{exit_reason, start_reason};
+use cli::child::{self, exit_reason, start_reason};
 use cli::command::{Arg, Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{self, Failure, Outcome, bad_args};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use tokio::sync::mpsc;
@@ -33,22 +30,31 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::client::{Client, RequestError};
+use super::events::COMPACTED;
 use super::global::{self, Settings};
+use super::hint;
 use super::print::{Output, Printer, event_type, print};
 use super::txn::split_words;
 use super::watch_args::{Environment, FLAGS, from_arguments, from_line};
 
-/// Responses, requests and lines that wait for their turn.
+/// The capacity of the request queue and of the response queue.
 const QUEUE_MAX: usize = 16;
-/// Between a stream that broke and the next one.
+/// The delay before a broken stream is reopened.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// A response for all watches of a stream bears this id.
+/// The watch ID of a response that applies to all watches of a stream.
 const EVERY_WATCH: i64 = -1;
 
 pub(crate) static WATCH: Command = Command {
     name: "watch",
-    usage: "[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
-    short: "Watches events stream on keys or prefixes",
+    usage: "[options] [key] [range_end] [-- program [argument ...]]",
+    short: "Print changes of keys as they happen",
+    long: "Print the changes of a key, or of a range of keys, as they happen.\n\n\
+           A program after -- runs once for each change. It gets the change in the variables\n\
+           ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE.",
+    example: "{tool} watch /config/ --prefix\n\
+              # Replay the changes since revision 42, then keep watching\n\
+              {tool} watch /config/mode --rev 42\n\
+              {tool} watch /config/mode -- ./reload.sh",
     group: Group::KeyValue,
     flags: &FLAGS,
     run: Some(|call| Box::pin(run(call))),
@@ -64,33 +70,32 @@ async fn run(call: &mut Call) -> Outcome {
     if environment.key.is_empty() && !environment.range_end.is_empty() {
         let end = go::quote(&environment.range_end);
         let reason = format!("ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={end}");
-        return Err(Failure::new(failure::BAD_ARGS, reason));
+        return Err(bad_args(reason));
     }
     if call.values.bool("interactive") {
         let settings = global::settings(call)?;
         let session = Session::new(&settings, global::printer(call)).await?;
         return interact(session, &environment).await;
     }
-    let bad_args = |reason: &str| Failure::new(failure::BAD_ARGS, reason);
     let plan = from_arguments(&call.line, &call.args, &environment).map_err(bad_args)?;
     let settings = global::settings(call)?;
     let mut session = Session::new(&settings, global::printer(call)).await?;
     let request = plan.request(&call.values).map_err(bad_args)?;
-    session.add(request, plan.command).await?;
-    while !session.is_over() {
+    session.add(request, plan.command).await;
+    while !session.is_empty() {
         let response = session.next().await;
-        session.take(response).await?;
+        session.handle(response).await?;
     }
     Err(Failure::new(failure::INTERRUPTED, "watch is canceled by the server"))
 }
 
-/// Takes watches and progress requests from stdin until that ends.
+/// Runs the `watch` and `progress` commands from stdin, until stdin is closed.
 async fn interact(mut session: Session, environment: &Environment) -> Outcome {
     let mut lines = stdin_lines();
     loop {
         let line = tokio::select! {
             response = session.next() => {
-                session.take(response).await?;
+                session.handle(response).await?;
                 continue;
             }
             line = lines.recv() => line,
@@ -102,17 +107,16 @@ async fn interact(mut session: Session, environment: &Environment) -> Outcome {
         let words =
             split_words(&line).map_err(|error| Failure::new(failure::INVALID_INPUT, error))?;
         let line = String::from_utf8_lossy(&line);
-        let complaint = match words.first().map(Vec::as_slice) {
+        let message = match words.first().map(Vec::as_slice) {
             None => Some(format!("Invalid command: {line} (watch and progress supported)")),
             Some(b"watch") if words.len() < 2 && environment.key.is_empty() => {
                 Some(format!("Invalid command {line} (command type or key is not provided)"))
             }
             Some(b"watch") => {
-                let (plan, values) = from_line(&words[1..], environment)
-                    .map_err(|error| Failure::new(failure::BAD_ARGS, error))?;
+                let (plan, values) = from_line(&words[1..], environment).map_err(bad_args)?;
                 match plan.request(&values) {
                     Ok(request) => {
-                        session.add(request, plan.command).await?;
+                        session.add(request, plan.command).await;
                         None
                     }
                     Err(error) => Some(format!("Invalid command {line} ({error})")),
@@ -124,18 +128,14 @@ async fn interact(mut session: Session, environment: &Environment) -> Outcome {
             }
             Some(_) => Some(format!("Invalid command {line} (only support watch)")),
         };
-        if let Some(complaint) = complaint {
-            complain(&complaint);
+        if let Some(message) = message {
+            hint::report(&message);
         }
     }
 }
 
-fn complain(text: &str) {
-    let _ = std::io::stderr().write_all(format!("{text}\n").as_bytes());
-}
-
-/// The lines of stdin, read by a thread since nothing else can wait for them. A last line
-/// without an end is not one.
+/// Reads the lines of stdin on a separate thread, because the read blocks. A final line without a
+/// newline is dropped.
 fn stdin_lines() -> mpsc::Receiver<Arg> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {
@@ -151,17 +151,17 @@ fn stdin_lines() -> mpsc::Receiver<Arg> {
     lines
 }
 
-/// One watch.
+/// The state of one watch.
 struct Watcher {
-    /// Its start revision moves on with what has been printed.
+    /// The request that creates the watch. Its start revision advances as events are printed.
     request: pb::WatchCreateRequest,
-    /// Run for every event; may be empty.
+    /// The program and arguments to run for every event; empty if there is no program.
     command: Vec<Arg>,
-    /// None until the member has created it on the current stream.
+    /// The watch ID, or `None` until the member has created the watch on the current stream.
     id: Option<i64>,
 }
 
-/// A stream to a member, open or on its way.
+/// The request and response queues of a watch stream, which may still be connecting.
 struct Stream {
     requests: mpsc::Sender<pb::WatchRequest>,
     responses: mpsc::Receiver<Result<pb::WatchResponse, RequestError>>,
@@ -172,10 +172,10 @@ struct Session {
     client: Rc<Client>,
     printer: Printer,
     watchers: VecDeque<Watcher>,
-    /// None until something is to be sent.
+    /// The stream, which is opened by the first request.
     stream: Option<Stream>,
-    /// Whether a stream has broken already.
-    is_again: bool,
+    /// Whether an earlier stream broke, so that the client must log in again.
+    is_reconnect: bool,
 }
 
 impl Session {
@@ -186,29 +186,28 @@ impl Session {
             printer,
             watchers: VecDeque::new(),
             stream: None,
-            is_again: false,
+            is_reconnect: false,
         })
     }
 
-    fn is_over(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.watchers.is_empty()
     }
 
-    /// Adds a watch, and requests it at once if no other is being created.
-    async fn add(&mut self, request: pb::WatchCreateRequest, command: Vec<Arg>) -> Outcome {
+    /// Adds a watch, and sends its create request now unless another create request is pending.
+    async fn add(&mut self, request: pb::WatchCreateRequest, command: Vec<Arg>) {
         let free = self.watchers.iter().all(|watcher| watcher.id.is_some());
         self.watchers.push_back(Watcher { request, command, id: None });
         if free {
             self.create_next().await;
         }
-        Ok(())
     }
 
     async fn request_progress(&mut self) {
         self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
     }
 
-    /// Requests the first watch that has not been created yet.
+    /// Sends the create request of the first watch that has no ID yet.
     async fn create_next(&mut self) {
         let waiting = self.watchers.iter().find(|watcher| watcher.id.is_none());
         if let Some(request) = waiting.map(|watcher| watcher.request.clone()) {
@@ -218,32 +217,30 @@ impl Session {
 
     async fn send(&mut self, request: RequestUnion) {
         let request = pb::WatchRequest { request_union: Some(request) };
-        let (client, is_again) = (&self.client, self.is_again);
-        let stream = self.stream.get_or_insert_with(|| open(Rc::clone(client), is_again));
-        // If the stream has broken, `next` reports it and everything is requested again.
+        let (client, is_reconnect) = (&self.client, self.is_reconnect);
+        let stream = self.stream.get_or_insert_with(|| open(Rc::clone(client), is_reconnect));
+        // If the stream is broken, `next` reports the error and all watches are created again.
         let _ = stream.requests.send(request).await;
     }
 
-    /// The next response; never, before something has been requested.
+    /// Waits for the next response. Waits forever if no stream is open.
     async fn next(&mut self) -> Result<pb::WatchResponse, RequestError> {
         match &mut self.stream {
-            Some(stream) => stream
-                .responses
-                .recv()
-                .await
-                .unwrap_or_else(|| Err(Status::unavailable("the stream has ended").into())),
+            Some(stream) => stream.responses.recv().await.unwrap_or_else(|| {
+                Err(Status::unavailable("the member closed the watch stream").into())
+            }),
             None => std::future::pending().await,
         }
     }
 
-    /// Acts on a response.
-    async fn take(&mut self, response: Result<pb::WatchResponse, RequestError>) -> Outcome {
+    /// Handles a response or an error of the stream.
+    async fn handle(&mut self, response: Result<pb::WatchResponse, RequestError>) -> Outcome {
         let response = match response {
             Ok(response) => response,
             Err(error) if error.is_transient() && !is_no_leader(&error) => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 self.stream = None;
-                self.is_again = true;
+                self.is_reconnect = true;
                 for watcher in &mut self.watchers {
                     watcher.id = None;
                 }
@@ -281,7 +278,7 @@ impl Session {
         Ok(())
     }
 
-    /// The member has created, or refused to create, the first watch that waits.
+    /// Handles the member's acceptance or rejection of the pending create request.
     async fn created(&mut self, response: pb::WatchResponse) -> Outcome {
         let waiting = self.watchers.iter().position(|watcher| watcher.id.is_none());
         if let Some(index) = waiting {
@@ -300,7 +297,7 @@ impl Session {
         Ok(())
     }
 
-    /// Ends every watch, because nothing more can come.
+    /// Cancels all watches after a permanent stream error.
     fn close_all(&mut self, reason: &str) -> Outcome {
         while !self.watchers.is_empty() {
             self.close(0, reason)?;
@@ -310,16 +307,16 @@ impl Session {
     }
 
     fn close(&mut self, index: usize, reason: &str) -> Outcome {
-        complain(&format!("watch was canceled ({reason})"));
+        hint::report(&format!("watch was canceled ({reason})"));
         let response = pb::WatchResponse { canceled: true, ..Default::default() };
         self.watchers.remove(index);
         self.printer.print(&Output::Watch(response))
     }
 
-    /// Prints a response to one watch, and runs its command.
+    /// Prints a response for the watch at `index`, and runs that watch's program for each event.
     fn show(&self, index: usize, response: &pb::WatchResponse) -> Outcome {
         if response.canceled {
-            complain(&format!("watch was canceled ({})", cancel_reason(response)));
+            hint::report(&format!("watch was canceled ({})", cancel_reason(response)));
         }
         let revision = response.header.map_or(0, |header| header.revision);
         let quiet =
@@ -338,10 +335,10 @@ impl Session {
     }
 }
 
-/// Why the server has ended a watch.
+/// The reason why the server canceled a watch.
 fn cancel_reason(response: &pb::WatchResponse) -> String {
     if response.compact_revision != 0 {
-        "etcdserver: mvcc: required revision has been compacted".to_owned()
+        COMPACTED.to_owned()
     } else if !response.cancel_reason.is_empty() {
         response.cancel_reason.clone()
     } else {
@@ -353,12 +350,12 @@ fn is_no_leader(error: &RequestError) -> bool {
     matches!(error, RequestError::Status(status) if status.message() == "etcdserver: no leader")
 }
 
-/// Opens a stream in the background; whatever happens to it comes as a response.
-fn open(client: Rc<Client>, is_again: bool) -> Stream {
+/// Opens a watch stream in a background task. Errors are delivered through the response queue.
+fn open(client: Rc<Client>, is_reconnect: bool) -> Stream {
     let (requests, queue) = mpsc::channel(QUEUE_MAX);
     let (sender, responses) = mpsc::channel(QUEUE_MAX);
     tokio::task::spawn_local(async move {
-        let result = read(&client, is_again, queue, &sender).await;
+        let result = read(&client, is_reconnect, queue, &sender).await;
         if let Err(error) = result {
             let _ = sender.send(Err(error)).await;
         }
@@ -368,11 +365,11 @@ fn open(client: Rc<Client>, is_again: bool) -> Stream {
 
 async fn read(
     client: &Client,
-    is_again: bool,
+    is_reconnect: bool,
     queue: mpsc::Receiver<pb::WatchRequest>,
     responses: &mpsc::Sender<Result<pb::WatchResponse, RequestError>>,
 ) -> Result<(), RequestError> {
-    if is_again {
+    if is_reconnect {
         client.log_in().await?;
     }
     let mut stream = client.open(&rpc::watch::WATCH, ReceiverStream::new(queue)).await?;
@@ -384,12 +381,10 @@ async fn read(
     Ok(())
 }
 
-/// Runs the command of a watch for one event.
+/// Runs a watch's program for one event, and waits for it to exit.
 fn execute(command: &[Arg], revision: i64, event: &proto::mvccpb::Event) -> Outcome {
     let pair = event.kv.clone().unwrap_or_default();
-    let words: Vec<&OsStr> = command.iter().map(|word| OsStr::from_bytes(word)).collect();
-    let status = Process::new(words[0])
-        .args(&words[1..])
+    let status = child::command(command)
         .env("ETCD_WATCH_REVISION", revision.to_string())
         .env("ETCD_WATCH_EVENT_TYPE", go::quote(event_type(event).as_bytes()))
         .env("ETCD_WATCH_KEY", go::quote(&pair.key))

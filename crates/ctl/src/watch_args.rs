@@ -1,24 +1,25 @@
-//! What `watch` is to do: by its arguments, by the environment, or by a line of stdin.
+//! Parses the arguments of `watch`, from the command line, the environment or a line of stdin.
 //!
 //! ```text
 //!  watch [options] [key] [range_end] [-- command arg ...]
 //! ```
 //!
-//! *Contract.* `parseWatchArgs` in `etcdctl/ctlv3/command/watch_command.go` of etcd v3.7, but
-//! for a command whose words repeat (`-- echo echo`), where etcdctl takes one of them for a key.
+//! *Contract.* `parseWatchArgs` in `etcdctl/ctlv3/command/watch_command.go` of etcd v3.7, with one
+//! exception: if the program's words repeat (`-- echo echo`), etcdctl mistakes one of them for a
+//! key.
 
 use base::key::prefix_end;
 use cli::command::Arg;
 use cli::flag::{Flag, Values, parse_flags};
 use proto::etcdserverpb as pb;
 
-/// The flags of `watch`, which a line of stdin may have too.
+/// The flags of `watch`, which are also valid on a line of the interactive mode.
 pub(crate) static FLAGS: [Flag; 5] = [
-    Flag::bool("interactive", "Interactive mode").short('i'),
-    Flag::bool("prefix", "Watch on a prefix if prefix is set"),
-    Flag::int("rev", "Revision to start watching"),
-    Flag::bool("prev-kv", "get the previous key-value pair before the event happens"),
-    Flag::bool("progress-notify", "get periodic watch progress notification from server"),
+    Flag::bool("interactive", "Read \"watch\" and \"progress\" commands from stdin").short('i'),
+    Flag::bool("prefix", "Watch every key that starts with the given key"),
+    Flag::int("rev", "Start with the changes of this revision; 0 means new changes"),
+    Flag::bool("prev-kv", "Also print the value before each change"),
+    Flag::bool("progress-notify", "Print the current revision periodically while no key changes"),
 ];
 
 const NUMBER: &str = "bad number of arguments";
@@ -26,23 +27,23 @@ const CONFLICT: &str = "bad number of arguments (found conflicting environment k
 const SEPARATOR: &str = "bad number of arguments (found separator --, but no commands)";
 const EXCLUSIVE: &str = "`range_end` and `--prefix` are mutually exclusive";
 
-/// Key and range end from the environment, which stand in for the arguments.
+/// `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`, which replace the arguments.
 #[derive(Clone, Default)]
 pub(crate) struct Environment {
     pub(crate) key: Arg,
     pub(crate) range_end: Arg,
 }
 
-/// Keys and command as they were given.
+/// The keys to watch and the program to run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     keys: Vec<Arg>,
-    /// Run for every event; may be empty.
+    /// The program and arguments to run for every event; empty if there is no program.
     pub(crate) command: Vec<Arg>,
 }
 
-/// Reads the arguments of `watch`: `line` are all words after the program's name, `positional`
-/// those that are no flags.
+/// Parses the arguments of `watch`. `line` is the entire command line after the program's name, and
+/// `positional` holds the words that are not flags.
 pub(crate) fn from_arguments(
     line: &[Arg],
     positional: &[Arg],
@@ -62,7 +63,7 @@ pub(crate) fn from_arguments(
     plan(keys, command, environment)
 }
 
-/// Reads a line of the interactive mode, without the word `watch`.
+/// Parses a line of the interactive mode. `words` excludes the leading `watch`.
 pub(crate) fn from_line(
     words: &[Arg],
     environment: &Environment,
@@ -99,7 +100,7 @@ fn plan(
 }
 
 impl Plan {
-    /// The request for the server.
+    /// Builds the request that creates the watch.
     pub(crate) fn request(&self, values: &Values) -> Result<pb::WatchCreateRequest, &'static str> {
         let key = self.keys.first().ok_or(NUMBER)?;
         let prefix = values.bool("prefix");
@@ -110,7 +111,7 @@ impl Plan {
             _ if prefix => prefix_end(key),
             _ => Vec::new(),
         };
-        // The server takes no empty key, and no key is empty.
+        // The server rejects an empty key, so use the smallest valid key instead.
         let key = if key.is_empty() { vec![0] } else { key.clone() };
         Ok(pb::WatchCreateRequest {
             key: key.into(),
@@ -137,7 +138,7 @@ mod tests {
         Environment { key: next(), range_end: next() }
     }
 
-    /// `keys | command`, or the error.
+    /// Formats a plan as `keys | command`, or returns its error.
     fn shown(plan: Result<Plan, String>) -> String {
         let join = |words: Vec<Arg>| String::from_utf8_lossy(&words.join(&b' ')).into_owned();
         plan.map_or_else(|error| error, |p| format!("{} | {}", join(p.keys), join(p.command)))

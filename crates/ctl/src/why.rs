@@ -1,37 +1,39 @@
-//! `auth why`: which role lets a user do something with a key, or why none does.
+//! `auth why`: shows which role allows a user to access a key, or why no role does.
 //!
-//! *Absent.* etcdctl has no such command. Rights to the keys of a lease, which a put with a lease
-//! needs, too.
+//! *Absent.* The permissions on a lease's other keys, which a put with that lease also needs.
+//! etcdctl has no such command.
 
 use base::go;
 use base::key::prefix_end;
 use cli::command::{Call, Command, utf8};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::authpb::Permission;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb as pb;
 
-use super::client::{Client, RequestError};
 use super::global;
 use super::print::print;
 
 pub(super) static WHY: Command = Command {
     name: "why",
     usage: "<user name> <key> [get|put|del|watch]",
-    short: "Tells which role lets a user do something with a key, or that none does",
-    hidden: true,
-    flags: &[Flag::bool("prefix", "ask about all keys that begin with this one")],
+    short: "Explain whether a user may access a key",
+    long: "Show which role allows a user to access a key, or why no role does.\n\n\
+           The default operation is get. The exit code is 1 if access is denied. etcdctl does\n\
+           not have this command.",
+    example: "{tool} auth why alice /app/config put --user root",
+    flags: &[Flag::bool("prefix", "Check every key that starts with <key>")],
     run: Some(|call| Box::pin(why(call))),
     ..Command::EMPTY
 };
 
 const ROOT: &str = "root";
 
-/// A permission, and the role that has it.
+/// The name of a role, and one of the role's permissions.
 type Granted = (String, Permission);
 
-/// The end of an interval; nothing when it has none.
+/// The exclusive end of a key range, or `None` if the range is unbounded.
 fn end(key: &[u8], range_end: &[u8]) -> Option<Vec<u8>> {
     match range_end {
         [] => Some([key, &[0]].concat()),
@@ -48,7 +50,8 @@ fn describe(key: &[u8], range_end: &[u8]) -> String {
     }
 }
 
-/// The permissions that together cover an interval, or the first key that none does.
+/// The permissions that together cover a key range. The error is the first key that no permission
+/// covers.
 fn cover(granted: &[Granted], key: &[u8], range_end: &[u8]) -> Result<Vec<Granted>, Vec<u8>> {
     let last = end(key, range_end);
     let (mut at, mut used) = (key.to_vec(), Vec::new());
@@ -58,7 +61,7 @@ fn cover(granted: &[Granted], key: &[u8], range_end: &[u8]) -> Result<Vec<Grante
             one.1.key[..] <= at[..] && ends(one).is_none_or(|end| end[..] > at[..])
         };
         let covering = granted.iter().filter(reaches);
-        // One without an end reaches the furthest.
+        // Choose the permission that reaches furthest; an unbounded range beats all others.
         let best = covering.max_by_key(|one| (ends(one).is_none(), ends(one)));
         let Some(best) = best else { return Err(at) };
         used.push(best.clone());
@@ -70,8 +73,8 @@ fn cover(granted: &[Granted], key: &[u8], range_end: &[u8]) -> Result<Vec<Grante
     }
 }
 
-/// What the user's roles grant of it, and whether they allow it.
-fn judge(
+/// Decides whether `granted` gives `right` on the key range, and explains the decision.
+fn explain(
     user: &str,
     right: Type,
     granted: &[Granted],
@@ -104,37 +107,37 @@ fn judge(
 }
 
 async fn why(call: &mut Call) -> Outcome {
-    let bad = |reason: &str| Failure::new(failure::BAD_ARGS, reason);
     let (user, key, verb) = match call.args.as_slice() {
         [user, key] => (user, key, "get".to_owned()),
         [user, key, verb] => (user, key, utf8(verb)?.to_ascii_lowercase()),
-        _ => return Err(bad("auth why command requires user name and key as its arguments")),
+        _ => return Err(bad_args("auth why needs a user name and a key")),
     };
     let right = match &*verb {
         "get" | "watch" => Type::Read,
         "put" | "del" => Type::Write,
-        other => return Err(bad(&format!("{other:?} is none of get, put, del and watch"))),
+        other => {
+            return Err(bad_args(format!(
+                "unknown operation {other:?}; expected get, put, del or watch"
+            )));
+        }
     };
     let (user, key) = (utf8(user)?, key.clone());
     let range_end = if call.values.bool("prefix") { prefix_end(&key) } else { Vec::new() };
-    let client = Client::connect(&global::settings(call)?).await?;
+    let client = global::connect(call).await?;
     let request = pb::AuthStatusRequest {};
-    let response = client.send(&rpc::auth::AUTH_STATUS, &request).await;
-    let is_enabled = response.map_err(RequestError::fail)?.enabled;
+    let is_enabled = client.send(&rpc::auth::AUTH_STATUS, &request).await?.enabled;
     let request = pb::AuthUserGetRequest { name: user.clone() };
-    let response = client.send_repeatable(&rpc::auth::USER_GET, &request).await;
-    let roles = response.map_err(RequestError::fail)?.roles;
+    let roles = client.send_repeatable(&rpc::auth::USER_GET, &request).await?.roles;
     let (is_allowed, line) = if roles.iter().any(|role| role == ROOT) {
         (true, format!("{user} may do everything: it has role {ROOT}"))
     } else {
         let mut granted = Vec::new();
         for role in roles {
             let request = pb::AuthRoleGetRequest { role };
-            let response = client.send_repeatable(&rpc::auth::ROLE_GET, &request).await;
-            let response = response.map_err(RequestError::fail)?;
+            let response = client.send_repeatable(&rpc::auth::ROLE_GET, &request).await?;
             granted.extend(response.perm.into_iter().map(|has| (request.role.clone(), has)));
         }
-        judge(&user, right, &granted, &key, &range_end)
+        explain(&user, right, &granted, &key, &range_end)
     };
     let so_far = if is_enabled { "" } else { "authentication is disabled; if it were enabled, " };
     print(format!("{so_far}{line}\n").as_bytes())?;
@@ -153,7 +156,7 @@ mod tests {
                 ((*role).to_owned(), Permission { perm_type: *kind as i32, key, range_end })
             })
             .collect();
-        judge("ann", right, &granted, key.as_bytes(), end.as_bytes()).1
+        explain("ann", right, &granted, key.as_bytes(), end.as_bytes()).1
     }
 
     #[test]

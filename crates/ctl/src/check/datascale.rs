@@ -1,4 +1,4 @@
-//! `check datascale`: how much memory a server needs for many keys.
+//! `check datascale`: measures how much memory a member needs for a number of keys.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,40 +14,40 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use super::{
-    AUTO_COMPACT, AUTO_DEFRAG, CLEANUP_TIME_MAX, INTERRUPTED, Load, Puts, attend, begin, bounded,
-    connect_all, fail, failed, print_line, remove, report_errors, settle, work,
+    AUTO_COMPACT, AUTO_DEFRAG, CLEANUP_TIME_MAX, INTERRUPTED, Load, Puts, begin, bounded,
+    compact_and_defragment, connect_all, fail, failed, print_line, remove, report_errors,
+    wait_for_load, work,
 };
 use crate::global;
 use crate::session::Interrupts;
 use cli::bar::{Bar, Unit};
-use cli::tls::TlsOptions;
+use rpc::TlsOptions;
 
 const KEY_BYTES: usize = 512;
 const VALUE_BYTES: usize = 512;
-/// The line of the metrics that has the memory.
+/// The metric that reports the member's resident memory.
 const RESIDENT: &str = "process_resident_memory_bytes";
-/// A page of metrics is not longer, and not slower.
+/// The size limit and the timeout for fetching `/metrics`.
 const METRICS_BYTES_MAX: u64 = 64 << 20;
 const METRICS_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub(super) static DATASCALE: Command = Command {
     name: "datascale",
     usage: "[options]",
-    short: "Check the memory usage of holding data for different workloads on a given server \
-            endpoint.",
-    long: "If no endpoint is provided, localhost will be used. If multiple endpoints are provided, \
-           first endpoint will be used.",
+    short: "Write many keys, and report how much memory they take",
+    long: "Write many keys of 1 KiB each, report how much the memory of the first endpoint\n\
+           grew, and delete the keys again.",
+    example: "{tool} check datascale --load m --auto-compact --auto-defrag",
     flags: &[
         Flag::text(
             "load",
             "s",
-            "The datascale check's workload model. Accepted workloads: s(small), m(medium), \
-             l(large), xl(xLarge)",
+            "Number of keys: s (10,000), m (100,000), l (1 million) or xl (3 million)",
         ),
         Flag::text(
             "prefix",
             "/etcdctl-check-datascale/",
-            "The prefix for writing the datascale check's keys.",
+            "Write the test keys under this unused prefix",
         ),
         AUTO_COMPACT,
         AUTO_DEFRAG,
@@ -56,7 +56,7 @@ pub(super) static DATASCALE: Command = Command {
     ..Command::EMPTY
 };
 
-/// Keys, and clients.
+/// The number of keys and the number of clients for a load size.
 fn plan(load: Load) -> (u64, usize) {
     match load {
         Load::Small => (10_000, 50),
@@ -79,7 +79,7 @@ async fn run(call: &mut Call) -> Outcome {
          {clients} concurrent clients].",
         KEY_BYTES + VALUE_BYTES
     ))?;
-    let bar = Rc::new(Bar::start(keys, Unit::Pieces));
+    let bar = Bar::start(keys, Unit::Pieces);
     let (sender, queue) = mpsc::channel(clients);
     let mut puts = Puts::new(&prefix, KEY_BYTES, VALUE_BYTES);
     let producer = tokio::task::spawn_local(async move {
@@ -91,20 +91,18 @@ async fn run(call: &mut Call) -> Outcome {
     });
     let mut interrupts = Interrupts::new()?;
     let work = work(connected, queue, Some(&bar));
-    let (report, is_interrupted) = attend(work, producer, &mut interrupts).await?;
-    if let Some(bar) = Rc::into_inner(bar) {
-        bar.finish();
-    }
+    let (report, is_interrupted) = wait_for_load(work, producer, &mut interrupts).await?;
+    bar.finish();
     let rest = async {
         if is_interrupted {
-            // A part of the keys proves nothing about the memory that all of them need.
+            // A partial load says nothing about the memory for all keys, so print no verdict.
             bounded(CLEANUP_TIME_MAX, remove(&first, &prefix)).await.map_err(fail)?;
             return Err(Failure::silent(INTERRUPTED));
         }
         let after = resident_bytes(&endpoint, &settings.tls, "after").await;
         let removed = bounded(CLEANUP_TIME_MAX, remove(&first, &prefix)).await;
         let bytes = after? - before;
-        settle(call, &settings, &first, Some(removed.map_err(fail)?)).await?;
+        compact_and_defragment(call, &settings, &first, Some(removed.map_err(fail)?)).await?;
         judge(&report, bytes)
     };
     tokio::select! {
@@ -113,7 +111,7 @@ async fn run(call: &mut Call) -> Outcome {
     }
 }
 
-/// The verdict on a load that took so many bytes of the member's memory.
+/// Prints the verdict for a load that increased the member's memory by `bytes`.
 fn judge(report: &super::Report, bytes: f64) -> Outcome {
     if report_errors(report)? {
         return Err(failed());
@@ -122,7 +120,8 @@ fn judge(report: &super::Report, bytes: f64) -> Outcome {
     print_line(&format!("PASS: Approximate system memory used : {megabytes:.2} MB."))
 }
 
-/// The memory of the member at an endpoint, which must report it.
+/// Reads the member's resident memory from its metrics, and fails the check if that is not
+/// possible.
 async fn resident_bytes(endpoint: &str, tls: &TlsOptions, when: &str) -> Outcome<f64> {
     let found = fetch(endpoint, tls).await.and_then(|page| find_resident(&page));
     match found {
@@ -134,7 +133,7 @@ async fn resident_bytes(endpoint: &str, tls: &TlsOptions, when: &str) -> Outcome
     Err(failed())
 }
 
-/// Fetches a page of metrics. The error is worded as etcdctl words the Go client's.
+/// Fetches `/metrics` from an endpoint. Errors have the same text as in etcdctl.
 async fn fetch(endpoint: &str, tls: &TlsOptions) -> Result<String, String> {
     let base = match endpoint.starts_with("http://") || endpoint.starts_with("https://") {
         true => endpoint.to_owned(),
@@ -152,7 +151,7 @@ async fn fetch(endpoint: &str, tls: &TlsOptions) -> Result<String, String> {
             failed(format!("dial tcp {host}: {connecting}{}", go::error_text(&error)))
         })?;
         let mut stream = dialled.stream;
-        // A response in HTTP/1.0 is not cut into chunks and ends with the connection.
+        // An HTTP/1.0 response is not chunked and ends when the connection closes.
         let request = format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n");
         let mut page = Vec::new();
         stream.write_all(request.as_bytes()).await.map_err(|e| failed(go::error_text(&e)))?;
@@ -165,7 +164,7 @@ async fn fetch(endpoint: &str, tls: &TlsOptions) -> Result<String, String> {
         .unwrap_or_else(|_| Err(failed("context deadline exceeded".to_owned())))
 }
 
-/// Connections to the metrics, with the certificates of the other requests.
+/// Builds the dialer for `/metrics`, with the same certificates as the gRPC connections.
 fn dialer(tls: &TlsOptions) -> Result<Dialer, TlsError> {
     let report: Report = Arc::new(|_| ());
     let settings = net::tls::Settings {

@@ -1,12 +1,12 @@
-//! `check`: puts load on a cluster and judges how it bears it.
+//! `check`: runs a write load against a cluster, and reports PASS or FAIL.
 //!
 //! ```text
 //!  producer -> queue -> clients, each on its own connection -> report -> PASS or FAIL
 //! ```
 //!
-//! *Invariants.* Only keys under the prefix are written, the prefix had no keys before, and its
-//! keys are removed in the end: a signal ends the load alone, and only a second one leaves keys
-//! behind.
+//! *Invariants.* A check writes only under its prefix, requires that prefix to be empty, and
+//! deletes its keys afterwards. The first signal only stops the load; a second signal exits at once
+//! and may leave keys behind.
 //!
 //! *Contract.* `command/check.go` and `pkg/report` of etcd v3.7.
 
@@ -38,28 +38,26 @@ use super::session::{Interrupts, fail};
 use cli::bar::Bar;
 use report::Report;
 
-/// How long the removal of keys, a compaction and a defragmentation may take each.
+/// The timeout of each cleanup step: deleting the keys, compacting and defragmenting.
 const CLEANUP_TIME_MAX: Duration = Duration::from_secs(30);
-/// The exit code of a process that Ctrl-C ended.
+/// The conventional exit code of a process interrupted by Ctrl-C.
 const INTERRUPTED: u8 = 130;
 
 pub(crate) static CHECK: Command = Command {
     name: "check",
     usage: "<subcommand>",
-    short: "commands for checking properties of the etcd cluster. Use `etcdctl check --help` to \
-            see subcommands",
-    long: "commands for checking properties of the etcd cluster",
+    short: "Test a cluster's write performance or memory use",
     group: Group::Utility,
     commands: &[&perf::PERF, &datascale::DATASCALE],
     ..Command::EMPTY
 };
 
-// Flags of both checks.
+// Flags that both checks accept.
 const AUTO_COMPACT: Flag =
-    Flag::bool("auto-compact", "Compact storage with last revision after test is finished.");
-const AUTO_DEFRAG: Flag = Flag::bool("auto-defrag", "Defragment storage after test is finished.");
+    Flag::bool("auto-compact", "Afterwards, compact the entire history up to the test's end");
+const AUTO_DEFRAG: Flag = Flag::bool("auto-defrag", "Afterwards, defragment each endpoint");
 
-/// A size of load.
+/// The size of the load, from `--load`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Load {
     Small,
@@ -83,7 +81,7 @@ impl Load {
     }
 }
 
-/// What goes wrong with the cluster itself.
+/// The failure of a check whose FAIL lines have already been printed.
 fn failed() -> Failure {
     Failure::silent(failure::ERROR)
 }
@@ -92,8 +90,8 @@ fn print_line(line: &str) -> Outcome {
     print(format!("{line}\n").as_bytes())
 }
 
-/// Connects once for the requests before and after, and refuses a prefix that is in use. `quotes`
-/// stand around the advice.
+/// Connects the client for setup and cleanup, and fails if `prefix` already has keys. `quotes`
+/// surround the suggested command in the error, which differs between etcdctl's two checks.
 async fn begin(
     settings: &Settings,
     prefix: &str,
@@ -115,7 +113,7 @@ async fn begin(
     Ok(Rc::new(client))
 }
 
-/// Connects all clients at once. They begin at different endpoints.
+/// Connects `clients` clients concurrently. Each client starts with a different endpoint.
 async fn connect_all(
     settings: &Rc<Settings>,
     clients: usize,
@@ -139,15 +137,15 @@ async fn connect_all(
     Ok(connected)
 }
 
-/// Raises the limit of open files as far as this process may; a load of many clients does not fit
-/// into the 1024 that are usual.
+/// Raises the soft limit on open files to the hard limit, because large loads need more than the
+/// usual 1024 descriptors.
 fn allow_many_files() {
     let limit = getrlimit(Resource::Nofile);
-    // If that fails the connections report what they lack.
+    // If the limit cannot be raised, the connections report the lack of descriptors later.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
-/// Makes the puts of a check.
+/// Generates put requests with random keys.
 struct Puts {
     prefix: Vec<u8>,
     key_bytes: usize,
@@ -171,18 +169,17 @@ impl Puts {
     }
 }
 
-/// Lets every client send what comes out of the queue, until that ends. Each response moves the
-/// bar, if one is given.
+/// Sends the queued puts over all clients until the queue is closed. Each response advances `bar`.
 async fn work(
     clients: Vec<Rc<Client>>,
     queue: mpsc::Receiver<pb::PutRequest>,
-    bar: Option<&Rc<Bar>>,
+    bar: Option<&Bar>,
 ) -> Outcome<Report> {
     let start = Instant::now();
     let queue = Rc::new(Mutex::new(queue));
     let mut workers = Vec::with_capacity(clients.len());
     for client in clients {
-        let (queue, bar) = (Rc::clone(&queue), bar.map(Rc::clone));
+        let (queue, bar) = (Rc::clone(&queue), bar.cloned());
         workers.push(tokio::task::spawn_local(async move {
             let mut report = Report::default();
             loop {
@@ -205,9 +202,9 @@ async fn work(
     Ok(report)
 }
 
-/// Waits for the clients' work. The first signal ends the producer, and with it soon the work; the
-/// second ends the command. Returns whether there was one.
-async fn attend(
+/// Waits for `work`, and also returns whether a signal interrupted it. The first signal stops the
+/// producer, so that the queue drains. A second signal aborts the command.
+async fn wait_for_load(
     work: impl Future<Output = Outcome<Report>>,
     producer: JoinHandle<()>,
     interrupts: &mut Interrupts,
@@ -226,7 +223,7 @@ async fn attend(
     }
 }
 
-/// Removes the keys of the check, and returns the revision at which they are gone.
+/// Deletes the check's keys, and returns the revision of the deletion.
 async fn remove(client: &Client, prefix: &str) -> Result<i64, RequestError> {
     let (key, range_end) = every_key(prefix.as_bytes());
     let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
@@ -234,8 +231,9 @@ async fn remove(client: &Client, prefix: &str) -> Result<i64, RequestError> {
     Ok(response.header.map_or(0, |header| header.revision))
 }
 
-/// Does what the flags request afterwards. `revision`: at which the keys are gone, if they are.
-async fn settle(
+/// Applies `--auto-compact` and `--auto-defrag`. `revision` is the revision at which the keys were
+/// deleted, or `None` if the deletion failed.
+async fn compact_and_defragment(
     call: &Call,
     settings: &Settings,
     client: &Client,
@@ -259,7 +257,7 @@ async fn compact(client: &Client, revision: i64) -> Outcome {
     print_line(&format!("Compacted with revision {revision}"))
 }
 
-/// Defragments every endpoint, by a request to each.
+/// Defragments each endpoint in turn.
 async fn defragment(settings: &Settings) -> Outcome {
     for endpoint in &settings.endpoints {
         let quoted = go::quote(endpoint.as_bytes());
@@ -274,7 +272,7 @@ async fn defragment(settings: &Settings) -> Outcome {
     Ok(())
 }
 
-/// Reports the errors that puts met; false if there were none.
+/// Prints the errors of the puts, and returns whether there were any.
 fn report_errors(report: &Report) -> Outcome<bool> {
     if report.errors.is_empty() {
         return Ok(false);

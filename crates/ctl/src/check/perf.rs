@@ -1,4 +1,4 @@
-//! `check perf`: whether a cluster takes puts at a rate, evenly.
+//! `check perf`: checks that a cluster sustains a fixed write rate with low, steady latency.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,41 +11,37 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::report::Report;
 use super::{
-    AUTO_COMPACT, AUTO_DEFRAG, CLEANUP_TIME_MAX, INTERRUPTED, Load, Puts, attend, begin, bounded,
-    connect_all, failed, print_line, remove, report_errors, settle, work,
+    AUTO_COMPACT, AUTO_DEFRAG, CLEANUP_TIME_MAX, INTERRUPTED, Load, Puts, begin, bounded,
+    compact_and_defragment, connect_all, failed, print_line, remove, report_errors, wait_for_load,
+    work,
 };
 use crate::client::Client;
 use crate::global;
 use crate::session::Interrupts;
 use cli::bar::{Bar, Unit};
 
-/// How long puts are sent.
+/// The duration of the load.
 const SECONDS: u64 = 60;
 const KEY_BYTES: usize = 256;
 const VALUE_BYTES: usize = 1024;
-/// A producer that is late by more than this, and by more than a put, does not catch up. Timers
-/// are not finer than a millisecond, so that at high rates a few puts always come at once.
+/// The producer catches up on at most this much delay, or on one interval if that is longer. Timers
+/// have millisecond resolution, so at high rates several puts are always due at once.
 const LATENESS_MAX: Duration = Duration::from_millis(3);
-/// How long puts may take that were under way when the time was over. What is later is an error.
+/// How long puts still in flight at the end of the load may take before they count as errors.
 const LAST_PUT_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(super) static PERF: Command = Command {
     name: "perf",
     usage: "[options]",
-    short: "Check the performance of the etcd cluster",
+    short: "Write at a fixed rate for 60 seconds, and report PASS or FAIL",
+    example: "{tool} check perf --load m",
     flags: &[
-        Flag::text(
-            "load",
-            "s",
-            "The performance check's workload model. Accepted workloads: s(small), m(medium), \
-             l(large), xl(xLarge). Different workload models use different configurations in \
-             terms of number of clients and expected throughput.",
-        )
-        .one_of(&["small", "medium", "large", "xLarge"]),
+        Flag::text("load", "s", "Puts per second: s (150), m (1,000), l (8,000) or xl (15,000)")
+            .one_of(&["small", "medium", "large", "xLarge"]),
         Flag::text(
             "prefix",
             "/etcdctl-check-perf/",
-            "The prefix for writing the performance check's keys.",
+            "Write the test keys under this unused prefix",
         ),
         AUTO_COMPACT,
         AUTO_DEFRAG,
@@ -54,7 +50,7 @@ pub(super) static PERF: Command = Command {
     ..Command::EMPTY
 };
 
-/// Puts a second, and clients.
+/// The puts per second and the number of clients for a load size.
 fn plan(load: Load) -> (u64, usize) {
     match load {
         Load::Small => (150, 50),
@@ -69,14 +65,14 @@ async fn run(call: &mut Call) -> Outcome {
     let prefix = call.values.text("prefix").to_owned();
     let settings = Rc::new(global::settings(call)?);
     let deadline = Instant::now() + Duration::from_secs(SECONDS);
-    // Only the request before the load shares its time limit.
+    // The deadline of the load also bounds the check for existing keys.
     drop(begin(&settings, &prefix, Some(deadline), "'").await?);
-    // What is left to do afterwards has time limits of its own.
+    // This client has no deadline, because each cleanup step has its own timeout.
     let last = Client::connect_unbounded(&settings).await?;
     let connected = connect_all(&settings, clients, Some(deadline + LAST_PUT_TIME_MAX)).await?;
 
-    let bar = Rc::new(Bar::start(SECONDS, Unit::Pieces));
-    let second = Rc::clone(&bar);
+    let bar = Bar::start(SECONDS, Unit::Pieces);
+    let second = bar.clone();
     let seconds = tokio::task::spawn_local(async move {
         for _ in 0..SECONDS {
             sleep(Duration::from_secs(1)).await;
@@ -87,26 +83,24 @@ async fn run(call: &mut Call) -> Outcome {
     let (sender, queue) = mpsc::channel(clients);
     let puts = Puts::new(&prefix, KEY_BYTES, VALUE_BYTES);
     let producer = tokio::task::spawn_local(async move {
-        // A full queue does not hold back the end.
+        // Stop at the deadline even if the producer is blocked on a full queue.
         let _ = timeout_at(deadline, produce(puts, rate, sender)).await;
     });
     let work = work(connected, queue, None);
-    let (report, is_interrupted) = attend(work, producer, &mut interrupts).await?;
+    let (report, is_interrupted) = wait_for_load(work, producer, &mut interrupts).await?;
     if is_interrupted {
         seconds.abort();
     }
     let _ = seconds.await;
-    if let Some(bar) = Rc::into_inner(bar) {
-        bar.finish();
-    }
-    // The first interrupt ended the load, and the next one ends what is left to do.
+    bar.finish();
+    // A signal during the cleanup aborts the cleanup.
     tokio::select! {
         judged = conclude(call, &settings, &last, &prefix, &report, rate) => judged,
         () = interrupts.next() => Err(Failure::silent(INTERRUPTED)),
     }
 }
 
-/// Cleans up and gives the verdict.
+/// Deletes the keys and prints the verdict.
 async fn conclude(
     call: &Call,
     settings: &global::Settings,
@@ -119,20 +113,20 @@ async fn conclude(
     if let Err(error) = &removed {
         print_line(&format!("FAIL: Cleanup failed during key deletion: ERROR({error})"))?;
     }
-    settle(call, settings, client, removed.ok()).await?;
-    let erred = report_errors(report)?;
-    let (lines, well) = report.judge(rate);
+    compact_and_defragment(call, settings, client, removed.ok()).await?;
+    let has_errors = report_errors(report)?;
+    let (lines, passed) = report.judge(rate);
     for line in lines {
         print_line(&line)?;
     }
-    if erred || !well {
+    if has_errors || !passed {
         print_line("FAIL")?;
         return Err(failed());
     }
     print_line("PASS")
 }
 
-/// Fills the queue at a rate.
+/// Queues `rate` puts per second.
 async fn produce(mut puts: Puts, rate: u64, queue: mpsc::Sender<proto::etcdserverpb::PutRequest>) {
     let mut limiter = RateLimiter::new(Instant::now(), rate);
     loop {
@@ -145,7 +139,7 @@ async fn produce(mut puts: Puts, rate: u64, queue: mpsc::Sender<proto::etcdserve
     }
 }
 
-/// When the next put is due.
+/// Schedules puts at a fixed interval.
 struct RateLimiter {
     due: Instant,
     interval: Duration,
@@ -156,7 +150,7 @@ impl RateLimiter {
         RateLimiter { due: now, interval: Duration::from_nanos(1_000_000_000 / rate) }
     }
 
-    /// Whether a put is due, and takes it if so.
+    /// Returns whether a put is due at `now`, and if so schedules the next put.
     fn take(&mut self, now: Instant) -> bool {
         if self.due > now {
             return false;
@@ -172,16 +166,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_held_and_not_made_up_for() {
+    fn the_limiter_keeps_the_rate_and_skips_long_delays() {
         let start = Instant::now();
         let count = |limiter: &mut RateLimiter, millis: u64| {
             let now = start + Duration::from_millis(millis);
             std::iter::repeat_with(|| limiter.take(now)).take_while(|due| *due).count()
         };
         let mut limiter = RateLimiter::new(start, 1000);
-        // A millisecond is a put, and being late by two is made up for.
+        // One put is due per millisecond, and the limiter catches up on a delay of 2 ms.
         assert_eq!([0, 1, 2, 5].map(|at| count(&mut limiter, at)), [1, 1, 1, 3]);
-        // A second is not.
+        // The limiter does not catch up on a delay of one second.
         assert_eq!(count(&mut limiter, 1005), 4);
         let mut fast = RateLimiter::new(start, 15_000);
         let all: usize = (1..=1000).map(|at| count(&mut fast, at)).sum();

@@ -1,22 +1,22 @@
-//! What a check measured, and what it thinks of it.
+//! The measurements of a check, and the thresholds for its verdict.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The part of the wanted rate that must be reached.
+/// The measured rate must exceed this fraction of the target rate.
 const RATE_SHARE_MIN: f64 = 0.9;
-/// The slowest put may take so many seconds.
+/// The maximum latency of a put, in seconds.
 const SLOWEST_MAX: f64 = 0.5;
-/// The latencies may spread so many seconds.
+/// The maximum standard deviation of the latencies, in seconds.
 const DEVIATION_MAX: f64 = 0.1;
 
 /// Latencies and errors of puts.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// In seconds.
+    /// The latency of each successful put, in seconds.
     latencies: Vec<f64>,
     pub(super) errors: BTreeMap<String, u64>,
-    /// From the first put to the last response.
+    /// The time from the first put to the last response.
     pub(super) total: Duration,
 }
 
@@ -43,7 +43,7 @@ impl Report {
         self.latencies.iter().copied().fold(0.0, f64::max)
     }
 
-    /// The standard deviation; not a number if there are no latencies.
+    /// The standard deviation of the latencies; NaN if there are no latencies.
     fn deviation(&self) -> f64 {
         let count = self.latencies.len() as f64;
         let average = self.latencies.iter().sum::<f64>() / count;
@@ -51,7 +51,7 @@ impl Report {
         (squares / count).sqrt()
     }
 
-    /// The lines of the verdict on a wanted rate, and whether all is well.
+    /// The lines of the verdict for the target rate `wanted`, and whether the check passed.
     pub(super) fn judge(&self, wanted: u64) -> (Vec<String>, bool) {
         let (rate, slowest, deviation) = (self.rate(), self.slowest(), self.deviation());
         let shown = rate as u64 + 1;
@@ -88,8 +88,8 @@ mod tests {
     }
 
     fn verdict(report: &Report, wanted: u64) -> String {
-        let (lines, well) = report.judge(wanted);
-        format!("{} | {well}", lines.join(" | "))
+        let (lines, passed) = report.judge(wanted);
+        format!("{} | {passed}", lines.join(" | "))
     }
 
     #[test]
@@ -99,7 +99,7 @@ mod tests {
             "PASS: Throughput is 96 writes/s | PASS: Slowest request took 0.010000s | \
              PASS: Stddev is 0.000000s | true"
         );
-        // The limit itself is too low.
+        // A rate of exactly 90 % of the target fails.
         assert_eq!(
             verdict(&report(&[0.01; 90], 1), 100),
             "FAIL: Throughput too low: 91 writes/s | PASS: Slowest request took 0.010000s | \
@@ -110,7 +110,7 @@ mod tests {
             "PASS: Throughput is 3 writes/s | Slowest request took too long: 0.600000s | \
              Stddev too high: 0.300000s | false"
         );
-        // The limits themselves are good enough.
+        // A latency and a deviation exactly at their limits pass.
         assert_eq!(
             verdict(&report(&[0.5, 0.3], 1), 2),
             "PASS: Throughput is 3 writes/s | PASS: Slowest request took 0.500000s | \
@@ -120,10 +120,10 @@ mod tests {
 
     #[test]
     fn no_response_at_all_is_too_few() {
-        let (lines, well) = report(&[], 60).judge(150);
+        let (lines, passed) = report(&[], 60).judge(150);
         assert_eq!(lines[0], "FAIL: Throughput too low: 1 writes/s");
         assert_eq!(lines[2], "PASS: Stddev is NaNs");
-        assert!(!well);
+        assert!(!passed);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The responses about users, roles and permissions, in every format that etcdctl has for them.
+//! Prints the responses about users, roles and permissions, in the formats that etcdctl supports.
 
 use base::go;
 use base::key::prefix_end;
@@ -11,10 +11,10 @@ use super::fields::Fields;
 use super::json::{Object, texts, with_header};
 use super::{Format, Printer, print, unsupported};
 
-/// What a command about authentication prints.
+/// A response that an `auth`, `user` or `role` command prints.
 pub(crate) enum AuthOutput {
     Status(pb::AuthStatusResponse),
-    /// It is done: a line that reports it, and a response without anything but a header.
+    /// A successful change: the confirmation message, and the header that is the entire response.
     Done {
         line: Vec<u8>,
         header: Option<pb::ResponseHeader>,
@@ -32,7 +32,7 @@ pub(crate) enum AuthOutput {
 }
 
 impl AuthOutput {
-    /// What the server acknowledges with a header alone.
+    /// The output for a change that the server confirms with only a header.
     pub(crate) fn done(line: impl Into<Vec<u8>>, header: Option<pb::ResponseHeader>) -> AuthOutput {
         AuthOutput::Done { line: line.into(), header }
     }
@@ -40,7 +40,7 @@ impl AuthOutput {
     fn protobuf(&self) -> Vec<u8> {
         match self {
             AuthOutput::Status(response) => response.encode_to_vec(),
-            // All of these messages have one shape.
+            // All header-only responses have the same encoding.
             AuthOutput::Done { header, .. } => {
                 pb::AuthUserAddResponse { header: *header }.encode_to_vec()
             }
@@ -72,7 +72,8 @@ impl AuthOutput {
         object.end() + "\n"
     }
 
-    /// None: etcdctl has no such format for the response.
+    /// Renders the fields format, or returns `None` if etcdctl does not support it for this
+    /// response.
     fn fields(&self, hex: bool) -> Option<String> {
         let mut fields = Fields::new(hex);
         match self {
@@ -81,7 +82,7 @@ impl AuthOutput {
             AuthOutput::Role { response, .. } => {
                 fields.header(response.header.as_ref());
                 for perm in &response.perm {
-                    // With two spaces, as etcdctl does.
+                    // etcdctl prints two spaces after the colon of this field.
                     fields.field("PermType", format_args!(" {}", type_name(perm)));
                     fields.quoted("Key", &perm.key);
                     fields.quoted("RangeEnd", &perm.range_end);
@@ -123,12 +124,12 @@ impl AuthOutput {
 }
 
 impl Printer {
-    /// Prints the output of a command about authentication.
+    /// Prints the output of an `auth`, `user` or `role` command.
     pub(crate) fn print_auth(&self, output: &AuthOutput) -> Outcome {
         print(&self.render_auth(output)?)
     }
 
-    /// The text of the output of a command about authentication.
+    /// Renders the output of an `auth`, `user` or `role` command without printing it.
     pub(crate) fn render_auth(&self, output: &AuthOutput) -> Outcome<Vec<u8>> {
         match self.format {
             Format::Simple => Ok(output.simple()),
@@ -158,7 +159,7 @@ fn type_name(perm: &Permission) -> String {
     }
 }
 
-/// What a role may read, and what it may write.
+/// Lists the key ranges that a role may read and write.
 fn role(name: &str, perms: &[Permission]) -> Vec<u8> {
     let mut out = format!("Role {name}\n").into_bytes();
     for (heading, kind) in [("KV Read:\n", Type::Read), ("KV Write:\n", Type::Write)] {

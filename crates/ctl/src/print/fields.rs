@@ -1,4 +1,4 @@
-//! The fields format: one `"Name" : value` a line.
+//! The fields format: one `"Name" : value` line for each field.
 
 use std::fmt::{Display, Write as _};
 
@@ -42,7 +42,7 @@ impl Fields {
         self.field(name, go::quote(value));
     }
 
-    /// The id of a member or a cluster.
+    /// Prints a member ID or a cluster ID, in hexadecimal with `--hex`.
     fn id(&mut self, name: &str, id: u64) {
         if self.hex { self.field(name, format_args!("{id:x}")) } else { self.field(name, id) }
     }
@@ -109,7 +109,7 @@ impl Fields {
                 }
             }
             Output::Members(response) => self.members(response),
-            // Refused before.
+            // `Printer::render` has already rejected these outputs.
             Output::MemberAdded { .. }
             | Output::MemberChanged { .. }
             | Output::LeaderMoved { .. }

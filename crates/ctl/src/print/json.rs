@@ -1,7 +1,7 @@
 //! The JSON format: one line, as Go's `encoding/json` writes the client's structs.
 //!
-//! *Invariants.* Fields that are zero are left out where the Go struct has `omitempty`; 64-bit
-//! numbers are numbers, bytes are base64, enumerations are numbers.
+//! *Invariants.* Zero fields are omitted where the Go struct has `omitempty`. 64-bit integers and
+//! enums are JSON numbers, and bytes are base64.
 
 use std::fmt::Write as _;
 
@@ -105,7 +105,7 @@ impl Object {
         self.raw(name, if value { "true" } else { "false" })
     }
 
-    // The following leave a field out that holds nothing.
+    // The following methods omit a field whose value is zero or empty, like Go's `omitempty`.
 
     pub(super) fn nonzero(self, name: &str, value: impl Into<i128>) -> Object {
         let value = value.into();
@@ -145,7 +145,7 @@ fn array(values: impl Iterator<Item = String>) -> String {
     format!("[{}]", values.collect::<Vec<_>>().join(","))
 }
 
-/// A slice that Go made only when there was something to put in.
+/// Formats an array, or `null` if it is empty, as Go prints a nil slice.
 fn array_or_null(values: impl ExactSizeIterator<Item = String>) -> String {
     if values.len() == 0 { "null".to_owned() } else { array(values) }
 }

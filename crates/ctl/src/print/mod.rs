@@ -1,7 +1,7 @@
 //! Prints responses in the formats of `--write-out`.
 //!
-//! *Invariants.* What is printed is a function of the response alone, so that every format has
-//! golden tests that need no server.
+//! *Invariants.* The output depends only on the response, so every format has golden tests that
+//! need no server.
 //!
 //! *Contract.* `etcdctl/ctlv3/command/printer*.go` of etcd v3.7.
 
@@ -26,7 +26,7 @@ use proto::mvccpb;
 pub(crate) use auth::AuthOutput;
 pub(crate) use cli::output::{Format, print};
 
-/// What a command prints.
+/// A response that a command prints.
 pub(crate) enum Output {
     Del(pb::DeleteRangeResponse),
     Get(pb::RangeResponse),
@@ -45,19 +45,20 @@ pub(crate) enum Output {
     },
     Leases(pb::LeaseLeasesResponse),
     Members(pb::MemberListResponse),
-    /// A member was added; the name and the addresses are those that were given.
+    /// A member was added. `name` and `urls` come from the command line.
     MemberAdded {
         response: pb::MemberAddResponse,
         name: String,
         urls: String,
     },
-    /// A member was changed in this way. All such responses have one shape.
+    /// A member was removed, updated or promoted; `how` is the verb for the message. The three
+    /// responses have the same fields.
     MemberChanged {
         id: u64,
         how: &'static str,
         response: pb::MemberRemoveResponse,
     },
-    /// The leadership went from one member to another.
+    /// The leadership moved to another member.
     LeaderMoved {
         from: u64,
         to: u64,
@@ -73,12 +74,12 @@ pub(crate) enum Output {
     HashKv(Vec<(String, pb::HashKvResponse)>),
 }
 
-/// What `endpoint health` found out about one endpoint.
+/// The result of `endpoint health` for one endpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct Health {
     pub(crate) endpoint: String,
     pub(crate) took: Option<Duration>,
-    /// Empty: healthy.
+    /// The reason why the endpoint is unhealthy; empty if it is healthy.
     pub(crate) error: String,
 }
 
@@ -88,16 +89,17 @@ impl Health {
     }
 }
 
-/// Prints in one format.
+/// Prints responses in the selected output format.
 pub(crate) struct Printer {
     pub(crate) format: Format,
-    /// Keys and values as hexadecimal, ids too where etcdctl does so.
+    /// Whether keys and values are printed in hexadecimal, as well as the IDs for which etcdctl
+    /// does so.
     pub(crate) hex: bool,
-    /// Simple format only: leave keys out.
+    /// Whether the simple format omits keys.
     pub(crate) value_only: bool,
 }
 
-/// The text of a command's output.
+/// The rendered output for stdout and stderr.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Text {
     pub(crate) out: Vec<u8>,
@@ -108,11 +110,12 @@ impl Printer {
     /// Prints the output of a command.
     pub(crate) fn print(&self, output: &Output) -> Outcome {
         let text = self.render(output)?;
-        let _ = io::stderr().write_all(&text.err);
+        let errors = crate::hint::add(String::from_utf8_lossy(&text.err).into_owned());
+        let _ = io::stderr().write_all(errors.as_bytes());
         print(&text.out)
     }
 
-    /// The text of a command's output.
+    /// Renders the output of a command without printing it.
     pub(crate) fn render(&self, output: &Output) -> Outcome<Text> {
         match self.format {
             Format::Simple => Ok(simple::render(output, self.hex, self.value_only)),
@@ -125,7 +128,7 @@ impl Printer {
     }
 }
 
-/// What the fields format does not know.
+/// Whether the fields format is unsupported for `output`.
 fn is_without_fields(output: &Output) -> bool {
     use Output::{Downgrade, LeaderMoved, MemberAdded, MemberChanged};
     matches!(
@@ -134,7 +137,8 @@ fn is_without_fields(output: &Output) -> bool {
     )
 }
 
-/// The message itself. Of most lease messages the Go client retains only the header as a message.
+/// Encodes the response as protobuf. For most lease responses only the header is printed, because
+/// the Go client keeps only the header as a message.
 fn protobuf(output: &Output) -> Outcome<Vec<u8>> {
     let header = |header: &Option<pb::ResponseHeader>| header.as_ref().map(Message::encode_to_vec);
     Ok(match output {
@@ -143,7 +147,7 @@ fn protobuf(output: &Output) -> Outcome<Vec<u8>> {
         Output::Put(response) => response.encode_to_vec(),
         Output::Txn(response) => response.encode_to_vec(),
         Output::Watch(response) => {
-            // The watch id, the reason and fragments are the client's own affair.
+            // The Go client does not expose the watch ID, the cancel reason or the fragment flag.
             let pb::WatchResponse { header, events, compact_revision, canceled, created, .. } =
                 response.clone();
             pb::WatchResponse {

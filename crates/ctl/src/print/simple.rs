@@ -87,7 +87,7 @@ impl Simple {
         }
     }
 
-    /// What happened, and what to start the new member with.
+    /// Prints the added member, and the environment variables to start it with.
     fn added(&mut self, response: &pb::MemberAddResponse, name: &str, urls: &str) {
         let member = response.member.clone().unwrap_or_default();
         let how = if member.is_learner { "added as learner to" } else { "added to" };
@@ -189,7 +189,7 @@ impl Simple {
         self.line("");
     }
 
-    /// As Go's text form of the message, which leaves zero fields out.
+    /// Prints an alarm in Go's protobuf text format, which omits zero fields.
     fn alarm(&mut self, alarm: &pb::AlarmMember) {
         let mut fields = Vec::new();
         if alarm.member_id != 0 {

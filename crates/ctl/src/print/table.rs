@@ -1,4 +1,4 @@
-//! The table format, and the rows that it shares with the simple one.
+//! The table format. The simple format prints the same rows, separated by commas.
 
 use base::go;
 use cli::failure::Outcome;

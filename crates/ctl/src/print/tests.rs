@@ -1,5 +1,5 @@
-//! Golden tests: what every format makes of the same responses. The expected texts were seen from
-//! etcdctl 3.7.
+//! Golden tests that render the same responses in every format. The expected texts were recorded
+//! from etcdctl 3.7.
 
 use expect_test::{Expect, expect};
 use proto::etcdserverpb::response_op::Response;

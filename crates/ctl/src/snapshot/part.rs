@@ -1,11 +1,11 @@
-//! The file that a snapshot is in until it is complete.
+//! The temporary file that holds a snapshot until the download is complete.
 //!
-//! *Invariants.* Of all that go through here one has it, from its opening until it is renamed or
-//! removed: the lock is on the open file, and it counts only while that file is the one at the
-//! path. Only its owner may read it. A link at the path is not followed.
+//! *Invariants.* Only one process owns the file, from opening until it is renamed or removed. The
+//! lock is on the open file, and counts only while that file is still at the path. Only the file's
+//! owner may read it. A symbolic link at the path is not followed.
 //!
-//! *Absent.* Protection from programs that take no lock, such as etcdctl; but a file that they have
-//! put at its path is not taken for it.
+//! *Absent.* Protection from programs that take no lock, such as etcdctl. However, a file that such
+//! a program puts at the path is never renamed or removed.
 
 use std::fs::{File, OpenOptions, Permissions, TryLockError};
 use std::io;
@@ -15,9 +15,10 @@ use std::path::{Path, PathBuf};
 use base::go;
 use rustix::fs::OFlags;
 
-/// How often the file may vanish between its opening and its locking: each time another run ends.
+/// The maximum number of attempts to open and lock the file. An attempt fails if another process
+/// renames or removes the file between the two steps.
 const ATTEMPTS_MAX: usize = 10;
-/// The entire keyspace is in it.
+/// Only the owner may read a snapshot, because it contains the entire keyspace.
 const MODE: u32 = 0o600;
 
 pub(super) struct Part {
@@ -26,7 +27,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// Opens the file, which may have been left by a run that was killed. The error is a text.
+    /// Opens and locks the file. A file left by a killed process is reused.
     pub(super) fn open(path: PathBuf) -> Result<Part, String> {
         let shown = path.display().to_string();
         let failed = |step: &str, error: io::Error| {
@@ -37,7 +38,7 @@ impl Part {
             let flags = OFlags::NOFOLLOW.bits().cast_signed();
             let options = options.write(true).create(true).mode(MODE).custom_flags(flags);
             let file = options.open(&path).map_err(|error| failed("open", error))?;
-            // Other errors are those of filesystems without locks, which get their backups, too.
+            // Other errors mean that the file system has no locks, which must not prevent a backup.
             if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
                 break;
             }
@@ -51,25 +52,25 @@ impl Part {
         Err(format!("could not open {shown}: another snapshot is being saved there"))
     }
 
-    /// Whether what is at the path is this file.
+    /// Whether `path` still refers to the open file.
     fn is_at_path(&self) -> bool {
         let found =
             std::fs::symlink_metadata(&self.path).and_then(|at| Ok((at, self.file.metadata()?)));
         found.is_ok_and(|(at, own)| (at.dev(), at.ino()) == (own.dev(), own.ino()))
     }
 
-    /// Gives the file its name, as Go does: not onto a directory.
+    /// Renames the file to `path`. As in Go, fails with `EEXIST` if `path` is a directory.
     pub(super) fn rename(&self, path: &Path) -> io::Result<()> {
         if path.is_dir() {
             return Err(rustix::io::Errno::EXIST.into());
         }
         if !self.is_at_path() {
-            return Err(io::Error::other("another program has replaced it"));
+            return Err(io::Error::other("another program replaced the partial file"));
         }
         std::fs::rename(&self.path, path)
     }
 
-    /// Removes the file, unless it has its name already.
+    /// Removes the file, unless it has been renamed or replaced.
     pub(super) fn remove(self) {
         if self.is_at_path() {
             let _ = std::fs::remove_file(&self.path);
@@ -86,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn one_has_the_file_until_it_is_renamed() {
+    fn the_file_is_locked_until_it_is_renamed() {
         let dir = tempfile::tempdir().unwrap();
         let (path, complete) = (dir.path().join("s.part"), dir.path().join("s"));
         let first = Part::open(path.clone()).unwrap();
@@ -97,7 +98,7 @@ mod tests {
             format!("could not open {shown}: another snapshot is being saved there")
         );
         first.rename(&complete).unwrap();
-        // The lock is still held, but on what is no part any more.
+        // The first lock is still held, but its file is no longer at the `.part` path.
         let second = Part::open(path.clone()).unwrap();
         first.remove();
         assert!(path.exists() && complete.exists());
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_left_becomes_private() {
+    fn a_leftover_file_becomes_private() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("s.part");
         std::fs::write(&path, "left").unwrap();
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_program_put_there_is_left_alone() {
+    fn a_file_of_another_program_is_not_touched() {
         let dir = tempfile::tempdir().unwrap();
         let (path, complete) = (dir.path().join("s.part"), dir.path().join("s"));
         let part = Part::open(path.clone()).unwrap();
