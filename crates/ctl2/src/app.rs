@@ -1,7 +1,7 @@
-//! Finds the command that a line means, and shows the help of commands.
+//! Finds the command that a command line names, or the help that it asks for.
 //!
-//! *Contract.* `App.Run`, `App.RunAsSubcommand` and `Command.Run` of urfave/cli v1.22.9: what is
-//! wrong with a line is printed on stdout before the help, and again on stderr.
+//! *Contract.* `App.Run`, `App.RunAsSubcommand` and `Command.Run` of urfave/cli v1.22.9. A usage
+//! error is printed on stdout before the help, and again on stderr.
 
 use cli::command::Arg;
 use cli::failure::{self, Failure, Outcome};
@@ -10,40 +10,41 @@ use cli::output::print;
 use super::command::{self, Action, Call, Command, Flag, HELP, Parsed, Run, Values};
 use super::{COMMANDS, FLAGS, VERSION, help};
 
-/// The name in all texts, whatever the tool was called by.
+/// etcd's name of the tool, which `--version` always prints.
 const TOOL: &str = "etcdctl";
 
-const USAGE: &str = "A simple command line client for etcd.";
+const USAGE: &str = "Read and write keys through the v2 API, and administer the cluster";
 
-static VERSION_FLAG: Flag = Flag::bool(&["version", "v"], "print the version");
+static VERSION_FLAG: Flag =
+    Flag::bool(&["version", "v"], "Print the etcdctl version that this tool is compatible with");
 
-/// The exit code of a word that names no command.
+/// The exit code for an unknown command.
 const NO_TOPIC: u8 = 3;
 
 static HELP_COMMAND: Command = Command {
     name: "help",
-    usage: "Shows a list of commands or help for one command",
+    summary: "List the commands, or show the help of one",
     args: "[command]",
-    description: "",
+    example: "",
     flags: &[],
     action: Action::Help,
 };
 
-/// What a line requests.
+/// The action that a command line asks for.
 pub(super) enum Meaning {
     Call(Run, Box<Call>),
-    /// Text for stdout.
+    /// Help or version text to print on stdout.
     Shown(String),
     /// A word that names no command.
     Unknown(Arg),
 }
 
-/// One level of commands.
+/// One level of the command tree: the top-level commands, or the subcommands of a group.
 struct Level<'a> {
-    /// What its commands are called behind.
+    /// The words that precede this level's commands, such as `etcdctl member`.
     name: String,
     commands: &'a [&'static Command],
-    /// Its help when `help` requests it.
+    /// The text that `help` without an argument prints at this level.
     help: String,
 }
 
@@ -55,57 +56,61 @@ impl Level<'_> {
     }
 
     fn name_of(&self, command: &Command) -> String {
-        // The tool's own `help` has no name there, as urfave/cli has it.
-        match command.action {
-            Action::Help if self.name == TOOL => String::new(),
-            _ => format!("{} {}", self.name, command.name),
-        }
+        format!("{} {}", self.name, command.name)
     }
 
     /// The help of the command that `word` names.
-    fn topic(&self, word: &Arg) -> Outcome<Meaning> {
+    fn topic(&self, word: &Arg) -> Meaning {
         match self.find(word) {
-            Some(command) => Ok(Meaning::Shown(help::command(&self.name_of(command), command))),
-            None => Ok(Meaning::Unknown(word.clone())),
+            Some(command) => Meaning::Shown(help::command(&self.name_of(command), command)),
+            None => Meaning::Unknown(word.clone()),
         }
     }
 }
 
-/// The failure of a word that names no command. `is_newer` knows those of API 3.
-pub(super) fn unknown(word: &[u8], is_newer: fn(&str) -> bool) -> Failure {
+/// The name by which the user called the tool.
+pub(super) fn tool_name() -> &'static str {
+    cli::tool::name_or(TOOL)
+}
+
+/// The failure for an unknown command, with a hint if the command belongs to the v3 API.
+pub(super) fn unknown(word: &[u8], is_v3_command: fn(&str) -> bool) -> Failure {
     let word = String::from_utf8_lossy(word);
-    // A habit from API 3, which etcdctl leaves without a word.
-    let advice =
-        if is_newer(&word) { "; this is API 2, for that command set ETCDCTL_API=3" } else { "" };
+    // etcdctl gives no hint when a user types a v3 command out of habit.
+    let advice = if is_v3_command(&word) {
+        "; this is API 2, for that command set ETCDCTL_API=3"
+    } else {
+        ""
+    };
     Failure { code: NO_TOPIC, text: format!("No help topic for '{word}'{advice}\n") }
 }
 
-/// What is wrong with a line: `before` goes to stdout, with the help.
-fn misused(before: &str, help: &str, reason: &str) -> Failure {
+/// Prints `before` and the help to stdout, and returns the usage error `reason` for stderr.
+fn usage_error(before: &str, help: &str, reason: &str) -> Failure {
     match print(format!("{before}{help}").as_bytes()) {
         Ok(()) => Failure { code: failure::ERROR, text: format!("{reason}\n") },
         Err(failure) => failure,
     }
 }
 
-/// What the words behind the tool's name request.
-pub(super) fn understand(line: Vec<Arg>) -> Outcome<Meaning> {
+/// Parses the command line that follows the tool's name.
+pub(super) fn interpret(line: Vec<Arg>) -> Outcome<Meaning> {
     let flags: Vec<&'static Flag> = FLAGS.iter().chain([&HELP, &VERSION_FLAG]).collect();
     let listed: Vec<&Command> = COMMANDS.iter().copied().chain([&HELP_COMMAND]).collect();
-    let help = help::app(TOOL, USAGE, &listed, &flags);
+    let help = help::app(tool_name(), USAGE, &listed, &flags);
     let Parsed { values, args } = command::parse(&flags, line);
-    if let Some(reason) = values.twice(&flags) {
-        return Err(misused(&format!("{reason}\n"), &help, &reason));
+    if let Some(reason) = values.conflict(&flags) {
+        return Err(usage_error(&format!("{reason}\n"), &help, &reason));
     }
-    let args =
-        args.map_err(|reason| misused(&format!("Incorrect Usage. {reason}\n\n"), &help, &reason))?;
+    let args = args
+        .map_err(|reason| usage_error(&format!("Incorrect Usage. {reason}\n\n"), &help, &reason))?;
     if values.bool("help") {
         return Ok(Meaning::Shown(help));
     }
     if values.bool("version") {
         return Ok(Meaning::Shown(format!("{TOOL} version: {VERSION}\nAPI version: 2\n")));
     }
-    let level = Level { name: TOOL.to_owned(), commands: COMMANDS, help };
+    let level = Level { name: tool_name().to_owned(), commands: COMMANDS, help };
     let mut words = args.into_iter();
     let Some(word) = words.next() else { return Ok(Meaning::Shown(level.help)) };
     match level.find(&word) {
@@ -114,7 +119,7 @@ pub(super) fn understand(line: Vec<Arg>) -> Outcome<Meaning> {
     }
 }
 
-/// A command with the words behind it.
+/// Parses the words that follow `command`.
 fn enter(
     level: &Level<'_>,
     command: &'static Command,
@@ -128,9 +133,9 @@ fn enter(
     let (line, separated) = command::reorder(&flags, line);
     let Parsed { values, args } = command::parse(&flags, line);
     let help = help::command(&level.name_of(command), command);
-    let args = args.and_then(|args| values.twice(&flags).map_or(Ok(args), Err));
-    let args =
-        args.map_err(|reason| misused(&format!("Incorrect Usage: {reason}\n\n"), &help, &reason))?;
+    let args = args.and_then(|args| values.conflict(&flags).map_or(Ok(args), Err));
+    let args = args
+        .map_err(|reason| usage_error(&format!("Incorrect Usage: {reason}\n\n"), &help, &reason))?;
     if values.bool("help") {
         return Ok(Meaning::Shown(help));
     }
@@ -139,13 +144,13 @@ fn enter(
             Ok(Meaning::Call(run, Box::new(Call { global, values, args, separated })))
         }
         _ => match args.first() {
-            Some(word) => level.topic(word),
+            Some(word) => Ok(level.topic(word)),
             None => Ok(Meaning::Shown(level.help.clone())),
         },
     }
 }
 
-/// A command of a group.
+/// Parses the words that follow the name of a group, and finds the subcommand.
 fn group(
     name: &str,
     command: &Command,
@@ -154,18 +159,18 @@ fn group(
     global: Values,
 ) -> Outcome<Meaning> {
     let flags = [&HELP];
-    let help = help::group(name, command.usage, commands, &flags);
+    let help = help::group(name, command.summary, commands, &flags);
     let Parsed { values, args } = command::parse(&flags, line);
-    if let Some(reason) = values.twice(&flags) {
-        return Err(misused(&format!("{reason}\n\n"), &help, &reason));
+    if let Some(reason) = values.conflict(&flags) {
+        return Err(usage_error(&format!("{reason}\n\n"), &help, &reason));
     }
-    let args =
-        args.map_err(|reason| misused(&format!("Incorrect Usage. {reason}\n\n"), &help, &reason))?;
+    let args = args
+        .map_err(|reason| usage_error(&format!("Incorrect Usage. {reason}\n\n"), &help, &reason))?;
     let mut words = args.into_iter();
     let Some(word) = words.next().filter(|_| !values.bool("help")) else {
         return Ok(Meaning::Shown(help));
     };
-    let help = help::app(name, command.usage, commands, &flags);
+    let help = help::app(name, command.summary, commands, &flags);
     let level = Level { name: name.to_owned(), commands, help };
     match level.find(&word) {
         Some(command) => enter(&level, command, words.collect(), global),

@@ -1,19 +1,18 @@
-//! `backup`: copies what a member has of the v2 API into a directory for a new cluster.
+//! `backup`: copies a member's v2 data into the data directory of a new cluster.
 //!
 //! ```text
 //!  newest .snap, and the log behind it ─► the same, without members ─┐
 //!  db ─► a copy without members (--with-v3), or an empty one ────────┴─► DIR/member
 //! ```
 //!
-//! The new directory has ids of its own, and is started with `--force-new-cluster`.
+//! The new directory has a new member ID and cluster ID. Start it with `--force-new-cluster`.
 //!
-//! *Invariants.* The data directory is only read. The copy appears complete or not at all. An entry
-//! that is left out stays as an empty one, so that every index means what it meant: etcdctl 3.4
-//! moves the others up, and a member then takes some of them for applied that are not in its
-//! database.
+//! *Invariants.* The source directory is only read. The copy appears complete or not at all. An
+//! omitted log entry is replaced by an empty entry, so that all indexes stay the same. etcdctl 3.4
+//! renumbers the entries instead, and a member then skips some entries that its database lacks.
 //!
-//! *Absent.* Directories of Quorate with keys of the v2 API: those are in the database, where
-//! `snapshot save` finds them.
+//! *Absent.* Quorate data directories that contain v2 keys. Quorate stores these keys in the
+//! database, so `snapshot save` backs them up.
 //!
 //! *Contract.* `etcdctl/ctlv2/command/backup_command.go` of etcd v3.4.
 
@@ -23,6 +22,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use base::go;
+use base::time::Timestamp;
 use bytes::Bytes;
 use cli::failure::{Failure, Outcome};
 use prost::Message as _;
@@ -39,39 +39,43 @@ use utl::Directory;
 use super::command::{Call, Command, Flag, Values};
 use super::error::BAD_ARGS;
 
-/// Pages of a database that is read through once.
+/// The size of the page cache for reading the database once.
 const CACHE_BYTES: usize = 16 << 20;
 
-pub(super) static BACKUP: Command = Command {
-    flags: &[
-        Flag::text(&["data-dir"], "Path to the etcd data dir"),
-        Flag::text(&["wal-dir"], "Path to the etcd wal dir"),
-        Flag::text(&["backup-dir"], "Path to the backup dir"),
-        Flag::text(&["backup-wal-dir"], "Path to the backup wal dir"),
-        Flag::bool(&["with-v3"], "Backup v3 backend data"),
-    ],
-    ..Command::new("backup", "backup an etcd directory", " ", |call| Box::pin(async { run(call) }))
-};
+pub(super) static BACKUP: Command = Command::new(
+    "backup",
+    "Copy etcd's v2 data into the data directory of a new cluster",
+    "",
+    |call| Box::pin(async { run(call) }),
+)
+.with_flags(&[
+    Flag::text(&["data-dir"], "The data directory to copy"),
+    Flag::text(&["wal-dir"], "The WAL directory to copy, if it is separate"),
+    Flag::text(&["backup-dir"], "The data directory to create"),
+    Flag::text(&["backup-wal-dir"], "The WAL directory to create, if it should be separate"),
+    Flag::bool(&["with-v3"], "Also copy the keys of the v3 API"),
+])
+.with_example("{tool} backup --data-dir default.etcd --backup-dir copy.etcd");
 
 fn run(call: &Call) -> Outcome {
     let with_v3 = call.values.bool("with-v3");
     let (snap, wal) = directories(&call.values, "data-dir", "wal-dir");
     let (to_snap, to_wal) = directories(&call.values, "backup-dir", "backup-wal-dir");
     let is_named = !call.values.bytes("data-dir").is_empty();
-    let advice = if is_named { "" } else { "; name the data directory by --data-dir" };
+    let advice = if is_named { "" } else { "; name the data directory with --data-dir" };
     for source in [&snap, &wal] {
         source.read_dir().map_err(|error| {
             let reason = go::error_text(&error);
             failed(format!("open {}: {reason}{advice}", source.display()))
         })?;
     }
-    make_room(&to_snap)?;
+    prepare_destination(&to_snap)?;
     let log = Log::read(&snap, &wal, with_v3)?;
     let database = snap.join("db");
     if log.is_native || has_v2(&database, log.record.conf_state.is_some()) {
         return Err(failed(format!(
-            "{}: keys of the v2 API are in this database, and not in the log: back it up by \
-             etcdctl snapshot save, with ETCDCTL_API=3",
+            "{}: this database contains the v2 keys, which this command cannot copy; use \
+             etcdctl snapshot save with ETCDCTL_API=3",
             database.display()
         )));
     }
@@ -84,8 +88,8 @@ fn run(call: &Call) -> Outcome {
     directory.publish().map_err(reported)
 }
 
-/// Whether a database has keys of the v2 API, which only ours puts there. While a server has it
-/// open, that cannot be seen: then it is one of ours if it `may_be`.
+/// Whether a database contains v2 keys, which only Quorate stores there. If a running server has
+/// locked the database, it cannot be inspected and the result is `may_be`.
 fn has_v2(database: &Path, may_be: bool) -> bool {
     let buckets = View::glance(&Real, database, CACHE_BYTES).and_then(|view| view.buckets());
     match buckets {
@@ -94,7 +98,7 @@ fn has_v2(database: &Path, may_be: bool) -> bool {
     }
 }
 
-/// Where a data directory has its snapshots, and where its log.
+/// The snapshot directory and the WAL directory that the flags `root` and `wal` select.
 fn directories(values: &Values, root: &str, wal: &str) -> (PathBuf, PathBuf) {
     let member = Path::new(&values.text(root)).join("member");
     let wal = match values.text(wal) {
@@ -104,14 +108,14 @@ fn directories(values: &Values, root: &str, wal: &str) -> (PathBuf, PathBuf) {
     (member.join("snap"), wal)
 }
 
-/// Fails if something is where the backup is to be; directories without anything are removed.
-fn make_room(snap: &Path) -> Outcome {
+/// Fails if the backup's snapshot directory contains files, and removes it if it is empty.
+fn prepare_destination(snap: &Path) -> Outcome {
     let names = snap
         .read_dir()
         .and_then(|names| names.map(|name| Ok(name?.file_name())).collect::<io::Result<Vec<_>>>());
     let names = names.unwrap_or_default();
     if names.is_empty() {
-        // Whatever is not empty stays, and is reported when the backup gets its name.
+        // A non-empty parent directory stays; publishing the backup reports it later.
         for path in [Some(snap), snap.parent()].into_iter().flatten() {
             let _ = std::fs::remove_dir(path);
         }
@@ -127,11 +131,9 @@ fn make_room(snap: &Path) -> Outcome {
     )))
 }
 
-/// A line as etcdctl logs it, but for the zone: it is in UTC.
+/// Formats a log line as etcdctl 3.4 does, but always in UTC.
 fn line(text: &str) -> String {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let moment = go::timestamp(now, 0).replace('T', " ").replace('Z', "");
-    format!("{moment} I | {text}")
+    format!("{} I | {text}", Timestamp::now().strftime("%Y-%m-%d %H:%M:%S%.6f"))
 }
 
 fn failed(reason: impl std::fmt::Display) -> Failure {
@@ -142,14 +144,14 @@ fn reported(failure: Failure) -> Failure {
     failed(failure.reason())
 }
 
-/// What is copied of snapshots and log.
+/// The raft snapshot and the log entries to copy.
 struct Log {
-    /// None if the log reaches back to the beginning.
+    /// The newest snapshot, or `None` if the log starts at the first entry.
     snapshot: Option<raftpb::Snapshot>,
-    /// Of that snapshot, as the log has it. An etcd up to 3.4 records no configuration.
+    /// The WAL's record of that snapshot. etcd 3.4 and older store no configuration in it.
     record: walpb::Snapshot,
     contents: wal::Contents,
-    /// Whether the log has requests of the v2 API that no etcd knows.
+    /// Whether the log contains v2 requests in Quorate's own format, which etcd cannot read.
     is_native: bool,
 }
 
@@ -157,13 +159,14 @@ impl Log {
     fn read(snap: &Path, wal: &Path, with_v3: bool) -> Outcome<Self> {
         let recorded = wal::snapshots(&Real, wal).map_err(failed)?;
         let files = Snapshots::new(Arc::new(Real), snap).read_all().map_err(failed)?;
-        // One that a crash has left without its record adds nothing to the log.
+        // Skip a snapshot file without a WAL record: a crash left it, and the log still has its
+        // entries.
         let newest = files.into_iter().rev().filter_map(|(_, read)| read.ok()).find_map(|found| {
             let metadata = found.metadata.clone().unwrap_or_default();
-            let is_it = |record: &&walpb::Snapshot| {
+            let matches_file = |record: &&walpb::Snapshot| {
                 (record.term(), record.index()) == (metadata.term(), metadata.index())
             };
-            let record = recorded.iter().find(is_it)?.clone();
+            let record = recorded.iter().find(matches_file)?.clone();
             Some((found, record))
         });
         let (snapshot, record) = newest.unzip();
@@ -174,8 +177,8 @@ impl Log {
             InternalRaftRequest::decode(data).is_ok_and(|request| request.v2.is_some())
         });
         for entry in contents.entries.iter_mut().filter(|_| !is_native) {
-            if let Some(what) = left_out(entry, with_v3).map_err(failed)? {
-                super::report(&line(&format!("ignoring {what}")));
+            if let Some(what) = omitted(entry, with_v3).map_err(failed)? {
+                super::report(line(&format!("ignoring {what}")));
                 *entry = raftpb::Entry {
                     r#type: Some(EntryType::EntryNormal.into()),
                     data: None,
@@ -206,28 +209,31 @@ impl Log {
     }
 }
 
-/// Ids that no other member has.
+/// Encodes WAL metadata with a new member ID and a new cluster ID.
 fn new_identity() -> Bytes {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    // As etcd numbers requests: by the time, with room for some in the same microsecond.
+    // Like etcd's request IDs: a timestamp, with the low 8 bits as a counter.
     let first = (now.as_micros() as u64) << 8;
     let metadata = Metadata { node_id: Some(first + 1), cluster_id: Some(first + 2) };
     Bytes::from(metadata.encode_to_vec())
 }
 
-/// What an entry is that a new cluster must not have; nothing if it is to have it.
-fn left_out(entry: &raftpb::Entry, with_v3: bool) -> Result<Option<String>, String> {
+/// Describes the entry if the backup must omit it, and returns `None` if the backup keeps it.
+fn omitted(entry: &raftpb::Entry, with_v3: bool) -> Result<Option<String>, String> {
     if entry.r#type() != EntryType::EntryNormal {
         return Ok(Some("EntryConfChange raft entry".to_owned()));
     }
     let data = entry.data.clone().unwrap_or_default();
     let (request, is_v3) = match InternalRaftRequest::decode(data.clone()) {
         Ok(request) => (None, request.header.is_some()),
-        // No request of the v2 API can be read as one of the v3 API: its path begins with a slash.
+        // A v2 request never decodes as a v3 request, because its path starts with a slash.
         Err(_) => {
             let request = Request::decode(data);
             let index = entry.index();
-            (Some(request.map_err(|error| format!("entry {index} of the log: {error}"))?), false)
+            (
+                Some(request.map_err(|error| format!("cannot decode log entry {index}: {error}"))?),
+                false,
+            )
         }
     };
     let path = request.as_ref().map_or(&[][..], |request| request.path());
@@ -241,13 +247,14 @@ fn left_out(entry: &raftpb::Entry, with_v3: bool) -> Result<Option<String>, Stri
     })
 }
 
-/// Whether a path is that of a member's name and URLs.
+/// Whether `path` is the v2 key that holds a member's name and client URLs.
 fn is_attributes(path: &str) -> bool {
     let id = path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));
     id.is_some_and(|id| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// Copies the database without its members, or makes one that has applied the entire log.
+/// With `with_v3`, copies the database without its membership. Otherwise creates an empty database
+/// that counts as applied up to `commit`.
 fn copy_database(from: &Path, to: &Path, with_v3: bool, commit: u64) -> Result<(), bolt::Error> {
     let mut batch = Batch::default();
     let mut copy = if with_v3 {
@@ -279,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn members_and_what_was_not_asked_for_are_left_out() {
+    fn membership_and_unwanted_v3_entries_are_omitted() {
         let put = |path: &str| {
             let (method, path) = (Some("PUT".to_owned()), Some(path.to_owned().into()));
             entry(Request { id: Some(7), method, path, ..Request::default() }.encode_to_vec())
@@ -302,8 +309,8 @@ mod tests {
             (&v3, false, Some("v3 raft entry")),
             (&change, true, Some("EntryConfChange raft entry")),
         ] {
-            assert_eq!(left_out(entry, with_v3).unwrap().as_deref(), expected);
+            assert_eq!(omitted(entry, with_v3).unwrap().as_deref(), expected);
         }
-        assert!(left_out(&entry(b"\xff".to_vec()), false).is_err());
+        assert!(omitted(&entry(b"\xff".to_vec()), false).is_err());
     }
 }

@@ -1,12 +1,12 @@
-//! The members as one: sends a request to one endpoint after the other until one responds.
+//! The client for a cluster: tries one endpoint after another until a member responds.
 //!
 //! ```text
 //!  flags, ETCDCTL_* ─► endpoints ─► /v2/members ─► the members' own endpoints ─► requests
 //!                                   (not with --no-sync)
 //! ```
 //!
-//! *Invariants.* A request that must not be done twice is sent once. The endpoint that responded
-//! last gets the next request first.
+//! *Invariants.* A request that must not be executed twice is sent only once. The endpoint that
+//! responded last is tried first for the next request.
 //!
 //! *Contract.* `client/client.go` and `etcdctl/ctlv2/command/util.go` of etcd v3.4.
 
@@ -28,67 +28,63 @@ use super::members::{self, Member};
 
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
-/// How long a connection may take at most.
+/// The upper limit on the time to establish a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a request may be sent elsewhere.
+/// The maximum number of redirects that a request follows.
 const REDIRECTS_MAX: usize = 10;
 
 /// Sends requests to the members.
 pub(super) struct Client {
     endpoints: Vec<Endpoint>,
-    /// Who responded last.
+    /// The index of the endpoint to try first, normally the one that responded last.
     pinned: usize,
     sender: Sender,
-    command_timeout: Duration,
-}
-
-/// When a command must be done.
-#[derive(Clone, Copy)]
-pub(super) struct Deadline(Option<Instant>);
-
-impl Deadline {
-    /// For what waits for something to happen.
-    pub(super) const NEVER: Self = Self(None);
+    /// The time limit for all requests of the command together; `None` means no limit.
+    command_timeout: Option<Duration>,
+    /// The time of the command's first request, from which `command_timeout` counts.
+    started: Option<Instant>,
 }
 
 impl Client {
-    /// By the flags and the environment; the endpoints are those that the members publish, unless
-    /// that is not wanted.
+    /// Creates a client from the flags and the environment. Unless `--no-sync` is set, replaces the
+    /// endpoints with the client URLs that the members advertise.
     pub(super) async fn connect(call: &Call) -> Outcome<Self> {
         let mut client = Self::new(call)?;
-        let shows = client.sender.shows;
+        let prints_curl = client.sender.prints_curl;
         if !call.global.bool("no-sync") {
             let names = client.names(",");
-            if shows {
-                super::report(&format!("start to sync cluster using endpoints({names})"));
+            if prints_curl {
+                super::report(format!("start to sync cluster using endpoints({names})"));
             }
             match client.sync().await {
                 Err(Error::NoEndpoints) => {
                     super::report("etcd cluster has no published client endpoints.");
-                    super::report(&format!(
+                    super::report(format!(
                         "Try '--no-sync' if you want to access non-published client \
                          endpoints({names})."
                     ));
                     return Err(Error::NoEndpoints.fail(SERVER_ERROR));
                 }
                 Err(error) if error.is_connection() => return Err(error.fail(BAD_CONNECTION)),
-                // Whoever cannot list the members may still have keys.
+                // A user who may not list members may still be allowed to access keys.
                 Err(_) | Ok(()) => {}
             }
-            if shows {
-                super::report(&format!("got endpoints({}) after sync", client.names(",")));
+            if prints_curl {
+                super::report(format!("got endpoints({}) after sync", client.names(",")));
             }
         }
+        // Fetching the member list does not count toward the command's own time limit.
+        client.started = None;
         client.show_endpoints();
         Ok(client)
     }
 
-    /// The same, with the endpoints that were given.
+    /// Creates a client that uses the given endpoints, without fetching the member list.
     pub(super) fn unsynced(call: &Call) -> Outcome<Self> {
         let client = Self::new(call)?;
         client.show_endpoints();
@@ -98,7 +94,8 @@ impl Client {
     fn new(call: &Call) -> Outcome<Self> {
         let read = |text: &String| {
             Endpoint::read(text).map_err(|reason| {
-                // The habit of API 3, where no scheme is needed.
+                // The v3 API accepts endpoints without a scheme, so suggest the form that works
+                // here.
                 let is_bare = Endpoint::read(&format!("http://{text}")).is_ok();
                 let advice = format!("; write http://{text}");
                 plain(format!("{reason}{}", if is_bare { &advice } else { "" }))
@@ -117,20 +114,26 @@ impl Client {
             connect_timeout: connect_timeout.min(CONNECT_TIMEOUT),
             header_timeout: Some(header_timeout).filter(|header_timeout| !header_timeout.is_zero()),
             credentials: credentials(&call.setting("username", "ETCDCTL_USERNAME"))?,
-            shows: call.global.bool("debug"),
+            prints_curl: call.global.bool("debug"),
         };
-        Ok(Self { endpoints, pinned: 0, sender, command_timeout })
+        Ok(Self {
+            endpoints,
+            pinned: 0,
+            sender,
+            command_timeout: Some(command_timeout),
+            started: None,
+        })
     }
 
-    /// When the command must be done that begins now.
-    pub(super) fn deadline(&self) -> Deadline {
-        Deadline(Some(Instant::now() + self.command_timeout))
+    /// Lets requests wait without a time limit.
+    pub(super) fn remove_timeout(&mut self) {
+        self.command_timeout = None;
     }
 
-    /// Prints under `--debug` where requests go.
+    /// Prints the endpoints if `--debug` is set.
     pub(super) fn show_endpoints(&self) {
-        if self.sender.shows {
-            super::report(&format!("Cluster-Endpoints: {}", self.names(", ")));
+        if self.sender.prints_curl {
+            super::report(format!("Cluster-Endpoints: {}", self.names(", ")));
         }
     }
 
@@ -139,10 +142,9 @@ impl Client {
         names.join(between)
     }
 
-    /// Takes the endpoints that the members have published.
+    /// Replaces the endpoints with the client URLs that the members advertise.
     async fn sync(&mut self) -> Result<(), Error> {
-        let deadline = self.deadline();
-        let found = members::list(self, deadline).await?;
+        let found = members::list(self).await?;
         let urls = found.iter().flat_map(|Member { client_urls, .. }| client_urls);
         let mut published = urls
             .map(|url| Endpoint::read(url).map_err(Error::Other))
@@ -163,44 +165,35 @@ impl Client {
         Ok(())
     }
 
-    /// Sends a request until a member responds.
-    pub(super) async fn send(
-        &mut self,
-        request: &Request,
-        deadline: Deadline,
-    ) -> Result<Response, Error> {
-        self.exchange(request, deadline, false).await
+    /// Sends a request to each endpoint in turn until a member responds.
+    pub(super) async fn send(&mut self, request: &Request) -> Result<Response, Error> {
+        self.exchange(request, false).await
     }
 
-    /// Sends a request to one member: what a second one got could be done twice.
-    pub(super) async fn send_once(
-        &mut self,
-        request: &Request,
-        deadline: Deadline,
-    ) -> Result<Response, Error> {
-        self.exchange(request, deadline, true).await
+    /// Sends a request to only one endpoint, because a retry could execute it twice.
+    pub(super) async fn send_once(&mut self, request: &Request) -> Result<Response, Error> {
+        self.exchange(request, true).await
     }
 
-    async fn exchange(
-        &mut self,
-        request: &Request,
-        deadline: Deadline,
-        is_once: bool,
-    ) -> Result<Response, Error> {
-        let mut troubles = Vec::new();
+    async fn exchange(&mut self, request: &Request, is_once: bool) -> Result<Response, Error> {
+        let started = *self.started.get_or_insert_with(Instant::now);
+        let deadline = self.command_timeout.map(|timeout| started + timeout);
+        let mut errors = Vec::new();
         let count = self.endpoints.len();
         for at in (0..count).map(|step| (self.pinned + step) % count) {
             let endpoint = &self.endpoints[at];
             let sent = self.follow(endpoint, request);
-            let response = match deadline.0 {
+            let response = match deadline {
                 None => sent.await,
-                // The timer looks at the request first, which may be quick, or fail otherwise.
+                // `timeout_at` polls the request before the timer, so check for an expired deadline
+                // first.
                 Some(deadline) if deadline <= Instant::now() => return Err(Error::Deadline),
                 Some(deadline) => {
                     tokio::time::timeout_at(deadline, sent).await.map_err(|_| Error::Deadline)?
                 }
             };
-            let error = match response.and_then(|response| served(endpoint, response)) {
+            let error = match response.and_then(|response| reject_server_error(endpoint, response))
+            {
                 Ok(response) => {
                     self.pinned = at;
                     return Ok(response);
@@ -211,20 +204,20 @@ impl Client {
                 self.pinned = (at + 1) % count;
                 return Err(error);
             }
-            troubles.push(error);
+            errors.push(error);
         }
-        Err(Error::Cluster(troubles))
+        Err(Error::Cluster(errors))
     }
 
-    /// A page of one member, fetched without name and password. The error is worded as by Go's
-    /// client for HTTP.
-    pub(super) async fn page(&self, url: &str, path: &str) -> Result<Response, Error> {
+    /// Fetches `path` from one member, without credentials. Errors have the text of Go's HTTP
+    /// client.
+    pub(super) async fn fetch(&self, url: &str, path: &str) -> Result<Response, Error> {
         let sender = Sender {
             dialer: self.sender.dialer.clone(),
             connect_timeout: self.sender.connect_timeout,
             header_timeout: None,
             credentials: None,
-            shows: false,
+            prints_curl: false,
         };
         let failed = |reason: String| {
             let page = go::quote(format!("{url}{path}").as_bytes());
@@ -246,7 +239,7 @@ impl Client {
                 location.ok_or_else(|| Error::Other("location header not set".to_owned()))?;
             let next = Endpoint::read(location)
                 .map_err(|_| Error::Other(format!("location header not valid URL: {location}")))?;
-            // The location has path and query already.
+            // The redirect's location already contains the path and the query.
             let again = Request { path: Vec::new(), query: Vec::new(), ..request.clone() };
             response = self.sender.send(&next, &again).await?;
         }
@@ -254,8 +247,8 @@ impl Client {
     }
 }
 
-/// A response of a member that can serve.
-fn served(endpoint: &Endpoint, response: Response) -> Result<Response, Error> {
+/// Converts a 5xx response to an error, so that the next endpoint is tried.
+fn reject_server_error(endpoint: &Endpoint, response: Response) -> Result<Response, Error> {
     let member = &endpoint.text;
     match response.status {
         500 | 503 => Err(Error::Other(format!("client: etcd member {member} has no leader"))),
@@ -269,7 +262,7 @@ fn served(endpoint: &Endpoint, response: Response) -> Result<Response, Error> {
     }
 }
 
-/// Begins anywhere, so that not all clients use the same member.
+/// Rotates the endpoints by a random amount, so that clients spread over the members.
 fn shuffle(endpoints: &mut [Endpoint]) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     if let Some(at) = now.subsec_micros().checked_rem(endpoints.len() as u32) {
@@ -277,25 +270,13 @@ fn shuffle(endpoints: &mut [Endpoint]) {
     }
 }
 
-/// The endpoints of the SRV records, or those that were given.
+/// The endpoints from SRV records, or from the flags and the environment if there are no such
+/// records.
 fn endpoints(call: &Call) -> Outcome<Vec<String>> {
     let domain = call.setting("discovery-srv", "ETCDCTL_DISCOVERY_SRV");
-    let mut found = Vec::new();
-    if !domain.is_empty() {
-        let service = std::env::var("ETCDCTL_DISCOVERY_SRV_NAME").unwrap_or_default();
-        let records = discover::endpoints(&domain, &service);
-        found = records.map_err(|failure| plain(failure.reason()))?;
-    }
-    if !trusts_records(call) {
-        found.retain(|endpoint| {
-            let is_secure = !endpoint.starts_with("http://");
-            if !is_secure {
-                let endpoint = go::quote(endpoint.as_bytes());
-                super::report(&format!("ignoring discovered insecure endpoint {endpoint}"));
-            }
-            is_secure
-        });
-    }
+    let service = std::env::var("ETCDCTL_DISCOVERY_SRV_NAME").unwrap_or_default();
+    let found = discover::endpoints(&domain, &service, allows_insecure_discovery(call))
+        .map_err(without_prefix)?;
     if !found.is_empty() {
         return Ok(found);
     }
@@ -312,21 +293,22 @@ fn endpoints(call: &Call) -> Outcome<Vec<String>> {
 }
 
 /// Whether SRV records may name endpoints without TLS.
-fn trusts_records(call: &Call) -> bool {
+fn allows_insecure_discovery(call: &Call) -> bool {
     let variable = std::env::var_os("ETCDCTL_INSECURE_DISCOVERY").unwrap_or_default();
     call.global.bool("insecure-discovery") || !variable.is_empty()
 }
 
-/// Name and password, with a prompt for one that is not given.
+/// Returns `name:password`, and prompts for the password if `given` has none.
 fn credentials(given: &str) -> Outcome<Option<String>> {
     Ok(match given {
         "" => None,
         _ if given.contains(':') => Some(given.to_owned()),
-        name => Some(format!("{name}:{}", password::prompt("Password: ").map_err(quiet)?)),
+        name => Some(format!("{name}:{}", password::prompt("Password: ").map_err(without_prefix)?)),
     })
 }
 
-fn quiet(failure: Failure) -> Failure {
+/// Removes `Error: ` from a failure's message, as the v2 commands print it.
+fn without_prefix(failure: Failure) -> Failure {
     if failure.text.is_empty() { failure } else { plain(failure.reason()) }
 }
 
@@ -336,18 +318,18 @@ fn dialer(call: &Call) -> Result<Dialer, TlsError> {
         cert_file: call.setting("cert-file", "ETCDCTL_CERT_FILE"),
         key_file: call.setting("key-file", "ETCDCTL_KEY_FILE"),
         trusted_ca_file: call.setting("ca-file", "ETCDCTL_CA_FILE"),
-        // Records that must be trusted name servers of their domain.
-        server_name: if trusts_records(call) { String::new() } else { domain },
+        // With secure discovery, the server's certificate must match the discovery domain.
+        server_name: if allows_insecure_discovery(call) { String::new() } else { domain },
         ..net::tls::Settings::default()
     };
     let algorithms = Algorithms::new(&[], None, None)?;
-    // A command is too short for files to change meanwhile.
+    // Commands are short-lived, so certificate reloads need no reporting.
     let report: Report = Arc::new(|_| ());
     let client = net::tls::Client::new(&settings, &algorithms, &[], &report)?;
     Ok(Dialer::new(Arc::new(client), None).with_proxies(Proxies::of_environment()))
 }
 
-/// A request without a body.
+/// Builds a GET request.
 pub(super) fn get(path: &str) -> Request {
     Request::new(Method::GET, path)
 }

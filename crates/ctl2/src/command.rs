@@ -1,77 +1,92 @@
-//! Commands and flags as etcdctl has them in its API-2 mode, and how a line is read.
+//! Declares the commands and flags of the v2 API, and parses command lines.
 //!
 //! ```text
 //!  ls /a -r --sort        reorder: flags go before arguments
 //!  -r --sort /a           parse: {recursive, sort}, ["/a"]
 //! ```
 //!
-//! *Invariants.* [`Values`] holds only text that its flag's kind accepts, so reading a value
+//! *Invariants.* [`Values`] holds only text that is valid for the flag's kind, so reading a value
 //! cannot fail.
 //!
-//! *Contract.* urfave/cli v1.22.9 and the package `flag` of Go 1.19, which both take flags with one
-//! dash or two, and neither of them joined (`-rp`).
+//! *Contract.* urfave/cli v1.22.9 and the `flag` package of Go 1.19. Both accept a flag with one or
+//! two dashes, and neither accepts combined short flags (`-rp`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
-use std::pin::Pin;
 use std::time::Duration;
 
 use base::go;
-use cli::command::Arg;
+use cli::command::{Arg, Running};
 use cli::failure::Outcome;
 
 use super::error::bad_args;
 
-/// A command under way.
-pub(super) type Running<'a> = Pin<Box<dyn Future<Output = Outcome> + 'a>>;
-
-/// The effect of a command.
+/// The function that runs a command.
 pub(super) type Run = for<'a> fn(&'a Call) -> Running<'a>;
 
-/// One command: its help, its flags and its effect.
+/// The definition of a command: its help, its flags and its action.
 pub(super) struct Command {
     pub(super) name: &'static str,
-    pub(super) usage: &'static str,
-    /// What follows the name in the usage line; `[arguments...]` if it is empty.
+    /// The one-line description.
+    pub(super) summary: &'static str,
+    /// The positional arguments as the usage line shows them.
     pub(super) args: &'static str,
-    pub(super) description: &'static str,
+    /// Example command lines, in which `{tool}` stands for the name of the tool.
+    pub(super) example: &'static str,
     pub(super) flags: &'static [Flag],
     pub(super) action: Action,
 }
 
-/// What a command is for.
+/// What happens when a command is called.
 pub(super) enum Action {
     Run(Run),
-    /// It stands before one of these.
+    /// The command is a group, and the next word selects one of these subcommands.
     Group(&'static [&'static Command]),
-    /// It shows the help of others.
+    /// The command prints the help of other commands.
     Help,
 }
 
 impl Command {
-    /// A command without flags, to be extended by struct update.
+    /// A command without flags and examples.
     pub(super) const fn new(
         name: &'static str,
-        usage: &'static str,
+        summary: &'static str,
         args: &'static str,
         run: Run,
     ) -> Command {
-        Command { name, usage, args, description: "", flags: &[], action: Action::Run(run) }
+        Command { name, summary, args, example: "", flags: &[], action: Action::Run(run) }
+    }
+
+    /// A group of subcommands.
+    pub(super) const fn group(
+        name: &'static str,
+        summary: &'static str,
+        commands: &'static [&'static Command],
+    ) -> Command {
+        let action = Action::Group(commands);
+        Command { name, summary, args: "<command>", example: "", flags: &[], action }
+    }
+
+    pub(super) const fn with_flags(self, flags: &'static [Flag]) -> Command {
+        Command { flags, ..self }
+    }
+
+    pub(super) const fn with_example(self, example: &'static str) -> Command {
+        Command { example, ..self }
     }
 }
 
-/// What kind of value a flag takes.
+/// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Bool,
     Int,
     Text,
-    /// May be given several times.
+    /// A string flag that may be repeated to form a list.
     Words,
     Duration,
 }
 
-/// One flag, by all its names.
+/// The definition of a flag. The first of its names is the canonical one.
 #[derive(Debug)]
 pub(super) struct Flag {
     pub(super) names: &'static [&'static str],
@@ -93,8 +108,9 @@ impl Flag {
         Flag { names, kind: Kind::Text, default: "", usage }
     }
 
-    /// The reason why `value` is none of this flag, spelt `name`.
-    fn refuse(&self, name: &str, value: &[u8]) -> Option<String> {
+    /// The error message if `value` is invalid for this flag. `name` is the name that the user
+    /// typed.
+    fn validate(&self, name: &str, value: &[u8]) -> Option<String> {
         let text = String::from_utf8_lossy(value);
         let why = match self.kind {
             Kind::Text | Kind::Words => return None,
@@ -110,25 +126,25 @@ impl Flag {
     }
 }
 
-/// The flag that every command has.
-pub(super) static HELP: Flag = Flag::bool(&["help", "h"], "show help");
+/// The `--help` flag, which every command has.
+pub(super) static HELP: Flag = Flag::bool(&["help", "h"], "Show this help");
 
-/// What was given of a command's flags.
+/// The flag values that were given on the command line.
 #[derive(Debug, Default)]
 pub(super) struct Values {
-    /// By the first name of each flag.
+    /// The values of each flag, keyed by the flag's canonical name.
     given: BTreeMap<&'static str, Vec<Arg>>,
-    /// The names by which flags were given.
-    spelt: BTreeSet<&'static str>,
+    /// The flag names as the user typed them.
+    names_used: BTreeSet<&'static str>,
 }
 
 impl Values {
-    /// The text of a flag that takes any, empty unless it was given.
+    /// The last value of a string flag; empty if the flag was not given.
     pub(super) fn bytes(&self, name: &str) -> &[u8] {
         self.given.get(name).and_then(|all| all.last()).map_or(&[], Vec::as_slice)
     }
 
-    /// The same as text.
+    /// Like [`Values::bytes`], converted to a string.
     pub(super) fn text(&self, name: &str) -> String {
         String::from_utf8_lossy(self.bytes(name)).into_owned()
     }
@@ -146,30 +162,30 @@ impl Values {
         go::parse_int(&self.text(name), 0).unwrap_or(0)
     }
 
-    /// A duration; `default` unless it was given.
+    /// The value of a duration flag, or `default` if the flag was not given.
     pub(super) fn duration(&self, name: &str, default: Duration) -> Duration {
         go::parse_duration_clamped(&self.text(name)).unwrap_or(default)
     }
 
-    /// The complaint about a flag that was given by two of its names.
-    pub(super) fn twice(&self, flags: &[&'static Flag]) -> Option<String> {
+    /// The error message if a flag was given under two different names.
+    pub(super) fn conflict(&self, flags: &[&'static Flag]) -> Option<String> {
         flags.iter().find_map(|flag| {
-            let mut names = flag.names.iter().filter(|name| self.spelt.contains(*name));
+            let mut names = flag.names.iter().filter(|name| self.names_used.contains(*name));
             let (first, second) = (names.next()?, names.next()?);
             Some(format!("Cannot use two forms of the same flag: {second} {first}"))
         })
     }
 }
 
-/// What a line means to a set of flags.
+/// The result of parsing a command line.
 pub(super) struct Parsed {
-    /// Those before the first mistake.
+    /// The flags that were parsed before the first error.
     pub(super) values: Values,
-    /// The words behind the flags, or what is wrong with them.
+    /// The arguments after the flags, or the error message for an invalid flag.
     pub(super) args: Result<Vec<Arg>, String>,
 }
 
-/// Reads the flags before the first argument.
+/// Parses the flags up to the first positional argument.
 pub(super) fn parse(flags: &[&'static Flag], line: Vec<Arg>) -> Parsed {
     let mut values = Values::default();
     let args = read(flags, line, &mut values);
@@ -203,17 +219,17 @@ fn read(flags: &[&'static Flag], line: Vec<Arg>, values: &mut Values) -> Result<
             None if flag.kind == Kind::Bool => b"true".to_vec(),
             None => words.next().ok_or_else(|| format!("flag needs an argument: -{name}"))?,
         };
-        if let Some(reason) = flag.refuse(name, &value) {
+        if let Some(reason) = flag.validate(name, &value) {
             return Err(reason);
         }
-        values.spelt.insert(name);
+        values.names_used.insert(name);
         values.given.entry(flag.names[0]).or_default().push(value);
     }
     Ok(words.collect())
 }
 
-/// A line of a command with its flags before its arguments, and how many arguments stood before a
-/// `--` among them.
+/// Moves the flags of a command line in front of its arguments. If the line has a `--`, also
+/// returns the number of arguments before it.
 pub(super) fn reorder(flags: &[&'static Flag], line: Vec<Arg>) -> (Vec<Arg>, Option<usize>) {
     let is_flag = |word: &Arg| {
         let body = word.strip_prefix(b"--").or_else(|| word.strip_prefix(b"-"));
@@ -230,7 +246,7 @@ pub(super) fn reorder(flags: &[&'static Flag], line: Vec<Arg>) -> (Vec<Arg>, Opt
             may_be_value = !word.contains(&b'=');
             first.push(word);
         } else if may_be_value {
-            // Also behind a flag that takes none: then it is an argument all the same.
+            // The word after a boolean flag is moved too; the parser then treats it as an argument.
             may_be_value = false;
             first.push(word);
         } else if word == b"--" {
@@ -247,28 +263,28 @@ pub(super) fn reorder(flags: &[&'static Flag], line: Vec<Arg>) -> (Vec<Arg>, Opt
     (first, None)
 }
 
-/// A command with what was given to it.
+/// The parsed flags and arguments of a command.
 pub(super) struct Call {
-    /// The flags before the command.
+    /// The global flags, which precede the command.
     pub(super) global: Values,
     pub(super) values: Values,
     pub(super) args: Vec<Arg>,
-    /// How many arguments stood before a `--`.
+    /// The number of arguments before `--`, or `None` if there was no `--`.
     pub(super) separated: Option<usize>,
 }
 
 impl Call {
-    /// An argument as text; empty if there is none.
+    /// The argument at index `at` as a string; empty if it is missing.
     pub(super) fn arg(&self, at: usize) -> String {
         self.args.get(at).map_or(String::new(), |arg| String::from_utf8_lossy(arg).into_owned())
     }
 
-    /// The key that a command is about.
+    /// The key, which is the required first argument.
     pub(super) fn key(&self) -> Outcome<&Arg> {
         self.args.first().ok_or_else(|| bad_args("key required"))
     }
 
-    /// A variable of the environment where the flag of that name is empty.
+    /// The value of a global flag, or of the environment variable `variable` if the flag is empty.
     pub(super) fn setting(&self, flag: &str, variable: &str) -> String {
         match self.global.text(flag) {
             given if !given.is_empty() => given,
@@ -277,7 +293,7 @@ impl Call {
         }
     }
 
-    /// How responses are printed.
+    /// The name of the output format.
     pub(super) fn output(&self) -> String {
         match self.global.text("output") {
             given if !given.is_empty() || self.global.given.contains_key("output") => given,
@@ -300,12 +316,12 @@ mod tests {
         text.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
     }
 
-    /// The values and the arguments that a line has, or what is wrong with it.
+    /// Describes the parsed flags and arguments of `line`, or returns the error message.
     fn read(line: &str) -> String {
         let flags: Vec<&'static Flag> = FLAGS.iter().collect();
         let (line, separated) = reorder(&flags, words(line));
         let Parsed { values, args } = parse(&flags, line);
-        if let Some(reason) = values.twice(&flags) {
+        if let Some(reason) = values.conflict(&flags) {
             return reason;
         }
         let args = match args {
@@ -317,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_may_stand_behind_arguments() {
+    fn flags_may_follow_arguments() {
         for (line, meaning) in [
             ("k v --ttl 5 -r", "true 5 [] | k v | None"),
             ("-ttl=0x10 k", "false 16 [] | k | None"),

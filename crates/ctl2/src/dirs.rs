@@ -1,4 +1,4 @@
-//! `mkdir`, `setdir` and `updatedir`: make directories, and set how long they live.
+//! `mkdir`, `setdir` and `updatedir`: create directories and set their TTL.
 
 use cli::failure::Outcome;
 
@@ -8,29 +8,24 @@ use super::error::SERVER_ERROR;
 use super::keys::Write;
 use super::write::TTL;
 
-pub(super) static MKDIR: Command = Command {
-    flags: &[TTL],
-    ..Command::new("mkdir", "make a new directory", "<key>", |call| {
+pub(super) static MKDIR: Command =
+    Command::new("mkdir", "Create a directory, and fail if it exists", "<key>", |call| {
         Box::pin(write(call, Some(false)))
     })
-};
+    .with_flags(&[TTL])
+    .with_example("{tool} mkdir /sessions --ttl 3600");
 
-pub(super) static SETDIR: Command = Command {
-    flags: &[TTL],
-    ..Command::new(
-        "setdir",
-        "create a new directory or update an existing directory TTL",
-        "<key>",
-        |call| Box::pin(write(call, None)),
-    )
-};
+pub(super) static SETDIR: Command =
+    Command::new("setdir", "Create a directory, replacing a key of that name", "<key>", |call| {
+        Box::pin(write(call, None))
+    })
+    .with_flags(&[TTL]);
 
-pub(super) static UPDATEDIR: Command = Command {
-    flags: &[TTL],
-    ..Command::new("updatedir", "update an existing directory", "<key> <value>", |call| {
+pub(super) static UPDATEDIR: Command =
+    Command::new("updatedir", "Change the TTL of a directory", "<key>", |call| {
         Box::pin(write(call, Some(true)))
     })
-};
+    .with_flags(&[TTL]);
 
 async fn write(call: &Call, prev_exist: Option<bool>) -> Outcome {
     let mut client = Client::connect(call).await?;

@@ -1,4 +1,4 @@
-//! Why a request has no response, and how that is reported.
+//! The errors of requests, and their messages and exit codes.
 //!
 //! *Contract.* `client/cluster_error.go`, `client/keys.go` and `etcdctl/ctlv2/command/error.go` of
 //! etcd v3.4.
@@ -8,39 +8,39 @@ use std::fmt;
 use cli::failure::Failure;
 use serde::Deserialize;
 
-/// The words of a command are wrong.
+/// The exit code for invalid arguments.
 pub(super) const BAD_ARGS: u8 = 1;
-/// No member could be reached.
+/// The exit code when no member is reachable.
 pub(super) const BAD_CONNECTION: u8 = 2;
-/// A member refused, or something else went wrong on the way to a response.
+/// The exit code when a member rejects a request, or the request fails for another reason.
 pub(super) const SERVER_ERROR: u8 = 4;
-/// Not all members are healthy.
+/// The exit code when at least one member is unhealthy.
 pub(super) const NOT_HEALTHY: u8 = 5;
 
-/// What a server sends that has no v2 API.
+/// The response body of a server that does not serve the v2 API.
 const NO_API: &[u8] = b"404 page not found";
 
-/// What to do then. etcdctl prints nothing of it.
+/// The remedy appended when the server has no v2 API. etcdctl prints no such hint.
 const ADVICE: &str = "; this server has no v2 API: start it with --enable-v2, or set ETCDCTL_API=3";
 
-/// Why there is no response.
+/// The reason why a request failed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Error {
-    /// An endpoint could not be reached, or went away.
+    /// An endpoint was unreachable, or its connection broke.
     Connection(String),
-    /// The time for the entire command is over.
+    /// The timeout of the entire command expired.
     Deadline,
-    /// What happened at each endpoint.
+    /// Every endpoint failed, with these errors.
     Cluster(Vec<Error>),
-    /// The members have published no address for clients.
+    /// No member advertises a client URL.
     NoEndpoints,
-    /// A request for a key was refused.
+    /// A member rejected a request for a key.
     Refused(Refusal),
-    /// Anything else.
+    /// Any other error, with its message.
     Other(String),
 }
 
-/// The body of a refusal.
+/// The body of an error response from the keys API.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Refusal {
     #[serde(default, rename = "errorCode")]
@@ -72,19 +72,19 @@ impl fmt::Display for Error {
 }
 
 impl Error {
-    /// A response that is not what a member would send.
+    /// The error for a response body that is not valid JSON of the v2 API.
     pub(super) fn not_etcd(body: &[u8]) -> Self {
         let text = "client: response is invalid json. The endpoint is probably not valid etcd \
                     cluster endpoint";
         Self::Other(format!("{text}{}", advice(body)))
     }
 
-    /// A status that was not expected.
+    /// The error for an unexpected HTTP status.
     pub(super) fn status(status: u16, body: &[u8]) -> Self {
         Self::Other(format!("unexpected status code {status}{}", advice(body)))
     }
 
-    /// Whether no member was there to respond.
+    /// Whether the request failed because no member was reachable in time.
     pub(super) fn is_connection(&self) -> bool {
         match self {
             Self::Connection(_) | Self::Deadline => true,
@@ -93,7 +93,7 @@ impl Error {
         }
     }
 
-    /// The end of a command on keys.
+    /// Converts the error to the failure of a key command, with exit code `code`.
     pub(super) fn fail(&self, code: u8) -> Failure {
         let mut text = format!("Error:  {self}\n");
         if let Self::Cluster(all) = self {
@@ -106,17 +106,17 @@ impl Error {
     }
 }
 
-/// What to do about a server that has no v2 API.
+/// The remedy to append if `body` shows that the server has no v2 API; otherwise empty.
 pub(super) fn advice(body: &[u8]) -> &'static str {
     if body.starts_with(NO_API) { ADVICE } else { "" }
 }
 
-/// A failure that is printed as it is.
+/// A failure whose message is printed without an `Error:` prefix.
 pub(super) fn plain(reason: impl fmt::Display) -> Failure {
     Failure { code: BAD_ARGS, text: format!("{reason}\n") }
 }
 
-/// The failure of a command on keys whose words are wrong.
+/// The failure of a key command with invalid arguments.
 pub(super) fn bad_args(reason: &str) -> Failure {
     Failure { code: BAD_ARGS, text: format!("Error:  {reason}\n") }
 }

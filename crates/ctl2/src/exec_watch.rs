@@ -1,41 +1,35 @@
-//! `exec-watch`: runs a program at every change of a key.
+//! `exec-watch`: runs a program for every change of a key.
 //!
-//! *Invariants.* Programs run beside each other: a slow one does not delay the next change.
+//! *Invariants.* The programs run concurrently, so a slow program does not delay the next change.
 
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-use std::process::{Command as Process, Stdio};
+use std::process::Stdio;
 
-use cli::child::start_reason;
+use cli::child::{self, start_reason};
 use cli::command::Arg;
 use cli::failure::{Failure, Outcome};
 
 use super::client::Client;
-use super::command::{Call, Command, Flag};
+use super::command::{Call, Command};
 use super::error::{BAD_ARGS, SERVER_ERROR, bad_args};
 use super::keys::Watcher;
 use super::node::Response;
-use super::watch::until_interrupted;
+use super::watch::{AFTER_INDEX, RECURSIVE, until_interrupted};
 
-pub(super) static EXEC_WATCH: Command = Command {
-    flags: &[
-        Flag::int(&["after-index"], "watch after the given index"),
-        Flag::bool(&["recursive", "r"], "watch all values for key and child keys"),
-    ],
-    ..Command::new(
-        "exec-watch",
-        "watch a key for changes and exec an executable",
-        "<key> <command> [args...]",
-        |call| Box::pin(run(call)),
-    )
-};
+pub(super) static EXEC_WATCH: Command = Command::new(
+    "exec-watch",
+    "Run a program for each change of a key",
+    "<key> -- <program> [arguments]",
+    |call| Box::pin(run(call)),
+)
+.with_flags(&[AFTER_INDEX, RECURSIVE])
+.with_example("{tool} exec-watch /config/mode -- sh -c 'echo $ETCD_WATCH_VALUE'");
 
-/// Which word is the key, and which are the program. With `--` the key stands before it; without,
-/// it is the last word, whatever the help has.
+/// Splits the arguments into the key and the program. With `--`, the key comes first. Without `--`,
+/// the key is the last argument, as in etcdctl.
 fn split(args: &[Arg], separated: Option<usize>) -> Option<(&Arg, &[Arg])> {
     let (first, rest) = args.split_first()?;
     if rest.iter().any(|word| word == b"--") {
-        // Behind a flag without a value `--` stays where it is.
+        // After a boolean flag, reordering leaves `--` among the arguments.
         return Some((first, rest.get(1..).filter(|program| !program.is_empty())?));
     }
     if separated.is_some_and(|before| before > 0) {
@@ -56,7 +50,7 @@ async fn run(call: &Call) -> Outcome {
             let next = watcher.next(&mut client).await;
             let change = next.map_err(|error| error.fail(SERVER_ERROR))?;
             if change.node.dir {
-                super::report(&format!("Ignored dir {} change", change.node.key));
+                super::report(format!("Ignored dir {} change", change.node.key));
                 continue;
             }
             start(program, &change)?;
@@ -65,16 +59,14 @@ async fn run(call: &Call) -> Outcome {
     .await
 }
 
-/// Starts the program, and lets it run.
+/// Starts the program without waiting for it to exit.
 fn start(program: &[Arg], change: &Response) -> Outcome {
-    let words: Vec<&OsStr> = program.iter().map(|word| OsStr::from_bytes(word)).collect();
-    // A value may have a byte that no variable can.
+    // An environment variable cannot contain a NUL byte.
     let value = change.node.value.replace('\0', "");
-    let started = Process::new(words[0])
-        .args(&words[1..])
+    let started = child::command(program)
         .env("ETCD_WATCH_ACTION", &change.action)
         .env("ETCD_WATCH_MODIFIED_INDEX", change.node.modified_index.to_string())
-        .env("ETCD_WATCH_KEY", OsString::from_vec(change.node.key.clone().into_bytes()))
+        .env("ETCD_WATCH_KEY", &change.node.key)
         .env("ETCD_WATCH_VALUE", value)
         .stdin(Stdio::null())
         .spawn();
@@ -96,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_stands_before_the_separator_or_last() {
+    fn the_key_precedes_the_separator_or_comes_last() {
         let words = |text: &str| -> Vec<Arg> {
             text.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
         };

@@ -1,4 +1,4 @@
-//! `cluster-health`: fetches the health of each member.
+//! `cluster-health`: checks the health of each member.
 
 use std::time::Duration;
 
@@ -6,26 +6,22 @@ use cli::failure::{Failure, Outcome};
 use cli::output::print;
 use serde::Deserialize;
 
-use super::client::{Client, Deadline};
+use super::client::Client;
 use super::command::{Call, Command, Flag};
 use super::error::{Error, NOT_HEALTHY, SERVER_ERROR};
 use super::members::{self, Member, json};
 use super::watch::until_interrupted;
 
-/// Between two checks.
+/// The interval between two checks with `--forever`.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-pub(super) static CLUSTER_HEALTH: Command = Command {
-    flags: &[Flag::bool(
-        &["forever", "f"],
-        "forever check the health every 10 second until CTRL+C",
-    )],
-    ..Command::new("cluster-health", "check the health of the etcd cluster", " ", |call| {
+pub(super) static CLUSTER_HEALTH: Command =
+    Command::new("cluster-health", "Ask every member whether it is healthy", "", |call| {
         Box::pin(run(call))
     })
-};
+    .with_flags(&[Flag::bool(&["forever", "f"], "Repeat every 10 seconds until interrupted")]);
 
-/// Of old members it is text.
+/// A boolean in JSON, which some etcd versions send as a string.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Boolean {
@@ -48,7 +44,8 @@ async fn run(call: &Call) -> Outcome {
 
 async fn check(call: &Call) -> Outcome {
     let mut client = Client::unsynced(call)?;
-    let found = match members::list(&mut client, Deadline::NEVER).await {
+    client.remove_timeout();
+    let found = match members::list(&mut client).await {
         Ok(found) => found,
         Err(error) => {
             print(b"cluster may be unhealthy: failed to list members\n")?;
@@ -74,7 +71,7 @@ async fn check(call: &Call) -> Outcome {
     }
 }
 
-/// Fetches a member's health from each of its URLs until it responds, and prints what came of it.
+/// Tries a member's client URLs until one reports its health, and prints each result.
 async fn is_healthy(client: &Client, member: &Member) -> Outcome<bool> {
     let Member { id, client_urls, .. } = member;
     let print_line = |line: String| print(format!("{line}\n").as_bytes());
@@ -107,7 +104,7 @@ async fn is_healthy(client: &Client, member: &Member) -> Outcome<bool> {
 }
 
 async fn fetch(client: &Client, url: &str) -> Result<bool, Error> {
-    let response = client.page(url, "/health").await?;
+    let response = client.fetch(url, "/health").await?;
     Ok(match json::<Health>(&response.body)?.health {
         Some(Boolean::Text(text)) => text == "true",
         Some(Boolean::Bool(boolean)) => boolean,

@@ -1,4 +1,4 @@
-//! The texts of `--help` and `help`.
+//! Renders the help for `--help` and the `help` command.
 //!
 //! *Contract.* The templates of urfave/cli v1.22.9.
 
@@ -9,10 +9,10 @@ use base::go;
 use super::VERSION;
 use super::command::{Command, Flag, Kind};
 
-/// What shows the help of others is listed by both its names.
+/// The two names of the `help` command.
 pub(super) const HELP_NAMES: [&str; 2] = ["help", "h"];
 
-/// Lines of two columns, the second of which begins two blanks behind the longest first.
+/// Aligns rows in two columns, with two spaces after the longest first cell.
 fn columns(rows: &[(String, String)]) -> Vec<String> {
     let width = rows.iter().map(|(first, _)| first.chars().count()).max().unwrap_or(0) + 2;
     rows.iter().map(|(first, second)| format!("   {first:width$}{second}")).collect()
@@ -24,7 +24,7 @@ fn commands(commands: &[&Command]) -> String {
             "help" => HELP_NAMES.join(", "),
             name => name.to_owned(),
         };
-        (name, command.usage.to_owned())
+        (name, command.summary.to_owned())
     };
     columns(&commands.iter().map(row).collect::<Vec<_>>()).join("\n")
 }
@@ -33,17 +33,10 @@ fn flags(flags: &[&Flag]) -> Vec<String> {
     columns(&flags.iter().map(|flag| described(flag)).collect::<Vec<_>>())
 }
 
-/// The names of a flag with what stands for its value, and what it is for.
+/// The two columns of a flag's help: its names with a value placeholder, and its description.
 fn described(flag: &Flag) -> (String, String) {
     let mut usage = flag.usage.to_owned();
-    let mut placeholder = if flag.kind == Kind::Bool { "" } else { " value" }.to_owned();
-    // The first word in back quotes stands for the value.
-    if let Some((before, rest)) = flag.usage.split_once('`')
-        && let Some((word, after)) = rest.split_once('`')
-    {
-        placeholder = format!(" {word}");
-        usage = format!("{before}{word}{after}");
-    }
+    let placeholder = if flag.kind == Kind::Bool { "" } else { " value" };
     let names: Vec<String> = flag
         .names
         .iter()
@@ -59,35 +52,37 @@ fn described(flag: &Flag) -> (String, String) {
     (names.join(", "), usage)
 }
 
-/// The entire tool, or a group as `help` behind it shows it; `name` is how it was called.
+/// The help of the tool, which `GROUP help` also uses for a group. `name` is the command line so
+/// far.
 pub(super) fn app(name: &str, usage: &str, list: &[&Command], options: &[&Flag]) -> String {
     format!(
-        "NAME:\n   {name} - {usage}\n\nUSAGE:\n   {name} [global options] command [command \
-         options] [arguments...]\n\nVERSION:\n   {VERSION}\n\nCOMMANDS:\n{}\n\nGLOBAL OPTIONS:\n\
+        "NAME:\n   {name} - {usage}\n\nUSAGE:\n   {name} [global options] <command> [options] \
+         [arguments]\n\nVERSION:\n   {VERSION}\n\nCOMMANDS:\n{}\n\nGLOBAL OPTIONS:\n\
          {}\n",
         commands(list),
         flags(options).join("\n")
     )
 }
 
-/// A group of commands.
+/// The help of a group of commands.
 pub(super) fn group(name: &str, usage: &str, list: &[&Command], options: &[&Flag]) -> String {
     format!(
-        "NAME:\n   {name} - {usage}\n\nUSAGE:\n   {name} command [command options] \
-         [arguments...]\n\nCOMMANDS:\n{}\n\nOPTIONS:\n{}\n   \n",
+        "NAME:\n   {name} - {usage}\n\nUSAGE:\n   {name} <command> [options] \
+         [arguments]\n\nCOMMANDS:\n{}\n\nOPTIONS:\n{}\n   \n",
         commands(list),
         flags(options).join("\n")
     )
 }
 
-/// A single command, or a group as `help GROUP` shows it.
+/// The help of a single command, which `help GROUP` also uses for a group.
 pub(super) fn command(name: &str, command: &Command) -> String {
-    let options = if command.flags.is_empty() { "" } else { " [command options]" };
-    let args = if command.args.is_empty() { "[arguments...]" } else { command.args };
+    let options = if command.flags.is_empty() { "" } else { " [options]" };
+    let usage = format!("{name}{options} {}", command.args);
     let mut out =
-        format!("NAME:\n   {name} - {}\n\nUSAGE:\n   {name}{options} {args}", command.usage);
-    if !command.description.is_empty() {
-        let _ = write!(out, "\n\nDESCRIPTION:\n   {}", command.description);
+        format!("NAME:\n   {name} - {}\n\nUSAGE:\n   {}", command.summary, usage.trim_end());
+    if !command.example.is_empty() {
+        let example = cli::help::example(command.example, "   ", super::app::tool_name());
+        let _ = write!(out, "\n\nEXAMPLES:\n{example}");
     }
     if !command.flags.is_empty() {
         let list: Vec<&Flag> = command.flags.iter().collect();

@@ -1,12 +1,12 @@
-//! One HTTP request to one endpoint, and its response.
+//! Sends one HTTP request to one endpoint, and reads the response.
 //!
-//! *Invariants.* A path goes out clean, so that etcd never responds with a redirect to the clean
-//! one.
+//! *Invariants.* Paths are normalized before they are sent, so that etcd never redirects to the
+//! normalized path.
 //!
-//! *Absent.* Connections that are reused: a command sends two or three requests.
+//! *Absent.* Connection reuse, because a command sends only two or three requests.
 //!
-//! *Contract.* `http.Transport` of Go 1.19 as `client/client.go` of etcd v3.4 uses it, its errors
-//! included.
+//! *Contract.* `http.Transport` of Go 1.19 as `client/client.go` of etcd v3.4 uses it, including
+//! its error texts.
 
 use std::io;
 use std::net::IpAddr;
@@ -29,24 +29,24 @@ use store::v2::clean_path;
 
 use super::error::Error;
 
-/// A longer response is refused; all of a store that etcd can hold in memory is shorter.
+/// The maximum size of a response, which exceeds any v2 store that etcd can hold in memory.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// The address of a member or a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Endpoint {
-    /// As texts name it.
+    /// The URL as messages show it.
     pub(super) text: String,
     scheme: String,
-    /// As it was given: maybe without a port.
+    /// The host as the user gave it, with or without a port.
     host: String,
     path: String,
-    /// Sent along with every request.
+    /// The URL's query string, which is added to every request.
     query: String,
 }
 
 impl Endpoint {
-    /// Reads a URL; one without a scheme is for `http`.
+    /// Parses a URL. The default scheme is `http`.
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let mut parts = Parts::read(text)?;
         if parts.scheme.is_empty() {
@@ -79,7 +79,7 @@ impl Endpoint {
             .ok_or_else(|| Error::Other("http: no Host in request URL".to_owned()))
     }
 
-    /// What a `Request` is called there: path and query.
+    /// The path and the query of `request` at this endpoint.
     fn target(&self, request: &Request) -> String {
         let mut target = encode_path(&clean_path(&[self.path.as_bytes(), &request.path].concat()));
         let queries = [self.query.clone(), form(&request.query)];
@@ -90,18 +90,18 @@ impl Endpoint {
         target
     }
 
-    /// The full URL of a `Request`.
+    /// The full URL of `request` at this endpoint.
     fn url(&self, request: &Request) -> String {
         format!("{}://{}{}", self.scheme, self.host, self.target(request))
     }
 }
 
-/// A request, wherever it is sent.
+/// An HTTP request that is not tied to an endpoint.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) method: Method,
     pub(super) path: Arg,
-    /// In the order of their names.
+    /// The query parameters, sorted by name.
     pub(super) query: Vec<(&'static str, Arg)>,
     pub(super) kind: Option<&'static str>,
     pub(super) body: Option<Arg>,
@@ -112,7 +112,7 @@ impl Request {
         Self { method, path: path.into(), query: Vec::new(), kind: None, body: None }
     }
 
-    /// With a body in JSON.
+    /// Sets a JSON body.
     pub(super) fn json(self, body: String) -> Self {
         Self { kind: Some("application/json"), body: Some(body.into_bytes()), ..self }
     }
@@ -127,36 +127,36 @@ impl Request {
 pub(super) struct Response {
     pub(super) status: u16,
     pub(super) body: Bytes,
-    /// The store's index when the request came.
+    /// The `X-Etcd-Index` header: the store's index when the request arrived.
     pub(super) index: u64,
-    /// Where a redirect leads.
+    /// The `Location` header of a redirect.
     pub(super) location: Option<String>,
 }
 
-/// What requests are sent with.
+/// The dialer, timeouts and credentials for sending requests.
 pub(super) struct Sender {
     pub(super) dialer: Dialer,
-    /// How long a connection may take.
+    /// The timeout for establishing a connection.
     pub(super) connect_timeout: Duration,
-    /// How long a response may take to begin; nothing for any time.
+    /// The timeout for the response headers; `None` means no timeout.
     pub(super) header_timeout: Option<Duration>,
-    /// Name and password.
+    /// `name:password` for basic authentication.
     pub(super) credentials: Option<String>,
-    /// Whether each request is shown as a command for curl.
-    pub(super) shows: bool,
+    /// Whether each request is printed as a curl command.
+    pub(super) prints_curl: bool,
 }
 
 impl Sender {
-    /// Sends a request to one endpoint. The caller bounds the time for all of it.
+    /// Sends a request to one endpoint. The caller enforces the overall deadline.
     pub(super) async fn send(
         &self,
         endpoint: &Endpoint,
         request: &Request,
     ) -> Result<Response, Error> {
-        if self.shows {
+        if self.prints_curl {
             let body = request.body.as_ref();
             let body = body.map_or(String::new(), |body| format!(" -d {}", go::quote(body)));
-            super::report(&format!(
+            super::report(format!(
                 "cURL Command: curl -X {} {}{body}",
                 request.method,
                 endpoint.url(request)
@@ -168,7 +168,8 @@ impl Sender {
             Some(header_timeout) => {
                 let started = Instant::now();
                 let begun = tokio::time::timeout(header_timeout, begin).await;
-                // Timers count in milliseconds, so a response may come before a shorter one.
+                // Timers have millisecond resolution, so also check the elapsed time for shorter
+                // timeouts.
                 let in_time = begun.ok().filter(|_| started.elapsed() <= header_timeout);
                 in_time.ok_or_else(|| {
                     let endpoint = &endpoint.text;
@@ -183,12 +184,12 @@ impl Sender {
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| match error.downcast::<hyper::Error>() {
             Ok(_) => Error::Other("unexpected EOF".to_owned()),
-            Err(_) => Error::Other("the answer is too long".to_owned()),
+            Err(_) => Error::Other("the response exceeds the limit of 1 GiB".to_owned()),
         })?;
         Ok(Response { status, body: body.to_bytes(), index, location })
     }
 
-    /// As far as the head of the response.
+    /// Connects, sends the request and waits for the response headers.
     async fn begin(
         &self,
         endpoint: &Endpoint,
@@ -197,12 +198,12 @@ impl Sender {
         let url = endpoint.dialled()?;
         let dialled = match self.dialer.dial(&url, self.connect_timeout).await {
             Ok(dialled) => dialled,
-            Err(error) => return Err(unreachable(&url, &error).await),
+            Err(error) => return Err(dial_error(&url, &error).await),
         };
         let encoded = self.encode(endpoint, request, dialled.forwarder.as_ref())?;
         let stream = TokioIo::new(dialled.stream);
         let (mut sender, connection) = http1::handshake(stream).await.map_err(|e| broken(&e))?;
-        // It ends with the response, or with the process.
+        // The connection's task ends with the response, or when the process exits.
         tokio::task::spawn_local(connection);
         sender.send_request(encoded).await.map_err(|error| broken(&error))
     }
@@ -236,7 +237,7 @@ impl Sender {
     }
 }
 
-/// How a connection broke before the response.
+/// Describes a connection that failed before the response arrived, with Go's error text.
 fn broken(error: &hyper::Error) -> Error {
     if error.is_parse() {
         let text = "net/http: HTTP/1.x transport connection broken: malformed HTTP response; write \
@@ -250,8 +251,8 @@ fn broken(error: &hyper::Error) -> Error {
     }
 }
 
-/// Why nobody was reached, in the words of Go's `net`.
-async fn unreachable(url: &Url, error: &io::Error) -> Error {
+/// Describes a failure to connect, with the error text of Go's `net` package.
+async fn dial_error(url: &Url, error: &io::Error) -> Error {
     if url.scheme().is_unix() {
         let (path, reason) = (url.socket_path(), go::error_text(error));
         return Error::Connection(format!("dial unix {path}: connect: {reason}"));
@@ -259,7 +260,7 @@ async fn unreachable(url: &Url, error: &io::Error) -> Error {
     let mut address = url.authority().to_owned();
     if url.host().parse::<IpAddr>().is_err() {
         match Resolver::new(Settings::read(RESOLV_CONF)).addresses(url.host()).await {
-            // The system may know names that the DNS does not.
+            // The system resolver may know names that are not in DNS, such as those in /etc/hosts.
             Err(reason) if net::dns::addresses(url.authority()).await.is_err() => {
                 return Error::Connection(format!("dial tcp: {reason}"));
             }
@@ -278,12 +279,12 @@ async fn unreachable(url: &Url, error: &io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::TimedOut => Error::Connection(format!("dial tcp {address}: i/o timeout")),
         io::ErrorKind::UnexpectedEof => Error::Other("EOF".to_owned()),
-        // Go names since 1.20 who has found it.
+        // Go added this prefix in 1.20, and etcdctl 3.4 was built with an older version.
         _ => Error::Other(error.to_string().replace("tls: failed to verify certificate: ", "")),
     }
 }
 
-/// Names and values as forms and queries have them.
+/// URL-encodes name and value pairs for a form body or a query string.
 pub(super) fn form(pairs: &[(&'static str, Arg)]) -> String {
     let pair = |(name, value): &(&str, Arg)| format!("{name}={}", encode_query(value));
     pairs.iter().map(pair).collect::<Vec<_>>().join("&")

@@ -1,22 +1,22 @@
-//! The requests about keys.
+//! Sends the requests that read, write and watch keys.
 //!
 //! *Contract.* `client/keys.go` of etcd v3.4.
 
 use cli::command::Arg;
 use hyper::Method;
 
-use super::client::{Client, Deadline};
+use super::client::Client;
 use super::error::Error;
 use super::http::{self, Request};
 use super::node::Response;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// What to do about a tree that no reader of JSON goes down.
-const TOO_DEEP: &str = "client: directories stand in each other more than 60 deep: list a part of \
-                        them, or leave out --recursive";
+/// The error for a directory tree that exceeds the JSON parser's recursion limit.
+const TOO_DEEP: &str = "client: directories are nested more than 60 levels deep; list a \
+                        subdirectory, or omit --recursive";
 
-/// The path of a key.
+/// The URL path of a key.
 fn path(key: &[u8]) -> Arg {
     [b"/v2/keys/", key].concat()
 }
@@ -25,16 +25,16 @@ fn boolean(value: bool) -> Arg {
     value.to_string().into_bytes()
 }
 
-/// What is written, and on which condition.
+/// The value, the TTL and the preconditions of a write.
 #[derive(Default)]
 pub(super) struct Write {
-    /// Nothing for a directory.
+    /// The new value, or `None` to write a directory.
     pub(super) value: Option<Arg>,
-    /// In seconds; none if it is not above zero.
+    /// The TTL in seconds; zero or less means that the key does not expire.
     pub(super) ttl: i64,
-    /// Empty for any.
+    /// The value that the key must have now; empty means any value.
     pub(super) prev_value: Arg,
-    /// Zero for any.
+    /// The modified index that the key must have now; zero means any index.
     pub(super) prev_index: u64,
     pub(super) prev_exist: Option<bool>,
 }
@@ -62,7 +62,7 @@ impl Write {
     }
 }
 
-/// What must hold of a key before it is changed.
+/// The query parameters that make a change conditional on the key's index or value.
 fn conditions(index: u64, value: &[u8]) -> Vec<(&'static str, Arg)> {
     let mut query = Vec::new();
     if index != 0 {
@@ -74,7 +74,7 @@ fn conditions(index: u64, value: &[u8]) -> Vec<(&'static str, Arg)> {
     query
 }
 
-/// Which keys to read, and how.
+/// The options of a read.
 #[derive(Clone, Copy)]
 pub(super) struct Read {
     pub(super) is_recursive: bool,
@@ -82,7 +82,7 @@ pub(super) struct Read {
     pub(super) is_quorum: bool,
 }
 
-/// What to delete, and on which condition.
+/// The options and the preconditions of a deletion.
 #[derive(Default)]
 pub(super) struct Delete {
     pub(super) is_dir: bool,
@@ -99,15 +99,14 @@ impl Client {
             body: Some(write.form()),
             ..Request::new(Method::PUT, path(key))
         };
-        let deadline = self.deadline();
         let response = match write.prev_exist {
-            Some(false) => self.send_once(&request, deadline).await?,
-            _ => self.send(&request, deadline).await?,
+            Some(false) => self.send_once(&request).await?,
+            _ => self.send(&request).await?,
         };
         read(response)
     }
 
-    /// Makes a key in a directory, whose name is higher than those before.
+    /// Creates a key in `dir` with a generated name that sorts after all earlier generated names.
     pub(super) async fn create_in_order(
         &mut self,
         dir: &[u8],
@@ -118,42 +117,39 @@ impl Client {
             body: Some(write.form()),
             ..Request::new(Method::POST, path(dir))
         };
-        let deadline = self.deadline();
-        read(self.send(&request, deadline).await?)
+        read(self.send(&request).await?)
     }
 
-    pub(super) async fn get(&mut self, key: &[u8], how: Read) -> Result<Response, Error> {
-        let Read { is_recursive, is_sorted, is_quorum } = how;
+    pub(super) async fn get(&mut self, key: &[u8], options: Read) -> Result<Response, Error> {
+        let Read { is_recursive, is_sorted, is_quorum } = options;
         let query = vec![
             ("quorum", boolean(is_quorum)),
             ("recursive", boolean(is_recursive)),
             ("sorted", boolean(is_sorted)),
         ];
-        let deadline = self.deadline();
-        read(self.send(&Request { query, ..Request::new(Method::GET, path(key)) }, deadline).await?)
+        read(self.send(&Request { query, ..Request::new(Method::GET, path(key)) }).await?)
     }
 
-    pub(super) async fn delete(&mut self, key: &[u8], what: &Delete) -> Result<Response, Error> {
+    pub(super) async fn delete(&mut self, key: &[u8], delete: &Delete) -> Result<Response, Error> {
         let mut query = Vec::new();
-        if what.is_dir {
+        if delete.is_dir {
             query.push(("dir", boolean(true)));
         }
-        query.extend(conditions(what.prev_index, &what.prev_value));
-        if what.is_recursive {
+        query.extend(conditions(delete.prev_index, &delete.prev_value));
+        if delete.is_recursive {
             query.push(("recursive", boolean(true)));
         }
         let request =
             Request { query, kind: Some(FORM), ..Request::new(Method::DELETE, path(key)) };
-        let deadline = self.deadline();
-        read(self.send_once(&request, deadline).await?)
+        read(self.send_once(&request).await?)
     }
 }
 
-/// Waits for changes of a key, one after another.
+/// Long-polls for the changes of a key, one change per request.
 pub(super) struct Watcher {
     key: Arg,
     is_recursive: bool,
-    /// The first change to be sent; zero for the next that happens.
+    /// The index of the next change to wait for; zero means the next change that happens.
     index: u64,
 }
 
@@ -164,6 +160,7 @@ impl Watcher {
     }
 
     pub(super) async fn next(&mut self, client: &mut Client) -> Result<Response, Error> {
+        client.remove_timeout();
         loop {
             let query = vec![
                 ("recursive", boolean(self.is_recursive)),
@@ -171,8 +168,8 @@ impl Watcher {
                 ("waitIndex", self.index.to_string().into_bytes()),
             ];
             let request = Request { query, ..Request::new(Method::GET, path(&self.key)) };
-            let response = client.send(&request, Deadline::NEVER).await?;
-            // A member that waits no longer sends nothing.
+            let response = client.send(&request).await?;
+            // An empty body means that the member ended the wait without a change, so poll again.
             if response.status == 200 && response.body.is_empty() {
                 continue;
             }

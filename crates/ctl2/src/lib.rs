@@ -1,4 +1,4 @@
-//! `ETCDCTL_API=2 quorate ctl`: etcdctl for the v2 API, as it was up to etcd 3.4.
+//! `ETCDCTL_API=2 quorate ctl`: the client for the v2 API, compatible with etcdctl 3.4.
 //!
 //! ```text
 //!  words ─► app ─► command::parse ─► the command's module ─► client ─► /v2/... of a member
@@ -6,11 +6,11 @@
 //!           help                          node (simple, extended, json)
 //! ```
 //!
-//! *Invariants.* stdout, stderr and exit codes are etcdctl's, byte for byte; what differs is listed
-//! in COMPAT.md, above all that some errors go on with what to do.
+//! *Invariants.* stdout, stderr and exit codes equal etcdctl's byte for byte, except for help texts
+//! and the deviations listed in COMPAT.md. The main deviation is that some errors add a remedy.
 //!
-//! *Absent.* gRPC. What this etcdctl shares with that for API 3 is in `cli`: its library had
-//! another grammar. `import` and `upgrade`, which etcdctl lost before 3.4.
+//! *Absent.* gRPC. The argument parser of `cli`, because etcdctl used a library with a different
+//! syntax for the v2 API. The commands `import` and `upgrade`, which etcdctl dropped before 3.4.
 //!
 //! *Contract.* `etcdctl/ctlv2/` of etcd v3.4.23.
 
@@ -38,62 +38,59 @@ mod watch;
 mod write;
 
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use cli::command::Arg;
 use cli::failure::Outcome;
-use cli::{output, tool};
+use cli::output::{self, report};
+use cli::tool;
 
 use command::{Command, Flag, Kind};
 
-/// The etcdctl that this is like. Scripts read it to learn what they may call.
+/// The etcdctl version to report. Scripts read it to find out which commands they can use.
 const VERSION: &str = "3.4.23";
 
-/// The flags before a command.
+/// The global flags, which must precede the command.
 static FLAGS: [Flag; 14] = [
-    Flag::bool(&["debug"], "output cURL commands which can be used to reproduce the request"),
-    Flag::bool(&["no-sync"], "don't synchronize cluster information before sending request"),
+    Flag::bool(&["debug"], "Print each request as a curl command"),
+    Flag::bool(&["no-sync"], "Use the given endpoints instead of the URLs that members advertise"),
     Flag {
         names: &["output", "o"],
         kind: Kind::Text,
         default: "simple",
-        usage: "output response in the given format (`simple`, `extended` or `json`)",
+        usage: "Output format: simple, extended or json",
     },
-    Flag::text(
-        &["discovery-srv", "D"],
-        "domain name to query for SRV records describing cluster endpoints",
+    Flag::text(&["discovery-srv", "D"], "Find the endpoints in the SRV records of this domain"),
+    Flag::bool(
+        &["insecure-discovery"],
+        "Also use endpoints without TLS that --discovery-srv finds",
     ),
-    Flag::bool(&["insecure-discovery"], "accept insecure SRV records describing cluster endpoints"),
-    Flag::text(&["peers", "C"], "DEPRECATED - \"--endpoints\" should be used instead"),
-    Flag::text(&["endpoint"], "DEPRECATED - \"--endpoints\" should be used instead"),
+    Flag::text(&["peers", "C"], "Deprecated name of --endpoints"),
+    Flag::text(&["endpoint"], "Deprecated name of --endpoints"),
     Flag::text(
         &["endpoints"],
-        "a comma-delimited list of machine addresses in the cluster (default: \
-         \"http://127.0.0.1:2379,http://127.0.0.1:4001\")",
+        "Client URLs of the members, separated by commas (default: \
+             \"http://127.0.0.1:2379,http://127.0.0.1:4001\")",
     ),
-    Flag::text(&["cert-file"], "identify HTTPS client using this SSL certificate file"),
-    Flag::text(&["key-file"], "identify HTTPS client using this SSL key file"),
-    Flag::text(&["ca-file"], "verify certificates of HTTPS-enabled servers using this CA bundle"),
-    Flag::text(
-        &["username", "u"],
-        "provide username[:password] and prompt if password is not supplied.",
-    ),
+    Flag::text(&["cert-file"], "File with the TLS client certificate"),
+    Flag::text(&["key-file"], "File with the private key for --cert-file"),
+    Flag::text(&["ca-file"], "Trust servers whose certificate is signed by a CA in this file"),
+    Flag::text(&["username", "u"], "Log in as NAME:PASSWORD, or as NAME with a password prompt"),
     Flag {
         names: &["timeout"],
         kind: Kind::Duration,
         default: "2s",
-        usage: "connection timeout per request",
+        usage: "Time limit for a member to start its response",
     },
     Flag {
         names: &["total-timeout"],
         kind: Kind::Duration,
         default: "5s",
-        usage: "timeout for the command execution (except watch)",
+        usage: "Time limit of the entire command; watches have none",
     },
 ];
 
-/// In the order of the help.
+/// The top-level commands, in the order in which the help lists them.
 static COMMANDS: &[&Command] = &[
     &backup::BACKUP,
     &health::CLUSTER_HEALTH,
@@ -115,21 +112,16 @@ static COMMANDS: &[&Command] = &[
     &auth::AUTH,
 ];
 
-/// Runs the command that `args` (without the program's name) mean, and returns the exit code.
-/// `is_newer` knows the commands of API 3, which users call by habit.
-pub fn main(args: impl Iterator<Item = OsString>, is_newer: fn(&str) -> bool) -> ExitCode {
-    tool::exit(args, |line| dispatch(line, is_newer))
+/// Runs the command that `args` name, and returns the exit code. `args` excludes the program's
+/// name. `is_v3_command` recognizes the commands of the v3 API, whose error gets a hint.
+pub fn main(args: impl Iterator<Item = OsString>, is_v3_command: fn(&str) -> bool) -> ExitCode {
+    tool::exit(args, |line| dispatch(line, is_v3_command))
 }
 
-fn dispatch(line: Vec<Arg>, is_newer: fn(&str) -> bool) -> Outcome {
-    match app::understand(line)? {
+fn dispatch(line: Vec<Arg>, is_v3_command: fn(&str) -> bool) -> Outcome {
+    match app::interpret(line)? {
         app::Meaning::Shown(text) => output::print(text.as_bytes()),
-        app::Meaning::Unknown(word) => Err(app::unknown(&word, is_newer)),
+        app::Meaning::Unknown(word) => Err(app::unknown(&word, is_v3_command)),
         app::Meaning::Call(run, call) => tool::perform(run(&call)),
     }
-}
-
-/// Writes a line to stderr.
-fn report(line: &str) {
-    let _ = std::io::stderr().write_all(format!("{line}\n").as_bytes());
 }

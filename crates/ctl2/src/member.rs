@@ -5,41 +5,33 @@ use cli::failure::{Failure, Outcome};
 use cli::output::print;
 
 use super::client::Client;
-use super::command::{Action, Call, Command};
+use super::command::{Call, Command};
 use super::error::{Error, plain};
 use super::members::{self, Member};
 
-/// Where etcd explains how members are removed.
+/// The page of etcd's manual about removing members, which etcdctl's message links to.
 const MANUAL: &str = "https://github.com/etcd-io/etcd/blob/master/Documentation/\
                       runtime-configuration.md#remove-a-member";
 
-pub(super) static MEMBER: Command = Command {
-    name: "member",
-    usage: "member add, remove and list subcommands",
-    args: "",
-    description: "",
-    flags: &[],
-    action: Action::Group(&[
-        &Command::new("list", "enumerate existing cluster members", " ", |call| {
+pub(super) static MEMBER: Command = Command::group(
+    "member",
+    "List, add, remove and change cluster members",
+    &[
+        &Command::new("list", "List the members with their IDs and URLs", "", |call| {
             Box::pin(list(call))
         }),
-        &Command::new("add", "add a new member to the etcd cluster", "<name> <peerURL>", |call| {
+        &Command::new("add", "Add a member, and print its settings", "<name> <peerURL>", |call| {
             Box::pin(add(call))
+        })
+        .with_example("{tool} member add m4 http://10.0.0.4:2380"),
+        &Command::new("remove", "Remove a member permanently", "<memberID>", |call| {
+            Box::pin(remove(call))
         }),
-        &Command::new(
-            "remove",
-            "remove an existing member from the etcd cluster",
-            "<memberID>",
-            |call| Box::pin(remove(call)),
-        ),
-        &Command::new(
-            "update",
-            "update an existing member in the etcd cluster",
-            "<memberID> <peerURLs>",
-            |call| Box::pin(update(call)),
-        ),
-    ]),
-};
+        &Command::new("update", "Change a member's peer URLs", "<memberID> <peerURLs>", |call| {
+            Box::pin(update(call))
+        }),
+    ],
+);
 
 fn line(member: &Member, leader: &Member) -> String {
     let Member { id, name, peer_urls, client_urls } = member;
@@ -58,9 +50,8 @@ async fn list(call: &Call) -> Outcome {
         return Err(plain("No arguments accepted"));
     }
     let mut client = Client::connect(call).await?;
-    let deadline = client.deadline();
-    let found = members::list(&mut client, deadline).await.map_err(plain)?;
-    let leader = members::leader(&mut client, deadline).await;
+    let found = members::list(&mut client).await.map_err(plain)?;
+    let leader = members::leader(&mut client).await;
     let leader = leader.map_err(|error| plain(format!("Failed to get leader:  {error}")))?;
     let lines: String = found.iter().map(|member| line(member, &leader)).collect();
     print(lines.as_bytes())
@@ -72,10 +63,9 @@ async fn add(call: &Call) -> Outcome {
     }
     let (name, url) = (call.arg(0), call.arg(1));
     let mut client = Client::connect(call).await?;
-    let deadline = client.deadline();
-    let added = members::add(&mut client, &url, deadline).await.map_err(plain)?;
+    let added = members::add(&mut client, &url).await.map_err(plain)?;
     print(format!("Added member named {name} with ID {} to cluster\n", added.id).as_bytes())?;
-    let found = members::list(&mut client, deadline).await.map_err(plain)?;
+    let found = members::list(&mut client).await.map_err(plain)?;
     let all: Vec<String> = found
         .iter()
         .flat_map(|member| {
@@ -99,12 +89,11 @@ async fn remove(call: &Call) -> Outcome {
     }
     let id = call.arg(0);
     let mut client = Client::connect(call).await?;
-    let deadline = client.deadline();
-    let found = members::list(&mut client, deadline).await.map_err(|error| {
+    let found = members::list(&mut client).await.map_err(|error| {
         plain(format!("Error while verifying ID against known members: {error}"))
     })?;
     for member in found.iter().filter(|member| member.name == id) {
-        super::report(&format!(
+        super::report(format!(
             "Found a member named {id}; if this is correct, please use its ID, eg:\n\tetcdctl \
              member remove {}\nFor more details, read the documentation at {MANUAL}\n",
             member.id
@@ -113,7 +102,7 @@ async fn remove(call: &Call) -> Outcome {
     if !found.iter().any(|member| member.id == id) {
         return Err(plain(format!("Couldn't find a member in the cluster with an ID of {id}.")));
     }
-    let removed = members::remove(&mut client, &id, deadline).await;
+    let removed = members::remove(&mut client, &id).await;
     removed.map_err(|error: Error| {
         let text = format!("Received an error trying to remove member {id}: {error}");
         Failure { text, ..plain("") }
@@ -130,7 +119,6 @@ async fn update(call: &Call) -> Outcome {
     }
     let (id, urls) = (call.arg(0), call.arg(1));
     let mut client = Client::connect(call).await?;
-    let deadline = client.deadline();
-    members::update(&mut client, &id, &urls, deadline).await.map_err(plain)?;
+    members::update(&mut client, &id, &urls).await.map_err(plain)?;
     print(format!("Updated member with ID {id} in cluster\n").as_bytes())
 }

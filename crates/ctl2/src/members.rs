@@ -1,4 +1,4 @@
-//! The requests about members.
+//! Sends the requests that manage cluster members.
 //!
 //! *Contract.* `client/members.go` of etcd v3.4.
 
@@ -7,18 +7,18 @@ use hyper::Method;
 use net::Url;
 use serde::{Deserialize, Serialize};
 
-use super::client::{Client, Deadline, get};
+use super::client::{Client, get};
 use super::error::{Error, advice};
 use super::http::{Request, Response};
 
 const PATH: &str = "/v2/members";
 
-/// A member as the others know it.
+/// An entry of the cluster's member list.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Member {
     pub(super) id: String,
-    /// Empty until it has started.
+    /// The member's name; empty until the member has started.
     pub(super) name: String,
     #[serde(rename = "peerURLs")]
     pub(super) peer_urls: Vec<String>,
@@ -38,14 +38,14 @@ struct PeerUrls {
     peer_urls: Vec<String>,
 }
 
-/// The body of a refusal of everything but keys.
+/// The body of an error response from the members API or the auth API.
 #[derive(Deserialize)]
 struct Message {
     #[serde(default)]
     message: String,
 }
 
-/// The reason of a refusal.
+/// Extracts the error message from an error response.
 pub(super) fn refusal(response: &Response) -> Error {
     match json::<Message>(&response.body) {
         Ok(Message { message }) => Error::Other(message),
@@ -53,10 +53,10 @@ pub(super) fn refusal(response: &Response) -> Error {
     }
 }
 
-/// Reads JSON. The error is worded as Go words it.
+/// Parses JSON. Errors have the text of Go's `encoding/json`.
 pub(super) fn json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     use serde_json::error::Category;
-    // Go checks the entire text before it looks for anything in it.
+    // Go validates the syntax of the entire text before it decodes any field.
     let checked = serde_json::from_slice::<serde::de::IgnoredAny>(body);
     checked.and_then(|_| serde_json::from_slice(body)).map_err(|error| {
         let line = body.split(|byte| *byte == b'\n').nth(error.line().saturating_sub(1));
@@ -82,7 +82,7 @@ fn expect(response: &Response, expected: &[u16]) -> Result<(), Error> {
     Err(Error::status(response.status, &response.body))
 }
 
-/// The URLs of a member, as the API takes them.
+/// Builds the JSON body for a comma-separated list of peer URLs.
 fn peer_urls(urls: &str) -> Result<String, Error> {
     let read = urls.split(',').map(|url| Url::parse(url).map(|url| url.to_string()));
     let mut peer_urls =
@@ -91,47 +91,38 @@ fn peer_urls(urls: &str) -> Result<String, Error> {
     serde_json::to_string(&PeerUrls { peer_urls }).map_err(|error| Error::Other(error.to_string()))
 }
 
-/// All members.
-pub(super) async fn list(client: &mut Client, deadline: Deadline) -> Result<Vec<Member>, Error> {
-    let response = client.send(&get(PATH), deadline).await?;
+/// Fetches all members.
+pub(super) async fn list(client: &mut Client) -> Result<Vec<Member>, Error> {
+    let response = client.send(&get(PATH)).await?;
     expect(&response, &[200])?;
     json::<Members>(&response.body).map(|found| found.members)
 }
 
-/// The one that leads.
-pub(super) async fn leader(client: &mut Client, deadline: Deadline) -> Result<Member, Error> {
-    let response = client.send(&get("/v2/members/leader"), deadline).await?;
+/// Fetches the current leader.
+pub(super) async fn leader(client: &mut Client) -> Result<Member, Error> {
+    let response = client.send(&get("/v2/members/leader")).await?;
     expect(&response, &[200])?;
     json(&response.body)
 }
 
-/// Adds a member with this URL.
-pub(super) async fn add(
-    client: &mut Client,
-    url: &str,
-    deadline: Deadline,
-) -> Result<Member, Error> {
+/// Adds a member with the peer URL `url`.
+pub(super) async fn add(client: &mut Client, url: &str) -> Result<Member, Error> {
     let request = Request::new(Method::POST, PATH).json(peer_urls(url)?);
-    let response = client.send(&request, deadline).await?;
+    let response = client.send(&request).await?;
     expect(&response, &[201, 409])?;
     if response.status == 409 { Err(refusal(&response)) } else { json(&response.body) }
 }
 
-/// Removes a member; one that has gone already is no failure.
-pub(super) async fn remove(client: &mut Client, id: &str, deadline: Deadline) -> Result<(), Error> {
+/// Removes a member. Succeeds if the member has already been removed.
+pub(super) async fn remove(client: &mut Client, id: &str) -> Result<(), Error> {
     let request = Request::new(Method::DELETE, format!("{PATH}/{id}"));
-    expect(&client.send(&request, deadline).await?, &[204, 410])
+    expect(&client.send(&request).await?, &[204, 410])
 }
 
-/// Gives a member other URLs.
-pub(super) async fn update(
-    client: &mut Client,
-    id: &str,
-    urls: &str,
-    deadline: Deadline,
-) -> Result<(), Error> {
+/// Replaces a member's peer URLs.
+pub(super) async fn update(client: &mut Client, id: &str, urls: &str) -> Result<(), Error> {
     let request = Request::new(Method::PUT, format!("{PATH}/{id}")).json(peer_urls(urls)?);
-    let response = client.send(&request, deadline).await?;
+    let response = client.send(&request).await?;
     expect(&response, &[204, 404, 409])?;
     if response.status == 204 { Ok(()) } else { Err(refusal(&response)) }
 }
@@ -141,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_json_is_reported_as_by_go() {
+    fn invalid_json_gets_the_errors_of_go() {
         for (body, reason) in [
             ("", "unexpected end of JSON input"),
             ("<html>", "invalid character '<' looking for beginning of value"),

@@ -1,36 +1,35 @@
-//! What members send about keys, and how it is printed.
+//! The responses of the keys API, and their output formats.
 //!
-//! *Invariants.* Values are printed as they were stored, also what a terminal takes for commands:
+//! *Invariants.* Values are printed unchanged, including terminal control characters, because
 //! scripts read them.
 //!
 //! *Contract.* `client/keys.go` and `etcdctl/ctlv2/command/format.go` of etcd v3.4.
 
 use std::fmt::Write as _;
 
-use base::go::json_string;
 use cli::failure::Outcome;
 use cli::output::print;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-/// A response about a key.
-#[derive(Debug, Deserialize)]
+/// A successful response of the keys API.
+#[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Response {
     #[serde(default)]
     pub(super) action: String,
     pub(super) node: Node,
     #[serde(default, rename = "prevNode")]
     pub(super) prev_node: Option<Node>,
-    /// The store's index when the request came.
+    /// The store's index when the request arrived.
     #[serde(skip)]
     pub(super) index: u64,
 }
 
 /// A key or a directory.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Node {
     #[serde(default)]
     pub(super) key: String,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) dir: bool,
     #[serde(default)]
     pub(super) value: String,
@@ -40,44 +39,14 @@ pub(super) struct Node {
     created_index: u64,
     #[serde(default, rename = "modifiedIndex")]
     pub(super) modified_index: u64,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     expiration: Option<String>,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     ttl: i64,
 }
 
-impl Node {
-    fn json(&self, out: &mut String) {
-        out.push_str("{\"key\":");
-        json_string(out, &self.key);
-        if self.dir {
-            out.push_str(",\"dir\":true");
-        }
-        out.push_str(",\"value\":");
-        json_string(out, &self.value);
-        out.push_str(",\"nodes\":");
-        match &self.nodes {
-            None => out.push_str("null"),
-            Some(nodes) => {
-                out.push('[');
-                for (at, node) in nodes.iter().enumerate() {
-                    out.push_str(if at == 0 { "" } else { "," });
-                    node.json(out);
-                }
-                out.push(']');
-            }
-        }
-        let (created, modified) = (self.created_index, self.modified_index);
-        let _ = write!(out, ",\"createdIndex\":{created},\"modifiedIndex\":{modified}");
-        if let Some(expiration) = &self.expiration {
-            out.push_str(",\"expiration\":");
-            json_string(out, expiration);
-        }
-        if self.ttl != 0 {
-            let _ = write!(out, ",\"ttl\":{}", self.ttl);
-        }
-        out.push('}');
-    }
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Response {
@@ -86,17 +55,10 @@ impl Response {
     }
 
     fn json(&self) -> String {
-        let mut out = String::from("{\"action\":");
-        json_string(&mut out, &self.action);
-        out.push_str(",\"node\":");
-        self.node.json(&mut out);
-        out.push_str(",\"prevNode\":");
-        match &self.prev_node {
-            Some(node) => node.json(&mut out),
-            None => out.push_str("null"),
-        }
-        out.push_str("}\n");
-        out
+        let json = serde_json::to_string(self).expect("a response has no maps");
+        // Go also escapes these characters. In JSON they occur only inside strings.
+        let escape = |json: String, c: char| json.replace(c, &format!("\\u{:04x}", u32::from(c)));
+        ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(json, escape) + "\n"
     }
 
     fn simple(&self) -> String {
@@ -121,7 +83,7 @@ impl Response {
         out
     }
 
-    /// The text in a format; nothing if there is no such format.
+    /// Renders the response, or returns `None` if `format` is unknown.
     fn render(&self, format: &str) -> Option<String> {
         Some(match format {
             "simple" => self.simple(),
@@ -131,12 +93,12 @@ impl Response {
         })
     }
 
-    /// Prints it. A format that is unknown is reported, and is no failure.
+    /// Prints the response. As in etcdctl, an unknown format prints a message but does not fail.
     pub(super) fn print(&self, format: &str) -> Outcome {
         match self.render(format) {
             Some(text) => print(text.as_bytes()),
             None => {
-                super::report(&format!("Unsupported output format: {format}"));
+                super::report(format!("Unsupported output format: {format}"));
                 Ok(())
             }
         }
@@ -195,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_deleted_and_a_directory() {
+    fn a_deleted_key_and_a_directory() {
         let body = r#"{"action":"delete","node":{"key":"/a","modifiedIndex":9,"createdIndex":8},"prevNode":{"key":"/a","value":"old","modifiedIndex":8,"createdIndex":8}}"#;
         check(
             body,

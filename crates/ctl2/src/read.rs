@@ -4,34 +4,31 @@ use cli::failure::{Failure, Outcome};
 use cli::output::print;
 
 use super::client::Client;
-use super::command::{Action, Call, Command, Flag};
+use super::command::{Call, Command, Flag};
 use super::error::{BAD_ARGS, SERVER_ERROR};
 use super::keys::Read;
 use super::node::Node;
 
-const SORT: Flag = Flag::bool(&["sort"], "returns result in sorted order");
-const QUORUM: Flag = Flag::bool(&["quorum", "q"], "require quorum for get request");
+const SORT: Flag = Flag::bool(&["sort"], "Sort the keys by name");
+const QUORUM: Flag =
+    Flag::bool(&["quorum", "q"], "Read through consensus, so that the result is never stale");
 
-pub(super) static GET: Command = Command {
-    flags: &[SORT, QUORUM],
-    ..Command::new("get", "retrieve the value of a key", "<key>", |call| Box::pin(get(call)))
-};
+pub(super) static GET: Command =
+    Command::new("get", "Print the value of a key", "<key>", |call| Box::pin(get(call)))
+        .with_flags(&[SORT, QUORUM])
+        .with_example("{tool} get /config/mode");
 
-pub(super) static LS: Command = Command {
-    name: "ls",
-    usage: "retrieve a directory",
-    args: "[key]",
-    description: "",
-    flags: &[
-        SORT,
-        Flag::bool(&["recursive", "r"], "returns all key names recursively for the given path"),
-        Flag::bool(&["p"], "append slash (/) to directories"),
-        QUORUM,
-    ],
-    action: Action::Run(|call| Box::pin(ls(call))),
-};
+pub(super) static LS: Command =
+    Command::new("ls", "List the keys in a directory", "[key]", |call| Box::pin(ls(call)))
+        .with_flags(&[
+            SORT,
+            Flag::bool(&["recursive", "r"], "Also list the keys in subdirectories"),
+            Flag::bool(&["p"], "Mark directories with a trailing slash"),
+            QUORUM,
+        ])
+        .with_example("{tool} ls /config --recursive -p");
 
-fn how(call: &Call) -> Read {
+fn options(call: &Call) -> Read {
     Read {
         is_recursive: call.values.bool("recursive"),
         is_sorted: call.values.bool("sort"),
@@ -42,7 +39,8 @@ fn how(call: &Call) -> Read {
 async fn get(call: &Call) -> Outcome {
     let mut client = Client::connect(call).await?;
     let key = call.key()?;
-    let response = client.get(key, how(call)).await.map_err(|error| error.fail(SERVER_ERROR))?;
+    let response =
+        client.get(key, options(call)).await.map_err(|error| error.fail(SERVER_ERROR))?;
     if response.node.dir {
         let text = format!("{}: is a directory\n", response.node.key);
         return Err(Failure { code: BAD_ARGS, text });
@@ -53,7 +51,8 @@ async fn get(call: &Call) -> Outcome {
 async fn ls(call: &Call) -> Outcome {
     let mut client = Client::connect(call).await?;
     let key = call.args.first().map_or(&b"/"[..], Vec::as_slice);
-    let response = client.get(key, how(call)).await.map_err(|error| error.fail(SERVER_ERROR))?;
+    let response =
+        client.get(key, options(call)).await.map_err(|error| error.fail(SERVER_ERROR))?;
     let format = call.output();
     if format != "simple" {
         return response.print(&format);
@@ -68,7 +67,7 @@ async fn ls(call: &Call) -> Outcome {
     print(out.as_bytes())
 }
 
-/// A node with all below it, a line each.
+/// Appends one line for `node` and for each of its descendants.
 fn list(node: &Node, marks_dirs: bool, out: &mut String) {
     out.push_str(&node.key);
     out.push_str(if node.dir && marks_dirs { "/\n" } else { "\n" });

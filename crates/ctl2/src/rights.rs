@@ -1,4 +1,4 @@
-//! The requests about users and roles.
+//! Sends the requests that manage users and roles.
 //!
 //! *Contract.* `client/auth_user.go` and `client/auth_role.go` of etcd v3.4.
 
@@ -7,14 +7,15 @@ use cli::output::print;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 
-use super::client::{Client, Deadline};
+use super::client::Client;
 use super::command::Call;
 use super::error::{Error, plain};
 use super::http::{Request, Response};
 use super::members::{json, refusal};
 
-/// The connection, and the one name that must be given.
-pub(super) async fn named(call: &Call, missing: &str) -> Outcome<(Client, String)> {
+/// Connects for a command that takes exactly one name, and returns that name. `missing` is the
+/// error for any other number of arguments.
+pub(super) async fn connect_for_name(call: &Call, missing: &str) -> Outcome<(Client, String)> {
     if call.args.len() != 1 {
         return Err(plain(missing));
     }
@@ -23,8 +24,8 @@ pub(super) async fn named(call: &Call, missing: &str) -> Outcome<(Client, String
     Ok((client, call.arg(0)))
 }
 
-/// The connection of a command that takes no names.
-pub(super) async fn alone(call: &Call) -> Outcome<Client> {
+/// Connects for a command that takes no arguments.
+pub(super) async fn connect(call: &Call) -> Outcome<Client> {
     if !call.args.is_empty() {
         return Err(plain("No arguments accepted"));
     }
@@ -33,19 +34,19 @@ pub(super) async fn alone(call: &Call) -> Outcome<Client> {
     Ok(client)
 }
 
-/// Prints one name a line.
+/// Prints one name per line.
 pub(super) fn print_names(names: &[String]) -> Outcome {
     let lines: String = names.iter().map(|name| format!("{name}\n")).collect();
     print(lines.as_bytes())
 }
 
-/// A change of a user, or a new one.
+/// The body of a request that creates or changes a user.
 #[derive(Default, Serialize)]
 pub(super) struct UserChange<'a> {
     pub(super) user: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(super) password: &'a str,
-    /// Never given: a list would make the request one for a new user.
+    /// Always `None`, because the server treats a request with a role list as a creation.
     pub(super) roles: Option<Vec<String>>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub(super) grant: &'a [String],
@@ -53,7 +54,8 @@ pub(super) struct UserChange<'a> {
     pub(super) revoke: &'a [String],
 }
 
-/// A user whose roles are listed in full, which is how a single user is shown, or by name.
+/// A user as the server returns it. The roles are full objects for a single user, and otherwise
+/// names.
 #[derive(Deserialize)]
 pub(super) struct User {
     #[serde(default)]
@@ -69,7 +71,7 @@ pub(super) enum RoleOfUser {
     Full(Role),
 }
 
-/// What a role may do.
+/// A role and its permissions. `grant` and `revoke` are set only in a request for a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Role {
@@ -104,8 +106,8 @@ struct Roles {
     roles: Option<Vec<Role>>,
 }
 
-/// A request about a user or a role: `kind` is `users` or `roles`.
-fn about(method: Method, kind: &str, name: &str) -> Request {
+/// Builds a request for a user or a role. `kind` is `users` or `roles`.
+fn request_for(method: Method, kind: &str, name: &str) -> Request {
     Request::new(method, format!("/v2/auth/{kind}/{name}").trim_end_matches('/'))
 }
 
@@ -113,36 +115,28 @@ fn body(value: &impl Serialize) -> Result<String, Error> {
     serde_json::to_string(value).map_err(|error| Error::Other(error.to_string()))
 }
 
-/// A response that is no refusal.
-async fn accepted(
-    client: &mut Client,
-    request: &Request,
-    deadline: Deadline,
-) -> Result<Response, Error> {
-    let response = client.send(request, deadline).await?;
+/// Sends a request, and converts any status other than 200 and 201 to an error.
+async fn accepted(client: &mut Client, request: &Request) -> Result<Response, Error> {
+    let response = client.send(request).await?;
     if matches!(response.status, 200 | 201) { Ok(response) } else { Err(refusal(&response)) }
 }
 
-/// Turns the judging of requests on or off.
-pub(super) async fn switch(
-    client: &mut Client,
-    is_on: bool,
-    deadline: Deadline,
-) -> Result<(), Error> {
+/// Enables or disables authentication.
+pub(super) async fn switch(client: &mut Client, is_on: bool) -> Result<(), Error> {
     let method = if is_on { Method::PUT } else { Method::DELETE };
-    accepted(client, &Request::new(method, "/v2/auth/enable"), deadline).await.map(drop)
+    accepted(client, &Request::new(method, "/v2/auth/enable")).await.map(drop)
 }
 
-/// The names of all users.
-pub(super) async fn users(client: &mut Client, deadline: Deadline) -> Result<Vec<String>, Error> {
-    let response = accepted(client, &about(Method::GET, "users", ""), deadline).await?;
+/// Fetches the names of all users.
+pub(super) async fn users(client: &mut Client) -> Result<Vec<String>, Error> {
+    let response = accepted(client, &request_for(Method::GET, "users", "")).await?;
     let found = json::<Users>(&response.body)?.users.unwrap_or_default();
     Ok(found.into_iter().map(|user| user.user).collect())
 }
 
-/// The names of all roles.
-pub(super) async fn roles(client: &mut Client, deadline: Deadline) -> Result<Vec<String>, Error> {
-    let response = client.send(&about(Method::GET, "roles", ""), deadline).await?;
+/// Fetches the names of all roles.
+pub(super) async fn roles(client: &mut Client) -> Result<Vec<String>, Error> {
+    let response = client.send(&request_for(Method::GET, "roles", "")).await?;
     if response.status != 200 {
         return Err(Error::status(response.status, &response.body));
     }
@@ -150,50 +144,29 @@ pub(super) async fn roles(client: &mut Client, deadline: Deadline) -> Result<Vec
     Ok(found.into_iter().map(|role| role.role).collect())
 }
 
-/// One user.
-pub(super) async fn user(
-    client: &mut Client,
-    name: &str,
-    deadline: Deadline,
-) -> Result<User, Error> {
-    json(&accepted(client, &about(Method::GET, "users", name), deadline).await?.body)
+/// Fetches one user.
+pub(super) async fn user(client: &mut Client, name: &str) -> Result<User, Error> {
+    json(&accepted(client, &request_for(Method::GET, "users", name)).await?.body)
 }
 
-/// One role.
-pub(super) async fn role(
-    client: &mut Client,
-    name: &str,
-    deadline: Deadline,
-) -> Result<Role, Error> {
-    json(&accepted(client, &about(Method::GET, "roles", name), deadline).await?.body)
+/// Fetches one role.
+pub(super) async fn role(client: &mut Client, name: &str) -> Result<Role, Error> {
+    json(&accepted(client, &request_for(Method::GET, "roles", name)).await?.body)
 }
 
-/// Makes or changes a user, and returns whether there was none before.
-pub(super) async fn put_user(
-    client: &mut Client,
-    change: &UserChange<'_>,
-    deadline: Deadline,
-) -> Result<bool, Error> {
-    let request = about(Method::PUT, "users", change.user).json(body(change)?);
-    Ok(accepted(client, &request, deadline).await?.status == 201)
+/// Creates or changes a user, and returns whether the user was created.
+pub(super) async fn put_user(client: &mut Client, change: &UserChange<'_>) -> Result<bool, Error> {
+    let request = request_for(Method::PUT, "users", change.user).json(body(change)?);
+    Ok(accepted(client, &request).await?.status == 201)
 }
 
-/// Makes or changes a role.
-pub(super) async fn put_role(
-    client: &mut Client,
-    change: &Role,
-    deadline: Deadline,
-) -> Result<Role, Error> {
-    let request = about(Method::PUT, "roles", &change.role).json(body(change)?);
-    json(&accepted(client, &request, deadline).await?.body)
+/// Creates or changes a role, and returns the resulting role.
+pub(super) async fn put_role(client: &mut Client, change: &Role) -> Result<Role, Error> {
+    let request = request_for(Method::PUT, "roles", &change.role).json(body(change)?);
+    json(&accepted(client, &request).await?.body)
 }
 
 /// Removes a user or a role.
-pub(super) async fn remove(
-    client: &mut Client,
-    kind: &str,
-    name: &str,
-    deadline: Deadline,
-) -> Result<(), Error> {
-    accepted(client, &about(Method::DELETE, kind, name), deadline).await.map(drop)
+pub(super) async fn remove(client: &mut Client, kind: &str, name: &str) -> Result<(), Error> {
+    accepted(client, &request_for(Method::DELETE, kind, name)).await.map(drop)
 }

@@ -1,10 +1,10 @@
-//! `user`: who may send requests, by which password and with which roles.
+//! `user`: manages users, their passwords and their roles.
 
 use cli::failure::Outcome;
 use cli::output::print;
 use cli::password;
 
-use super::command::{Action, Call, Command, Flag, Kind};
+use super::command::{Call, Command, Flag, Kind};
 use super::error::plain;
 use super::rights::{self, RoleOfUser, UserChange};
 
@@ -12,85 +12,69 @@ const ROLES: Flag = Flag {
     names: &["roles"],
     kind: Kind::Words,
     default: "",
-    usage: "List of roles to grant or revoke",
+    usage: "The role; repeat the flag for several roles",
 };
 
-/// The error for a line without a name.
+/// The error when the user name is missing.
 const MISSING: &str = "Please provide a username";
 
-pub(super) static USER: Command = Command {
-    name: "user",
-    usage: "user add, grant and revoke subcommands",
-    args: "",
-    description: "",
-    flags: &[],
-    action: Action::Group(&[
-        &Command::new("add", "add a new user for the etcd cluster", "<user>", |call| {
-            Box::pin(add(call))
-        }),
-        &Command::new("get", "get details for a user", "<user>", |call| Box::pin(get(call))),
-        &Command::new("list", "list all current users", "<user>", |call| Box::pin(list(call))),
-        &Command::new("remove", "remove a user for the etcd cluster", "<user>", |call| {
-            Box::pin(remove(call))
-        }),
-        &Command {
-            flags: &[ROLES],
-            ..Command::new("grant", "grant roles to an etcd user", "<user>", |call| {
-                Box::pin(change(call, true))
-            })
-        },
-        &Command {
-            flags: &[ROLES],
-            ..Command::new("revoke", "revoke roles for an etcd user", "<user>", |call| {
-                Box::pin(change(call, false))
-            })
-        },
-        &Command::new("passwd", "change password for a user", "<user>", |call| {
+pub(super) static USER: Command = Command::group(
+    "user",
+    "Manage users, their passwords and their roles",
+    &[
+        &Command::new("add", "Create a user", "<user>[:password]", |call| Box::pin(add(call))),
+        &Command::new("get", "Show a user's roles", "<user>", |call| Box::pin(get(call))),
+        &Command::new("list", "List the names of all users", "", |call| Box::pin(list(call))),
+        &Command::new("remove", "Delete a user", "<user>", |call| Box::pin(remove(call))),
+        &Command::new("grant", "Give a user roles", "<user>", |call| Box::pin(change(call, true)))
+            .with_flags(&[ROLES])
+            .with_example("{tool} user grant alice --roles reader"),
+        &Command::new("revoke", "Take roles from a user", "<user>", |call| {
+            Box::pin(change(call, false))
+        })
+        .with_flags(&[ROLES]),
+        &Command::new("passwd", "Change a user's password", "<user>", |call| {
             Box::pin(passwd(call))
         }),
-    ]),
-};
+    ],
+);
 
 fn prompt() -> Outcome<String> {
     password::prompt("New password: ").map_err(|failure| match failure.reason() {
-        // The user has interrupted.
+        // An empty message means that the user interrupted the prompt.
         "" => failure,
         reason => plain(format!("Error reading password: {reason}")),
     })
 }
 
 async fn list(call: &Call) -> Outcome {
-    let mut client = rights::alone(call).await?;
-    let deadline = client.deadline();
-    rights::print_names(&rights::users(&mut client, deadline).await.map_err(plain)?)
+    let mut client = rights::connect(call).await?;
+    rights::print_names(&rights::users(&mut client).await.map_err(plain)?)
 }
 
 async fn add(call: &Call) -> Outcome {
-    let (mut client, given) = rights::named(call, MISSING).await?;
-    let deadline = client.deadline();
+    let (mut client, given) = rights::connect_for_name(call, MISSING).await?;
     let (user, password) = match given.split_once(':') {
         Some((user, password)) => (user.to_owned(), password.to_owned()),
         None => (given, prompt()?),
     };
     let change = UserChange { user: &user, password: &password, ..UserChange::default() };
-    rights::put_user(&mut client, &change, deadline).await.map_err(plain)?;
+    rights::put_user(&mut client, &change).await.map_err(plain)?;
     print(format!("User {user} created\n").as_bytes())
 }
 
 async fn remove(call: &Call) -> Outcome {
-    let (mut client, user) = rights::named(call, MISSING).await?;
-    let deadline = client.deadline();
-    rights::remove(&mut client, "users", &user, deadline).await.map_err(plain)?;
+    let (mut client, user) = rights::connect_for_name(call, MISSING).await?;
+    rights::remove(&mut client, "users", &user).await.map_err(plain)?;
     print(format!("User {user} removed\n").as_bytes())
 }
 
 async fn passwd(call: &Call) -> Outcome {
-    let (mut client, user) = rights::named(call, MISSING).await?;
-    let deadline = client.deadline();
+    let (mut client, user) = rights::connect_for_name(call, MISSING).await?;
     let password = prompt()?;
     let change = UserChange { user: &user, password: &password, ..UserChange::default() };
-    if rights::put_user(&mut client, &change, deadline).await.map_err(plain)? {
-        // etcdctl fails here, too, with an empty line.
+    if rights::put_user(&mut client, &change).await.map_err(plain)? {
+        // etcdctl also fails in this case, but prints only an empty line.
         let reason = format!("User {user} did not exist, and was created with this password");
         return Err(plain(reason));
     }
@@ -102,26 +86,24 @@ async fn change(call: &Call, is_grant: bool) -> Outcome {
     if roles.is_empty() {
         return Err(plain("No roles specified; please use `--roles`"));
     }
-    let (mut client, user) = rights::named(call, MISSING).await?;
-    let deadline = client.deadline();
+    let (mut client, user) = rights::connect_for_name(call, MISSING).await?;
     let none = &[][..];
     let (grant, revoke) = if is_grant { (&roles[..], none) } else { (none, &roles[..]) };
     let change = UserChange { user: &user, grant, revoke, ..UserChange::default() };
-    rights::put_user(&mut client, &change, deadline).await.map_err(plain)?;
+    rights::put_user(&mut client, &change).await.map_err(plain)?;
     print(format!("User {user} updated\n").as_bytes())
 }
 
 async fn get(call: &Call) -> Outcome {
-    let (mut client, name) = rights::named(call, MISSING).await?;
-    let deadline = client.deadline();
-    let found = rights::user(&mut client, &name, deadline).await.map_err(plain)?;
+    let (mut client, name) = rights::connect_for_name(call, MISSING).await?;
+    let found = rights::user(&mut client, &name).await.map_err(plain)?;
     let held = found.roles.unwrap_or_default();
     let roles = names(&held);
     print(format!("User: {}\nRoles: {}\n", found.user, roles.join(" ")).as_bytes())
 }
 
-/// The names of roles as etcdctl lists them: behind as many blanks as there are roles listed in
-/// full.
+/// The role names as etcdctl prints them: preceded by one empty name for each role that the server
+/// sent in full.
 fn names(roles: &[RoleOfUser]) -> Vec<&str> {
     let full = roles.iter().filter(|role| matches!(role, RoleOfUser::Full(_))).count();
     let names = roles.iter().map(|role| match role {

@@ -8,14 +8,21 @@ use super::command::{Call, Command, Flag};
 use super::error::SERVER_ERROR;
 use super::keys::Watcher;
 
-pub(super) static WATCH: Command = Command {
-    flags: &[
-        Flag::bool(&["forever", "f"], "forever watch a key until CTRL+C"),
-        Flag::int(&["after-index"], "watch after the given index"),
-        Flag::bool(&["recursive", "r"], "returns all values for key and child keys"),
-    ],
-    ..Command::new("watch", "watch a key for changes", "<key>", |call| Box::pin(run(call)))
-};
+pub(super) const AFTER_INDEX: Flag =
+    Flag::int(&["after-index"], "Start with the first change after this index");
+pub(super) const RECURSIVE: Flag =
+    Flag::bool(&["recursive", "r"], "Also watch every key below <key>");
+
+pub(super) static WATCH: Command =
+    Command::new("watch", "Wait for the next change of a key, and print it", "<key>", |call| {
+        Box::pin(run(call))
+    })
+    .with_flags(&[
+        Flag::bool(&["forever", "f"], "Keep printing changes until interrupted"),
+        AFTER_INDEX,
+        RECURSIVE,
+    ])
+    .with_example("{tool} watch /config --recursive --forever");
 
 async fn run(call: &Call) -> Outcome {
     let mut client = Client::connect(call).await?;
@@ -42,7 +49,7 @@ async fn run(call: &Call) -> Outcome {
     .await
 }
 
-/// Does something that the user ends with Ctrl-C, which is no failure.
+/// Runs `work` until it finishes or the user presses Ctrl-C, which counts as success.
 pub(super) async fn until_interrupted(work: impl Future<Output = Outcome>) -> Outcome {
     tokio::select! {
         outcome = work => outcome,
