@@ -1,4 +1,4 @@
-//! The one binary: dispatches to the server or to a tool, by its own name and its first word.
+//! The binary: runs the server or a tool, depending on its file name and its first argument.
 
 mod gateway;
 mod grpc_proxy;
@@ -8,13 +8,13 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Can profile which code allocates memory (decision 014).
+/// The allocator, which can profile heap allocations (decision 014).
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// The program that the process runs.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Product {
     Server,
     Ctl,
@@ -24,11 +24,25 @@ enum Product {
     GrpcProxy,
 }
 
+/// The first argument that selects each program, and etcd's name for it if it is a separate binary.
+const PROGRAMS: [(Product, &str, Option<&str>); 5] = [
+    (Product::Ctl, "ctl", Some("etcdctl")),
+    (Product::Utl, "utl", Some("etcdutl")),
+    (Product::Bench, "bench", Some("benchmark")),
+    (Product::Gateway, "gateway", None),
+    (Product::GrpcProxy, "grpc-proxy", None),
+];
+
+/// The commands of `utl` that `ctl` does not have.
+const UTL_COMMANDS: [&str; 6] =
+    ["hashkv", "inspect", "migrate", "native-exit", "rescue", "v2-to-v3"];
+
 fn main() -> ExitCode {
     let mut words = std::env::args_os();
-    let name = words.next().unwrap_or_default();
-    let words: Vec<OsString> = words.collect();
-    let (product, words) = choose(&name, words);
+    let path = words.next().unwrap_or_default();
+    let name = Path::new(&path).file_name().unwrap_or_default().to_string_lossy();
+    let (product, called_as, words) = choose(&name, words.collect());
+    cli::tool::set_name(called_as);
     abort_on_panic();
     match product {
         Product::Ctl if std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2") => {
@@ -45,12 +59,19 @@ fn main() -> ExitCode {
             Ok(settings) => proxies::grpcproxy::run(&settings),
             Err(code) => code,
         },
-        Product::Server => server::main(words),
+        Product::Server => {
+            let hint = words.first().and_then(|word| hint(&name, word.to_str()?));
+            let code = server::main(words);
+            if let Some(hint) = hint {
+                cli::output::report(hint);
+            }
+            code
+        }
     }
 }
 
-/// Makes a panic on any thread abort the process, so that a tool never waits for a task that is
-/// gone. The server and the proxies replace this hook when they start their log.
+/// Makes a panic on any thread abort the process, so that a tool never waits for a task that has
+/// died. The server and the proxies replace this hook when they start their log.
 fn abort_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
@@ -59,29 +80,44 @@ fn abort_on_panic() {
     }));
 }
 
-/// What the name and the first word choose, and the words that are left.
-fn choose(name: &OsString, mut words: Vec<OsString>) -> (Product, Vec<OsString>) {
-    let name = Path::new(name).file_name().unwrap_or_default();
-    let tools = [
-        (Product::Ctl, "etcdctl", "ctl"),
-        (Product::Utl, "etcdutl", "utl"),
-        (Product::Bench, "benchmark", "bench"),
-    ];
-    let is_tool = tools.iter().any(|(_, tool, _)| name == *tool);
-    for (product, tool, word) in tools {
-        if name == tool {
-            return (product, words);
-        }
-        if !is_tool && words.first().is_some_and(|first| first == word) {
-            words.remove(0);
-            return (product, words);
-        }
+/// Selects the program by the binary's file name and its first argument. Also returns the name for
+/// the program's usage lines, and its arguments.
+fn choose(name: &str, mut words: Vec<OsString>) -> (Product, String, Vec<OsString>) {
+    if let Some((product, ..)) = PROGRAMS.iter().find(|(_, _, link)| *link == Some(name)) {
+        return (*product, name.to_owned(), words);
     }
     match words.first().and_then(|first| first.to_str()) {
-        Some("gateway") => (Product::Gateway, words),
-        Some("grpc-proxy") => (Product::GrpcProxy, words),
-        _ => (Product::Server, words),
+        Some("version") => words[0] = "--version".into(),
+        // `help ctl put` means `ctl put --help`.
+        Some("help") => {
+            words.remove(0);
+            words.push("--help".into());
+        }
+        _ => {}
     }
+    match PROGRAMS.iter().find(|(_, word, _)| words.first().is_some_and(|first| first == word)) {
+        Some((product, word, Some(_))) => (*product, format!("{name} {word}"), words.split_off(1)),
+        // The proxies parse their own name as a command.
+        Some((product, _, None)) => (*product, name.to_owned(), words),
+        None => (Product::Server, name.to_owned(), words),
+    }
+}
+
+/// The line that suggests the right form after the server has rejected `word`, its first argument.
+fn hint(name: &str, word: &str) -> Option<String> {
+    let is_similar = |known: &str| cli::help::distance(word.as_bytes(), known.as_bytes()) <= 1;
+    let form = if word.starts_with('-') {
+        return None;
+    } else if UTL_COMMANDS.contains(&word) {
+        format!("utl {word}")
+    } else if ctl::has_command(word) {
+        format!("ctl {word}")
+    } else {
+        let by_link = PROGRAMS.iter().find(|(_, _, link)| *link == Some(word));
+        let similar = || PROGRAMS.iter().find(|(_, known, _)| is_similar(known));
+        by_link.or_else(similar)?.1.to_owned()
+    };
+    Some(format!("Hint: did you mean \"{name} {form}\"? \"{name} help\" lists all commands."))
 }
 
 #[cfg(test)]
@@ -90,21 +126,29 @@ mod tests {
 
     #[test]
     fn name_and_first_word_choose_the_product() {
-        for (name, word, product, left) in [
-            ("quorate", "ctl", Product::Ctl, 0),
-            ("/usr/bin/etcdctl", "get", Product::Ctl, 1),
-            ("quorate", "utl", Product::Utl, 0),
-            ("/usr/bin/etcdutl", "defrag", Product::Utl, 1),
-            ("etcdutl", "ctl", Product::Utl, 1),
-            ("quorate", "bench", Product::Bench, 0),
-            ("./benchmark", "put", Product::Bench, 1),
-            ("etcd", "gateway", Product::Gateway, 1),
-            ("quorate", "grpc-proxy", Product::GrpcProxy, 1),
-            ("etcd", "--name=a", Product::Server, 1),
-            ("/opt/quorate", "--name=ctl", Product::Server, 1),
+        for (name, line, product, expected) in [
+            ("quorate", "ctl", Product::Ctl, "quorate ctl |"),
+            ("etcdctl", "get", Product::Ctl, "etcdctl | get"),
+            ("etcdctl", "help get", Product::Ctl, "etcdctl | help get"),
+            ("etcdctl", "version", Product::Ctl, "etcdctl | version"),
+            ("quorate", "utl", Product::Utl, "quorate utl |"),
+            ("etcdutl", "defrag", Product::Utl, "etcdutl | defrag"),
+            ("etcdutl", "ctl", Product::Utl, "etcdutl | ctl"),
+            ("quorate", "bench", Product::Bench, "quorate bench |"),
+            ("benchmark", "put", Product::Bench, "benchmark | put"),
+            ("etcd", "gateway", Product::Gateway, "etcd | gateway"),
+            ("quorate", "grpc-proxy", Product::GrpcProxy, "quorate | grpc-proxy"),
+            ("etcd", "--name=a", Product::Server, "etcd | --name=a"),
+            ("quorate", "--name=ctl", Product::Server, "quorate | --name=ctl"),
+            ("quorate", "version", Product::Server, "quorate | --version"),
+            ("quorate", "help", Product::Server, "quorate | --help"),
+            ("quorate", "help ctl put", Product::Ctl, "quorate ctl | put --help"),
+            ("quorate", "help gateway", Product::Gateway, "quorate | gateway --help"),
         ] {
-            let (chosen, words) = choose(&name.into(), vec![word.into()]);
-            assert_eq!((chosen, words.len()), (product, left), "{name} {word}");
+            let (chosen, called_as, words) =
+                choose(name, line.split(' ').map(Into::into).collect());
+            let words: String = words.iter().map(|word| format!(" {}", word.display())).collect();
+            assert_eq!((chosen, &*format!("{called_as} |{words}")), (product, expected));
         }
     }
 }

@@ -1,7 +1,8 @@
-//! The product from outside: the binary, its ports, its exit.
+//! Black-box tests of the binary: its ports, its output and its exit status.
 #![allow(clippy::unwrap_used)]
 
 mod cluster;
+mod command_line;
 mod deploy;
 mod grpc;
 mod http;
