@@ -21,21 +21,21 @@ import (
 	"quorate/compat/harness"
 )
 
-// api2Advice is what ours goes on to say where etcdctl leaves a user with an error.
+// api2Advice matches the remedies that Quorate appends to etcdctl's errors.
 var api2Advice = regexp.MustCompile(`; (write http://\S*( before it)?|write https:// where the port has TLS|this is API 2, for that command set ETCDCTL_API=3` +
 	`|this server has no v2 API: start it with --enable-v2, or set ETCDCTL_API=3|write exec-watch KEY -- COMMAND)` +
 	`|User \w+ did not exist, and was created with this password`)
 
-// api2Moment is when a key expires.
+// api2Moment matches the expiration time of a key.
 var api2Moment = regexp.MustCompile(`"expiration":"[^"]*"`)
 
-// api2Malformed is what came instead of HTTP, which ours does not show.
+// api2Malformed matches the bytes of a non-HTTP response, which only etcdctl prints.
 var api2Malformed = regexp.MustCompile(`(malformed HTTP response) "[^"]*"`)
 
-// api2Shell runs commands of API 2 against a server of its own.
+// api2Shell runs v2 commands against its own server.
 type api2Shell struct{ *shell }
 
-// newAPI2Shell starts a server of a kind that serves the v2 API.
+// newAPI2Shell starts a server of the given kind with the v2 API enabled.
 func newAPI2Shell(t *testing.T, kind harness.Kind, tool ...string) api2Shell {
 	t.Helper()
 	s := api2Shell{ctlShell(t, kind, map[string]bool{"v2": true, "tls": true}, tool...)}
@@ -43,7 +43,7 @@ func newAPI2Shell(t *testing.T, kind harness.Kind, tool ...string) api2Shell {
 	return s
 }
 
-// settle waits until the cluster has its version, which is a change of the store, too.
+// settle waits until the cluster version is set, because setting it advances the store's index.
 func (s api2Shell) settle(t *testing.T) {
 	t.Helper()
 	for range 1000 {
@@ -60,7 +60,7 @@ func (s api2Shell) settle(t *testing.T) {
 	t.Fatal("the cluster has no version")
 }
 
-// before is the store's index before its last change.
+// before returns the store's index before its last change.
 func (s api2Shell) before() (string, error) {
 	answer, err := http.Get(s.m.ClientURL() + "/v2/keys/")
 	if err != nil {
@@ -71,7 +71,7 @@ func (s api2Shell) before() (string, error) {
 	return strconv.Itoa(index - 1), err
 }
 
-// see runs a command and returns what a user would see.
+// see runs a command and returns its masked stdout, stderr and exit code.
 func (s api2Shell) see(ctx context.Context, c command) string {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
@@ -89,7 +89,7 @@ func (s api2Shell) see(ctx context.Context, c command) string {
 	names := strings.NewReplacer(variables...)
 	args := slices.Clone(s.tool[1:])
 	if !strings.Contains(c.text, "timeout") {
-		args = append(args, "--timeout=15s", "--total-timeout=15s") // passwords take a while where builds are for tests
+		args = append(args, "--timeout=15s", "--total-timeout=15s") // bcrypt is slow in unoptimized builds
 	}
 	for _, arg := range c.args {
 		if arg = names.Replace(arg); arg != "" || len(c.args) > 1 {
@@ -131,7 +131,7 @@ func (s api2Shell) mask(text string) string {
 	return api2Moment.ReplaceAllString(s.shell.mask(text), `"expiration":"MOMENT"`)
 }
 
-// api2Corpus runs every command of a file by each tool and compares.
+// api2Corpus runs every command in each shell and compares the outputs.
 func api2Corpus(t testing.TB, commands []command, names []string, shells []api2Shell) {
 	t.Helper()
 	for _, c := range commands {
@@ -144,7 +144,7 @@ func api2Corpus(t testing.TB, commands []command, names []string, shells []api2S
 	}
 }
 
-// TestCtlAPI2 runs commands of API 2 by etcdctl 3.4 and by ours.
+// TestCtlAPI2 compares the v2 commands of etcdctl 3.4 and `quorate ctl`.
 func TestCtlAPI2(t *testing.T) {
 	t.Parallel()
 	for _, kind := range harness.Draw(t, 1, harness.Real34, harness.Ours) {
@@ -155,7 +155,7 @@ func TestCtlAPI2(t *testing.T) {
 	}
 }
 
-// compareAPI2 runs the lines by both tools, each against a server of that kind.
+// compareAPI2 runs the v2 corpus with both tools, each against its own server of the given kind.
 func compareAPI2(t *testing.T, kind harness.Kind) {
 	t.Helper()
 	tools := ownTools(t)
@@ -167,7 +167,7 @@ func compareAPI2(t *testing.T, kind harness.Kind) {
 	}
 }
 
-// api2Tool is the last etcdctl that has API 2.
+// api2Tool returns the path of etcdctl 3.4, which has the v2 commands.
 func api2Tool(t *testing.T) string {
 	t.Helper()
 	etcd, err := harness.Etcd34()
@@ -177,7 +177,7 @@ func api2Tool(t *testing.T) string {
 	return filepath.Join(filepath.Dir(etcd), "etcdctl")
 }
 
-// TestCtlAPI2Advice shows what ours says beyond etcdctl's words where a habit leads into an error.
+// TestCtlAPI2Advice checks the remedies that Quorate adds to errors caused by habits from the v3 API.
 func TestCtlAPI2Advice(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -189,7 +189,7 @@ func TestCtlAPI2Advice(t *testing.T) {
 		{"ls", "; this server has no v2 API: start it with --enable-v2, or set ETCDCTL_API=3"},
 		{"user list", "; this server has no v2 API: start it with --enable-v2, or set ETCDCTL_API=3"},
 		{"member list", "; this server has no v2 API: start it with --enable-v2, or set ETCDCTL_API=3"},
-		{"backup", "; name the data directory by --data-dir"},
+		{"backup", "; name the data directory with --data-dir"},
 	} {
 		cmd := exec.Command(tools.Ours, append([]string{"ctl"}, strings.Fields(test.line)...)...)
 		cmd.Dir = t.TempDir()
@@ -202,7 +202,7 @@ func TestCtlAPI2Advice(t *testing.T) {
 	}
 }
 
-// TestCtlAPI2SRV lets both tools find their endpoints by SRV records.
+// TestCtlAPI2SRV compares how both tools find their endpoints in SRV records.
 func TestCtlAPI2SRV(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -246,7 +246,7 @@ func TestCtlAPI2SRV(t *testing.T) {
 	}
 }
 
-// TestCtlAPI2Cluster compares what both tools say of the members of a cluster, and do with them.
+// TestCtlAPI2Cluster compares the health and membership commands of both tools on a three-member cluster.
 func TestCtlAPI2Cluster(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -269,7 +269,7 @@ func TestCtlAPI2Cluster(t *testing.T) {
 		t.Helper()
 		var commands []command
 		for _, line := range lines {
-			c := command{text: line, args: strings.Fields(line), mixed: true} // members stand in the order of their ids
+			c := command{text: line, args: strings.Fields(line), mixed: true} // members are listed in ID order
 			commands = append(commands, c)
 		}
 		// Each tool asks any member, which may lag behind the last change or be in an election.
@@ -278,7 +278,7 @@ func TestCtlAPI2Cluster(t *testing.T) {
 	run("cluster-health", "set /a 1", "member remove m3", "member update $ID1 http://$PEER1")
 	for _, c := range clusters {
 		c.Members[2].Kill()
-		c.WaitLeader(c.Members[:2]...) // it may have been the one that died
+		c.WaitLeader(c.Members[:2]...) // the killed member may have been the leader
 	}
 	run("cluster-health", "get -q /a", "member remove $ID3", "member remove $ID3", "cluster-health", "set /a 2",
 		"member add m4 http://127.0.0.1:1")
@@ -292,7 +292,7 @@ func TestCtlAPI2Cluster(t *testing.T) {
 	run("--endpoints http://$HOST2 cluster-health", "--endpoints http://$HOST2,http://$HOST2 --no-sync ls /")
 }
 
-// TestCtlAPI2Backup makes backups of one directory by both tools, and starts a member on each.
+// TestCtlAPI2Backup backs up one data directory with both tools, and starts a member on each copy.
 func TestCtlAPI2Backup(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -335,14 +335,14 @@ func TestCtlAPI2Backup(t *testing.T) {
 			}
 			found = append(found, fmt.Sprint(keys, rows.Kvs))
 		}
-		// etcdctl moves entries up, and loses changes of the v3 API by that: ours are those of the member.
+		// With --with-v3, etcdctl renumbers log entries and thereby loses v3 writes, so the copies may differ.
 		if flags == nil && found[0] != found[1] {
 			t.Errorf("backup %v\netcdctl 3.4: %s\nquorate ctl: %s", flags, found[0], found[1])
 		}
 	}
 }
 
-// refuseOwnBackup wants backup to leave directories of ours alone, whose keys are in the database.
+// refuseOwnBackup checks that backup rejects a Quorate data directory, whose v2 keys are in the database.
 func refuseOwnBackup(t *testing.T, tools *harness.Tools) {
 	t.Helper()
 	m := harness.Launch(t, harness.Ours, "--enable-v2")
@@ -357,7 +357,7 @@ func refuseOwnBackup(t *testing.T, tools *harness.Tools) {
 		dir := filepath.Join(t.TempDir(), "backup")
 		out := s.see(t.Context(), command{args: []string{"backup", "--data-dir", m.Dir, "--backup-dir", dir}})
 		_, err := os.Stat(dir)
-		if !strings.Contains(out, "back it up by etcdctl snapshot save") || !os.IsNotExist(err) {
+		if !strings.Contains(out, "use etcdctl snapshot save") || !os.IsNotExist(err) {
 			t.Errorf("running %v: %s, %v", running, out, err)
 		}
 	}

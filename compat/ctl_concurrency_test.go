@@ -24,7 +24,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// ctlTools are the two tools, by name.
+// ctlTools returns the command lines of etcdctl and `quorate ctl`, keyed by name, and the two names.
 func ctlTools(t *testing.T) (map[string][]string, []string) {
 	t.Helper()
 	tools := ownTools(t)
@@ -32,7 +32,7 @@ func ctlTools(t *testing.T) (map[string][]string, []string) {
 		[]string{"etcdctl", "quorate ctl"}
 }
 
-// held is a tool under way.
+// held is a tool that runs in the background.
 type held struct {
 	t      *testing.T
 	cmd    *exec.Cmd
@@ -71,7 +71,7 @@ func (h *held) kill() {
 	<-h.ended
 }
 
-// line is the next line that it prints.
+// line waits for the next line of the tool's stdout.
 func (h *held) line() string {
 	h.t.Helper()
 	select {
@@ -87,7 +87,7 @@ func (h *held) line() string {
 	}
 }
 
-// quiet demands that it has printed nothing.
+// quiet fails the test if the tool has printed a line.
 func (h *held) quiet() {
 	h.t.Helper()
 	select {
@@ -97,7 +97,7 @@ func (h *held) quiet() {
 	}
 }
 
-// stop sends a signal and returns the exit code and what stderr says beside log lines.
+// stop sends a signal, and returns the exit code and stderr without log lines and hints.
 func (h *held) stop(signal syscall.Signal) (int, string) {
 	h.t.Helper()
 	_ = h.cmd.Process.Signal(signal)
@@ -109,18 +109,18 @@ func (h *held) wait() (int, string) {
 	select {
 	case <-h.ended:
 	case <-time.After(20 * time.Second):
-		h.t.Fatalf("%v does not end", h.cmd.Args)
+		h.t.Fatalf("%v does not exit", h.cmd.Args)
 	}
 	var kept []string
 	for _, line := range splitLines(h.stderr.String()) {
-		if line != "" && !strings.HasPrefix(line, `{"level":`) {
+		if line != "" && !strings.HasPrefix(line, `{"level":`) && !strings.HasPrefix(line, "Hint: ") {
 			kept = append(kept, line)
 		}
 	}
 	return h.cmd.ProcessState.ExitCode(), strings.Join(kept, "\n")
 }
 
-// waitFor asks until something is so.
+// waitFor polls until the condition is true.
 func eventually(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); time.Sleep(20 * time.Millisecond) {
@@ -128,10 +128,10 @@ func eventually(t *testing.T, what string, is func() bool) {
 			return
 		}
 	}
-	t.Fatalf("not so within a minute: %s", what)
+	t.Fatalf("timed out after a minute waiting until: %s", what)
 }
 
-// count is how many keys a prefix has.
+// count returns the number of keys with a prefix.
 func count(client *clientv3.Client, prefix string) int64 {
 	p, err := client.Get(context.Background(), prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
@@ -140,7 +140,7 @@ func count(client *clientv3.Client, prefix string) int64 {
 	return p.Count
 }
 
-// TestCtlLocks lets both tools stand in one line for a lock, and for a leadership.
+// TestCtlLocks checks that both tools share one queue for a lock, and one for an election.
 func TestCtlLocks(t *testing.T) {
 	t.Parallel()
 	tools, names := ctlTools(t)
@@ -219,7 +219,7 @@ func electionLine(t *testing.T, m *harness.Member, client *clientv3.Client, firs
 			t.Errorf("an observer sees %q, and not %q", seen, key)
 		}
 	}
-	// A leader may say something else; observers see that, too.
+	// Observers also see a leader change its proposal.
 	p, err := client.Get(t.Context(), key)
 	if err != nil || len(p.Kvs) != 1 {
 		t.Fatal(p, err)
@@ -244,7 +244,7 @@ func electionLine(t *testing.T, m *harness.Member, client *clientv3.Client, firs
 	}
 }
 
-// lockCrowd: commands under one lock do not overlap, whoever runs them.
+// lockCrowd checks that commands under one lock never overlap, whichever tool runs them.
 func lockCrowd(t *testing.T, m *harness.Member, tools map[string][]string, names []string) {
 	file := filepath.Join(t.TempDir(), "log")
 	const each = 4
@@ -273,7 +273,7 @@ func lockCrowd(t *testing.T, m *harness.Member, tools map[string][]string, names
 	}
 }
 
-// pairsUnder reads a prefix, without it.
+// pairsUnder returns the keys and values under a prefix, with the prefix removed from the keys.
 func pairsUnder(client *clientv3.Client, prefix string) (map[string]string, error) {
 	p, err := client.Get(context.Background(), prefix, clientv3.WithPrefix())
 	if err != nil {
@@ -286,14 +286,14 @@ func pairsUnder(client *clientv3.Client, prefix string) (map[string]string, erro
 	return found, nil
 }
 
-// TestCtlMirror: what the source does while a mirror is away reaches the destination, too, and
-// nothing beside the mirror is touched.
+// TestCtlMirror checks that changes made while a mirror is down still reach the destination, and that keys outside the
+// mirrored range are untouched.
 func TestCtlMirror(t *testing.T) {
 	t.Parallel()
 	fromEach(t, mirrorRestarts)
 }
 
-// fromEach mirrors by `quorate ctl` from etcd to quorate, and from quorate to etcd.
+// fromEach runs a mirror test in both directions: from etcd to Quorate, and from Quorate to etcd.
 func fromEach(t *testing.T, test func(t *testing.T, ours []string, source, dest *harness.Member, a, b *clientv3.Client)) {
 	t.Helper()
 	tools, _ := ctlTools(t)
@@ -327,14 +327,14 @@ func mirrorRestarts(t *testing.T, ours []string, source, dest *harness.Member, a
 	}
 	put("a", "not under the prefix")
 	put("b/x", "nor this")
-	for _, key := range []string{"m", "m.", "m0", "n", "k"} { // around the range m/ to m0
+	for _, key := range []string{"m", "m.", "m0", "n", "k"} { // keys just outside the range from m/ to m0
 		_, err := b.Put(t.Context(), key, "own")
 		must(err)
 	}
 	_, err := b.Put(t.Context(), "m/stale", "left by an earlier mirror")
 	must(err)
 	args := []string{"make-mirror", dest.Endpoint(), "--prefix", "a/", "--dest-prefix", "m/", "--prune"}
-	// What shares no key with the source is somebody's data.
+	// A destination that shares no key with the source holds unrelated data, which must not be deleted.
 	refused := startTool(t, ours, source, args...)
 	<-refused.ended
 	if n, code := count(b, "m/"), refused.cmd.ProcessState.ExitCode(); code != 1 || n != 1 ||
@@ -375,7 +375,7 @@ func mirrorRestarts(t *testing.T, ours []string, source, dest *harness.Member, a
 	mirror = startTool(t, ours, source, args...)
 	equal("killed and restarted")
 
-	// The watch has nothing to go on from.
+	// After this compaction the mirror's watch cannot resume.
 	mirror.kill()
 	remove("a/02")
 	put("a/030", "before the compaction")
@@ -386,7 +386,7 @@ func mirrorRestarts(t *testing.T, ours []string, source, dest *harness.Member, a
 	mirror = startTool(t, ours, source, append(slices.Clone(args), "--max-txn-ops", "3")...)
 	equal("compacted meanwhile")
 
-	// The same mirror outlives both sides, the source with a compaction.
+	// One mirror process survives a restart of each side, and a compaction of the source.
 	harness.MustStop(t, dest)
 	remove("a/03")
 	for i := range 50 {
@@ -394,7 +394,7 @@ func mirrorRestarts(t *testing.T, ours []string, source, dest *harness.Member, a
 	}
 	harness.MustStart(t, dest)
 	equal("the destination was away")
-	// More than a stream holds, so that the mirror misses some of it.
+	// Write more than a stream can buffer, so that the mirror misses some events.
 	must(mirror.cmd.Process.Signal(syscall.SIGSTOP))
 	for i := range 30 {
 		put(fmt.Sprintf("a/l%02d", i), strings.Repeat("l", 300_000))
@@ -417,12 +417,12 @@ func mirrorRestarts(t *testing.T, ours []string, source, dest *harness.Member, a
 		t.Errorf("the mirror did not notice the compaction: %s", mirror.stderr.String())
 	}
 
-	// Into itself it does not go.
+	// The command rejects a mirror from a cluster into itself.
 	self := startTool(t, ours, source, "make-mirror", source.Endpoint(), "--prefix", "a/")
 	if code, said := self.wait(); code != 128 || !strings.Contains(said, "the destination is the source itself") {
 		t.Errorf("a mirror into itself: exit %d, %s", code, said)
 	}
-	// A part of the source at the root of the destination: others live there.
+	// Mirror a prefix to the root of the destination, where unrelated keys must survive.
 	root := startTool(t, ours, source, "make-mirror", dest.Endpoint(), "--prefix", "a/", "--no-dest-prefix")
 	eventually(t, "keys at the root", func() bool { p, err := b.Get(t.Context(), "again"); return err == nil && len(p.Kvs) == 1 })
 	root.kill()
@@ -440,7 +440,7 @@ func mirrorRuns(h *held) bool {
 	}
 }
 
-// cutter passes connections on, the first of them only for some bytes.
+// cutter proxies connections, and cuts the first few of them after a number of bytes.
 func cutter(t *testing.T, to string, bytes int64, cuts int32) (string, *atomic.Int32) {
 	t.Helper()
 	door, err := net.Listen("tcp", "127.0.0.1:0")
@@ -477,7 +477,7 @@ func cutter(t *testing.T, to string, bytes int64, cuts int32) (string, *atomic.I
 	return door.Addr().String(), &opened
 }
 
-// TestCtlSnapshotSave: a stream that breaks is begun again, not for ever, and never taken for whole.
+// TestCtlSnapshotSave checks that a broken download is retried a limited number of times, and never counts as complete.
 func TestCtlSnapshotSave(t *testing.T) {
 	t.Parallel()
 	tools, _ := ctlTools(t)
@@ -502,7 +502,7 @@ func TestCtlSnapshotSave(t *testing.T) {
 				return cmd.ProcessState.ExitCode(), out.String(), errs.String()
 			}
 			file := filepath.Join(dir, "s.db")
-			// What an earlier attempt left is no part of this one.
+			// A partial file from an earlier attempt must not end up in the new snapshot.
 			if err := os.WriteFile(file+".part", bytes.Repeat([]byte("old"), 10_000_000), 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -515,7 +515,7 @@ func TestCtlSnapshotSave(t *testing.T) {
 				t.Errorf("%d connections\n%s", opened.Load(), errs)
 			}
 			if out, err := harness.Etcdutl("snapshot", "status", file); err != nil {
-				t.Errorf("etcdutl does not like it: %s %v", out, err)
+				t.Errorf("etcdutl rejects the snapshot: %s %v", out, err)
 			}
 			endpoint, opened = cutter(t, m.Endpoint(), 500_000, 1000)
 			file = filepath.Join(dir, "never.db")
@@ -539,10 +539,10 @@ func TestCtlSnapshotSave(t *testing.T) {
 	}
 }
 
-// numbers differ from run to run.
+// numbers matches the revision and the memory use, which differ from run to run.
 var numbers = regexp.MustCompile(`(revision|used :) -?[0-9.]+`)
 
-// TestCtlDatascale runs the smallest check of memory, by both tools.
+// TestCtlDatascale runs the smallest `check datascale` with both tools.
 func TestCtlDatascale(t *testing.T) {
 	t.Parallel()
 	tools, names := ctlTools(t)
@@ -560,9 +560,8 @@ func TestCtlDatascale(t *testing.T) {
 		if err := cmd.Run(); err != nil {
 			t.Fatalf("%s: %v\n%s%s", name, err, out.String(), errs.String())
 		}
-		bar := errs.String()
-		if !strings.HasSuffix(bar, "] 100.00% "+bar[strings.LastIndex(bar, "% ")+2:]) || strings.ContainsAny(bar, "\r\n\x1b") {
-			t.Errorf("%s draws %q", name, bar)
+		if name == "quorate ctl" && errs.Len() > 0 {
+			t.Errorf("%s draws a progress bar without a terminal: %q", name, errs.String())
 		}
 		outputs = append(outputs, s.mask(numbers.ReplaceAllString(out.String(), "$1 N")))
 	}

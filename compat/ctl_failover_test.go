@@ -15,7 +15,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// lasting is a command that goes on while members come and go.
+// lasting is a long-running command that continues while members stop and restart.
 type lasting struct {
 	cmd   *exec.Cmd
 	lines chan string
@@ -43,7 +43,7 @@ func lastingRun(t *testing.T, tool []string, args ...string) *lasting {
 	return f
 }
 
-// until reads lines up to one that contains this.
+// until reads lines until one contains wanted.
 func (f *lasting) until(t *testing.T, wanted string) []string {
 	t.Helper()
 	var seen []string
@@ -63,15 +63,15 @@ func (f *lasting) until(t *testing.T, wanted string) []string {
 	}
 }
 
-// TestCtlFailover runs etcdctl and `quorate ctl` with endpoints of which some are dead, or die: short
-// commands do not notice, a watch misses nothing, a lease is kept.
+// TestCtlFailover runs etcdctl and `quorate ctl` while some endpoints are down or crash. Short commands must succeed, a
+// watch must miss no event, and a lease must stay alive.
 func TestCtlFailover(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
 	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Real, harness.Ours, harness.Ours})
 	dead := fmt.Sprint("127.0.0.1:", harness.FreePort())
 	all := dead + "," + strings.Join(harness.Endpoints(c.Members), ",")
-	two := strings.Join(harness.Endpoints(c.Members[:2]), ",") // between which the long commands move
+	two := strings.Join(harness.Endpoints(c.Members[:2]), ",") // the long-running commands fail over between these two
 	both := map[string][]string{"etcdctl": {tools.Etcdctl}, "quorate": {tools.Ours, "ctl"}}
 
 	run := func(name string, args ...string) string {
@@ -122,11 +122,11 @@ func TestCtlFailover(t *testing.T) {
 	}
 	put()
 	for _, m := range c.Members[:2] {
-		c.MoveLeader(c.Members[2]) // both tools end a watch at a member that knows of no leader
+		c.MoveLeader(c.Members[2]) // both tools cancel a watch if its member has no leader
 		m.Kill()
 		put()
 		put()
-		// The members that are asked one by one, of which one is dead.
+		// Commands that query each member separately, while one member is down.
 		var told []string
 		for name, tool := range both {
 			s := &shell{tool: tool, m: c.Members[2], dir: t.TempDir()}

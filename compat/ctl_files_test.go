@@ -13,7 +13,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestCtlSnapshotPart: one run at a time writes a snapshot's file, which is nobody else's to read.
+// TestCtlSnapshotPart checks that only one process at a time writes a snapshot file, and only its owner can read it.
 func TestCtlSnapshotPart(t *testing.T) {
 	t.Parallel()
 	tools, _ := ctlTools(t)
@@ -35,7 +35,7 @@ func TestCtlSnapshotPart(t *testing.T) {
 		text := strings.TrimSpace(errs.String())
 		return cmd.ProcessState.ExitCode(), text[strings.LastIndexByte(text, '\n')+1:]
 	}
-	// A member that says nothing keeps the first run waiting.
+	// A listener that never responds keeps the first process waiting.
 	door, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -66,7 +66,7 @@ func TestCtlSnapshotPart(t *testing.T) {
 		t.Errorf("the snapshot: %+v %v", info, err)
 	}
 	if out, err := harness.Etcdutl("snapshot", "status", file); err != nil {
-		t.Errorf("etcdutl does not like it: %s %v", out, err)
+		t.Errorf("etcdutl rejects the snapshot: %s %v", out, err)
 	}
 	target := filepath.Join(dir, "target")
 	if err := os.WriteFile(target, []byte("dear"), 0o600); err != nil {
@@ -78,11 +78,11 @@ func TestCtlSnapshotPart(t *testing.T) {
 	}
 	code, last = save(other)
 	if text, err := os.ReadFile(target); code != 5 || err != nil || string(text) != "dear" {
-		t.Errorf("a link in the way: exit %d, %s; it had %q %v", code, last, text, err)
+		t.Errorf("a symlink at the .part path: exit %d, %s; its target contains %q %v", code, last, text, err)
 	}
 }
 
-// TestCtlFullStdout: an answer that cannot be written is told, unless nobody reads it.
+// TestCtlFullStdout checks that a failed write to stdout is reported, unless the pipe's reader has exited.
 func TestCtlFullStdout(t *testing.T) {
 	t.Parallel()
 	tools, _ := ctlTools(t)

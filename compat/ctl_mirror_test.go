@@ -13,8 +13,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestCtlMirrorSides: a mirror does not feed itself, does not take somebody's data for its own, and
-// sees when its source is another than before.
+// TestCtlMirrorSides checks that a mirror does not copy a cluster into itself, does not overwrite unrelated data, and
+// notices when its source has been replaced.
 func TestCtlMirrorSides(t *testing.T) {
 	t.Parallel()
 	fromEach(t, func(t *testing.T, ours []string, source, dest *harness.Member, a, b *clientv3.Client) {
@@ -60,7 +60,7 @@ func mirrorForeign(t *testing.T, ours []string, source, dest *harness.Member, a,
 	if code != 1 || !strings.Contains(said, "would remove 2 of them, and only 1 are the source's") || count(b, "m/") != 3 {
 		t.Errorf("a destination with one common key: exit %d, %d keys, %s", code, count(b, "m/"), said)
 	}
-	// Without the flag nothing is refused and nothing is removed, as with etcdctl.
+	// Without the flag, the mirror accepts any destination and deletes nothing, like etcdctl.
 	mirror := startTool(t, ours, source, args...)
 	mustPut(t, a, "a/copied", "after the copy or within it")
 	eventually(t, "the copy", func() bool { return count(b, "m/copied") == 1 })
@@ -87,7 +87,7 @@ func TestCtlMirrorEqualIDs(t *testing.T) {
 	source, dest := members[0].Client(), members[1].Client()
 	defer source.Close()
 	defer dest.Close()
-	// Both are at the same revision, and the keys differ only in the lease.
+	// Both clusters are at the same revision, and their keys differ only in the lease.
 	mustPut(t, source, "key", "value")
 	lease, err := dest.Grant(t.Context(), 300)
 	if err == nil {
@@ -130,7 +130,7 @@ func mirrorAnew(t *testing.T, ours []string, source, dest *harness.Member, a, b 
 		t.Fatal(err)
 	}
 	harness.MustStart(t, source)
-	// Fewer revisions than the mirrors have seen.
+	// The new source has fewer revisions than the mirrors have already seen.
 	for i := range 9 {
 		mustPut(t, a, fmt.Sprintf("a/%d", i), "new")
 	}
@@ -141,7 +141,7 @@ func mirrorAnew(t *testing.T, ours []string, source, dest *harness.Member, a, b 
 	if code, said := replay.wait(); code != 1 || !strings.HasPrefix(said, "Error: the source was restored or made anew") {
 		t.Errorf("a replay of a source that is gone: exit %d, %s", code, said)
 	}
-	// And goes on.
+	// The mirror continues to copy new changes.
 	mustPut(t, a, "a/9", "newer")
 	eventually(t, "the mirror goes on", func() bool {
 		p, err := b.Get(context.Background(), "m/9")
@@ -149,6 +149,6 @@ func mirrorAnew(t *testing.T, ours []string, source, dest *harness.Member, a, b 
 	})
 	mirror.kill()
 	if !strings.Contains(mirror.stderr.String(), "the source was restored or made anew, copying again") {
-		t.Errorf("the mirror tells nothing: %s", mirror.stderr.String())
+		t.Errorf("the mirror logged no warning: %s", mirror.stderr.String())
 	}
 }

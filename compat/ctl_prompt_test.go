@@ -9,7 +9,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// silent waits until the terminal does not show what is typed.
+// silent waits until the terminal's echo is off.
 func (s terminal) silent() {
 	s.t.Helper()
 	tty := strings.TrimSpace(s.tmux("display-message", "-p", "#{pane_tty}"))
@@ -19,7 +19,7 @@ func (s terminal) silent() {
 	})
 }
 
-// signal sends one to the command that the terminal's shell runs.
+// signal sends the named signal to the command that runs in the terminal.
 func (s terminal) signal(name string) {
 	s.t.Helper()
 	shell := strings.TrimSpace(s.tmux("display-message", "-p", "#{pane_pid}"))
@@ -28,8 +28,8 @@ func (s terminal) signal(name string) {
 	}
 }
 
-// TestCtlPromptSignals: a signal at the question for a password ends etcdctl and `quorate ctl` alike, and the
-// terminal is as it was; after the answer signals do what they always did.
+// TestCtlPromptSignals checks that a signal at the password prompt ends etcdctl and `quorate ctl` in the same way and
+// restores the terminal. After the prompt, signals must have their normal effect.
 func TestCtlPromptSignals(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -61,7 +61,7 @@ func TestCtlPromptSignals(t *testing.T) {
 		{"get k", "HUP", "Password: [exit 255]"},
 		{"get k", "INT", "Password: [exit 255]"},
 		{"get k", "QUIT", "Password: [exit 255]"},
-		{"lock l", "TERM", "Password: [exit 255]"}, // it handles signals of its own
+		{"lock l", "TERM", "Password: [exit 255]"}, // lock installs its own signal handlers
 		{"watch k", "TERM", "[exit 143]"},
 		{"watch k", "HUP", "[exit 129]"},
 	} {

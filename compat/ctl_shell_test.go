@@ -11,15 +11,15 @@ import (
 	"quorate/compat/harness"
 )
 
-// completions asks a shell what it would complete a line to, by the script that ours prints. The
-// last word is the one that is not finished.
+// completions holds, for each shell, a script that loads Quorate's completion script and prints the candidates for the
+// last argument.
 var completions = map[string]string{
 	"bash": `source <("$TOOL" completion bash)
 COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _$TOOL; printf '%s\n' "${COMPREPLY[@]}"`,
 	"fish": `$TOOL completion fish | source; complete -C "$argv" | string split -f 1 \t; true`,
 }
 
-// TestCompletion completes lines in the shells that are installed.
+// TestCompletion tests the completion scripts in every installed shell.
 func TestCompletion(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -58,7 +58,7 @@ func TestCompletion(t *testing.T) {
 			cmd := exec.Command(shell, append([]string{"-c", script, shell}, words...)...)
 			if shell == "fish" {
 				if strings.Contains(test.line, "$") {
-					continue // it takes the line apart itself
+					continue // fish splits the line itself
 				}
 				cmd = exec.Command(shell, "-c", script, test.line)
 			}
@@ -72,14 +72,14 @@ func TestCompletion(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(filepath.Join(dir, "ran")); err == nil {
-		t.Error("what stood in the line was run")
+		t.Error("completion executed text from the command line")
 	}
 	if tried < 12 {
 		t.Errorf("only %d lines were tried", tried)
 	}
 }
 
-// TestCtlSnapshotOld compares the commands that etcdctl had up to 3.5 with those of 3.5.
+// TestCtlSnapshotOld compares `snapshot status` and `snapshot restore` with those of etcdctl 3.5.
 func TestCtlSnapshotOld(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -138,7 +138,7 @@ func TestCtlSnapshotOld(t *testing.T) {
 			t.Errorf("%s\netcdctl 3.5:\n%squorate ctl:\n%s", line, seen[0], seen[1])
 		}
 		if !strings.Contains(seen[1], "2> Deprecated: Use `etcdutl snapshot ") {
-			t.Errorf("%s does not say where the command is now:\n%s", line, seen[1])
+			t.Errorf("%s does not print the deprecation notice:\n%s", line, seen[1])
 		}
 	}
 	for _, dir := range []string{"default.etcd", "raw", "d1", "d2"} {
@@ -150,15 +150,15 @@ func TestCtlSnapshotOld(t *testing.T) {
 			t.Errorf("%s: restored by etcdctl 3.5 %s, by ours %s", dir, status[0], status[1])
 		}
 	}
-	if help, _, _ := both[1].run("snapshot", "--help"); strings.Contains(help, "restore") {
-		t.Errorf("the help has what etcdctl 3.7 does not:\n%s", help)
+	if help, _, _ := both[1].run("snapshot", "--help"); strings.Count(help, "Deprecated") != 2 {
+		t.Errorf("the help does not list status and restore as deprecated:\n%s", help)
 	}
 	if !t.Failed() {
 		t.Logf("evidence: %d lines print the same by etcdctl 3.5 and by quorate ctl", compared)
 	}
 }
 
-// oldLog leaves the lines of the log out: 3.5 says other things in them than 3.7.
+// oldLog removes log lines and stack traces, which differ between etcd 3.5 and 3.7.
 func oldLog(text string) string {
 	var kept []string
 	stack := false

@@ -15,7 +15,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// again sends a signal every now and then until the tool ends, as a user would who does not want to wait.
+// again repeats a signal until the tool exits, like an impatient user.
 func (h *held) again(signal syscall.Signal) (int, string) {
 	h.t.Helper()
 	for range 20 {
@@ -30,7 +30,7 @@ func (h *held) again(signal syscall.Signal) (int, string) {
 	return 0, ""
 }
 
-// paused runs something while a member hears nobody.
+// paused runs a function while the member's process is suspended.
 func paused(t *testing.T, m *harness.Member, do func()) {
 	t.Helper()
 	if err := syscall.Kill(m.Pid(), syscall.SIGSTOP); err != nil {
@@ -40,8 +40,8 @@ func paused(t *testing.T, m *harness.Member, do func()) {
 	do()
 }
 
-// TestCtlSignals: a lock, an election and a check end by signals whatever the member does, and leave
-// nothing behind where it answers.
+// TestCtlSignals checks that signals stop lock, elect and check even if the member hangs, and that these commands leave
+// no keys behind if the member responds.
 func TestCtlSignals(t *testing.T) {
 	t.Parallel()
 	tools, _ := ctlTools(t)
@@ -77,7 +77,7 @@ func TestCtlSignals(t *testing.T) {
 		}
 	}
 
-	// An answer that cannot be printed ends the command, and the lock is free.
+	// A failed write to stdout ends the command and releases the lock.
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestCtlSignals(t *testing.T) {
 			eventually(t, "keys", func() bool { return count(client, prefix) > 0 })
 			return h
 		}
-		// A part of the load has a verdict, and a part of the keys has none.
+		// An interrupted `check perf` prints a verdict; an interrupted `check datascale` does not.
 		wanted := []int{0, 1}
 		if args[1] == "datascale" {
 			wanted = []int{130}
@@ -118,8 +118,8 @@ func TestCtlSignals(t *testing.T) {
 	}
 }
 
-// TestCtlOutage: who waits in line or keeps a lease as a user outlives a member that is away for longer than
-// a login may take.
+// TestCtlOutage checks that a logged-in lock waiter and a lease keepalive survive an outage that lasts longer than the
+// login timeout.
 func TestCtlOutage(t *testing.T) {
 	t.Parallel()
 	tools, _ := ctlTools(t)
@@ -161,7 +161,7 @@ func TestCtlOutage(t *testing.T) {
 	}
 }
 
-// TestCtlCause: who reaches nobody is told why, once.
+// TestCtlCause checks that the reason for an unreachable endpoint is logged exactly once.
 func TestCtlCause(t *testing.T) {
 	t.Parallel()
 	tools, _ := ctlTools(t)
@@ -175,7 +175,7 @@ func TestCtlCause(t *testing.T) {
 		cmd.Env = harness.CleanEnv()
 		out, _ := cmd.CombinedOutput()
 		if n := strings.Count(string(out), `"endpoint":"127.0.0.1:1","error":"connection refused"}`); n != 1 {
-			t.Errorf("%v: the cause is told %d times\n%s", args, n, out)
+			t.Errorf("%v: the cause is logged %d times\n%s", args, n, out)
 		}
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestCtlSRV lets etcdctl and `quorate ctl` find their endpoints by SRV records, of which some lead
-// nowhere.
+// TestCtlSRV compares how etcdctl and `quorate ctl` find their endpoints in SRV records, including records of
+// unreachable hosts.
 func TestCtlSRV(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)

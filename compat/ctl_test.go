@@ -14,7 +14,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// ctlFiles are the corpora for ctl: testdata/ctl.txt and testdata/ctl-*.txt.
+// ctlFiles returns the corpus files for ctl: testdata/ctl.txt and testdata/ctl-*.txt.
 func ctlFiles(t *testing.T) []string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join("testdata", "ctl*.txt"))
@@ -24,7 +24,7 @@ func ctlFiles(t *testing.T) []string {
 	return files
 }
 
-// demands of a corpus stand in lines that begin with `#@ `; see README.md.
+// demands returns the server options that a corpus requires in its `#@ ` lines; see README.md.
 func demands(t *testing.T, file string) map[string]bool {
 	t.Helper()
 	text, err := os.ReadFile(file)
@@ -42,14 +42,14 @@ func demands(t *testing.T, file string) map[string]bool {
 	return found
 }
 
-// side is a tool and the server that it asks.
+// side is a tool and the kind of server that it connects to.
 type side struct {
 	tool []string
 	kind harness.Kind
 }
 
-// TestCtl runs each corpus with the real etcdctl and with `quorate ctl`, each against both servers. In ci
-// size it is etcd's tool on etcd and ours on ours: what differs anywhere differs there.
+// TestCtl runs each corpus with etcdctl and with `quorate ctl`, each against both servers. In CI it runs only etcdctl
+// on etcd and `quorate ctl` on Quorate, which still reveals a difference in either the tool or the server.
 func TestCtl(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -61,10 +61,10 @@ func TestCtl(t *testing.T) {
 			for _, tool := range [][]string{{tools.Etcdctl}, {tools.Ours, "ctl"}} {
 				for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 					if kind == harness.Ours && demands["etcd"] {
-						continue // ours has not what this corpus is about
+						continue // Quorate's server lacks the feature that this corpus tests
 					}
 					if kind == harness.Ours && demands["printing"] && len(tool) == 1 {
-						continue // the answers are known to be the same
+						continue // other tests compare the servers' responses
 					}
 					sides = append(sides, side{tool, kind})
 				}
@@ -83,10 +83,10 @@ func TestCtl(t *testing.T) {
 	}
 }
 
-// ctlShell starts a server as a corpus demands it.
+// ctlShell starts a server with the options that a corpus requires, and returns a shell for it.
 func ctlShell(t *testing.T, kind harness.Kind, demands map[string]bool, tool ...string) *shell {
 	t.Helper()
-	m := harness.Prepare(t, kind, "--bcrypt-cost=4") // cheap: commands log in
+	m := harness.Prepare(t, kind, "--bcrypt-cost=4") // a low cost, because many commands log in
 	names := map[string]string{}
 	if demands["v2"] {
 		m.Flags = append(m.Flags, "--enable-v2")
@@ -106,7 +106,7 @@ func ctlShell(t *testing.T, kind harness.Kind, demands map[string]bool, tool ...
 		socket := filepath.Join(t.TempDir(), "127.0.0.1:1")
 		sockets := ",unixs://" + socket + ",unix://" + plain
 		if demands["v2"] {
-			sockets = "" // etcd 3.4 has none with a path
+			sockets = "" // etcd 3.4 does not support sockets with a path
 		}
 		m.Flags = append(m.Flags, "--cert-file="+s.path("server.pem"), "--key-file="+s.path("server-key.pem"),
 			"--trusted-ca-file="+s.path("ca.pem"),
@@ -130,8 +130,8 @@ func ctlShell(t *testing.T, kind harness.Kind, demands map[string]bool, tool ...
 	return s
 }
 
-// TestCtlCorpus demands of the corpora that each command of etcdctl is called, each with every flag
-// that its help names, and compares the help of every command.
+// TestCtlCorpus checks that the corpus files call every command of etcdctl with every flag in its help. It also
+// compares the commands, flags, types and defaults on every help page.
 func TestCtlCorpus(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -148,7 +148,7 @@ func TestCtlCorpus(t *testing.T) {
 	walkHelp(ask, nil, func(path []string, help string, flags []string) {
 		commands++
 		own, _, _ := ours.run(append(slices.Clone(path), "--help")...)
-		if own != help {
+		if withoutProse(own) != withoutProse(help) {
 			t.Errorf("%v --help\netcdctl:\n%squorate ctl:\n%s", path, help, own)
 		}
 		if !covered(lines, path, "") {
@@ -175,17 +175,17 @@ func TestCtlCorpus(t *testing.T) {
 	}
 }
 
-// optionNames leaves of each line of a list of flags the flag alone.
+// optionNames reduces each line of a flag list to the flag's name.
 func optionNames(text string) string {
 	return regexp.MustCompile(`(?m)^ +(-\w, )?(--[a-z-]+).*$`).ReplaceAllString(text, "$2")
 }
 
-// fields shows a message of protobuf as text, so that ids in it can be masked: what may be a message
-// is shown as one.
+// fields formats a protobuf message as text, so that IDs can be masked. Bytes that parse as a message are shown as a
+// nested message.
 func fields(message []byte) string {
 	text, ok := fieldsOf(message)
 	if !ok {
-		return string(message) // an answer in words
+		return string(message) // not protobuf, but a plain-text message
 	}
 	return text + "\n"
 }

@@ -22,18 +22,18 @@ import (
 	"quorate/compat/harness"
 )
 
-// unavailable stands before a member, refuses the first requests of a kind, and hands on the others.
+// unavailable is a proxy that rejects the first requests and forwards the later ones to a member.
 type unavailable struct {
 	address string
 	member  *grpc.ClientConn
 
 	mu      sync.Mutex
-	refuses int // how many more it refuses
+	refuses int // the number of requests still to reject
 	refusal error
 	seen    []string
 }
 
-// plain leaves messages as they are.
+// plain is a gRPC codec that passes messages through unchanged.
 type plain struct{}
 
 func (plain) Name() string { return "proto" }
@@ -89,7 +89,7 @@ func (u *unavailable) handle(_ any, stream grpc.ServerStream) error {
 	return stream.SendMsg(&answer)
 }
 
-// expect begins another round, and returns what the last one saw.
+// expect sets how many requests to reject next, and returns the requests seen since the previous call.
 func (u *unavailable) expect(refuses int) []string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -98,7 +98,7 @@ func (u *unavailable) expect(refuses int) []string {
 	return seen
 }
 
-// ask runs a command against it, and says how that ended and which requests it took.
+// ask runs a command against the proxy, and describes its exit code, its requests and its output.
 func (u *unavailable) ask(t *testing.T, refuses int, tool []string, args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -120,14 +120,14 @@ func (u *unavailable) ask(t *testing.T, refuses int, tool []string, args ...stri
 const always = 1 << 30
 
 var (
-	logLine   = regexp.MustCompile(`(?m)^\{"level".*\n`)
+	logLine   = regexp.MustCompile(`(?m)^(\{"level"|Hint: ).*\n`)
 	idOfLease = regexp.MustCompile(`[0-9a-f]{16}`)
 	tookTime  = regexp.MustCompile(`took [0-9.]+(µs|ms|s)\.`)
 	repeated  = regexp.MustCompile(`^(\w+)( \w+){3,}$`)
 )
 
-// TestCtlUnavailable: to a member that answers that it is unavailable, etcdctl and `quorate ctl` send the same
-// requests again: what reads, and what may be done twice. What writes is sent once.
+// TestCtlUnavailable checks that etcdctl and `quorate ctl` retry the same requests when a member is unavailable: reads
+// and idempotent requests. Other writes are sent once.
 func TestCtlUnavailable(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -169,15 +169,15 @@ func TestCtlUnavailable(t *testing.T) {
 	} {
 		compare(line, always, "--command-timeout", "400ms")
 	}
-	// What a member of etcd says that finds no leader. etcdctl then sends even a put again, of which nobody knows
-	// whether it was done; ours does not.
+	// etcd returns these codes when it finds no leader. etcdctl then retries even a put whose outcome is unknown;
+	// `quorate ctl` does not.
 	u.refusal = status.Error(codes.DeadlineExceeded, "context deadline exceeded")
 	for _, line := range []string{"get k", "lease grant 60", "lease revoke ID", "member list", "alarm list", "role list"} {
 		compare(line, 2)
 	}
 	compare("get k", always, "--command-timeout", "400ms")
 	if told := u.ask(t, 2, []string{tools.Ours, "ctl"}, "put", "k", "v"); !strings.HasPrefix(told, "exit 1 after Put: ") {
-		t.Errorf("a put of which nobody knows whether it was done: %s", told)
+		t.Errorf("a put with an unknown outcome: %s", told)
 	}
 	if p, err := client.Get(t.Context(), "k"); err != nil || len(p.Kvs) > 0 {
 		t.Errorf("a refused put was sent again: %v %v", p, err)

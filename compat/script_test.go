@@ -21,18 +21,18 @@ import (
 	"quorate/compat/harness"
 )
 
-// command is one line of a corpus.
+// command is one line of a corpus, which is a file of commands in testdata.
 type command struct {
 	line  int
 	text  string
 	args  []string
-	env   []string // NAME=value, from words in front
+	env   []string // NAME=value, from the words before the command
 	stdin string
-	lines int  // stop it (SIGINT) after so many lines of output; 0: it ends by itself
-	mixed bool // the order of what it tells is by ids
+	lines int  // send SIGINT after this many lines of output; 0 waits for the exit
+	mixed bool // the output is ordered by random IDs, so it is sorted before the comparison
 }
 
-// parseCorpus reads a corpus; see README.md.
+// parseCorpus reads the commands of a corpus file. README.md describes the format.
 func parseCorpus(t *testing.T, file string) []command {
 	t.Helper()
 	text, err := os.ReadFile(file)
@@ -70,7 +70,7 @@ func parseCorpus(t *testing.T, file string) []command {
 	return list
 }
 
-// splitWords splits a line as a shell would: 'as it is', "with \n \t \\ \" escapes", bare words.
+// splitWords splits a line into words like a shell: 'literal', "with \t \\ \" and newline escapes", or unquoted.
 func splitWords(line string) ([]string, error) {
 	var words []string
 	var word strings.Builder
@@ -114,16 +114,16 @@ func splitWords(line string) ([]string, error) {
 	return words, nil
 }
 
-// shell runs commands of one tool against one server and masks what may differ.
+// shell runs the commands of one tool against one server, and masks output that differs from run to run.
 type shell struct {
 	tool   []string // program and leading arguments
 	m      *harness.Member
 	dir    string
 	lease  string   // the lease granted last, in hex
-	leases []string // every one granted, in hex
+	leases []string // all granted leases, in hex
 	added  string   // the member added last, in hex
 	ids    [][2]string
-	names  map[string]string // further variables, shown by their names
+	names  map[string]string // more variables; output shows their names instead of their values
 }
 
 func newShell(t *testing.T, m *harness.Member, tool ...string) *shell {
@@ -156,31 +156,31 @@ var (
 	grantedID = regexp.MustCompile(`"ID":(\d+)`)
 )
 
-// pieceEnds are between the words of a list whose order is by ids.
+// pieceEnds matches the separators at which @mixed output is split before it is sorted.
 var pieceEnds = regexp.MustCompile(`[\[\]{},"= ]+`)
 
-// logMoment is what a line of the log says of the time and of the program.
+// logMoment matches the fields of a log line that depend on the time or the implementation.
 var logMoment = regexp.MustCompile(`"(ts|caller)":"[^"]*",|,"stacktrace":"[^"]*"`)
 
-// masks for what two right runs may print differently.
+// masks replace the values that differ between two correct runs.
 var masks = []struct {
 	find *regexp.Regexp
 	with string
 }{
 	{regexp.MustCompile(`\b[0-9a-f]{12,16}\b`), "ID"},
 	{regexp.MustCompile(`\b[0-9]{17,20}\b`), "NUMBER"},
-	{regexp.MustCompile(` +(MEMBER|CLUSTER|ID)\b`), " $1"}, // padded where an id begins with zeros
+	{regexp.MustCompile(` +(MEMBER|CLUSTER|ID)\b`), " $1"}, // an ID with leading zeros is padded
 	{regexp.MustCompile(`"TTL" : \d+(\n"GrantedTTL")`), `"TTL" : N$1`},
 	{regexp.MustCompile(`\btook [0-9.]+(ns|µs|ms|s)`), "took TIME"},
 	{regexp.MustCompile(`took = [0-9.]+(ns|µs|ms|s)`), "took = TIME"},
 	{regexp.MustCompile(`took: [0-9.]+(ns|µs|ms|s)`), "took: TIME"},
 	{regexp.MustCompile(`"took":"[^"]*"`), `"took":"TIME"`},
 	{regexp.MustCompile(`Took [0-9.]+(ns|µs|ms|s)`), "Took TIME"},
-	// A struct as Go prints it, which has addresses of memory.
+	// Go prints a struct here, including memory addresses.
 	{regexp.MustCompile(`(marshal unsupported for type \S+) \(&\{.*\}\)`), "$1"},
 	{regexp.MustCompile(`"Took" : [0-9.]+(ns|µs|ms|s)`), `"Took" : TIME`},
 	{regexp.MustCompile(`│ [0-9.]+(ns|µs|ms|s) │`), "│ TIME │"},
-	{regexp.MustCompile(`larger than max \(\d+ vs`), "larger than max (N vs"}, // ids have many lengths
+	{regexp.MustCompile(`larger than max \(\d+ vs`), "larger than max (N vs"}, // the size depends on the length of IDs
 	{regexp.MustCompile(`[0-9.]+ [kM]?B\b`), "SIZE"},
 	{regexp.MustCompile(`\b[0-9]+%`), "PERCENT"},
 	{regexp.MustCompile(`"(raftIndex|raftAppliedIndex|dbSize|dbSizeInUse|raft_term|raftTerm)":\d+`), `"$1":N`},
@@ -194,18 +194,19 @@ var masks = []struct {
 func (s *shell) mask(text string) string {
 	var kept []string
 	for _, line := range splitLines(text) {
-		if !strings.HasPrefix(line, `{"level":`) { // the client's own log
+		if !strings.HasPrefix(line, `{"level":`) { // the client library's log is not compared
 			kept = append(kept, line)
 		} else if strings.Contains(line, "environment variable") {
 			kept = append(kept, logMoment.ReplaceAllString(line, ""))
 		}
 	}
 	kept = slices.DeleteFunc(kept, func(line string) bool {
-		return strings.HasPrefix(line, "stty: ") // run by etcdctl, where there is no terminal
+		return strings.HasPrefix(line, "Hint: ") || // only Quorate adds remedies
+			strings.HasPrefix(line, "stty: ") // etcdctl runs stty, which fails without a terminal
 	})
-	text = joinLines(kept)
+	text = withoutProse(joinLines(kept))
 	for i, lease := range s.leases {
-		for _, form := range []string{fmt.Sprintf("%016s", lease), lease} { // commands pad or do not
+		for _, form := range []string{fmt.Sprintf("%016s", lease), lease} { // only some commands pad the ID
 			text = strings.ReplaceAll(text, form, fmt.Sprint("LEASE", i))
 		}
 		if n, err := strconv.ParseInt(lease, 16, 64); err == nil {
@@ -216,13 +217,13 @@ func (s *shell) mask(text string) string {
 		text = strings.ReplaceAll(text, id[0], id[1])
 	}
 	for name, value := range s.names {
-		if name != "$MEMBER" { // an id, and shown as one
+		if name != "$MEMBER" { // already masked as an ID above
 			text = strings.ReplaceAll(text, value, name)
 		}
 	}
 	text = strings.NewReplacer(s.m.ClientURL(), "CLIENT-URL", s.m.PeerURL(), "PEER-URL",
 		s.m.Endpoint(), "ENDPOINT", s.dir, "DIR").Replace(text)
-	if strings.Contains(text, "───") { // a table: its columns are as wide as their values
+	if strings.Contains(text, "───") { // a table's column widths depend on the masked values
 		text = regexp.MustCompile(`─+`).ReplaceAllString(text, "─")
 		text = regexp.MustCompile(` +`).ReplaceAllString(text, " ")
 	}
@@ -232,7 +233,7 @@ func (s *shell) mask(text string) string {
 	return text
 }
 
-// run runs a command and returns what a user would see.
+// run runs a command and returns its masked stdout, stderr and exit code.
 func (s *shell) run(ctx context.Context, c command) string {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
@@ -289,6 +290,9 @@ func (s *shell) run(ctx context.Context, c command) string {
 		return "did not end\n" + s.mask(stdout.String()) + s.mask(stderr.String())
 	}
 	out := s.mask(stdout.String())
+	if strings.HasPrefix(c.args[0], "__complete") {
+		out = withoutDescriptions("etcdctl", c.args[1:], out)
+	}
 	if c.mixed {
 		pieces := strings.Split(pieceEnds.ReplaceAllString(out, "\n"), "\n")
 		slices.Sort(pieces)
@@ -313,7 +317,7 @@ func contains(list []string, one string) bool {
 	return false
 }
 
-// mark shows lines of standard error as such.
+// mark prefixes each non-empty line of stderr with "2> ".
 func mark(text string) string {
 	var out strings.Builder
 	for _, line := range splitLines(strings.TrimRight(text, "\n")) {
@@ -338,7 +342,7 @@ func runLines(cmd *exec.Cmd, out *bytes.Buffer, n int) error {
 		line, err := reader.ReadString('\n')
 		out.WriteString(line)
 		if err != nil {
-			return cmd.Wait() // it ended before: that shows in its exit code
+			return cmd.Wait() // an early exit shows in the exit code
 		}
 	}
 	_ = cmd.Process.Signal(syscall.SIGINT)
@@ -362,7 +366,7 @@ func TestEtcdctl(t *testing.T) {
 	corpus(t, filepath.Join("testdata", "etcdctl.txt"), []string{"etcdctl on etcd", "etcdctl on ours"}, shells)
 }
 
-// compareShells runs something in every shell at once, compares with the first, and returns what that shows.
+// compareShells calls run for all shells concurrently, compares each output with the first, and returns the first.
 func compareShells(t testing.TB, what string, names []string, run func(i int) string) string {
 	t.Helper()
 	out := make([]string, len(names))
@@ -382,7 +386,7 @@ func compareShells(t testing.TB, what string, names []string, run func(i int) st
 // shortTimeout matches commands whose output depends on what happens within two seconds or less.
 var shortTimeout = regexp.MustCompile(`-timeout[ =](\d+ms|[12]s)\b`)
 
-// corpus runs every command of a file in every shell and compares with the first.
+// corpus runs every command of a file in every shell, and compares each output with that of the first shell.
 func corpus(t *testing.T, file string, names []string, shells []*shell) {
 	t.Helper()
 	commands := parseCorpus(t, file)
@@ -396,7 +400,8 @@ func corpus(t *testing.T, file string, names []string, shells []*shell) {
 			return shells[i].run(t.Context(), c)
 		})
 		if testing.Verbose() {
-			t.Logf("%d: %s (%s)\n%s", c.line, c.text, time.Since(start).Round(time.Millisecond), out)
+			// The CI report omits messages with this prefix, so that a failure stands out.
+			t.Logf("transcript of line %d: %s (%s)\n%s", c.line, c.text, time.Since(start).Round(time.Millisecond), out)
 		}
 		for _, s := range shells {
 			if !s.m.Running() {
@@ -410,7 +415,7 @@ func corpus(t *testing.T, file string, names []string, shells []*shell) {
 	}
 }
 
-// ownTools are etcd's tools and ours, where ours are what is compared.
+// ownTools returns the paths of etcd's tools and of Quorate. It skips the test if etcd is compared with itself.
 func ownTools(t *testing.T) *harness.Tools {
 	t.Helper()
 	if realTwice() {

@@ -14,8 +14,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestWhy asks which role lets a user do something, of both servers: etcdctl has no such command.
-func TestWhy(t *testing.T) {
+// TestCtlAuthWhy runs `auth why`, which etcdctl does not have, against both servers.
+func TestCtlAuthWhy(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
@@ -31,7 +31,7 @@ func TestWhy(t *testing.T) {
 			{"why ann a watch --prefix", `ann may READ ["a", "b"): role r has READ of ["a", "b")`, 0},
 			{"why root zz del", "root may do everything: it has role root", 0},
 			{"why nobody a", "Error: etcdserver: user name not found", 1},
-			{"why ann a look", `Error: "look" is none of get, put, del and watch`, 128},
+			{"why ann a look", `Error: unknown operation "look"; expected get, put, del or watch`, 128},
 		} {
 			stdout, stderr, code := ctl.run(append([]string{"auth"}, strings.Fields(one.words)...)...)
 			if strings.TrimSpace(stdout+stderr) != one.want || code != one.code {
@@ -39,14 +39,14 @@ func TestWhy(t *testing.T) {
 			}
 		}
 		_, stderr, code := ctl.run("user", "add", "new:Password1")
-		if code != 0 || !strings.HasPrefix(stderr, "Warning: the password of new is on lists of common ones") {
-			t.Errorf("%s: user add tells %q, exit %d", kind, stderr, code)
+		if code != 0 || !strings.HasPrefix(stderr, "Warning: the password of new is a common password") {
+			t.Errorf("%s: user add prints %q, exit %d", kind, stderr, code)
 		}
 	}
 }
 
-// TestCtlByCertificate writes as the user of a certificate while users are added: what is refused because they
-// have changed meanwhile is asked again, by ctl as by etcdctl.
+// TestCtlByCertificate writes as a certificate's user while roles are being added. The server rejects a request if the
+// auth revision changes meanwhile, and ctl must retry that request as etcdctl does.
 func TestCtlByCertificate(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
