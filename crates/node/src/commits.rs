@@ -23,8 +23,7 @@ use base::{LogIndex, Moment, limits};
 use proto::raftpb::{Message, Snapshot};
 
 use crate::effect::{ApplyEffect, CommitEffect, Completion, Effects, LogEffect, SendSnapshot};
-use crate::input::{Pending, Ticket};
-use crate::node::is_lent;
+use crate::input::{Pending, Ticket, is_lent};
 
 /// The size of uncommitted changes that forces a database commit.
 const COMMIT_BYTES_MAX: usize = 16 << 20;
@@ -40,20 +39,20 @@ const SNAPSHOT_BYTES_MAX: usize = 128 << 20;
 /// The maximum number of callers that wait for a commit. Further callers are rejected.
 const TICKETS_MAX: usize = 4096;
 
+#[derive(Default)]
 enum Stage {
+    #[default]
     Idle,
     /// The apply worker is handing its changes to the commit worker.
     Freezing,
     /// The frozen changes wait until the log has synced a commit index that covers them.
     Frozen(LogIndex),
     /// The database is being written. With `to_disk`, a snapshot is written afterwards.
-    Committing {
-        upto: LogIndex,
-        to_disk: bool,
-    },
+    Committing { upto: LogIndex, to_disk: bool },
 }
 
 /// The state machine for database commits and snapshots.
+#[derive(Default)]
 pub(crate) struct Commits {
     stage: Stage,
     /// The index of the last entry in the database.
@@ -64,11 +63,11 @@ pub(crate) struct Commits {
     /// Callers that wait for the next commit.
     waiting: Vec<Ticket>,
     /// Callers that wait for the commit in progress.
-    served: Vec<Ticket>,
+    committing_tickets: Vec<Ticket>,
     /// `MsgSnap` messages that wait for the next commit.
-    wanted: Vec<Message>,
+    waiting_snapshots: Vec<Message>,
     /// `MsgSnap` messages that wait for the commit in progress.
-    described: Vec<Message>,
+    committing_snapshots: Vec<Message>,
     /// Whether commits are paused because the database is about to be replaced.
     is_held: bool,
     /// Whether a newly installed database has yet to be passed to the commit worker.
@@ -106,24 +105,7 @@ impl Commits {
         snapshot_count: u64,
         pace: CommitPace,
     ) -> Self {
-        Self {
-            stage: Stage::Idle,
-            database,
-            pending: Pending::default(),
-            since: None,
-            waiting: Vec::new(),
-            served: Vec::new(),
-            wanted: Vec::new(),
-            described: Vec::new(),
-            is_held: false,
-            is_replaced: false,
-            snapshot,
-            snapshot_count,
-            snapshot_bytes: 0,
-            pace,
-            snapshot_forced: false,
-            draining: false,
-        }
+        Self { database, snapshot, snapshot_count, pace, ..Self::default() }
     }
 
     /// Registers a caller that waits until everything applied so far is in the database. Returns
@@ -138,21 +120,21 @@ impl Commits {
 
     /// Queues a `MsgSnap`, to be sent with the state of the next commit.
     pub(crate) fn want_snapshot(&mut self, message: Message) {
-        self.wanted.push(message);
+        self.waiting_snapshots.push(message);
     }
 
     /// Removes and returns raft's `MsgSnap` messages that still wait for the next commit. Snapshots
     /// for a repair stay queued.
     pub(crate) fn abandon_snapshots(&mut self) -> Vec<Message> {
-        self.wanted.extract_if(.., |message| !is_lent(message)).collect()
+        self.waiting_snapshots.extract_if(.., |message| !is_lent(message)).collect()
     }
 
     /// Handles a commit that failed without effect because the database is damaged.
     pub(crate) fn failed(&mut self) {
-        assert!(matches!(self.stage, Stage::Committing { .. }), "a failure that nobody asked for");
+        assert!(matches!(self.stage, Stage::Committing { .. }), "no commit is in progress");
         self.stage = Stage::Idle;
-        self.waiting.append(&mut self.served);
-        self.wanted.append(&mut self.described);
+        self.waiting.append(&mut self.committing_tickets);
+        self.waiting_snapshots.append(&mut self.committing_snapshots);
     }
 
     /// Pauses or resumes starting new commits.
@@ -163,8 +145,8 @@ impl Commits {
     /// Records that a received database has replaced the state. That database is complete up to
     /// `index`, and also counts as a snapshot on disk.
     pub(crate) fn installed(&mut self, index: LogIndex) {
-        assert!(matches!(self.stage, Stage::Idle), "a commit during an install");
-        assert!(index >= self.database, "an install of what the database has");
+        assert!(matches!(self.stage, Stage::Idle), "a commit was in progress during an install");
+        assert!(index >= self.database, "the installed database is older than the old one");
         (self.database, self.snapshot, self.snapshot_bytes) = (index, index, 0);
         self.since = None;
         self.is_replaced = true;
@@ -199,7 +181,9 @@ impl Commits {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        matches!(self.stage, Stage::Idle) && self.waiting.is_empty() && self.wanted.is_empty()
+        matches!(self.stage, Stage::Idle)
+            && self.waiting.is_empty()
+            && self.waiting_snapshots.is_empty()
     }
 
     /// Whether no commit is in progress.
@@ -232,7 +216,7 @@ impl Commits {
     /// Records that the changes up to `upto` were handed to the commit worker. `None` means that
     /// there were no changes.
     pub(crate) fn frozen(&mut self, upto: Option<LogIndex>) {
-        assert!(matches!(self.stage, Stage::Freezing), "frozen without having been asked to");
+        assert!(matches!(self.stage, Stage::Freezing), "no freeze was requested");
         self.stage = Stage::Frozen(upto.unwrap_or(self.database));
         self.since = None;
     }
@@ -245,19 +229,24 @@ impl Commits {
         effects: &mut Effects,
     ) -> bool {
         let Stage::Committing { upto: expected, to_disk } = self.stage else {
-            panic!("a commit that nobody asked for");
+            panic!("got a commit receipt, but no commit is in progress");
         };
-        assert!(upto == expected && upto >= self.database, "a commit of other entries");
+        assert!(
+            upto == expected && upto >= self.database,
+            "the commit receipt has an unexpected index"
+        );
         self.stage = Stage::Idle;
         self.database = upto;
         effects.apply.push(ApplyEffect::Publish);
         match &snapshot {
-            Some(snapshot) => effects.snapshots.extend(self.described.drain(..).map(|message| {
-                let snapshot = Some((**snapshot).clone());
-                SendSnapshot { message: Message { snapshot, ..message } }
-            })),
+            Some(snapshot) => {
+                effects.snapshots.extend(self.committing_snapshots.drain(..).map(|message| {
+                    let snapshot = Some((**snapshot).clone());
+                    SendSnapshot { message: Message { snapshot, ..message } }
+                }))
+            }
             // The database is damaged, so the commit produced no snapshot. Wait for the next one.
-            None => self.wanted.append(&mut self.described),
+            None => self.waiting_snapshots.append(&mut self.committing_snapshots),
         }
         // While commits are paused the log may already have a newer snapshot, which must stay last.
         let snapshot = snapshot.filter(|_| to_disk && !self.is_held);
@@ -269,7 +258,9 @@ impl Commits {
             effects.log.push(LogEffect::Snapshot(snapshot));
             effects.log.push(LogEffect::Release(upto));
         }
-        effects.completions.extend(self.served.drain(..).map(Completion::DatabaseCommitted));
+        effects
+            .completions
+            .extend(self.committing_tickets.drain(..).map(Completion::DatabaseCommitted));
         is_written
     }
 
@@ -285,8 +276,8 @@ impl Commits {
     ) -> bool {
         match self.stage {
             Stage::Idle if self.is_due(now, applied, last) => {
-                self.served.append(&mut self.waiting);
-                self.described.append(&mut self.wanted);
+                self.committing_tickets.append(&mut self.waiting);
+                self.committing_snapshots.append(&mut self.waiting_snapshots);
                 self.is_replaced = false;
                 self.snapshot_bytes += self.pending.bytes;
                 self.stage = Stage::Freezing;
@@ -297,7 +288,7 @@ impl Commits {
             Stage::Frozen(upto) => {
                 let to_disk = upto > self.snapshot && self.snapshot_due(upto);
                 self.stage = Stage::Committing { upto, to_disk };
-                let views = self.described.len();
+                let views = self.committing_snapshots.len();
                 let snapshot = to_disk || views > 0;
                 effects.commit.push(CommitEffect { upto, snapshot, views });
                 false
@@ -310,7 +301,8 @@ impl Commits {
         if self.is_held {
             return false;
         }
-        let is_asked = !self.waiting.is_empty() || !self.wanted.is_empty() || self.is_replaced;
+        let is_asked =
+            !self.waiting.is_empty() || !self.waiting_snapshots.is_empty() || self.is_replaced;
         if self.draining {
             return is_asked || (self.database < applied && applied == last);
         }

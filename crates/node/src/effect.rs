@@ -4,7 +4,7 @@ use base::{LogIndex, RequestId};
 use proto::raftpb::{Entry, HardState, Message, Snapshot};
 
 use crate::input::Ticket;
-use crate::node::Progress;
+use crate::report::Progress;
 use crate::requests::Rejected;
 
 /// An effect for the log worker, which executes its effects in order.

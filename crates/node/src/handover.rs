@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use base::{MemberId, Moment};
-use raft::{Raft, Role};
+use raft::{Progress, Raft, Role};
 
 use crate::effect::Completion;
 use crate::input::Ticket;
@@ -94,14 +94,18 @@ pub(crate) fn hand_over(raft: &mut Raft, connected: &[MemberId]) -> bool {
 /// Starts a transfer to the recently active voter with the longest log. Returns false if no
 /// transfer was started.
 pub(crate) fn hand_over_to_best(raft: &mut Raft) -> bool {
-    let own = raft.id();
-    let mut others: Vec<_> = raft
-        .tracker()
-        .members()
-        .filter(|(id, progress)| *id != own && progress.recent_active)
-        .map(|(id, progress)| (progress.matched, id))
-        .collect();
-    others.sort_unstable_by(|one, two| two.cmp(one));
-    let others: Vec<MemberId> = others.into_iter().map(|(_, id)| id).collect();
-    hand_over(raft, &others)
+    let candidates = active_by_log_length(raft, |_, _| true);
+    hand_over(raft, &candidates)
+}
+
+/// The recently active members that `filter` accepts, longest log first.
+pub(crate) fn active_by_log_length(
+    raft: &Raft,
+    filter: impl Fn(MemberId, &Progress) -> bool,
+) -> Vec<MemberId> {
+    let members = raft.tracker().members();
+    let active = members.filter(|(id, progress)| progress.recent_active && filter(*id, progress));
+    let mut sorted: Vec<_> = active.map(|(id, progress)| (progress.matched, id)).collect();
+    sorted.sort_unstable();
+    sorted.into_iter().rev().map(|(_, id)| id).collect()
 }

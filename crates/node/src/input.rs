@@ -1,10 +1,28 @@
 //! The inputs of a node.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use base::{LogIndex, MemberId, Moment, RequestId};
 use bytes::Bytes;
 use proto::raftpb::{ConfChange, Message, Snapshot};
 
-use crate::placement::RoundTrips;
+/// The context that marks a `MsgSnap` as part of a repair rather than of raft's replication.
+pub(crate) const LENT: &[u8] = b"lent";
+
+/// Whether a `MsgSnap` carries a database for a repair, rather than a raft snapshot.
+pub fn is_lent(message: &Message) -> bool {
+    message.context() == LENT
+}
+
+/// The round-trip times that one member has recently measured to the others.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RoundTrips {
+    /// The member that measured the times.
+    pub from: MemberId,
+    /// The round-trip time to each member that responds.
+    pub to: BTreeMap<MemberId, Duration>,
+}
 
 /// Identifies a request that the node answers itself, without an entry in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,22 +44,22 @@ pub enum Finder {
 pub enum Input {
     /// Advances the clock. It must be sent by [`crate::Node::deadline`], and may be sent earlier.
     Tick {
-        /// The time now.
+        /// The current time.
         now: Moment,
     },
     /// Proposes an encoded request. The node may reject it with [`crate::Completion::Refused`];
     /// otherwise the apply worker responds.
     Propose {
-        /// The id in the request.
+        /// The ID in the request's header.
         id: RequestId,
-        /// The request.
+        /// The encoded request.
         data: Bytes,
     },
     /// Proposes a membership change. It is answered like [`Input::Propose`].
     ProposeConfChange {
-        /// The id in the change.
+        /// The request ID of the membership change.
         id: RequestId,
-        /// The change.
+        /// The membership change to propose.
         change: ConfChange,
     },
     /// The caller has given up on a proposal. The proposal is dropped if it is still queued here.

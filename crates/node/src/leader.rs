@@ -60,7 +60,7 @@ const CHECKPOINTS_MAX: usize = 1_000;
 pub const VERSIONS_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The parameters of a member's own proposals.
-pub(crate) struct Own {
+pub(crate) struct OwnConfig {
     pub(crate) member: MemberId,
     pub(crate) attributes: Attributes,
     /// The major and minor version that this server announces.
@@ -73,7 +73,7 @@ pub(crate) struct Own {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Asked {
+struct Inflight {
     operation: Operation,
     id: RequestId,
     until: Moment,
@@ -90,10 +90,10 @@ pub(crate) struct Leadership {
 
 /// The member's own proposals in flight, and the timers for the next ones.
 pub(crate) struct OwnProposals {
-    own: Own,
+    own: OwnConfig,
     published: bool,
-    publishing: Option<Asked>,
-    version: Option<Asked>,
+    publishing: Option<Inflight>,
+    version: Option<Inflight>,
     /// The members' versions, kept until the next decision on the cluster version.
     member_versions: Option<BTreeMap<MemberId, Option<Version>>>,
     next_version: Moment,
@@ -115,7 +115,7 @@ pub(crate) struct OwnProposals {
 const DONE_MAX: usize = 64;
 
 impl OwnProposals {
-    pub(crate) fn new(own: Own) -> Self {
+    pub(crate) fn new(own: OwnConfig) -> Self {
         Self {
             own,
             published: false,
@@ -192,22 +192,23 @@ impl OwnProposals {
         self.checkpointing.take_if(|checkpointing| *checkpointing == id);
     }
 
-    /// Adds the proposals that are due to `proposals`. `beside_others` says that client proposals
-    /// are going to the log now, so that their sync can be shared.
+    /// Adds the proposals that are due to `proposals`. `has_client_proposals` says that client
+    /// proposals are going to the log now, so that their sync can be shared.
     pub(crate) fn due(
         &mut self,
         now: Moment,
         leadership: Leadership,
-        beside_others: bool,
+        has_client_proposals: bool,
         members: &dyn Fn() -> Vec<MemberId>,
         state: &dyn State,
         proposals: &mut Vec<(RequestId, Bytes)>,
     ) {
         self.follow_leadership(now, leadership.leads, state);
-        if leadership.has_leader && !self.published && is_over(self.publishing, now) {
+        if leadership.has_leader && !self.published && can_propose(self.publishing, now) {
             let (id, data) = self.publication();
             let until = now + self.own.timeout;
-            self.publishing = Some(Asked { operation: Operation::ClusterMemberAttrSet, id, until });
+            self.publishing =
+                Some(Inflight { operation: Operation::ClusterMemberAttrSet, id, until });
             proposals.push((id, data));
         }
         if !self.is_primary {
@@ -220,12 +221,12 @@ impl OwnProposals {
             }
         }
         if let Some(member_versions) = self.member_versions.take()
-            && is_over(self.version, now)
+            && can_propose(self.version, now)
         {
             self.decide_version(now, &members(), member_versions, state, proposals);
         }
-        self.look_for_expired(now, state);
-        if beside_others || now >= self.revoked + REVOKE_WAIT {
+        self.collect_expired(now, state);
+        if has_client_proposals || now >= self.revoked + REVOKE_WAIT {
             self.revoke_expired(now, state, proposals);
         }
         if self.checkpointing.is_none() && state.has_lease_checkpoints(now) {
@@ -291,11 +292,11 @@ impl OwnProposals {
             });
             (Operation::ClusterVersionSet, request)
         };
-        self.version = Some(Asked { operation, id, until: now + self.own.timeout });
+        self.version = Some(Inflight { operation, id, until: now + self.own.timeout });
         proposals.push((id, data));
     }
 
-    fn look_for_expired(&mut self, now: Moment, state: &dyn State) {
+    fn collect_expired(&mut self, now: Moment, state: &dyn State) {
         if now < self.next_expiry || !self.expired.is_empty() {
             return;
         }
@@ -371,6 +372,6 @@ impl OwnProposals {
     }
 }
 
-fn is_over(asked: Option<Asked>, now: Moment) -> bool {
+fn can_propose(asked: Option<Inflight>, now: Moment) -> bool {
     asked.is_none_or(|asked| now >= asked.until)
 }

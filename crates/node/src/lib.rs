@@ -27,16 +27,18 @@ mod leader;
 pub mod node;
 mod placement;
 mod reads;
+mod report;
 pub mod requests;
 mod stall;
 mod state;
 
 pub use commits::CommitPace;
 pub use effect::{ApplyEffect, CommitEffect, Completion, Effects, LogEffect, SendSnapshot};
-pub use input::{ApplyReceipt, CommitReceipt, Finder, Input, LogReceipt, Pending, Ticket};
-pub use leader::VERSIONS_INTERVAL;
-pub use node::{
-    DroppedChange, Node, NodeConfig, Progress, RepairStep, Sent, Started, Status, is_lent,
+pub use input::{
+    ApplyReceipt, CommitReceipt, Finder, Input, LogReceipt, Pending, RoundTrips, Ticket, is_lent,
 };
-pub use placement::{Relocation, RoundTrips};
+pub use leader::VERSIONS_INTERVAL;
+pub use node::{Node, NodeConfig, Started};
+pub use placement::Relocation;
+pub use report::{DroppedChange, Progress, RepairStep, Sent, Status};
 pub use state::State;

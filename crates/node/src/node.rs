@@ -17,13 +17,14 @@
 //!
 //! *Contract.* `server/etcdserver/raft.go` and `server.go` of etcd v3.7.
 
-mod ending;
 mod proposals;
 mod ready;
 mod receipts;
 mod repair;
+mod shutdown;
 mod snapshots;
 mod status;
+mod work;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -40,21 +41,14 @@ use crate::effect::{Completion, Effects, LogEffect};
 use crate::handover::Transfers;
 use crate::held::{Forwarded, Held, Proposal};
 use crate::input::{CommitReceipt, Finder, Input, Ticket};
-use crate::leader::{Own, OwnProposals};
+use crate::leader::{OwnConfig, OwnProposals};
 use crate::placement::Placement;
 use crate::reads::{Reads, Rounds};
+use crate::report::{DroppedChange, RepairStep};
 use crate::requests::Rejected;
 use crate::stall::Stall;
 use crate::state::State;
-use ending::Ending;
-use proposals::Postponed;
-use receipts::{Applying, Logging};
-use repair::Repair;
-use snapshots::Install;
-
-pub use proposals::DroppedChange;
-pub use repair::{RepairStep, is_lent};
-pub use status::{Progress, Sent, Status};
+use work::{Applying, Install, Logging, Postponed, Repair, Shutdown};
 
 /// How long a removed member keeps running, so that the others receive the removal (`stopWithDelay`
 /// in etcd).
@@ -110,7 +104,7 @@ pub struct Started {
     /// Set if the database is damaged: the error to exit with if no other member sends a copy. The
     /// state is then empty, and `restored` has the members as of the log's commit index.
     pub damage: Option<String>,
-    /// The time now.
+    /// The current time.
     pub now: Moment,
 }
 
@@ -162,7 +156,7 @@ pub struct Node {
     /// Set after the process was paused, because the leader may have changed meanwhile. Proposals
     /// are held until a read index confirms the leader, a new leader is known, or this deadline
     /// passes.
-    doubts_leader_until: Option<Moment>,
+    leader_unconfirmed_until: Option<Moment>,
     /// Proposals of this member's clients that wait for a leader.
     held: Held,
     forwarded: Forwarded,
@@ -181,7 +175,7 @@ pub struct Node {
     elected: Option<Moment>,
     /// When this member was removed from the cluster. Cleared once the removal is reported.
     removed: Option<Moment>,
-    ending: Ending,
+    shutdown: Shutdown,
     completions: Vec<Completion>,
     effects: Effects,
 }
@@ -207,10 +201,7 @@ impl Node {
                 check_quorum: true,
                 message_bytes_max: MESSAGE_BYTES_MAX,
                 inflight_messages_max: INFLIGHT_MESSAGES_MAX,
-                inflight_bytes_max: 0,
-                uncommitted_bytes_max: 0,
                 read_mode: raft::ReadMode::Safe,
-                disable_proposal_forwarding: false,
                 disable_conf_change_validation: false,
                 step_down_on_removal: false,
                 gather: true,
@@ -218,7 +209,7 @@ impl Node {
             },
             restored,
         )?;
-        let own = Own {
+        let own = OwnConfig {
             member: config.member,
             attributes: config.attributes.clone(),
             server_version: config.server_version,
@@ -253,7 +244,7 @@ impl Node {
             changed_at: snapshot,
             compacted_at: snapshot,
             sending: BTreeMap::new(),
-            doubts_leader_until: None,
+            leader_unconfirmed_until: None,
             held: Held::default(),
             forwarded: Forwarded::default(),
             changes: VecDeque::new(),
@@ -265,7 +256,7 @@ impl Node {
             leader: MemberId::NONE,
             elected: None,
             removed: None,
-            ending: Ending::None,
+            shutdown: Shutdown::None,
             completions: Vec::new(),
             effects: Effects::default(),
             config,
@@ -280,8 +271,8 @@ impl Node {
 
     /// The latest time at which the next [`Input::Tick`] must arrive.
     pub fn deadline(&self) -> Moment {
-        let handing_over = match self.ending {
-            Ending::HandingOver(until) => Some(until),
+        let handing_over = match self.shutdown {
+            Shutdown::HandingOver(until) => Some(until),
             _ => None,
         };
         let removed = self.removed.map(|since| since + REMOVED_INTERVAL);
@@ -308,7 +299,7 @@ impl Node {
             Input::Withdraw { id } => self.withdraw(id),
             Input::ReadIndex { ticket } => self.read_index(ticket),
             Input::CommitDatabase { ticket } => {
-                if self.ending == Ending::Stopped || !self.commits.want(ticket) {
+                if self.shutdown == Shutdown::Stopped || !self.commits.want(ticket) {
                     self.completions.push(Completion::TicketRefused(ticket, self.refusal()));
                 }
             }
@@ -325,11 +316,11 @@ impl Node {
             // Nothing to do here: the next `take_effects` proposes the checkpoints that are due.
             Input::LeasesRenewed => {}
             Input::RoundTrips(reports) => {
-                if self.config.hands_over && self.leads() && self.ending == Ending::None {
+                if self.config.hands_over && self.leads() && self.shutdown == Shutdown::None {
                     self.placement.judge(&mut self.raft, &reports, self.now);
                 }
             }
-            Input::Connected => self.hasten_election(),
+            Input::Connected => self.speed_up_election(),
             Input::Logged(receipt) => self.logged(receipt),
             Input::Applied(receipt) => self.applied(receipt),
             Input::Committed(CommitReceipt { upto, snapshot }) => {
@@ -338,7 +329,7 @@ impl Node {
                 }
             }
             Input::Damaged { by, what } => self.damaged(by, what),
-            Input::LentComing(is_coming) => self.lent_is_coming(is_coming),
+            Input::LentComing(is_arriving) => self.set_lent_arriving(is_arriving),
             Input::Stop { connected } => self.stop(&connected),
         }
     }
@@ -350,12 +341,12 @@ impl Node {
     fn tick(&mut self, now: Moment) {
         self.now = self.now.max(now);
         if self.now >= self.next_tick + self.election() && !self.raft.is_sole_voter() {
-            self.doubts_leader_until = Some(self.now + self.election());
+            self.leader_unconfirmed_until = Some(self.now + self.election());
             // Responses waiting in the sockets predate the pause and prove nothing. A read index is
             // confirmed only by newer responses.
             self.raft.read_index(Bytes::from_static(PAUSE_CONTEXT));
         }
-        self.doubts_leader_until.take_if(|until| *until <= self.now);
+        self.leader_unconfirmed_until.take_if(|until| *until <= self.now);
         if self.now >= self.next_tick {
             // Skip the ticks that a paused process missed. Time counts towards an election only
             // while this member was able to receive the leader's messages.
@@ -373,13 +364,13 @@ impl Node {
         if self.removed.take_if(|since| now >= *since + REMOVED_INTERVAL).is_some() {
             self.completions.push(Completion::Removed);
         }
-        if matches!(self.ending, Ending::HandingOver(until) if until <= now) {
+        if matches!(self.shutdown, Shutdown::HandingOver(until) if until <= now) {
             self.drain();
         }
     }
 
     fn tick_raft(&mut self) {
-        if matches!(self.ending, Ending::Draining | Ending::Stopped) {
+        if matches!(self.shutdown, Shutdown::Draining | Shutdown::Stopped) {
             return;
         }
         self.stall.tick(self.logged, !self.logging.is_empty());
@@ -390,7 +381,7 @@ impl Node {
     }
 
     /// Shortens the wait for an election, once enough members are connected and there is no leader.
-    fn hasten_election(&mut self) {
+    fn speed_up_election(&mut self) {
         let status = self.raft.status();
         if status.role == Role::Follower && status.leader == MemberId::NONE {
             for _ in 2..self.config.election_ticks {
@@ -418,7 +409,7 @@ impl Node {
         // here, because a snapshot arrives with its database as `Input::SnapshotReceived`.
         if is_ours && message.r#type() == MessageType::MsgSnapStatus {
             self.lend(MemberId(message.from()), LogIndex(message.index()));
-        } else if is_ours && !self.ignores_members() && message.r#type() != MessageType::MsgSnap {
+        } else if is_ours && !self.ignores_peers() && message.r#type() != MessageType::MsgSnap {
             if self.drops_change(&message) {
                 return;
             }
@@ -427,7 +418,7 @@ impl Node {
                 return;
             }
             if self.must_wait(&message) {
-                self.postpone(Postponed::Forwarded(Box::new(message)));
+                self.changes.push_back(Postponed::Forwarded(Box::new(message)));
                 return;
             }
             match message.r#type() {
@@ -436,7 +427,7 @@ impl Node {
                     self.placement.acknowledged(from, index, self.now);
                 }
                 MessageType::MsgTimeoutNow => {
-                    self.placement.rest(self.now);
+                    self.placement.start_cooldown(self.now);
                     self.stall.back_off(self.now);
                 }
                 _ => {}
@@ -459,9 +450,9 @@ impl Node {
         self.propose_own();
         self.ask_reads();
         self.rounds.advance(&mut self.raft, self.now);
-        let had_doubts = self.doubts_leader_until.is_some();
+        let was_unconfirmed = self.leader_unconfirmed_until.is_some();
         self.take_ready();
-        if had_doubts && self.doubts_leader_until.is_none() {
+        if was_unconfirmed && self.leader_unconfirmed_until.is_none() {
             self.release_held();
             self.take_ready();
         }
@@ -481,7 +472,7 @@ impl Node {
         if status.role == Role::Follower
             && status.leader == MemberId::NONE
             && self.raft.is_sole_voter()
-            && !self.ignores_members()
+            && !self.ignores_peers()
         {
             self.raft.campaign();
         }
@@ -505,7 +496,7 @@ impl Node {
             if self.leader == self.config.member {
                 self.elected = Some(self.now);
             }
-            self.doubts_leader_until = None;
+            self.leader_unconfirmed_until = None;
             self.reads.leader_changed();
             self.placement.leader_changed();
         }
@@ -514,10 +505,8 @@ impl Node {
             return;
         }
         // Only a leader sends snapshots.
-        for message in self.commits.abandon_snapshots() {
-            self.snapshot_sent(MemberId(message.to()), false);
-        }
-        if matches!(self.ending, Ending::HandingOver(_)) {
+        self.abandon_snapshots();
+        if matches!(self.shutdown, Shutdown::HandingOver(_)) {
             self.drain();
         }
     }

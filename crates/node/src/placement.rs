@@ -1,8 +1,8 @@
 //! Transfers leadership to a member that has a much lower latency to a quorum than the leader.
 //!
 //! ```text
-//!  round trips of all members ─► the delay of a commit under each ─► much less under another one,
-//!                                                   report after report ─► leadership goes there
+//!  round-trip times ─► commit delay with each member as leader ─► one is much lower
+//!                                                                 for long enough ─► transfer
 //! ```
 //!
 //! A leader behind a slow link still sends heartbeats in time, so no other member campaigns, but
@@ -10,7 +10,7 @@
 //!
 //! *Invariants.*
 //! 1. Only a voter that reports its own round-trip times is chosen, so never an etcd member.
-//! 2. A member makes no such transfer within [`REST`] after making one, or after receiving
+//! 2. A member makes no such transfer within [`COOLDOWN`] after making one, or after receiving
 //!    leadership by a transfer.
 //! 3. A leader that received leadership by a transfer, perhaps from an operator, keeps it until its
 //!    delay has grown to [`TIMES_SHORTER`] times the initial delay.
@@ -29,6 +29,7 @@ use raft::quorum::Majority;
 use raft::{Progress, ProgressState, Raft};
 
 use crate::handover::hand_over;
+use crate::input::RoundTrips;
 
 /// The factor by which another member's delay must be shorter than the leader's. Members spread
 /// over continents differ by less, unless one is far from all others.
@@ -38,22 +39,13 @@ const TIMES_SHORTER: u32 = 2;
 const GAIN_MIN: Duration = Duration::from_millis(25);
 
 /// The number of election timeouts during which every report must favor the other member.
-const ELECTIONS: u32 = 10;
+const ELECTION_TIMEOUTS_MIN: u32 = 10;
 
 /// The minimum number of reports that must favor the other member, for short election timeouts.
-const REPORTS: u32 = 3;
+const REPORTS_MIN: u32 = 3;
 
 /// The time after a leadership transfer during which latency causes no further transfer.
-const REST: Duration = Duration::from_secs(300);
-
-/// The round-trip times that one member has recently measured to the others.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RoundTrips {
-    /// The member that measured the times.
-    pub from: MemberId,
-    /// The round-trip time to each member that responds.
-    pub to: BTreeMap<MemberId, Duration>,
-}
+const COOLDOWN: Duration = Duration::from_secs(300);
 
 /// A leadership transfer to a member with a lower latency to a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,7 +60,7 @@ pub struct Relocation {
 
 /// How long a follower takes to acknowledge an append.
 #[derive(Debug, Default)]
-struct Acknowledging {
+struct AckTimer {
     /// The last index of the append that is being timed, and when the append was sent.
     waiting: Option<(LogIndex, Moment)>,
     /// A moving average that gives the newest sample half the weight, to adapt quickly.
@@ -83,14 +75,15 @@ struct Better {
 }
 
 /// The leader's measurements for deciding whether another member should lead.
+#[derive(Default)]
 pub(crate) struct Placement {
     election: Duration,
-    followers: BTreeMap<MemberId, Acknowledging>,
+    followers: BTreeMap<MemberId, AckTimer>,
     better: BTreeMap<MemberId, Better>,
     /// The commit index at the last report.
     committed: LogIndex,
     /// The earliest time for the next transfer.
-    rests_until: Moment,
+    cooldown_until: Moment,
     /// The first delay that this leader measured, if it received leadership by a transfer.
     accepted_delay: Option<Duration>,
     /// The last transfer that was started, until the caller takes it.
@@ -98,16 +91,8 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    pub(crate) const fn new(election: Duration, now: Moment) -> Self {
-        Self {
-            election,
-            followers: BTreeMap::new(),
-            better: BTreeMap::new(),
-            committed: LogIndex(0),
-            rests_until: now,
-            accepted_delay: None,
-            relocated: None,
-        }
+    pub(crate) fn new(election: Duration, now: Moment) -> Self {
+        Self { election, cooldown_until: now, ..Self::default() }
     }
 
     /// Discards all measurements after a change of leader.
@@ -118,9 +103,9 @@ impl Placement {
         self.accepted_delay = None;
     }
 
-    /// Blocks transfers for [`REST`]. Called when leadership is transferred, whoever asked for it.
-    pub(crate) fn rest(&mut self, now: Moment) {
-        self.rests_until = now + REST;
+    /// Blocks transfers for [`COOLDOWN`]. Called after any leadership transfer.
+    pub(crate) fn start_cooldown(&mut self, now: Moment) {
+        self.cooldown_until = now + COOLDOWN;
     }
 
     /// Starts timing an outgoing append with entries, unless one to that follower is being timed.
@@ -170,7 +155,7 @@ impl Placement {
         for one in &found {
             self.better.entry(one.to).or_insert(Better { since: now, reports: 0 }).reports += 1;
         }
-        if now < self.rests_until {
+        if now < self.cooldown_until {
             self.accepted_delay = self.accepted_delay.or(delay);
             return;
         }
@@ -181,14 +166,15 @@ impl Placement {
         }
         let is_lasting = |one: &&Relocation| {
             self.better.get(&one.to).is_some_and(|better| {
-                better.reports >= REPORTS && now - better.since >= self.election * ELECTIONS
+                better.reports >= REPORTS_MIN
+                    && now - better.since >= self.election * ELECTION_TIMEOUTS_MIN
             })
         };
         let best = found.iter().filter(is_lasting).min_by_key(|one| (one.delay_there, one.to));
         if let Some(best) = best
             && hand_over(raft, &[best.to])
         {
-            self.rest(now);
+            self.start_cooldown(now);
             self.relocated = Some(*best);
         }
     }
@@ -202,16 +188,16 @@ impl Placement {
         own: Option<&RoundTrips>,
         now: Moment,
     ) -> Option<Duration> {
-        let has_all = |progress: &Progress| {
+        let is_caught_up = |progress: &Progress| {
             progress.state == ProgressState::Replicate && progress.matched >= self.committed
         };
-        if !raft.tracker().progress(report.from).is_some_and(has_all) {
+        if !raft.tracker().progress(report.from).is_some_and(is_caught_up) {
             return None;
         }
-        let way = own?.to.get(&report.from)?;
+        let round_trip = own?.to.get(&report.from)?;
         // The acknowledgement time beyond the round trip is spent on the member's disk or CPU.
-        let itself = self.ack_time(report.from, now).saturating_sub(*way);
-        Some(quorum_delay(raft, report)? + itself)
+        let processing = self.ack_time(report.from, now).saturating_sub(*round_trip);
+        Some(quorum_delay(raft, report)? + processing)
     }
 }
 
@@ -223,13 +209,13 @@ fn quorum_delay(raft: &Raft, report: &RoundTrips) -> Option<Duration> {
         if voters.0.is_empty() {
             return Some(Duration::ZERO);
         }
-        let way = |id: &MemberId| match *id == report.from {
+        let round_trip = |id: &MemberId| match *id == report.from {
             true => Some(Duration::ZERO),
             false => report.to.get(id).copied(),
         };
-        let mut ways: Vec<Duration> = voters.0.iter().filter_map(way).collect();
-        ways.sort_unstable();
-        ways.get(voters.0.len() / 2).copied()
+        let mut round_trips: Vec<Duration> = voters.0.iter().filter_map(round_trip).collect();
+        round_trips.sort_unstable();
+        round_trips.get(voters.0.len() / 2).copied()
     };
     let (incoming, outgoing) = (one(&voters.incoming)?, one(&voters.outgoing)?);
     voters.contains(report.from).then(|| incoming.max(outgoing))

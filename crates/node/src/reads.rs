@@ -86,18 +86,25 @@ pub(crate) struct Reads {
     asked: Option<Asked>,
     found: VecDeque<(LogIndex, Vec<Ticket>)>,
     /// The number of reads in `asked` and `found` together.
-    later: usize,
+    requested_count: usize,
 }
 
 impl Reads {
     /// Creates an empty set of reads. A batch fails if it is not confirmed within `timeout`.
     pub(crate) fn new(ids: Arc<RequestIds>, timeout: Duration) -> Self {
-        Self { ids, timeout, waiting: Vec::new(), asked: None, found: VecDeque::new(), later: 0 }
+        Self {
+            ids,
+            timeout,
+            waiting: Vec::new(),
+            asked: None,
+            found: VecDeque::new(),
+            requested_count: 0,
+        }
     }
 
     /// Queues a read. Returns false if too many reads are waiting.
     pub(crate) fn push(&mut self, ticket: Ticket) -> bool {
-        if self.waiting.len() + self.later >= WAITING_MAX {
+        if self.waiting.len() + self.requested_count >= WAITING_MAX {
             return false;
         }
         self.next_batch().push(ticket);
@@ -109,7 +116,7 @@ impl Reads {
     fn next_batch(&mut self) -> &mut Vec<Ticket> {
         match &mut self.asked {
             Some(asked) if is_on(Mutant::ReadJoinsAsked) => {
-                self.later += 1;
+                self.requested_count += 1;
                 &mut asked.tickets
             }
             _ => &mut self.waiting,
@@ -126,7 +133,7 @@ impl Reads {
     pub(crate) fn ask(&mut self, now: Moment, has_leader: bool) -> Option<Bytes> {
         if self.asked.is_none() && !self.waiting.is_empty() {
             let tickets = std::mem::take(&mut self.waiting);
-            self.later += tickets.len();
+            self.requested_count += tickets.len();
             let (contexts, until) = (VecDeque::new(), now + self.timeout);
             self.asked = Some(Asked { contexts, tickets, at: None, until });
         }
@@ -162,7 +169,7 @@ impl Reads {
     pub(crate) fn release(&mut self, applied: LogIndex, completions: &mut Vec<Completion>) {
         let is_due = |found: &mut (LogIndex, Vec<Ticket>)| is_readable(found.0, applied);
         while let Some((_, tickets)) = self.found.pop_front_if(is_due) {
-            self.later -= tickets.len();
+            self.requested_count -= tickets.len();
             completions.extend(tickets.into_iter().map(Completion::ReadReady));
         }
     }
@@ -170,7 +177,7 @@ impl Reads {
     /// Fails the requested batch if it was not confirmed in time.
     pub(crate) fn expire(&mut self, now: Moment, completions: &mut Vec<Completion>) {
         if let Some(asked) = self.asked.take_if(|asked| asked.until <= now) {
-            self.later -= asked.tickets.len();
+            self.requested_count -= asked.tickets.len();
             let refused = |ticket| Completion::TicketRefused(ticket, Rejected::Timeout);
             completions.extend(asked.tickets.into_iter().map(refused));
         }
@@ -178,7 +185,7 @@ impl Reads {
 
     /// Whether no read is in progress.
     pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.later == 0
+        self.waiting.is_empty() && self.requested_count == 0
     }
 
     /// Rejects all reads in progress.
@@ -187,7 +194,7 @@ impl Reads {
         let found = self.found.drain(..).flat_map(|(_, tickets)| tickets);
         let all = self.waiting.drain(..).chain(asked).chain(found);
         completions.extend(all.map(|ticket| Completion::TicketRefused(ticket, reason.clone())));
-        self.later = 0;
+        self.requested_count = 0;
     }
 }
 

@@ -17,20 +17,21 @@ use base::{MemberId, Moment};
 use raft::Raft;
 use raft::quorum::Majority;
 
-use crate::handover::hand_over;
+use crate::handover::{active_by_log_length, hand_over};
 use crate::placement::Placement;
 
 /// How many times faster the other members must be. Equal disks can differ by a factor of two, when
 /// a write has to wait for the previous write.
 const TIMES_FASTER: u32 = 3;
 
-/// The tolerated stall is one election timeout, doubled at most this often.
+/// The tolerated stall starts at one election timeout, and doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// How long after the last transfer the tolerated stall is one election timeout again.
+/// The time after the last transfer at which the tolerated stall returns to one election timeout.
 const BACKOFF_RESET: Duration = Duration::from_secs(300);
 
 /// Detects a log worker that does not respond.
+#[derive(Default)]
 pub(crate) struct Stall {
     heartbeat: Duration,
     election_ticks: u32,
@@ -47,15 +48,7 @@ pub(crate) struct Stall {
 
 impl Stall {
     pub(crate) fn new(heartbeat: Duration, election_ticks: u32) -> Self {
-        Self {
-            heartbeat,
-            election_ticks,
-            ticks: 0,
-            reports: 0,
-            doublings: 0,
-            reset_at: Moment::default(),
-            handed_over: 0,
-        }
+        Self { heartbeat, election_ticks, ..Self::default() }
     }
 
     /// Notes that leadership is transferred from or to this member.
@@ -93,25 +86,15 @@ impl Stall {
             return;
         }
         let ack_time_max = self.heartbeat * self.ticks / TIMES_FASTER;
-        let faster = faster_members(raft, |id| placement.ack_time(id, now) <= ack_time_max);
+        let Some(own) = raft.tracker().progress(raft.id()) else { return };
+        let faster = active_by_log_length(raft, |id, other| {
+            other.matched > own.matched && placement.ack_time(id, now) <= ack_time_max
+        });
         if is_quorum(raft, &faster) && hand_over(raft, &faster) {
             self.handed_over += 1;
             self.back_off(now);
         }
     }
-}
-
-/// The members that have stored more of the log than this one and are fast; longest log first.
-fn faster_members(raft: &Raft, is_fast: impl Fn(MemberId) -> bool) -> Vec<MemberId> {
-    let Some(own) = raft.tracker().progress(raft.id()) else { return Vec::new() };
-    let mut ahead: Vec<_> = raft
-        .tracker()
-        .members()
-        .filter(|(id, other)| other.matched > own.matched && other.recent_active && is_fast(*id))
-        .map(|(id, other)| (other.matched, id))
-        .collect();
-    ahead.sort_unstable_by(|one, two| two.cmp(one));
-    ahead.into_iter().map(|(_, id)| id).collect()
 }
 
 fn is_quorum(raft: &Raft, members: &[MemberId]) -> bool {

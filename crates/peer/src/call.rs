@@ -102,7 +102,7 @@ impl Body for OutBody {
             Self::Pieces { left: 0, .. } => Poll::Ready(None),
             Self::Pieces { left, pieces, taken } => {
                 let Poll::Ready(piece) = pieces.poll_recv(context) else { return Poll::Pending };
-                let gone = || Err(io::Error::other("the source of the body is gone"));
+                let gone = || Err(io::Error::other("the request body ended early"));
                 let piece = piece.unwrap_or_else(gone).and_then(|bytes| {
                     *left = left
                         .checked_sub(bytes.len() as u64)

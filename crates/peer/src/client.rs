@@ -46,7 +46,7 @@ pub const MARKED: u64 = 3;
 /// A request to another member failed.
 #[derive(Debug, Error)]
 pub enum ClientError {
-    /// There was no response.
+    /// The request got no usable response.
     #[error(transparent)]
     Call(#[from] CallError),
     /// The member responded with an error status.
@@ -185,7 +185,7 @@ pub fn show_round_trips(round_trips: &BTreeMap<MemberId, Duration>) -> String {
 pub struct HashKv {
     /// The newest revision of the member.
     pub revision: Revision,
-    /// The hash.
+    /// The hash of the member's key-value history.
     pub hash: u32,
     /// The compaction revision when the hash was computed.
     pub compact_revision: Revision,
@@ -207,11 +207,20 @@ impl Client {
         Self(caller)
     }
 
+    async fn get(
+        &self,
+        url: &Url,
+        path: &str,
+        within: Duration,
+    ) -> Result<FullResponse, ClientError> {
+        require_success(
+            self.0.request(url, Call::get(path), limits::RESPONSE_BYTES_MAX, within).await?,
+        )
+    }
+
     /// `GET /members`: the cluster as that member knows it.
     pub async fn members(&self, url: &Url, within: Duration) -> Result<Cluster, ClientError> {
-        let call = Call::get("/members");
-        let response =
-            succeed(self.0.request(url, call, limits::RESPONSE_BYTES_MAX, within).await?)?;
+        let response = self.get(url, "/members", within).await?;
         let members = json(&response.body)?;
         let id = response.header(CLUSTER_ID.as_str()).and_then(|id| parse_uint(id, 16).ok());
         let id = id.ok_or_else(|| ClientError::Malformed("no cluster ID".to_owned()))?;
@@ -220,9 +229,7 @@ impl Client {
 
     /// `GET /version`: the member's server, cluster and storage versions.
     pub async fn version(&self, url: &Url, within: Duration) -> Result<Versions, ClientError> {
-        let call = Call::get("/version");
-        let response =
-            succeed(self.0.request(url, call, limits::RESPONSE_BYTES_MAX, within).await?)?;
+        let response = self.get(url, "/version", within).await?;
         json(&response.body)
     }
 
@@ -251,7 +258,7 @@ impl Client {
         within: Duration,
     ) -> Result<(), PromoteError> {
         let path = format!("/members/promotable/{}", id.get());
-        let call = Call::new(Method::GET, path, None, OutBody::of(Bytes::new()));
+        let call = Call::get(path);
         self.ask_promotion(url, call, within).await.map(drop)
     }
 
@@ -276,7 +283,7 @@ impl Client {
             }
             _ => {}
         }
-        Ok(succeed(response).map_err(PromoteError::Other)?.body)
+        Ok(require_success(response).map_err(PromoteError::Other)?.body)
     }
 
     /// `GET /members/hashkv`: the member's hash at `revision`, or at its newest revision for 0.
@@ -308,7 +315,7 @@ impl Client {
             412 if text.contains("cluster ID mismatch") => return Err(HashError::ClusterMismatch),
             _ => {}
         }
-        Ok(read_hash(&succeed(response)?.body)?)
+        Ok(read_hash(&require_success(response)?.body)?)
     }
 
     /// `POST /leases` to the leader: renews a lease and returns its TTL in seconds.
@@ -350,7 +357,7 @@ impl Client {
         match response.status {
             404 => Err(LeaseError::NotFound),
             408 => Err(LeaseError::Behind),
-            _ => Ok(succeed(response).map_err(LeaseError::Other)?.body),
+            _ => Ok(require_success(response).map_err(LeaseError::Other)?.body),
         }
     }
 
@@ -361,13 +368,11 @@ impl Client {
         url: &Url,
         within: Duration,
     ) -> Result<bool, ClientError> {
-        let call = Call::get("/downgrade/enabled");
-        let response =
-            succeed(self.0.request(url, call, limits::RESPONSE_BYTES_MAX, within).await?)?;
+        let response = self.get(url, "/downgrade/enabled", within).await?;
         match response.text().as_str() {
             "true" => Ok(true),
             "false" => Ok(false),
-            text => Err(ClientError::Malformed(format!("neither true nor false: {text:?}"))),
+            text => Err(ClientError::Malformed(format!("expected true or false, got {text:?}"))),
         }
     }
 }
@@ -393,7 +398,7 @@ struct HashHeader {
     revision: i64,
 }
 
-fn succeed(response: FullResponse) -> Result<FullResponse, ClientError> {
+fn require_success(response: FullResponse) -> Result<FullResponse, ClientError> {
     match response.status {
         200 => Ok(response),
         status => Err(ClientError::Refused { status, text: response.text() }),

@@ -1,6 +1,5 @@
 //! The interface for connecting to other members, where TLS plugs in, and write timeouts.
 
-use std::fmt;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -33,6 +32,7 @@ impl Dial for Dialer {
 /// The peer port wraps every accepted connection in this type, so that a member that stops reading
 /// cannot hold a response forever. Reads have no timeout, because a stream's client sends nothing
 /// after its request.
+#[derive(Debug)]
 pub struct WriteDeadline<S> {
     inner: S,
     limit: Duration,
@@ -46,7 +46,7 @@ impl<S> WriteDeadline<S> {
         Self { inner, limit, waiting: None }
     }
 
-    fn judge<T>(
+    fn with_deadline<T>(
         &mut self,
         context: &mut Context<'_>,
         result: Poll<io::Result<T>>,
@@ -62,15 +62,9 @@ impl<S> WriteDeadline<S> {
             Poll::Pending => Poll::Pending,
             Poll::Ready(()) => Poll::Ready(Err(io::Error::new(
                 io::ErrorKind::TimedOut,
-                "the other end takes nothing: i/o timeout",
+                "the peer has stopped reading: i/o timeout",
             ))),
         }
-    }
-}
-
-impl<S> fmt::Debug for WriteDeadline<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("WriteDeadline").field("limit", &self.limit).finish_non_exhaustive()
     }
 }
 
@@ -92,7 +86,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteDeadline<S> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let result = Pin::new(&mut this.inner).poll_write(context, bytes);
-        this.judge(context, result)
+        this.with_deadline(context, result)
     }
 
     fn poll_write_vectored(
@@ -102,7 +96,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteDeadline<S> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let result = Pin::new(&mut this.inner).poll_write_vectored(context, slices);
-        this.judge(context, result)
+        this.with_deadline(context, result)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -112,12 +106,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteDeadline<S> {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let result = Pin::new(&mut this.inner).poll_flush(context);
-        this.judge(context, result)
+        this.with_deadline(context, result)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let result = Pin::new(&mut this.inner).poll_shutdown(context);
-        this.judge(context, result)
+        this.with_deadline(context, result)
     }
 }

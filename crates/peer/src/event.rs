@@ -8,24 +8,24 @@ use std::time::Duration;
 /// The log level of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// For debugging.
+    /// Details for debugging.
     Debug,
-    /// Normal operation.
+    /// An event of normal operation.
     Info,
-    /// Possibly a problem.
+    /// An event that may indicate a problem.
     Warn,
     /// A problem that needs an operator.
     Error,
 }
 
-/// The value of a field.
+/// The value of a log event's field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
     /// A string.
     Text(String),
     /// A list of strings.
     Texts(Vec<String>),
-    /// A count.
+    /// An unsigned integer.
     Number(u64),
     /// A boolean.
     Flag(bool),
@@ -81,11 +81,6 @@ impl Event {
     pub(crate) fn duration(self, name: &'static str, value: Duration) -> Self {
         self.field(name, Value::Duration(value))
     }
-
-    /// The value of the field `name`, if the event has it.
-    pub fn get(&self, name: &str) -> Option<&Value> {
-        self.fields.iter().find_map(|(field, value)| (*field == name).then_some(value))
-    }
 }
 
 impl Display for Event {
@@ -112,7 +107,5 @@ mod tests {
     fn events_show_their_fields() {
         let event = Event::warn("a b").text("x", "y").number("n", 1).flag("f", true);
         assert_eq!(event.to_string(), "a b x=\"y\" n=1 f=true");
-        assert_eq!(event.get("n"), Some(&Value::Number(1)));
-        assert_eq!(event.get("z"), None);
     }
 }

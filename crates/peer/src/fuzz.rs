@@ -19,7 +19,7 @@ const HASH: &str =
 const TIME: &str = "2026-09-21T16:13:20.123456789+02:00";
 
 #[test]
-fn bodies_are_refused_or_mean_something() {
+fn response_bodies_are_rejected_or_parsed() {
     let header = Some(ResponseHeader { revision: 7, ..Default::default() });
     let renewal = LeaseKeepAliveResponse { header, id: 5, ttl: 60 }.encode_to_vec();
     let keys = vec![Bytes::from("key"); 3];
@@ -48,12 +48,12 @@ fn bodies_are_refused_or_mean_something() {
 }
 
 #[test]
-fn times_and_versions_are_refused_or_shown_again() {
+fn times_and_versions_are_rejected_or_round_trip() {
     fuzz("times and versions", |u| {
         let text = mutate_text(u, TIME)?;
         let time = probing::parse_time(&text);
         if let Some(time) = time {
-            assert_eq!(probing::parse_time(&probing::show_time(time)), Some(time), "{text}");
+            assert_eq!(probing::parse_time(&probing::format_time(time)), Some(time), "{text}");
         }
         let text = mutate_text(u, "3.7.1-rc.1+git")?;
         if let Ok(version) = text.parse::<Version>() {

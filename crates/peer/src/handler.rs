@@ -1,4 +1,4 @@
-//! What the transport needs from its member.
+//! The traits through which the transport calls its member.
 
 use std::io;
 

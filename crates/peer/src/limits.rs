@@ -112,7 +112,7 @@ pub const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum size of an error response's body.
-pub(crate) const REFUSAL_BYTES_MAX: u64 = 64 * 1024;
+pub(crate) const ERROR_BODY_BYTES_MAX: u64 = 64 * 1024;
 
 /// The maximum size of a response's headers.
 pub(crate) const RESPONSE_HEADERS_BYTES_MAX: usize = 64 * 1024;

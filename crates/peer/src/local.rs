@@ -46,7 +46,7 @@ impl Local {
     }
 
     /// Adds the headers that identify this member.
-    pub(crate) fn sign(&self, call: Call) -> Call {
+    pub(crate) fn add_identity(&self, call: Call) -> Call {
         let call = call
             .header(SERVER_FROM, &self.id.to_string())
             .header(SERVER_VERSION, &self.version.to_string())
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn our_own_headers_pass() {
-        let call = local().sign(Call::get("/"));
+        let call = local().add_identity(Call::get("/"));
         assert_eq!(local().check(&call.headers).map_err(|refusal| refusal.0), Ok(()));
         assert_eq!(text(&call.headers, &PEER_URLS), Some("http://127.0.0.1:1"));
         assert_eq!(text(&call.headers, &SERVER_FROM), Some("a1"));

@@ -3,7 +3,7 @@
 //! *Contract.* `peer.go` and `remote.go` in `server/etcdserver/api/rafthttp` of etcd v3.7.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 
 use base::MemberId;
 use net::{Url, Wakes};
@@ -30,7 +30,6 @@ pub(crate) struct Peer {
     app: Arc<Writer>,
     message: Arc<Writer>,
     pipeline: Arc<Pipeline>,
-    is_cut: Arc<AtomicBool>,
     /// The number of snapshots being sent, at most `SNAPSHOTS_TO_MEMBER_MAX`.
     snapshots: Arc<AtomicUsize>,
     /// The stream readers and probers, which are aborted when the peer is dropped.
@@ -44,7 +43,6 @@ impl Peer {
         core.event(Event::info("starting remote peer").text("remote-peer-id", id));
         let status = Arc::new(Status::new(id, Arc::clone(&core.handler)));
         let picker = Arc::new(Picker::new(urls));
-        let is_cut = Arc::new(AtomicBool::new(false));
         let pipeline =
             Pipeline::new(id, Arc::clone(core), Arc::clone(&status), Arc::clone(&picker));
         let writer = |kind| Writer::new(kind, id, Arc::clone(core), Arc::clone(&status));
@@ -58,7 +56,6 @@ impl Peer {
                 status: Arc::clone(&status),
                 picker: Arc::clone(&picker),
                 writers: [Arc::clone(&app), Arc::clone(&message)],
-                is_cut: Arc::clone(&is_cut),
             };
             tasks.spawn_on(reader.run(), &core.runtime);
         }
@@ -81,7 +78,6 @@ impl Peer {
             app,
             message,
             pipeline,
-            is_cut,
             snapshots: Arc::default(),
             _tasks: tasks,
             snapshot_task: parking_lot::Mutex::default(),
@@ -95,9 +91,6 @@ impl Peer {
 
     /// Sends a message over the first available route: append stream, message stream, or pipeline.
     pub(crate) fn send(&self, message: Message, wakes: &mut Wakes) {
-        if self.is_cut() {
-            return;
-        }
         let is_append = message.r#type == Some(MessageType::MsgApp.into());
         let message = if is_append { self.app.push(message, wakes) } else { Some(message) };
         let Some(message) = message else { return };
@@ -107,8 +100,7 @@ impl Peer {
 
     /// Sends a snapshot, or reports that it was not sent.
     pub(crate) fn send_snapshot(&self, message: Message, database: Box<dyn SnapshotReader>) {
-        let permit = Permit::take(&self.snapshots, limits::SNAPSHOTS_TO_MEMBER_MAX);
-        let Some(permit) = permit.filter(|_| !self.is_cut()) else {
+        let Some(permit) = Permit::take(&self.snapshots, limits::SNAPSHOTS_TO_MEMBER_MAX) else {
             count(&self.status.counters.snapshot_send_failures, 1);
             let what = "skipped sending a database snapshot; another is on its way";
             self.core.event_throttled(self.id, Event::warn(what).text("remote-peer-id", self.id));
@@ -141,14 +133,6 @@ impl Peer {
     pub(crate) fn is_attached(&self) -> bool {
         self.app.is_attached() && self.message.is_attached()
     }
-
-    pub(crate) fn is_cut(&self) -> bool {
-        self.is_cut.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn cut(&self, is_cut: bool) {
-        self.is_cut.store(is_cut, Ordering::Relaxed);
-    }
 }
 
 impl Drop for Peer {
@@ -167,21 +151,17 @@ impl Drop for Peer {
 /// A member that is known only from a request that it sent. Messages to it use the pipeline.
 pub(crate) struct Remote {
     pipeline: Arc<Pipeline>,
-    pub(crate) is_cut: AtomicBool,
 }
 
 impl Remote {
     pub(crate) fn start(core: &Arc<Core>, id: MemberId, urls: Vec<Url>) -> Self {
         let status = Arc::new(Status::new(id, Arc::clone(&core.handler)));
         let picker = Arc::new(Picker::new(urls));
-        let pipeline = Pipeline::new(id, Arc::clone(core), status, picker);
-        Self { pipeline, is_cut: AtomicBool::new(false) }
+        Self { pipeline: Pipeline::new(id, Arc::clone(core), status, picker) }
     }
 
     pub(crate) fn send(&self, message: Message) {
-        if !self.is_cut.load(Ordering::Relaxed) {
-            self.pipeline.push(message);
-        }
+        self.pipeline.push(message);
     }
 }
 

@@ -85,7 +85,7 @@ pub(crate) enum PostError {
     #[error("unexpected http status {0}: {1}")]
     Status(u16, String),
     /// The receiver of a snapshot has read nothing for `SNAPSHOT_STALL_MAX`.
-    #[error("receiver takes nothing")]
+    #[error("the receiver has stopped reading the snapshot")]
     Stalled,
 }
 
@@ -168,23 +168,23 @@ impl Pipeline {
     ) -> Result<(), PostError> {
         let call = || {
             let body = OutBody::of(message.clone());
-            self.core.local.sign(Call::post("/raft", "application/protobuf", body))
+            self.core.local.add_identity(Call::post("/raft", "application/protobuf", body))
         };
         // The idle connection may be closed, so retry on a new one. Raft tolerates duplicates.
         if let Some(mut connection) = idle.take(url) {
-            let exchange = connection.request(call(), limits::REFUSAL_BYTES_MAX);
+            let exchange = connection.request(call(), limits::ERROR_BODY_BYTES_MAX);
             if let Ok(Ok(response)) = timeout(limits::POST_TIMEOUT, exchange).await {
                 idle.put(connection, url);
-                return judge_post(&self.core, self.id, &response);
+                return post_result(&self.core, self.id, &response);
             }
         }
         let mut connection = self.core.caller.connect(url).await?;
-        let exchange = connection.request(call(), limits::REFUSAL_BYTES_MAX);
+        let exchange = connection.request(call(), limits::ERROR_BODY_BYTES_MAX);
         let within = limits::POST_TIMEOUT;
         let response =
             timeout(within, exchange).await.map_err(|_| CallError::Timeout(within))??;
         idle.put(connection, url);
-        judge_post(&self.core, self.id, &response)
+        post_result(&self.core, self.id, &response)
     }
 
     /// Aborts all requests and drops the queued messages.
@@ -200,7 +200,7 @@ impl Pipeline {
 }
 
 /// Converts the response to a post into a result, and logs configuration mismatches.
-pub(crate) fn judge_post(
+pub(crate) fn post_result(
     core: &Core,
     id: MemberId,
     response: &FullResponse,

@@ -5,9 +5,10 @@
 //! pooled connection has failed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use net::Url;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -26,7 +27,7 @@ pub(crate) struct AddressPool {
 
 impl ConnectionPool {
     pub(crate) fn address(&self, url: &Url) -> Arc<AddressPool> {
-        let mut addresses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut addresses = self.0.lock();
         if addresses.len() >= limits::ADDRESSES_MAX {
             // Most entries are for former members. Running requests keep their own reference.
             addresses.clear();
@@ -42,7 +43,7 @@ impl ConnectionPool {
 impl AddressPool {
     /// Takes the most recently used connection, after discarding closed and expired connections.
     pub(crate) fn take(&self) -> Option<Connection> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         idle.retain(|(connection, since)| {
             connection.is_open() && since.elapsed() < limits::IDLE_MAX
         });
@@ -52,7 +53,6 @@ impl AddressPool {
     /// Returns a connection to the pool after its response is complete. The permits bound the
     /// number of pooled connections.
     pub(crate) fn put(&self, connection: Connection) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.push((connection, Instant::now()));
+        self.idle.lock().push((connection, Instant::now()));
     }
 }

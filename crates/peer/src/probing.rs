@@ -5,10 +5,10 @@
 //! github.com/xiang90/probing.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use base::MemberId;
-use base::calendar::{DateTime, days};
+use base::time::{self, Timestamp};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -107,8 +107,9 @@ impl Prober {
                 Some(connection) => connection,
                 None => self.core.caller.connect(&url).await?,
             };
-            let response =
-                connection.request(Call::get("/raft/probing"), limits::REFUSAL_BYTES_MAX).await?;
+            let response = connection
+                .request(Call::get("/raft/probing"), limits::ERROR_BODY_BYTES_MAX)
+                .await?;
             idle.put(connection, &url);
             Ok::<_, CallError>(response)
         };
@@ -172,69 +173,30 @@ fn read(response: &FullResponse) -> Result<SystemTime, String> {
     let probe: ProbeResponse =
         serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
     if !probe.ok {
-        return Err("member is not OK".to_owned());
+        return Err("the member's probe response reports a failure".to_owned());
     }
     parse_time(&probe.now).ok_or_else(|| format!("cannot parse {:?} as time", probe.now))
 }
 
 /// The JSON body with which this member answers a probe.
 pub(crate) fn response(now: SystemTime) -> String {
-    format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", show_time(now))
+    format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", format_time(now))
 }
 
-const DAY_SECONDS: u64 = 86_400;
-
 /// Formats a time as RFC 3339 in UTC, without trailing zeros in the fraction, as Go does.
-pub(crate) fn show_time(at: SystemTime) -> String {
-    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let nanos = format!(".{:09}", since.subsec_nanos());
-    let nanos = nanos.trim_end_matches('0').trim_end_matches('.');
-    format!("{}{nanos}Z", DateTime(since.as_secs()))
+pub(crate) fn format_time(at: SystemTime) -> String {
+    Timestamp::try_from(at).unwrap_or_default().max(Timestamp::UNIX_EPOCH).to_string()
 }
 
 /// Parses an RFC 3339 time. Times before 1970 are rejected.
 pub(crate) fn parse_time(text: &str) -> Option<SystemTime> {
-    let number = |range: std::ops::Range<usize>| -> Option<u64> {
-        let digits = text.get(range)?;
-        digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok()).flatten()
-    };
-    let is_separated = text.get(4..5)? == "-"
-        && text.get(7..8)? == "-"
-        && text.get(10..11)? == "T"
-        && text.get(13..14)? == ":"
-        && text.get(16..17)? == ":";
-    let (year, month, day) = (number(0..4)?, number(5..7)?, number(8..10)?);
-    let (hour, minute, second) = (number(11..13)?, number(14..16)?, number(17..19)?);
-    let is_date = is_separated && year >= 1970 && (1..=12).contains(&month) && day >= 1;
-    if !is_date || day > 31 || hour > 23 || minute > 59 || second > 60 {
-        return None;
-    }
-    let rest = text.get(19..)?;
-    let (fraction, zone) = match rest.strip_prefix('.') {
-        None => ("", rest),
-        Some(rest) => rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?),
-    };
-    let nanos = format!("{fraction:0<9}").get(..9)?.parse::<u64>().ok()?;
-    let local = days(year, month, day) * DAY_SECONDS + hour * 3_600 + minute * 60 + second;
-    let offset = match zone.split_at_checked(1)? {
-        ("Z", "") => 0,
-        (sign @ ("+" | "-"), clock) => {
-            let (hours, minutes) = clock.split_once(':')?;
-            let two = |text: &str, max: i64| -> Option<i64> {
-                let is_number = text.len() == 2 && text.bytes().all(|byte| byte.is_ascii_digit());
-                is_number.then(|| text.parse().ok()).flatten().filter(|number| *number <= max)
-            };
-            let seconds = two(hours, 24)? * 3_600 + two(minutes, 60)? * 60;
-            if sign == "+" { seconds } else { -seconds }
-        }
-        _ => return None,
-    };
-    let seconds = local.checked_add_signed(-offset)?;
-    UNIX_EPOCH.checked_add(Duration::from_secs(seconds) + Duration::from_nanos(nanos))
+    time::parse(text).filter(|at| *at >= Timestamp::UNIX_EPOCH)?.try_into().ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::UNIX_EPOCH;
+
     use super::*;
 
     #[test]
@@ -246,7 +208,7 @@ mod tests {
             ("2026-09-21T14:13:20.000000001Z", 1_790_000_000, 1),
         ] {
             let at = UNIX_EPOCH + Duration::new(seconds, nanos);
-            assert_eq!(show_time(at), text);
+            assert_eq!(format_time(at), text);
             assert_eq!(parse_time(text), Some(at));
         }
         let at = UNIX_EPOCH + Duration::new(1_790_000_000, 123_456_789);
@@ -279,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_are_compared_at_half_the_way() {
+    fn clock_drift_excludes_half_the_round_trip() {
         let mut health = Health::default();
         let theirs = UNIX_EPOCH + Duration::from_secs(100);
         health.record(Duration::from_millis(80), theirs + Duration::from_secs(3), theirs);

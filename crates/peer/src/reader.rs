@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::MemberId;
 use http_body_util::BodyExt as _;
@@ -36,8 +35,6 @@ pub(crate) struct Reader {
     pub(crate) picker: Arc<Picker>,
     /// The writers of the streams to the same member.
     pub(crate) writers: [Arc<Writer>; 2],
-    /// Whether received messages are dropped, to simulate a partition in tests.
-    pub(crate) is_cut: Arc<AtomicBool>,
 }
 
 /// The reasons why dialing a stream failed.
@@ -138,7 +135,7 @@ impl Reader {
             self.core.event(event);
         }
         let call = Call::get(format!("{}/{}", self.kind.path(), local.id));
-        let call = local.sign(call).header(RAFT_TO, &self.id.to_string());
+        let call = local.add_identity(call).header(RAFT_TO, &self.id.to_string());
         let mut connection = self.core.caller.connect(url).await?;
         let within = self.core.timeouts.read();
         let response = timeout(within, connection.send(call)).await;
@@ -153,14 +150,14 @@ impl Reader {
         if head.status.as_u16() == 200 {
             return Ok((connection, body));
         }
-        let text = collect(body, limits::REFUSAL_BYTES_MAX);
+        let text = collect(body, limits::ERROR_BODY_BYTES_MAX);
         let body = timeout(within, text).await.map_err(|_| CallError::Timeout(within))??;
         let response = FullResponse { status: head.status.as_u16(), headers: head.headers, body };
-        Err(self.judge(&response))
+        Err(self.dial_error(&response))
     }
 
     /// Converts an error response into a `DialError`.
-    fn judge(&self, response: &FullResponse) -> DialError {
+    fn dial_error(&self, response: &FullResponse) -> DialError {
         match (response.status, response.text().as_str()) {
             (410, _) => DialError::Removed,
             (404, _) => DialError::Unknown { peer: self.id, local: self.core.local.id },
@@ -187,7 +184,7 @@ impl Reader {
             // so close them. A Quorate member would notice and redial, but etcd would not: it sets
             // its read timeout on a dialer that it does not use.
             let silent_since = Instant::now() - self.core.timeouts.read();
-            self.writers.iter().for_each(|writer| writer.give_up(silent_since));
+            self.writers.iter().for_each(|writer| writer.close_if_older(silent_since));
         }
         // EOF is a normal close by the other member, so the member stays active.
         if !matches!(error, ReadError::End) {
@@ -230,8 +227,7 @@ impl Reader {
     }
 
     fn take(&self, message: Message) {
-        let is_cut = self.is_cut.load(Ordering::Relaxed);
-        if is_cut || is_link_heartbeat(&message) {
+        if is_link_heartbeat(&message) {
             return;
         }
         if self.core.admit(&message, false).is_ok() {

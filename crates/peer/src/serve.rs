@@ -175,11 +175,11 @@ impl Transport {
         let (head, body) = request.into_parts();
         match head.uri.path() {
             "/raft" => {
-                self.learn(&head.headers);
+                self.learn_sender(&head.headers);
                 self.message(body).await
             }
             "/raft/snapshot" => {
-                self.learn(&head.headers);
+                self.learn_sender(&head.headers);
                 self.snapshot(body).await
             }
             path => self.stream(path, &head.headers),
@@ -187,13 +187,13 @@ impl Transport {
     }
 
     /// Learns the addresses of a request's sender, so that messages can be posted to it.
-    fn learn(&self, headers: &HeaderMap) {
+    fn learn_sender(&self, headers: &HeaderMap) {
         if let Some(from) = sender(headers) {
-            self.learn_of(from, headers);
+            self.learn_urls(from, headers);
         }
     }
 
-    fn learn_of(&self, from: MemberId, headers: &HeaderMap) {
+    fn learn_urls(&self, from: MemberId, headers: &HeaderMap) {
         let urls = text(headers, &PEER_URLS).filter(|urls| !urls.is_empty());
         let is_unknown = || self.peer(from).is_none() && !self.0.core.handler.is_removed(from);
         if let Some(urls) = urls
@@ -202,10 +202,6 @@ impl Transport {
             let urls: Vec<_> = urls.split(',').take(limits::URLS_MAX).map(str::to_owned).collect();
             self.add_remote(from, &urls);
         }
-    }
-
-    fn is_cut(&self, message: &Message) -> bool {
-        self.peer(MemberId(message.from())).is_some_and(|peer| peer.is_cut())
     }
 
     /// Handles `POST /raft`, which carries one message.
@@ -236,9 +232,7 @@ impl Transport {
         match core.admit(&message, false) {
             Err(why) => rejection(why),
             Ok(()) => {
-                if !self.is_cut(&message) {
-                    core.handler.message(message);
-                }
+                core.handler.message(message);
                 no_content()
             }
         }
@@ -273,9 +267,8 @@ impl Transport {
             }
             Err(why) => return rejection(why),
         }
-        let permit = Permit::take(&self.0.receiving, limits::SNAPSHOTS_RECEIVING_MAX);
-        let Some(permit) = permit.filter(|_| !self.is_cut(&message)) else {
-            let what = "failed to save KV snapshot (too many snapshots are coming in)";
+        let Some(permit) = Permit::take(&self.0.receiving, limits::SNAPSHOTS_RECEIVING_MAX) else {
+            let what = "failed to save KV snapshot (too many snapshots are being received)";
             return error(StatusCode::INTERNAL_SERVER_ERROR, what);
         };
         // Receive in a separate task. If the connection breaks, this future is dropped, but the
@@ -326,7 +319,7 @@ impl Transport {
         }
         let Some(peer) = self.peer(from) else {
             // The sender may have joined in an entry that this member has not applied yet.
-            self.learn_of(from, headers);
+            self.learn_urls(from, headers);
             let event = describe("failed to find remote peer in cluster")
                 .text("cluster-id", core.local.cluster);
             core.event_throttled(from, event);
@@ -374,7 +367,7 @@ async fn read_post(
     while let Some(data) = next_data(&mut body, timeout).await {
         let data = data.map_err(|error| error.to_string())?;
         if !reservation.more(data.len() as u64) {
-            return Err("too many bytes of messages are being read".to_owned());
+            return Err("the messages being read exceed the memory limit".to_owned());
         }
         bytes.extend_from_slice(&data);
     }

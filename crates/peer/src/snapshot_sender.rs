@@ -28,7 +28,7 @@ use crate::core::Core;
 use crate::event::Event;
 use crate::handler::{Handler, SnapshotReader};
 use crate::limits;
-use crate::pipeline::{PostError, judge_post};
+use crate::pipeline::{PostError, post_result};
 use crate::status::{Inflight, Picker, Status, count};
 
 /// Sends one snapshot to one member.
@@ -123,8 +123,9 @@ impl SnapshotSender {
             let (body, progress) = open(&message, database);
             let call = Call::post("/raft/snapshot", "application/octet-stream", body);
             let response =
-                await_response(&mut connection, self.core.local.sign(call), &progress).await?;
-            judge_post(&self.core, self.id, &response)
+                await_response(&mut connection, self.core.local.add_identity(call), &progress)
+                    .await?;
+            post_result(&self.core, self.id, &response)
         };
         let posted = posted.await;
         if posted.is_err() {
@@ -151,7 +152,7 @@ fn open(message: &Message, mut database: Box<dyn SnapshotReader>) -> (OutBody, P
         while offset < size {
             let piece = database.read_at(offset, limits::SNAPSHOT_PIECE_BYTES).and_then(|piece| {
                 let is_good = !piece.is_empty() && piece.len() as u64 <= size - offset;
-                let bad = || io::Error::other("the database is not as long as it was");
+                let bad = || io::Error::other("the size of the database changed while it was sent");
                 if is_good { Ok(piece) } else { Err(bad()) }
             });
             offset += piece.as_ref().map_or(size, |piece| piece.len() as u64);
@@ -170,7 +171,7 @@ async fn await_response(
     call: Call,
     progress: &Progress,
 ) -> Result<FullResponse, PostError> {
-    let mut exchange = std::pin::pin!(connection.request(call, limits::REFUSAL_BYTES_MAX));
+    let mut exchange = std::pin::pin!(connection.request(call, limits::ERROR_BODY_BYTES_MAX));
     let (mut seen, mut since) = (0, Instant::now());
     loop {
         tokio::select! {

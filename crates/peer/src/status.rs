@@ -149,31 +149,31 @@ pub struct PeerFigures {
     pub id: MemberId,
     /// Whether the peer is reachable (`etcd_network_active_peers`).
     pub is_active: bool,
-    /// `etcd_network_peer_sent_bytes_total`.
+    /// Bytes sent to the peer (`etcd_network_peer_sent_bytes_total`).
     pub sent_bytes: u64,
-    /// `etcd_network_peer_received_bytes_total`.
+    /// Bytes received from the peer (`etcd_network_peer_received_bytes_total`).
     pub received_bytes: u64,
-    /// `etcd_network_peer_sent_failures_total`.
+    /// Messages that could not be sent (`etcd_network_peer_sent_failures_total`).
     pub sent_failures: u64,
-    /// `etcd_network_peer_received_failures_total`.
+    /// Received messages that were invalid (`etcd_network_peer_received_failures_total`).
     pub received_failures: u64,
-    /// `etcd_network_disconnected_peers_total`.
+    /// How often the peer became unreachable (`etcd_network_disconnected_peers_total`).
     pub disconnects: u64,
-    /// `etcd_network_snapshot_send_inflights_total`.
+    /// Snapshots being sent to the peer (`etcd_network_snapshot_send_inflights_total`).
     pub snapshots_sending: u64,
-    /// `etcd_network_snapshot_send_failures`.
+    /// Snapshots that could not be sent (`etcd_network_snapshot_send_failures`).
     pub snapshot_send_failures: u64,
-    /// `etcd_network_snapshot_send_total_duration_seconds`; its count is
-    /// `etcd_network_snapshot_send_success`.
+    /// Durations of sent snapshots (`etcd_network_snapshot_send_total_duration_seconds`); their
+    /// count is `etcd_network_snapshot_send_success`.
     pub snapshot_sends: Histogram<10>,
-    /// `etcd_network_snapshot_receive_inflights_total`.
+    /// Snapshots being received from the peer (`etcd_network_snapshot_receive_inflights_total`).
     pub snapshots_receiving: u64,
-    /// `etcd_network_snapshot_receive_failures`.
+    /// Snapshots that could not be received (`etcd_network_snapshot_receive_failures`).
     pub snapshot_receive_failures: u64,
-    /// `etcd_network_snapshot_receive_total_duration_seconds`; its count is
-    /// `etcd_network_snapshot_receive_success`.
+    /// Durations of received snapshots (`etcd_network_snapshot_receive_total_duration_seconds`);
+    /// their count is `etcd_network_snapshot_receive_success`.
     pub snapshot_receipts: Histogram<10>,
-    /// `etcd_network_peer_round_trip_time_seconds`.
+    /// Round-trip times to the peer (`etcd_network_peer_round_trip_time_seconds`).
     pub round_trips: Histogram<16>,
     /// Summary statistics of the probes' round-trip times.
     pub latency: Latency,
@@ -293,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_go_round() {
+    fn addresses_are_tried_in_rotation() {
         let urls: Vec<_> =
             ["http://a:1", "http://b:1"].iter().map(|url| Url::parse(url).expect(url)).collect();
         let picker = Picker::new(urls.clone());

@@ -66,7 +66,7 @@ impl StreamQueue {
         if is_full {
             return Pushed::Full;
         }
-        self.bytes += weight(&message);
+        self.bytes += memory_size(&message);
         self.queue.push_back(message);
         Pushed::Queued
     }
@@ -106,7 +106,7 @@ impl StreamQueue {
         let mut bytes = 0;
         while batch.len() < limits::BATCH_MESSAGES_MAX && bytes < limits::BATCH_BYTES {
             let Some(message) = self.queue.pop_front() else { break };
-            bytes += weight(&message);
+            bytes += memory_size(&message);
             batch.push(message);
         }
         self.bytes -= bytes;
@@ -114,7 +114,7 @@ impl StreamQueue {
 }
 
 /// About how much memory a message takes.
-fn weight(message: &Message) -> usize {
+fn memory_size(message: &Message) -> usize {
     let bytes = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
     let entries =
         message.entries.iter().map(|entry| size_of_val(entry) + bytes(&entry.data)).sum::<usize>();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use base::{ClusterId, MemberId};
@@ -252,36 +252,6 @@ impl Transport {
     /// A client for the peer API that shares this transport's dialer and connection pool.
     pub fn client(&self) -> Client {
         Client::of(self.0.core.caller.clone())
-    }
-
-    /// Drops all messages to and from the current peers, for tests.
-    pub fn pause(&self) {
-        self.0.table.read().peers.values().for_each(|peer| peer.cut(true));
-    }
-
-    /// Undoes [`Self::pause`].
-    pub fn resume(&self) {
-        self.0.table.read().peers.values().for_each(|peer| peer.cut(false));
-    }
-
-    /// Drops all messages to and from one member, for tests.
-    pub fn cut(&self, id: MemberId) {
-        self.set_cut(id, true);
-    }
-
-    /// Undoes [`Self::cut`].
-    pub fn mend(&self, id: MemberId) {
-        self.set_cut(id, false);
-    }
-
-    fn set_cut(&self, id: MemberId, is_cut: bool) {
-        let table = self.0.table.read();
-        if let Some(peer) = table.peers.get(&id) {
-            peer.cut(is_cut);
-        }
-        if let Some(remote) = table.remotes.get(&id) {
-            remote.is_cut.store(is_cut, Ordering::Relaxed);
-        }
     }
 
     /// Closes all connections permanently, including the streams being served.

@@ -21,7 +21,7 @@ pub struct Version {
 }
 
 /// The version assumed for a member that sends no version header.
-const UNNAMED: Version = Version::new(2, 0, 0);
+const WITHOUT_HEADER: Version = Version::new(2, 0, 0);
 
 /// The oldest version that has streams.
 const STREAMS_SINCE: Version = Version::new(2, 1, 0);
@@ -43,7 +43,7 @@ impl Version {
 
     /// Parses a version header. A missing or empty header means etcd 2.0.
     pub(crate) fn of_header(value: Option<&str>) -> Option<Self> {
-        value.filter(|text| !text.is_empty()).map_or(Some(UNNAMED), |text| text.parse().ok())
+        value.filter(|text| !text.is_empty()).map_or(Some(WITHOUT_HEADER), |text| text.parse().ok())
     }
 
     const fn line(self) -> (u64, u64) {
@@ -137,6 +137,6 @@ mod tests {
         assert!(Version::new(3, 6, 0).serves_streams(Version::ETCD));
         assert!(Version::new(3, 8, 0).serves_streams(Version::ETCD));
         assert!(!Version::new(0, 1, 0).serves_streams(Version::ETCD));
-        assert!(!UNNAMED.serves_streams(Version::ETCD));
+        assert!(!WITHOUT_HEADER.serves_streams(Version::ETCD));
     }
 }

@@ -151,7 +151,7 @@ impl Writer {
 
     /// Closes the current connection if it was attached before `before`. Messages then use the
     /// pipeline until the member dials again.
-    pub(crate) fn give_up(&self, before: Instant) {
+    pub(crate) fn close_if_older(&self, before: Instant) {
         let state = self.state.lock();
         if state.attached.is_some_and(|attached| attached < before) {
             self.close(state);
@@ -186,7 +186,7 @@ impl Writer {
     }
 
     /// Handles the loss of a connection, when its response body is dropped.
-    fn broke(&self, generation: Generation) {
+    fn connection_lost(&self, generation: Generation) {
         let Some(lost) = self.state.lock().stream_queue.detach(generation) else { return };
         self.status.deactivate("write", self.kind.name(), "connection is closed");
         if lost.had_messages {
@@ -299,7 +299,7 @@ impl StreamBody {
 
 impl Drop for StreamBody {
     fn drop(&mut self) {
-        self.writer.broke(self.generation);
+        self.writer.connection_lost(self.generation);
     }
 }
 

@@ -33,33 +33,33 @@ pub enum ConfChangeError {
     #[error("the last voter cannot be removed")]
     NoVoters,
     /// A member is both voter and learner.
-    #[error("member {0} is voter and learner at once")]
+    #[error("member {0} is both a voter and a learner")]
     Overlap(MemberId),
     /// A member in `learners_next` is not an outgoing voter.
-    #[error("member {0} is to become a learner without being an outgoing voter")]
+    #[error("member {0} is in learners_next, but is not an outgoing voter")]
     Staged(MemberId),
     /// A joint change is already in progress.
-    #[error("a joint configuration change is under way")]
+    #[error("a joint configuration change is in progress")]
     Joint,
     /// The operation needs a joint configuration, and the current one is not joint.
-    #[error("no joint configuration change is under way")]
+    #[error("no joint configuration change is in progress")]
     NotJoint,
     /// A joint change needs at least one voter to start from.
     #[error("a configuration without voters cannot become joint")]
     Empty,
     /// A simple change would affect more than one voter.
-    #[error("a simple change may concern one voter only")]
+    #[error("a simple configuration change may affect only one voter")]
     TooMany,
-    /// An unknown kind of change.
+    /// The change has an unknown type number.
     #[error("configuration change of unknown type {0}")]
     UnknownType(i32),
-    /// An unknown transition.
-    #[error("configuration change by unknown transition {0}")]
+    /// The change has an unknown transition number.
+    #[error("configuration change with unknown transition {0}")]
     UnknownTransition(i32),
 }
 
 /// Converts a single-member change to the general `ConfChangeV2` form.
-pub(crate) fn widened(change: &ConfChange) -> ConfChangeV2 {
+pub(crate) fn to_v2(change: &ConfChange) -> ConfChangeV2 {
     ConfChangeV2 {
         transition: None,
         changes: vec![ConfChangeSingle { r#type: change.r#type, node_id: change.node_id }],
@@ -228,7 +228,7 @@ impl<'a> Changer<'a> {
         }
     }
 
-    fn take_vote(&mut self, id: MemberId) {
+    fn remove_voter(&mut self, id: MemberId) {
         if is_on(Mutant::RemovedKeepsVote) {
             return;
         }
@@ -236,7 +236,7 @@ impl<'a> Changer<'a> {
     }
 
     fn remove(&mut self, id: MemberId) {
-        self.take_vote(id);
+        self.remove_voter(id);
         self.configuration.learners.remove(&id);
         self.configuration.learners_next.remove(&id);
         if !self.configuration.voters.outgoing.0.contains(&id) {

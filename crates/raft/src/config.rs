@@ -24,11 +24,8 @@ pub struct Config {
     pub message_bytes_max: u64,
     /// The number of unacknowledged append messages allowed per follower. At least 1.
     pub inflight_messages_max: usize,
-    pub inflight_bytes_max: u64,
-    pub uncommitted_bytes_max: u64,
     /// How a leader confirms its leadership before it answers a read.
     pub read_mode: ReadMode,
-    pub disable_proposal_forwarding: bool,
     /// Whether configuration changes enter the log without a check against the current
     /// configuration.
     pub disable_conf_change_validation: bool,
@@ -57,17 +54,17 @@ pub enum ReadMode {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ConfigError {
     /// The member ID is [`MemberId::NONE`].
-    #[error("a member needs an id other than 0")]
+    #[error("the member ID must not be 0")]
     NoId,
     /// The election timeout is not longer than the heartbeat interval, or that interval is 0.
-    #[error("election ticks must be more than heartbeat ticks, and those more than 0")]
+    #[error("heartbeat ticks must be greater than 0 and less than election ticks")]
     Ticks,
     /// `inflight_messages_max` is 0, so no append could ever be sent.
-    #[error("at least one message must be allowed on its way, and as many bytes as it may have")]
+    #[error("at least one append message must be allowed in flight")]
     Inflight,
     /// Lease reads are on without `check_quorum`: a leader would never notice that it lost its
     /// lease.
-    #[error("reads by lease need the quorum to be checked")]
+    #[error("lease-based reads require check_quorum")]
     Lease,
     /// The restored log is inconsistent.
     #[error("restored log is inconsistent: {0}")]
@@ -86,8 +83,7 @@ impl Config {
         if self.heartbeat_ticks == 0 || self.election_ticks <= self.heartbeat_ticks {
             return Err(ConfigError::Ticks);
         }
-        let bytes = self.inflight_bytes_max;
-        if self.inflight_messages_max == 0 || (bytes != 0 && bytes < self.message_bytes_max) {
+        if self.inflight_messages_max == 0 {
             return Err(ConfigError::Inflight);
         }
         if self.read_mode == ReadMode::Lease && !self.check_quorum {

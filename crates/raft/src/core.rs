@@ -5,7 +5,7 @@ use base::{LogIndex, MemberId, Rng, Term};
 use proto::raftpb::{Entry, HardState, Message, MessageType, Snapshot};
 
 use crate::config::{Config, ConfigError, Restored};
-use crate::log::{Log, Position};
+use crate::log::{Log, Position, snapshot_position};
 use crate::log_lines::{LogLine, Lost};
 use crate::message;
 use crate::read::Reads;
@@ -64,9 +64,8 @@ pub struct Raft {
     pub(crate) transferee: Option<MemberId>,
     /// No configuration change may be proposed until this index is applied.
     pub(crate) conf_change_until: LogIndex,
-    /// See [`Self::assume_configured`].
+    /// Configuration changes up to this index count as applied; see [`Self::assume_configured`].
     configured: LogIndex,
-    pub(crate) uncommitted_bytes: u64,
     /// Ticks since the leader's last message or, on a leader, since the last quorum check.
     pub(crate) election_elapsed: u32,
     pub(crate) heartbeat_elapsed: u32,
@@ -86,7 +85,7 @@ pub struct Raft {
     /// A member whose log was found to lack acknowledged entries, until the caller takes it.
     pub(crate) lost: Option<Lost>,
     /// Consecutive heartbeats whose commit index was past the end of this member's log.
-    pub(crate) beyond: u32,
+    pub(crate) heartbeats_past_log_end: u32,
     /// The hard and soft state as of the last `Ready`, to detect changes.
     prev_hard_state: HardState,
     prev_soft_state: SoftState,
@@ -98,7 +97,7 @@ impl Raft {
         config.validate()?;
         let hard = restored.hard_state;
         let log = Log::restore(restored.base, restored.entries, &hard).map_err(ConfigError::Log)?;
-        let mut tracker = Tracker::new(config.inflight_messages_max, config.inflight_bytes_max);
+        let mut tracker = Tracker::new(config.inflight_messages_max);
         tracker.restore(&restored.conf_state, log.last().index)?;
         let role = Role::Follower;
         let mut raft = Self {
@@ -115,7 +114,6 @@ impl Raft {
             transferee: None,
             conf_change_until: LogIndex(0),
             configured: LogIndex(0),
-            uncommitted_bytes: 0,
             election_elapsed: 0,
             heartbeat_elapsed: 0,
             election_timeout: 0,
@@ -125,7 +123,7 @@ impl Raft {
             heartbeat_due: false,
             log_lines: Vec::new(),
             lost: None,
-            beyond: 0,
+            heartbeats_past_log_end: 0,
             prev_hard_state: hard,
             prev_soft_state: SoftState { leader: MemberId::NONE, role },
         };
@@ -195,7 +193,7 @@ impl Raft {
     /// index need not be. First pass the append's `after` messages for this member to
     /// [`Self::step`]. If the append had a snapshot, call [`Self::applied`] once that is installed.
     pub fn appended(&mut self, receipt: &AppendReceipt) {
-        assert!(receipt.term <= self.term, "a receipt from a term that has not begun");
+        assert!(receipt.term <= self.term, "the receipt is from a future term");
         if receipt.term == self.term
             && let Some(last) = receipt.last
         {
@@ -208,10 +206,6 @@ impl Raft {
 
     /// Reports that all entries up to `at` are applied.
     pub fn applied(&mut self, at: LogIndex) {
-        if self.uncommitted_bytes > 0 {
-            let bytes = self.log.data_bytes(self.log.applied(), at);
-            self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(bytes);
-        }
         self.log.applied_to(at);
         self.maybe_leave_joint();
     }
@@ -264,7 +258,7 @@ impl Raft {
                 )
             }
         };
-        self.log_unquoted(text);
+        self.log_without_prefix(text);
     }
 
     fn take_append(&mut self) -> Option<Append> {
@@ -330,9 +324,9 @@ impl Raft {
             message.term = Some(self.term.0);
         }
         if !self.waits_for_disk(&message) {
-            assert_ne!(message.to(), self.config.id.0, "{kind:?} to oneself");
+            assert_ne!(message.to(), self.config.id.0, "a member must not send {kind:?} to itself");
             self.outbox.push(message);
-        } else if !self.config.gather || !self.joins_last_promise(&message) {
+        } else if !self.config.gather || !self.merge_acknowledgement(&message) {
             self.after_append.push(message);
         }
     }
@@ -352,11 +346,11 @@ impl Raft {
 
     /// Merges an acknowledgement into the last queued one if both go to the same leader in the same
     /// term, since the higher index covers the lower. Returns whether they were merged.
-    fn joins_last_promise(&mut self, message: &Message) -> bool {
+    fn merge_acknowledgement(&mut self, message: &Message) -> bool {
         let Some(last) = self.after_append.last_mut() else { return false };
-        let whose = |it: &Message| (it.r#type, it.to, it.from, it.term);
+        let route = |it: &Message| (it.r#type, it.to, it.from, it.term);
         let joins = message.r#type() == MessageType::MsgAppResp
-            && whose(last) == whose(message)
+            && route(last) == route(message)
             && !last.reject()
             && !message.reject();
         if joins {
@@ -382,15 +376,6 @@ impl Raft {
             return true;
         }
         self.log.term(self.log.committed()) == Some(self.term)
-    }
-}
-
-/// The position of the last entry that a snapshot covers.
-pub(crate) fn snapshot_position(snapshot: &Snapshot) -> Position {
-    let metadata = snapshot.metadata.as_ref();
-    Position {
-        index: LogIndex(metadata.map_or(0, |metadata| metadata.index())),
-        term: Term(metadata.map_or(0, |metadata| metadata.term())),
     }
 }
 

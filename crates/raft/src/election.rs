@@ -96,7 +96,6 @@ impl Raft {
         self.draw_election_timeout();
         self.transferee = None;
         self.conf_change_until = LogIndex(0);
-        self.uncommitted_bytes = 0;
         (self.append_due, self.heartbeat_due) = (false, false);
         self.reads.forget();
         self.tracker.forget_votes();
@@ -119,12 +118,12 @@ impl Raft {
         self.reset(term);
         self.role = Role::Follower;
         self.leader = leader;
-        self.beyond = 0;
+        self.heartbeats_past_log_end = 0;
         self.log_info(format_args!("became follower at term {term}"));
     }
 
     fn become_pre_candidate(&mut self) {
-        assert_ne!(self.role, Role::Leader, "a leader does not ask for votes");
+        assert_ne!(self.role, Role::Leader, "a leader must not start an election");
         // A pre-vote changes neither the term nor the vote.
         self.tracker.forget_votes();
         self.leader = MemberId::NONE;
@@ -134,7 +133,7 @@ impl Raft {
     }
 
     fn become_candidate(&mut self) {
-        assert_ne!(self.role, Role::Leader, "a leader does not ask for votes");
+        assert_ne!(self.role, Role::Leader, "a leader must not start an election");
         self.reset(self.term.next());
         self.vote = self.config.id;
         self.role = Role::Candidate;
@@ -143,7 +142,7 @@ impl Raft {
     }
 
     fn become_leader(&mut self) {
-        assert_ne!(self.role, Role::Follower, "a leader was a candidate before");
+        assert_ne!(self.role, Role::Follower, "only a candidate can become leader");
         self.reset(self.term);
         self.leader = self.config.id;
         self.role = Role::Leader;

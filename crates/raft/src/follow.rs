@@ -9,8 +9,8 @@
 use base::{LogIndex, MemberId, Term};
 use proto::raftpb::{Entry, Message, MessageType, Snapshot};
 
-use crate::core::{Raft, snapshot_position};
-use crate::log::Position;
+use crate::core::Raft;
+use crate::log::{Position, snapshot_position};
 use crate::message;
 use crate::step::{NUMBER_MAX, StepError};
 
@@ -53,13 +53,13 @@ impl Raft {
         let commit = LogIndex(message.commit());
         let answer = message::to(from, MessageType::MsgHeartbeatResp);
         if commit > self.log.last().index {
-            self.note_beyond(commit);
+            self.count_heartbeat_past_log_end(commit);
             // Respond anyway, so that the leader keeps probing and detects the lost entries too.
             // The response has no context, so it confirms no read.
             self.send(answer);
-            return Err(StepError::Malformed("a commit index beyond the log"));
+            return Err(StepError::Malformed("the commit index is past the end of the log"));
         }
-        self.beyond = 0;
+        self.heartbeats_past_log_end = 0;
         self.log.commit_to(commit);
         self.send(Message { context: message.context.clone(), ..answer });
         Ok(())
@@ -70,10 +70,11 @@ impl Raft {
         mut message: Message,
         from: MemberId,
     ) -> Result<(), StepError> {
-        let snapshot = message.snapshot.take().ok_or(StepError::Malformed("no snapshot"))?;
+        let snapshot =
+            message.snapshot.take().ok_or(StepError::Malformed("the MsgSnap has no snapshot"))?;
         let position = snapshot_position(&snapshot);
         if position.index.0 > NUMBER_MAX || position.term.0 > message.term() {
-            return Err(StepError::Malformed("a snapshot out of reach"));
+            return Err(StepError::Malformed("the index or term of the snapshot is too large"));
         }
         let reached = if self.restore(snapshot, position)? {
             self.log.last().index
@@ -97,7 +98,7 @@ impl Raft {
         let mut tracker = self.tracker.clone();
         tracker
             .restore(&conf_state, position.index)
-            .map_err(|_| StepError::Malformed("contradictory configuration in a snapshot"))?;
+            .map_err(|_| StepError::Malformed("the snapshot has an inconsistent configuration"))?;
         if tracker.progress(self.config.id).is_none() {
             return Ok(false);
         }
@@ -120,12 +121,12 @@ fn check_consecutive(before: Position, entries: &[Entry], term: Term) -> Result<
     for entry in entries {
         let next = Position { index: LogIndex(entry.index()), term: Term(entry.term()) };
         if last.index.0.checked_add(1) != Some(next.index.0) || next.term < last.term {
-            return Err(StepError::Malformed("entries do not follow each other"));
+            return Err(StepError::Malformed("the entries are not consecutive"));
         }
         last = next;
     }
     if !entries.is_empty() && last.term > term {
-        return Err(StepError::Malformed("an entry of a later term than its leader's"));
+        return Err(StepError::Malformed("an entry has a later term than the leader"));
     }
     Ok(())
 }

@@ -11,31 +11,23 @@ use std::collections::VecDeque;
 
 use base::LogIndex;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Inflight {
-    last: LogIndex,
-    bytes: u64,
-}
-
 /// The unacknowledged append messages of one follower.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inflights {
-    messages: VecDeque<Inflight>,
-    bytes: u64,
+    /// The index of the last entry of each message.
+    messages: VecDeque<LogIndex>,
     messages_max: usize,
-    bytes_max: u64,
 }
 
 impl Inflights {
     /// Creates an empty window.
-    pub(crate) fn new(messages_max: usize, bytes_max: u64) -> Self {
-        Self { messages: VecDeque::new(), bytes: 0, messages_max, bytes_max }
+    pub(crate) fn new(messages_max: usize) -> Self {
+        Self { messages: VecDeque::new(), messages_max }
     }
 
     /// Whether the window is full, so that no more entries may be sent.
     pub fn is_full(&self) -> bool {
         self.messages.len() >= self.messages_max
-            || (self.bytes_max != 0 && self.bytes >= self.bytes_max)
     }
 
     /// The number of unacknowledged messages.
@@ -43,34 +35,22 @@ impl Inflights {
         self.messages.len()
     }
 
-    pub fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
     /// Records a sent message whose last entry is `last`. The window must not be full.
-    pub(crate) fn add(&mut self, last: LogIndex, bytes: u64) {
-        assert!(!self.is_full(), "a message left although the window is full");
-        if let Some(newest) = self.messages.back() {
-            assert!(newest.last < last, "messages leave in the order of the log");
-        }
-        self.messages.push_back(Inflight { last, bytes });
-        self.bytes += bytes;
+    pub(crate) fn add(&mut self, last: LogIndex) {
+        assert!(!self.is_full(), "a message was sent although the window is full");
+        let is_in_order = self.messages.back().is_none_or(|newest| *newest < last);
+        assert!(is_in_order, "messages must be sent in log order");
+        self.messages.push_back(last);
     }
 
     /// Removes the messages that an acknowledgement of `index` covers.
     pub(crate) fn free_to(&mut self, index: LogIndex) {
-        while let Some(oldest) = self.messages.front()
-            && oldest.last <= index
-        {
-            self.bytes -= oldest.bytes;
-            self.messages.pop_front();
-        }
+        while self.messages.pop_front_if(|oldest| *oldest <= index).is_some() {}
     }
 
     /// Empties the window.
     pub(crate) fn clear(&mut self) {
         self.messages.clear();
-        self.bytes = 0;
     }
 }
 
@@ -80,29 +60,19 @@ mod tests {
 
     #[test]
     fn the_window_is_bounded_in_messages() {
-        let mut window = Inflights::new(2, 0);
-        window.add(LogIndex(3), u64::MAX / 2);
-        assert!(!window.is_full(), "bytes are not bounded");
-        window.add(LogIndex(7), 1);
+        let mut window = Inflights::new(2);
+        window.add(LogIndex(3));
+        assert!(!window.is_full());
+        window.add(LogIndex(7));
         assert!(window.is_full());
         window.free_to(LogIndex(2));
-        assert_eq!(window.count(), 2, "what is before the window frees nothing");
+        assert_eq!(window.count(), 2, "an earlier index frees no message");
         window.free_to(LogIndex(6));
-        assert_eq!((window.count(), window.bytes()), (1, 1));
+        assert_eq!(window.count(), 1);
         window.free_to(LogIndex(100));
-        assert_eq!((window.count(), window.bytes()), (0, 0));
-    }
-
-    #[test]
-    fn the_window_is_bounded_in_bytes_and_one_message() {
-        let mut window = Inflights::new(100, 10);
-        window.add(LogIndex(1), 9);
-        assert!(!window.is_full());
-        window.add(LogIndex(2), 50);
-        assert!(window.is_full(), "the last message may exceed the bound");
-        window.free_to(LogIndex(1));
-        assert!(window.is_full());
+        assert_eq!(window.count(), 0);
+        window.add(LogIndex(101));
         window.clear();
-        assert_eq!((window.count(), window.bytes(), window.is_full()), (0, 0, false));
+        assert_eq!(window.count(), 0);
     }
 }

@@ -6,7 +6,7 @@
 //!                       │                                          ▲
 //!                       ▼                                          │
 //!                     Raft ── ready() ──► messages ──► peers       │
-//!                       │                  append ────► own log ───┤ (may take its time)
+//!                       │                  append ────► own log ───┤ (asynchronous)
 //!                       └ take_committed() ──────────► state ──────┘
 //! ```
 //!
@@ -59,7 +59,7 @@ pub use confchange::ConfChangeError;
 pub use config::{Config, ConfigError, ReadMode, Restored};
 pub use core::{Raft, Role, Status};
 pub use inflights::Inflights;
-pub use log::{Log, Position};
+pub use log::{Log, Position, snapshot_position};
 pub use log_lines::{LogLine, Lost};
 pub use progress::{Progress, ProgressState};
 pub use propose::ProposeError;

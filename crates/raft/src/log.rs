@@ -49,6 +49,15 @@ impl Position {
     }
 }
 
+/// The position of the last entry that a snapshot covers.
+pub fn snapshot_position(snapshot: &Snapshot) -> Position {
+    let metadata = snapshot.metadata.as_ref();
+    Position {
+        index: LogIndex(metadata.map_or(0, |metadata| metadata.index())),
+        term: Term(metadata.map_or(0, |metadata| metadata.term())),
+    }
+}
+
 /// A snapshot from the leader that is not durable yet.
 #[derive(Debug, Clone)]
 struct Install {
@@ -186,7 +195,11 @@ impl Log {
     /// Appends entries that continue the log, and returns the new last index.
     pub(crate) fn extend(&mut self, entries: impl IntoIterator<Item = Entry>) -> LogIndex {
         for entry in entries {
-            assert_eq!(index(&entry), self.last().index.next(), "the log has no gap");
+            assert_eq!(
+                index(&entry),
+                self.last().index.next(),
+                "a new entry must directly follow the last entry"
+            );
             self.bytes += data_bytes(&entry);
             self.entries.push_back(entry);
         }
@@ -194,7 +207,7 @@ impl Log {
     }
 
     /// Whether this log matches the leader's up to `before`.
-    fn may_follow(&self, before: Position) -> bool {
+    fn matches_leader(&self, before: Position) -> bool {
         if is_on(Mutant::AppendWithoutMatch) {
             return self.term(before.index).is_some();
         }
@@ -210,7 +223,7 @@ impl Log {
         entries: Vec<Entry>,
         committed: LogIndex,
     ) -> Option<LogIndex> {
-        if !self.may_follow(before) {
+        if !self.matches_leader(before) {
             return None;
         }
         let last_new = LogIndex(before.index.0 + entries.len() as u64);
@@ -247,16 +260,8 @@ impl Log {
         }
         // Terms never decrease, so a binary search works.
         let count = usize::try_from(at.0 - self.base.index.0).unwrap_or(usize::MAX);
-        let (mut low, mut high) = (0, count);
-        while low < high {
-            let middle = low + (high - low) / 2;
-            if term(&self.entries[middle]) <= limit {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        if let Some(found) = low.checked_sub(1) {
+        let matching = self.entries.partition_point(|entry| term(entry) <= limit).min(count);
+        if let Some(found) = matching.checked_sub(1) {
             return (index(&self.entries[found]), Some(term(&self.entries[found])));
         }
         if self.base.term <= limit {
@@ -272,15 +277,7 @@ impl Log {
         if after >= last {
             return Vec::new();
         }
-        limited(self.slice(after, last), max_bytes)
-    }
-
-    pub(crate) fn data_bytes(&self, after: LogIndex, upto: LogIndex) -> u64 {
-        let (after, upto) = (after.max(self.base.index), upto.min(self.last().index));
-        if after >= upto {
-            return 0;
-        }
-        self.slice(after, upto).map(|entry| data_bytes(entry) as u64).sum()
+        prefix_within(self.slice(after, last), max_bytes)
     }
 
     /// Raises the commit index, and never lowers it. Panics if `at` is past the end of the log,
@@ -349,7 +346,7 @@ impl Log {
             return Vec::new();
         }
         let upto = self.committed.min(self.stable);
-        let entries = limited(self.slice(self.applying, upto), max_bytes as u64);
+        let entries = prefix_within(self.slice(self.applying, upto), max_bytes as u64);
         if let Some(last) = entries.last() {
             self.applying = index(last);
         }
@@ -391,7 +388,7 @@ impl Log {
 
     /// Replaces the whole log with a snapshot.
     pub(crate) fn install(&mut self, snapshot: Snapshot, position: Position) {
-        assert!(position.index > self.committed, "a snapshot behind the log is not installed");
+        assert!(position.index > self.committed, "the snapshot must be ahead of the commit index");
         self.entries.clear();
         self.bytes = 0;
         self.base = position;
@@ -415,7 +412,7 @@ fn data_bytes(entry: &Entry) -> usize {
 }
 
 /// The longest prefix of `entries` that fits into `max_bytes`, but at least one entry.
-fn limited<'a>(entries: impl Iterator<Item = &'a Entry>, max_bytes: u64) -> Vec<Entry> {
+fn prefix_within<'a>(entries: impl Iterator<Item = &'a Entry>, max_bytes: u64) -> Vec<Entry> {
     let mut bytes = 0;
     let mut is_first = true;
     let fits = |entry: &&Entry| {

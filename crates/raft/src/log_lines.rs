@@ -23,7 +23,7 @@ const LOST_HEARTBEATS: u32 = 10;
 /// Consecutive heartbeat rounds in which a follower must reject entries that it had acknowledged,
 /// before a loss is reported. Rejections alone prove little: one delayed message causes a burst of
 /// rejections, and some of those may arrive after the acknowledgement.
-const LOST_REFUSALS: u32 = 5;
+const LOST_REJECTIONS: u32 = 5;
 
 /// A line for the process log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,10 +52,10 @@ impl fmt::Display for Lost {
         // The first two sentences are etcd's panic message, which operators search for.
         write!(
             f,
-            "tocommit({acknowledged}) is out of range [lastIndex({last})]. Was the raft log corrupted, \
-             truncated, or lost? Member {member} has acknowledged entries that are not in its data \
-             directory: remove it from the cluster (member remove {member}), and add it anew with an \
-             empty one"
+            "tocommit({acknowledged}) is out of range [lastIndex({last})]. Was the raft log \
+             corrupted, truncated, or lost? Member {member} has acknowledged entries that are not \
+             in its data directory: remove it from the cluster (member remove {member}), and add \
+             it again with an empty data directory"
         )
     }
 }
@@ -77,7 +77,7 @@ impl Raft {
     }
 
     /// Logs a line as it is, without the usual member ID prefix.
-    pub(crate) fn log_unquoted(&mut self, text: String) {
+    pub(crate) fn log_without_prefix(&mut self, text: String) {
         if self.log_lines.len() < LOG_LINES_MAX {
             self.log_lines.push(LogLine { is_warning: false, text });
         }
@@ -138,9 +138,9 @@ impl Raft {
 
     /// Counts a heartbeat whose commit index is past the end of this member's log, and reports a
     /// loss when that keeps happening.
-    pub(crate) fn note_beyond(&mut self, commit: LogIndex) {
-        self.beyond = self.beyond.saturating_add(1);
-        if self.beyond == LOST_HEARTBEATS {
+    pub(crate) fn count_heartbeat_past_log_end(&mut self, commit: LogIndex) {
+        self.heartbeats_past_log_end = self.heartbeats_past_log_end.saturating_add(1);
+        if self.heartbeats_past_log_end == LOST_HEARTBEATS {
             let last = self.log.last().index;
             self.lost = Some(Lost { member: self.config.id, acknowledged: commit, last });
         }
@@ -148,16 +148,16 @@ impl Raft {
 
     /// Whether a rejection shows that the sender's log ends before an index that it has
     /// acknowledged. Reports a loss when that keeps happening.
-    pub(crate) fn is_lost(&mut self, from: MemberId, last: LogIndex) -> bool {
+    pub(crate) fn detect_lost_entries(&mut self, from: MemberId, last: LogIndex) -> bool {
         let Some(progress) = self.tracker.progress_mut(from) else { return false };
         if last >= progress.matched {
             return false;
         }
-        if !std::mem::take(&mut progress.may_show_loss) {
+        if !std::mem::take(&mut progress.has_answered_heartbeat) {
             return true;
         }
-        progress.lost_signs = progress.lost_signs.saturating_add(1);
-        if progress.lost_signs == LOST_REFUSALS {
+        progress.loss_reports = progress.loss_reports.saturating_add(1);
+        if progress.loss_reports == LOST_REJECTIONS {
             let acknowledged = progress.matched;
             self.lost = Some(Lost { member: from, acknowledged, last });
         }

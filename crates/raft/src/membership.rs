@@ -12,7 +12,7 @@ impl Raft {
     /// Applies a committed configuration change. The caller passes a rejected change with member ID
     /// 0, and it has no effect.
     pub fn apply_conf_change(&mut self, change: &ConfChange) -> Result<ConfState, ConfChangeError> {
-        self.apply_conf_change_v2(&confchange::widened(change))
+        self.apply_conf_change_v2(&confchange::to_v2(change))
     }
 
     /// Applies a committed change of any number of members.
@@ -44,7 +44,7 @@ impl Raft {
             self.broadcast_append();
         } else {
             // Probe new members now instead of at the next heartbeat.
-            self.each_other(|raft, id| {
+            self.for_each_peer(|raft, id| {
                 raft.maybe_send_append(id, false);
             });
         }

@@ -12,7 +12,7 @@ pub(crate) fn to(to: MemberId, kind: MessageType) -> Message {
 }
 
 /// A rejection of type `kind` for `recipient`.
-pub(crate) fn refusal(recipient: MemberId, kind: MessageType, term: Term) -> Message {
+pub(crate) fn rejection(recipient: MemberId, kind: MessageType, term: Term) -> Message {
     Message { reject: Some(true), term: Some(term.0), ..to(recipient, kind) }
 }
 

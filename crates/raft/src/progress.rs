@@ -1,11 +1,11 @@
 //! The leader's replication state for one member, and how each message changes it.
 //!
 //! ```text
-//!            answer of success                       needs what is compacted
-//!  Probe ───────────────────────► Replicate ─────┐         │
-//!    ▲  one message at a time       │ a stream   └────► Snapshot: nothing is sent
-//!    └──── refusal, unreachable ────┘                       │
-//!    └──── snapshot reported ───────────────────────────────┘ (or: acknowledged -> Replicate)
+//!  Probe      ── append acknowledged ──────────────► Replicate
+//!  Replicate  ── append rejected, or unreachable ──► Probe
+//!  either     ── needed entries are compacted ─────► Snapshot
+//!  Snapshot   ── transfer reported ────────────────► Probe
+//!  Snapshot   ── snapshot acknowledged ────────────► Replicate
 //! ```
 //!
 //! *Invariants.*
@@ -48,9 +48,9 @@ pub struct Progress {
     /// Whether appends are paused until the member responds to an append or a heartbeat.
     pub(crate) is_held: bool,
     /// Consecutive heartbeat rounds in which the member rejected entries that it had acknowledged.
-    pub(crate) lost_signs: u32,
-    /// Whether the member has answered a heartbeat since `lost_signs` was last incremented.
-    pub(crate) may_show_loss: bool,
+    pub(crate) loss_reports: u32,
+    /// Whether the member has answered a heartbeat since `loss_reports` was last incremented.
+    pub(crate) has_answered_heartbeat: bool,
     /// The unacknowledged appends, in the `Replicate` state.
     pub(crate) inflights: Inflights,
 }
@@ -66,8 +66,8 @@ impl Progress {
             is_learner,
             sent_commit: LogIndex(0),
             is_held: false,
-            lost_signs: 0,
-            may_show_loss: false,
+            loss_reports: 0,
+            has_answered_heartbeat: false,
             inflights,
         }
     }
@@ -95,7 +95,7 @@ impl Progress {
         self.next = next;
         self.sent_commit = LogIndex(0);
         self.recent_active = false;
-        self.lost_signs = 0;
+        self.loss_reports = 0;
     }
 
     fn enter(&mut self, state: ProgressState) {
@@ -147,17 +147,19 @@ impl Progress {
     }
 
     /// Records a sent append with `count` entries and the commit index `commit`.
-    pub(crate) fn sent(&mut self, count: usize, bytes: u64, commit: LogIndex) {
+    pub(crate) fn sent(&mut self, count: usize, commit: LogIndex) {
         match self.state {
             ProgressState::Replicate => {
                 if count > 0 {
-                    self.inflights.add(LogIndex(self.next.0 + count as u64 - 1), bytes);
+                    self.inflights.add(LogIndex(self.next.0 + count as u64 - 1));
                     self.next.0 += count as u64;
                 }
                 self.is_held = self.inflights.is_full();
             }
             ProgressState::Probe => self.is_held |= count > 0,
-            ProgressState::Snapshot(_) => unreachable!("entries leave during a snapshot"),
+            ProgressState::Snapshot(_) => {
+                unreachable!("an append was sent during a snapshot transfer")
+            }
         }
         self.sent_commit = commit;
     }
@@ -173,7 +175,7 @@ impl Progress {
             return false;
         }
         self.matched = at;
-        self.lost_signs = 0;
+        self.loss_reports = 0;
         self.next = self.next.max(at.next());
         self.is_held = false;
         true
@@ -205,13 +207,13 @@ mod tests {
     use super::*;
 
     fn progress(state: ProgressState, matched: u64, next: u64) -> Progress {
-        let mut progress = Progress::new(LogIndex(next), false, Inflights::new(2, 0));
+        let mut progress = Progress::new(LogIndex(next), false, Inflights::new(2));
         (progress.state, progress.matched) = (state, LogIndex(matched));
         progress
     }
 
     #[test]
-    fn a_refusal_steps_back_to_the_hint_and_never_behind_the_match() {
+    fn a_rejection_moves_next_to_the_hint_but_not_below_the_match() {
         let mut probing = progress(ProgressState::Probe, 3, 10);
         assert!(!probing.refused(LogIndex(8), LogIndex(7)), "not the message on its way");
         assert!(probing.refused(LogIndex(9), LogIndex(5)));
@@ -225,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_followed_by_a_probe_behind_it_or_behind_the_match() {
+    fn probing_resumes_after_the_snapshot_or_after_the_match() {
         for (ok, next) in [(true, 21), (false, 4)] {
             let mut progress = progress(ProgressState::Replicate, 3, 10);
             progress.await_snapshot(LogIndex(20));
@@ -237,11 +239,11 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_held_while_its_window_is_full() {
+    fn replication_pauses_while_the_window_is_full() {
         let mut progress = progress(ProgressState::Replicate, 0, 1);
-        progress.sent(3, 10, LogIndex(0));
+        progress.sent(3, LogIndex(0));
         assert!(!progress.is_paused());
-        progress.sent(1, 10, LogIndex(0));
+        progress.sent(1, LogIndex(0));
         assert!(progress.is_paused() && !progress.takes_entries());
         assert_eq!(progress.next, LogIndex(5));
         assert!(progress.acknowledged(LogIndex(3)));

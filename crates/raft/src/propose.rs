@@ -25,16 +25,12 @@ pub enum ProposeError {
     /// No leader is known.
     #[error("no leader")]
     NoLeader,
-    #[error("this member does not forward proposals to the leader")]
-    NotForwarded,
     /// A leadership transfer is in progress.
     #[error("leadership is being transferred")]
     Transferring,
     /// This member has been removed.
-    #[error("not a member of the configuration")]
+    #[error("this member has been removed from the configuration")]
     Removed,
-    #[error("too many bytes are waiting to be committed")]
-    Uncommitted,
     /// The configuration change cannot be decoded.
     #[error("malformed configuration change")]
     Malformed,
@@ -78,9 +74,6 @@ impl Raft {
         match self.role {
             Role::Leader => self.append_proposals(entries).map(Some),
             Role::Follower if self.leader != MemberId::NONE => {
-                if self.config.disable_proposal_forwarding {
-                    return Err(ProposeError::NotForwarded);
-                }
                 self.forward(entries, from);
                 Ok(None)
             }
@@ -112,10 +105,10 @@ impl Raft {
             return Err(ProposeError::Transferring);
         }
         let first = self.log.last().index.next();
-        let (mut until, mut bytes) = (self.conf_change_until, 0);
+        let mut until = self.conf_change_until;
         for (entry, index) in entries.iter_mut().zip(first.0..) {
             if let Some(change) = change_of(entry)? {
-                let fits = until <= self.log.applied() && self.is_in_place(&change);
+                let fits = until <= self.log.applied() && self.is_valid_change(&change);
                 if fits || self.config.disable_conf_change_validation {
                     until.0 = index;
                 } else {
@@ -123,9 +116,7 @@ impl Raft {
                     *entry = Entry { r#type: Some(normal), ..Entry::default() };
                 }
             }
-            bytes += entry.data().len() as u64;
         }
-        self.reserve(bytes)?;
         self.conf_change_until = until;
         self.append_own(entries);
         self.broadcast_append();
@@ -134,19 +125,9 @@ impl Raft {
 
     /// Whether `change` is valid for the current configuration, which cannot change again before
     /// `change` is applied. An invalid change in the log would fail on every member.
-    fn is_in_place(&self, change: &ConfChangeV2) -> bool {
+    fn is_valid_change(&self, change: &ConfChangeV2) -> bool {
         confchange::leaves_joint(change) == change.changes.is_empty()
             && self.tracker.clone().change(change, self.log.last().index).is_ok()
-    }
-
-    fn reserve(&mut self, bytes: u64) -> Result<(), ProposeError> {
-        let max = self.config.uncommitted_bytes_max;
-        let sum = self.uncommitted_bytes + bytes;
-        if max != 0 && self.uncommitted_bytes > 0 && bytes > 0 && sum > max {
-            return Err(ProposeError::Uncommitted);
-        }
-        self.uncommitted_bytes = sum;
-        Ok(())
     }
 
     /// Proposes to leave a joint configuration with `auto_leave`, once entering it is applied.
@@ -189,7 +170,7 @@ fn change_of(entry: &Entry) -> Result<Option<ConfChangeV2>, ProposeError> {
     let change = match entry.r#type() {
         EntryType::EntryNormal => return Ok(None),
         EntryType::EntryConfChange => {
-            proto::decode::<ConfChange>(entry.data()).map(|change| confchange::widened(&change))
+            proto::decode::<ConfChange>(entry.data()).map(|change| confchange::to_v2(&change))
         }
         EntryType::EntryConfChangeV2 => proto::decode::<ConfChangeV2>(entry.data()),
     };

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_commit_index_is_what_a_majority_reached() {
+    fn the_commit_index_is_the_highest_index_on_a_majority() {
         let mut rng = base::Rng::new(3);
         for _ in 0..2_000 {
             let acknowledged: Vec<u64> = (0..8).map(|_| rng.below(6)).collect();
@@ -164,14 +164,14 @@ mod tests {
             (&[1, 2, 3], &[], &[2, 3], VoteResult::Lost),
         ];
         for (voters, yes, no, expected) in cases {
-            let log_lines = |id: MemberId| match id.0 {
+            let vote_of = |id: MemberId| match id.0 {
                 id if yes.contains(&id) => Some(true),
                 id if no.contains(&id) => Some(false),
                 _ => None,
             };
-            assert_eq!(majority(voters).vote(log_lines), expected, "{voters:?} {yes:?} {no:?}");
+            assert_eq!(majority(voters).vote(vote_of), expected, "{voters:?} {yes:?} {no:?}");
             let joint = Joint { incoming: majority(voters), outgoing: Majority::default() };
-            let alone = joint.vote(log_lines);
+            let alone = joint.vote(vote_of);
             assert_eq!(alone, expected, "the empty second set must not count: {voters:?}");
         }
     }

@@ -1,8 +1,8 @@
 //! The read index protocol: finds the index that must be applied before a read is linearizable.
 //!
 //! ```text
-//!   request ──► waiting ──────────────► unconfirmed ──────────────► answer: own state, or a
-//!               (first commit of        (a quorum answers a          message to who asked
+//!   request ──► waiting ──────────────► unconfirmed ──────────────► answer: a ReadState, or
+//!               (first commit of        (a quorum answers a          a message to the requester
 //!                the term)               heartbeat sent since)
 //! ```
 //!
@@ -99,7 +99,7 @@ impl Reads {
     }
 
     /// Whether a heartbeat round for reads is waiting for responses.
-    pub(crate) fn is_round_under_way(&self) -> bool {
+    pub(crate) fn is_round_in_progress(&self) -> bool {
         self.asked > self.confirmed
     }
 
@@ -148,7 +148,7 @@ impl Raft {
             if self.reads.waiting.len() < WAITING_MAX {
                 self.reads.waiting.push(request);
             }
-        } else if self.reads_alone() {
+        } else if self.can_read_without_quorum() {
             self.answer_read(request, committed);
         } else if self.reads.unconfirmed.len() < UNCONFIRMED_MAX {
             self.reads.unconfirmed.push_back((request, committed));
@@ -164,7 +164,7 @@ impl Raft {
 
     /// Whether new reads are waiting for the current heartbeat round to finish.
     pub fn has_held_reads(&self) -> bool {
-        self.heartbeat_due && self.reads.is_round_under_way()
+        self.heartbeat_due && self.reads.is_round_in_progress()
     }
 
     /// Lets the waiting reads start their heartbeat round before the current round has finished.
@@ -173,7 +173,7 @@ impl Raft {
     }
 
     /// Whether the leader may answer reads without confirming its leadership with a quorum.
-    fn reads_alone(&self) -> bool {
+    fn can_read_without_quorum(&self) -> bool {
         if is_on(Mutant::SkipReadRound) {
             return true;
         }
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_of_strangers_and_to_the_future_confirm_nothing_more() {
+    fn unknown_members_and_future_numbers_confirm_no_reads() {
         let (mut reads, voters) = reads_with(2);
         reads.acknowledge(MemberId(9), 2);
         assert!(take(&mut reads, &voters).is_empty());

@@ -13,8 +13,8 @@ use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use proto::raftpb::{ConfState, Message, MessageType, Snapshot, SnapshotMetadata};
 
-use crate::core::{Raft, Role, snapshot_position};
-use crate::log::Position;
+use crate::core::{Raft, Role};
+use crate::log::{Position, snapshot_position};
 use crate::message;
 use crate::progress::{Progress, ProgressState};
 
@@ -28,7 +28,7 @@ impl Raft {
             self.append_due = self.tracker.has_other_than(self.config.id);
             return;
         }
-        self.each_other(|raft, id| {
+        self.for_each_peer(|raft, id| {
             raft.maybe_send_append(id, true);
         });
     }
@@ -37,7 +37,7 @@ impl Raft {
     pub(crate) fn broadcast_heartbeat(&mut self) {
         self.heartbeat_due = false;
         let context = self.reads.heartbeat_context();
-        self.each_other(|raft, id| raft.send_heartbeat(id, context.clone()));
+        self.for_each_peer(|raft, id| raft.send_heartbeat(id, context.clone()));
     }
 
     /// Sends the heartbeats and appends that were batched since the last call.
@@ -47,18 +47,18 @@ impl Raft {
         }
         if std::mem::take(&mut self.append_due) {
             let committed = self.log.committed();
-            self.each_other(|raft, id| {
-                let is_news = raft
+            self.for_each_peer(|raft, id| {
+                let has_new_commit = raft
                     .tracker
                     .progress(id)
                     .is_some_and(|progress| progress.can_learn_commit(committed));
-                raft.maybe_send_append(id, is_news);
+                raft.maybe_send_append(id, has_new_commit);
                 raft.send_appends(id);
             });
         }
     }
 
-    pub(crate) fn each_other(&mut self, mut act: impl FnMut(&mut Self, MemberId)) {
+    pub(crate) fn for_each_peer(&mut self, mut act: impl FnMut(&mut Self, MemberId)) {
         let mut id = MemberId::NONE;
         while let Some(next) = self.tracker.member_after(id) {
             id = next;
@@ -93,9 +93,8 @@ impl Raft {
         if entries.is_empty() && !if_empty {
             return false;
         }
-        let bytes = entries.iter().map(|entry| entry.data().len() as u64).sum();
         let commit = self.log.committed();
-        progress.sent(entries.len(), bytes, commit);
+        progress.sent(entries.len(), commit);
         self.send(Message {
             index: Some(before.0),
             log_term: Some(before_term.0),
@@ -132,7 +131,7 @@ impl Raft {
         let index = self.log.applied().max(base);
         let term = self.log.term(index).unwrap_or_default();
         let conf_state = self.tracker.configuration().conf_state();
-        described_snapshot(Position { index, term }, conf_state, None)
+        build_snapshot(Position { index, term }, conf_state, None)
     }
 
     /// Records a snapshot of this member's state at `at`, for followers that need compacted
@@ -150,13 +149,13 @@ impl Raft {
             return None;
         }
         let position = Position { index: at, term: self.log.term(at)? };
-        self.snapshot = Some(described_snapshot(position, conf_state, Some(data)));
+        self.snapshot = Some(build_snapshot(position, conf_state, Some(data)));
         Some(position)
     }
 
     fn send_heartbeat(&mut self, to: MemberId, context: Option<Bytes>) {
         let Some(progress) = self.tracker.progress_mut(to) else { return };
-        let commit = known_commit(progress, self.log.committed());
+        let commit = safe_commit(progress, self.log.committed());
         progress.sent_commit = commit;
         let kind = MessageType::MsgHeartbeat;
         self.send(Message { commit: Some(commit.0), context, ..message::to(to, kind) });
@@ -171,7 +170,7 @@ impl Raft {
         let Some(progress) = self.tracker.progress_mut(from) else { return };
         progress.recent_active = true;
         if message.reject() {
-            self.step_refusal(message, from);
+            self.step_rejection(message, from);
             return;
         }
         let was_probed = progress.state == ProgressState::Probe && progress.matched == index;
@@ -207,9 +206,9 @@ impl Raft {
     }
 
     /// Handles a rejection: the member lacks the entry that precedes the append.
-    fn step_refusal(&mut self, message: &Message, from: MemberId) {
+    fn step_rejection(&mut self, message: &Message, from: MemberId) {
         let mut hint = LogIndex(message.reject_hint());
-        if self.is_lost(from, hint) {
+        if self.detect_lost_entries(from, hint) {
             // The member lost entries, so no append would fit. The next heartbeat probes again.
             return;
         }
@@ -233,7 +232,7 @@ impl Raft {
         let Some(progress) = self.tracker.progress_mut(from) else { return };
         progress.recent_active = true;
         progress.is_held = false;
-        progress.may_show_loss = true;
+        progress.has_answered_heartbeat = true;
         if progress.matched < last || progress.state == ProgressState::Probe {
             self.maybe_send_append(from, true);
         }
@@ -262,11 +261,11 @@ impl Raft {
 
 /// The commit index that is safe to send to a member. It is capped at the matched index, because
 /// the member's later entries may differ from the leader's.
-fn known_commit(progress: &Progress, committed: LogIndex) -> LogIndex {
+fn safe_commit(progress: &Progress, committed: LogIndex) -> LogIndex {
     if is_on(Mutant::HeartbeatCommitsAll) { committed } else { progress.matched.min(committed) }
 }
 
-fn described_snapshot(at: Position, conf_state: ConfState, data: Option<Bytes>) -> Snapshot {
+fn build_snapshot(at: Position, conf_state: ConfState, data: Option<Bytes>) -> Snapshot {
     let (index, term) = (Some(at.index.0), Some(at.term.0));
     let metadata = SnapshotMetadata { conf_state: Some(conf_state), index, term };
     Snapshot { data, metadata: Some(metadata) }

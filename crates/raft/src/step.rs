@@ -24,10 +24,10 @@ pub(crate) const NUMBER_MAX: u64 = u64::MAX / 2;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum StepError {
     /// The message type is internal to a member.
-    #[error("message {0:?} may not come from outside")]
+    #[error("message type {0:?} is internal and cannot come from another member")]
     Local(MessageType),
     /// The message is a response from a sender that is not a member.
-    #[error("an answer from {0}, which is no member")]
+    #[error("response from {0}, which is not a member")]
     UnknownMember(MemberId),
     /// A proposal that was forwarded to this member was dropped.
     #[error("proposal dropped: {0}")]
@@ -53,7 +53,7 @@ impl Raft {
             // Proposals and read requests carry no term.
             MessageType::MsgProp => return self.step_proposals(message.entries, from),
             MessageType::MsgReadIndex => {
-                self.step_read_request(from, only_data(&message)?);
+                self.step_read_request(from, read_context(&message)?);
                 return Ok(());
             }
             _ => {}
@@ -66,7 +66,7 @@ impl Raft {
             self.step_older_term(kind, from);
             return Ok(());
         }
-        self.step_present_term(message, kind, from)
+        self.step_current_term(message, kind, from)
     }
 
     /// Rejects terms and senders that no correct member would ever use.
@@ -77,7 +77,7 @@ impl Raft {
         from: MemberId,
     ) -> Result<(), StepError> {
         if message.term() > NUMBER_MAX {
-            return Err(StepError::Malformed("a term out of reach"));
+            return Err(StepError::Malformed("the term is too large"));
         }
         let from_self = match kind {
             // A member sends these to itself after a disk write, or gets them forwarded back.
@@ -90,17 +90,17 @@ impl Raft {
             _ => false,
         };
         if from == self.config.id && !from_self {
-            return Err(StepError::Malformed("a member does not send this to itself"));
+            return Err(StepError::Malformed("a member never sends this message type to itself"));
         }
         // Only proposals and read requests may have no sender, which stands for this member.
         let is_anonymous = matches!(kind, MessageType::MsgProp | MessageType::MsgReadIndex);
         if from == MemberId::NONE && !is_anonymous {
-            return Err(StepError::Malformed("a message from nobody"));
+            return Err(StepError::Malformed("the message has no sender"));
         }
         Ok(())
     }
 
-    fn step_present_term(
+    fn step_current_term(
         &mut self,
         message: Message,
         kind: MessageType,
@@ -135,7 +135,7 @@ impl Raft {
                 self.run_for_leader(MessageType::MsgVote, true);
             }
             (Role::Follower, MessageType::MsgReadIndexResp) => {
-                let (index, context) = (LogIndex(message.index()), only_data(&message)?);
+                let (index, context) = (LogIndex(message.index()), read_context(&message)?);
                 self.reads.push_ready(ReadState { index, context });
             }
             _ => {}
@@ -192,7 +192,7 @@ impl Raft {
             // candidate could stay behind the term of a rival that cannot win, and keep failing for
             // as long as both time out at the same rate.
             MessageType::MsgPreVote | MessageType::MsgVote => {
-                self.send(message::refusal(from, message::vote_response(kind), self.term));
+                self.send(message::rejection(from, message::vote_response(kind), self.term));
             }
             _ => {}
         }
@@ -202,7 +202,8 @@ impl Raft {
         let from = MemberId(message.from());
         let is_pre_vote = kind == MessageType::MsgPreVote;
         let answer = message::vote_response(kind);
-        let is_granted = self.has_vote_for(message, is_pre_vote) && self.may_lead(message);
+        let is_granted =
+            self.can_vote_for(message, is_pre_vote) && self.is_candidate_up_to_date(message);
         self.log_vote_request(if is_granted { "cast" } else { "rejected" }, message, "");
         if is_granted {
             // Respond with the requested term, because a pre-vote is for a future term.
@@ -212,12 +213,12 @@ impl Raft {
                 self.vote = from;
             }
         } else {
-            self.send(message::refusal(from, answer, self.term));
+            self.send(message::rejection(from, answer, self.term));
         }
     }
 
     /// Whether this member is still free to vote for the sender in the requested term.
-    fn has_vote_for(&self, message: &Message, is_pre_vote: bool) -> bool {
+    fn can_vote_for(&self, message: &Message, is_pre_vote: bool) -> bool {
         if is_on(Mutant::VoteTwice) {
             return true;
         }
@@ -227,7 +228,7 @@ impl Raft {
     }
 
     /// Whether the candidate's log is at least as up to date as this member's.
-    fn may_lead(&self, message: &Message) -> bool {
+    fn is_candidate_up_to_date(&self, message: &Message) -> bool {
         if is_on(Mutant::VoteForOlderLog) {
             return true;
         }
@@ -237,7 +238,7 @@ impl Raft {
 
     fn step_proposals(&mut self, entries: Vec<Entry>, from: MemberId) -> Result<(), StepError> {
         if entries.is_empty() {
-            return Err(StepError::Malformed("a proposal without entries"));
+            return Err(StepError::Malformed("the proposal has no entries"));
         }
         self.propose_entries(entries, from)?;
         Ok(())
@@ -252,7 +253,11 @@ impl Raft {
     ) -> Result<(), StepError> {
         match self.role {
             // A term never has two leaders, so the message is forged or misrouted.
-            Role::Leader => return Err(StepError::Malformed("another leader in the same term")),
+            Role::Leader => {
+                return Err(StepError::Malformed(
+                    "the sender claims to lead the term that this member leads",
+                ));
+            }
             Role::Follower => {
                 self.election_elapsed = 0;
                 self.leader = from;
@@ -268,9 +273,9 @@ impl Raft {
 }
 
 /// The context of a read request or response, which is the data of its only entry.
-fn only_data(message: &Message) -> Result<Bytes, StepError> {
+fn read_context(message: &Message) -> Result<Bytes, StepError> {
     match message.entries.as_slice() {
         [request] => Ok(request.data.clone().unwrap_or_default()),
-        _ => Err(StepError::Malformed("a read request needs one entry")),
+        _ => Err(StepError::Malformed("a read request must have exactly one entry")),
     }
 }

@@ -84,35 +84,23 @@ impl Configuration {
     }
 }
 
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Window {
-    pub(crate) messages_max: usize,
-    pub(crate) bytes_max: u64,
-}
-
-impl Window {
-    pub(crate) fn open(self) -> Inflights {
-        Inflights::new(self.messages_max, self.bytes_max)
-    }
-}
-
 /// The configuration with the progress and the votes of its members.
 #[derive(Debug, Clone)]
 pub struct Tracker {
     pub(crate) configuration: Configuration,
     pub(crate) progress: BTreeMap<MemberId, Progress>,
-    pub(crate) window: Window,
+    inflight_messages_max: usize,
     votes: BTreeMap<MemberId, bool>,
 }
 
 impl Tracker {
     /// Creates a tracker without members. Each member may have at most `inflight_messages_max`
     /// unacknowledged appends.
-    pub fn new(inflight_messages_max: usize, inflight_bytes_max: u64) -> Self {
+    pub fn new(inflight_messages_max: usize) -> Self {
         Self {
             configuration: Configuration::default(),
             progress: BTreeMap::new(),
-            window: Window { messages_max: inflight_messages_max, bytes_max: inflight_bytes_max },
+            inflight_messages_max,
             votes: BTreeMap::new(),
         }
     }
@@ -140,7 +128,8 @@ impl Tracker {
     pub(crate) fn new_progress(&self, last: LogIndex, is_learner: bool) -> Progress {
         // Until its first response, assume that the member has all entries but the last.
         let next = LogIndex(last.0.max(1));
-        let mut progress = Progress::new(next, is_learner, self.window.open());
+        let mut progress =
+            Progress::new(next, is_learner, Inflights::new(self.inflight_messages_max));
         // Otherwise a quorum check could fail before the new member had a chance to respond.
         progress.recent_active = true;
         progress

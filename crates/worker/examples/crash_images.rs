@@ -40,7 +40,8 @@ const LIVES_MAX: u64 = 4;
 
 /// Excludes requests that crash etcd, and requests whose effect would differ between Quorate and
 /// etcd opening the same image at different times.
-const KINDS: Kinds = Kinds { short_leases: false, members: false, deadly: false, newest: false };
+const KINDS: Kinds =
+    Kinds { short_leases: false, members: false, crashes_etcd: false, newest: false };
 
 /// The disk image after the seed's last power loss; `None` if the member was not created yet.
 fn image(seed: u64) -> Result<Option<(Image, Value)>, String> {

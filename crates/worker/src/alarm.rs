@@ -20,20 +20,20 @@ pub(crate) struct SpaceAlarm {
     member: MemberId,
     ids: Arc<RequestIds>,
     /// When the alarm was last requested.
-    asked: Option<Moment>,
+    requested_at: Option<Moment>,
 }
 
 impl SpaceAlarm {
     pub(crate) const fn new(member: MemberId, ids: Arc<RequestIds>) -> Self {
-        Self { member, ids, asked: None }
+        Self { member, ids, requested_at: None }
     }
 
     /// Returns the proposal that raises the alarm, unless an earlier proposal is still in flight.
     pub(crate) fn ask(&mut self, now: Moment) -> Option<Input> {
-        if self.asked.is_some_and(|at| now.since(at) < RETRY) {
+        if self.requested_at.is_some_and(|at| now.since(at) < RETRY) {
             return None;
         }
-        self.asked = Some(now);
+        self.requested_at = Some(now);
         let id = self.ids.next();
         let request = InternalRaftRequest {
             header: Some(RequestHeader { id: id.get(), ..RequestHeader::default() }),

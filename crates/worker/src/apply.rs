@@ -2,8 +2,8 @@
 //! callers in the right order.
 //!
 //! ```text
-//!  effect ─► entries, one by one ─► members ─► receipt ─► changes of members ─► a slice of a
-//!            (callers)                        (the node)  (callers)             compaction, if due
+//!  apply entries and ─► update the ─► send the receipt ─► answer membership ─► remove a slice of
+//!  answer callers       transport     to the node         changes              compacted rows
 //! ```
 //!
 //! *Invariants.*
@@ -201,7 +201,7 @@ impl ApplyWorker {
     /// Reports the waiting batches as applied, since the installed database includes them.
     fn resume(&mut self, listener: &mut dyn Listener) {
         for index in self.halted.take().into_iter().flatten() {
-            assert!(index <= self.store.applied().0, "the new state lacks what was to be applied");
+            assert!(index <= self.store.applied().0, "the installed database lacks entries");
             listener.input(Input::Applied(ApplyReceipt::Entries {
                 index,
                 // The node takes the configuration from the snapshot.
@@ -360,8 +360,7 @@ impl ApplyWorker {
     /// Replaces all state with a received database. The old database is closed once its last view
     /// is dropped and the commit worker has taken the new database from the exchange.
     fn install(&mut self, snapshot: &Snapshot, now: Moment) -> Result<ApplyReceipt, Fatal> {
-        let index = snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index());
-        let index = LogIndex(index);
+        let index = raft::snapshot_position(snapshot).index;
         let database = put_in_place(&self.files, index)?;
         self.store.replace(database.view(), now).map_err(ReceivedError::from)?;
         old_members::correct_installed(&mut self.store, snapshot);

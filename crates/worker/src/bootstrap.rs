@@ -1,11 +1,10 @@
 //! Creates the data directory of a new member, or opens an existing Quorate or etcd directory.
 //!
 //! ```text
-//!  create: metadata, one conf change a member ─► wal      (which makes the member an existing one)
-//!  join:   metadata alone ─► wal                          (the cluster's leader sends the rest)
-//!  open:   wal snapshots ─► all is read, checked ─► wal, durable ─► database (or a received one
-//!          in its files) ─► store
-//!  alone:  uncommitted entries dropped, the other members removed ─► wal
+//!  create:        write a log with the metadata and one conf change per member
+//!  join:          write a log with only the metadata; the leader sends the entries
+//!  open:          read and check everything ─► sync the log ─► open the database ─► load the store
+//!  leave_others:  drop uncommitted entries ─► log the removal of all other members
 //! ```
 //!
 //! *Invariants.*
@@ -43,10 +42,10 @@ use store::{Member, Store, StoreOptions};
 use thiserror::Error;
 
 use crate::damaged::{self, Damaged};
-pub use crate::found::check_new;
-use crate::found::{Found, check_database, check_log, last_entry};
-use crate::old::{Inspection, V2Data, V2Source};
+pub use crate::inspect::check_new;
+use crate::inspect::{Found, check_database, check_log, last_entry};
 use crate::old_members::OldMembers;
+use crate::v2_migration::{Inspection, LastSnapshot, V2Data};
 
 /// The reasons why a member cannot start. Each message is a single line.
 #[derive(Debug, Error)]
@@ -74,10 +73,10 @@ pub enum StartError {
     #[error(transparent)]
     State(#[from] store::OpenError),
     /// A membership change in the log cannot be decoded.
-    #[error("write-ahead log: a change of the members is not etcd's: {0}")]
+    #[error("write-ahead log: cannot decode a membership change: {0}")]
     ConfChange(proto::DecodeError),
     /// The log's metadata record, which identifies the member, cannot be decoded.
-    #[error("write-ahead log: the metadata record is not etcd's: {0}")]
+    #[error("write-ahead log: cannot decode the metadata record: {0}")]
     Metadata(proto::DecodeError),
     /// The database is older than the snapshot that the log begins with, and the database that was
     /// received with that snapshot is missing.
@@ -94,8 +93,8 @@ pub enum StartError {
     /// The database has entries that are missing from the log. New entries would reuse their
     /// indexes and be skipped as already applied. etcd starts anyway, and loses writes.
     #[error(
-        "write-ahead log: {}: it ends at entry {last}, but the database has entry {database}: the \
-         end of the log is lost; {REMEDY}",
+        "write-ahead log: {}: the log ends at entry {last}, but the database has entry {database}: \
+         the end of the log is lost; {REMEDY}",
         dir.display(),
         REMEDY = storage::REMEDY
     )]
@@ -121,7 +120,7 @@ pub enum StartError {
     /// The directory has v2 keys from an older etcd, and the v2 API is not enabled.
     #[error(
         "{0} has keys of the v2 API ({census}), which would be lost: start with --enable-v2 to \
-         serve them, or make them keys of v3 by `quorate utl v2-to-v3 --data-dir {0}`",
+         serve them, or convert them to v3 keys with `quorate utl v2-to-v3 --data-dir {0}`",
         dir.display()
     )]
     KeysNotServed {
@@ -133,9 +132,9 @@ pub enum StartError {
     /// The directory has v2 keys from an older etcd, which cannot be imported because the cluster
     /// has several members.
     #[error(
-        "{0} has keys of the v2 API ({census}) and is of a cluster of several members, who could \
-         take them up each in another state: stop all of them, start this one with \
-         --force-new-cluster, and add the others again with empty directories",
+        "{0} has keys of the v2 API ({census}) and belongs to a cluster of several members, \
+         which could each import a different state: stop all members, start this member with \
+         --force-new-cluster, and add the others again with empty data directories",
         dir.display()
     )]
     KeysOfSeveral {
@@ -154,9 +153,9 @@ pub enum StartError {
     /// The database belongs to another cluster: it does not list the log's member, although its
     /// index is past the entry that added that member.
     #[error(
-        "database: {}: it is of another cluster than the log: its members are {members}, and the log \
-         is of member {own}. Was a restored database copied over the old one? A restored directory \
-         is to be used whole; {REMEDY}",
+        "database: {}: the database belongs to another cluster than the log: it lists the members \
+         {members}, but the log belongs to member {own}. Was a restored database copied over the \
+         old one? Use the whole restored directory; {REMEDY}",
         path.display(),
         REMEDY = storage::REMEDY
     )]
@@ -170,8 +169,8 @@ pub enum StartError {
     },
     /// The directory has a database or a snapshot, but no log.
     #[error(
-        "write-ahead log: {}: there is none, but {found} is there: the directory was copied in \
-         part, or the log is elsewhere (--wal-dir); {REMEDY}",
+        "write-ahead log: {}: the log is missing, but {found} exists: the data directory was only \
+         partly copied, or the log is elsewhere (--wal-dir); {REMEDY}",
         dir.display(),
         REMEDY = storage::REMEDY
     )]
@@ -183,8 +182,8 @@ pub enum StartError {
     },
     /// The directory holds the temporary files of an unfinished restore.
     #[error(
-        "{}: left by a restore that was interrupted, or of one that still goes on; remove it and restore \
-         again, or only remove it for a member without data",
+        "{}: left by a restore that was interrupted or is still running; remove this directory \
+         and restore again, or just remove it to start a member without data",
         .0.display()
     )]
     Unfinished(PathBuf),
@@ -196,12 +195,13 @@ pub enum StartError {
     DuplicateMember,
     /// The creation of the directory was interrupted, and cannot be completed with this
     /// configuration.
-    #[error("the log has no entries and the database no members: the directory was left half made")]
+    #[error(
+        "the log has no entries and the database has no members, because creating the data \
+         directory was interrupted; remove the directory and start again"
+    )]
     Interrupted,
     /// `--force-new-cluster` was given for a member that was removed from its cluster.
-    #[error(
-        "member {0} was removed from its cluster: --force-new-cluster cannot make a cluster of it"
-    )]
+    #[error("member {0} was removed from its cluster, so --force-new-cluster cannot use its data")]
     Removed(MemberId),
     /// Raft rejects the restored state as inconsistent.
     #[error("{0}")]
@@ -263,7 +263,7 @@ pub struct Opened {
     pub wal: Wal,
     /// The snapshot files.
     pub snapshots: Snapshots,
-    /// The database.
+    /// The open database file.
     pub database: Database,
     /// The store that was loaded from the database.
     pub store: Store,
@@ -448,7 +448,7 @@ pub fn open(
     let is_unconfirmed = role == Role::UnconfirmedMember;
     let role = if is_unconfirmed { Role::Member } else { role };
     let at = wal::snapshots(&**disk, dir.wal())?.pop().unwrap_or_default();
-    let files = V2Source { disk, dir, at: &at };
+    let files = LastSnapshot { disk, dir, at: &at };
     let (mut found, founders) = match Found::inspect(disk, dir, options, LogIndex(at.index())) {
         Err(StartError::DatabaseBehind { database: LogIndex(0), snapshot }) => {
             let founders = files.founders();
@@ -461,7 +461,7 @@ pub fn open(
     let identity = check_log(dir, &log, &at, found.index())?;
     let store = store(identity);
     let mut inspected = found.load(&store, now)?;
-    let (found, damage) = damaged::judge(found, role, files, &log, store.learners_max)?;
+    let (found, damage) = damaged::check_repairable(found, role, files, &log, store.learners_max)?;
     if let Some(store) = &inspected {
         check_database(dir, identity.member, store, &log, &at)?;
     }

@@ -52,7 +52,7 @@ impl CommitWorker {
         };
         let mut changed = false;
         if let Some(frozen) = frozen {
-            assert!(frozen.upto == upto, "the commit is of other changes");
+            assert!(frozen.upto == upto, "the frozen changes have an unexpected index");
             self.database.commit(frozen.batch_in_steps(self.database.pause()))?;
             self.committed = Some(frozen);
             changed = true;
@@ -65,7 +65,7 @@ impl CommitWorker {
             self.exchange.put_snapshot_view(upto, self.database.view());
         }
         let snapshot = snapshot.then(|| {
-            assert!(document.index == upto, "the members are of another point");
+            assert!(document.index == upto, "the membership document has an unexpected index");
             Box::new(Snapshot {
                 data: Some(snap::document(&document)),
                 metadata: Some(SnapshotMetadata {

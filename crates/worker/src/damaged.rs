@@ -14,10 +14,10 @@ use store::membership::Membership;
 use store::schema::ConfStateRow;
 
 use crate::bootstrap::{Role, StartError};
-use crate::found::Found;
-use crate::old::V2Source;
+use crate::inspect::Found;
+use crate::v2_migration::LastSnapshot;
 
-/// What a member with a damaged database starts with.
+/// The state that a member starts with when its database is damaged.
 pub(crate) struct Damaged {
     /// The error that the member exits with if the repair fails.
     pub(crate) line: String,
@@ -28,10 +28,10 @@ pub(crate) struct Damaged {
 }
 
 /// Fails on a damaged database, unless the cluster has other members that could send a copy.
-pub(crate) fn judge(
+pub(crate) fn check_repairable(
     found: Found,
     role: Role,
-    files: V2Source<'_>,
+    files: LastSnapshot<'_>,
     log: &Locked,
     learners_max: usize,
 ) -> Result<(Found, Option<Damaged>), StartError> {
@@ -49,7 +49,7 @@ pub(crate) fn judge(
 
 /// The members as of the commit index of the log; `None` when they cannot be known.
 fn rebuild_members(
-    files: V2Source<'_>,
+    files: LastSnapshot<'_>,
     log: &Locked,
     learners_max: usize,
 ) -> Option<(Membership, ConfStateRow)> {

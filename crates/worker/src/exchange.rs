@@ -36,7 +36,10 @@ pub struct Exchange {
 impl Exchange {
     pub(crate) fn put_frozen(&self, frozen: FrozenState) {
         let before = self.frozen.lock().replace(frozen);
-        assert!(before.is_none_or(|before| before.frozen.is_none()), "changes were lost");
+        assert!(
+            before.is_none_or(|before| before.frozen.is_none()),
+            "frozen changes were never committed"
+        );
     }
 
     pub(crate) fn take_frozen(&self) -> Option<FrozenState> {

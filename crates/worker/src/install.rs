@@ -48,7 +48,7 @@ pub enum ReceivedError {
     #[error("received database: {0}")]
     State(#[from] store::OpenError),
     /// The index of the database differs from the index in the snapshot message.
-    #[error("received database: it has entry {found}, the snapshot is at {expected}")]
+    #[error("received database: its last entry is {found}, but the snapshot is at {expected}")]
     Index {
         /// The index of the last entry in the database.
         found: LogIndex,

@@ -3,9 +3,9 @@
 //!
 //! ```text
 //!            ┌─ log ────► LogWorker     Wal, snapshot files
-//!  pump::Pump┼─ apply ──► ApplyWorker   Store            ─┐ Exchange: frozen changes there,
-//!   (Node)   └─ commit ─► CommitWorker  bolt::Database   ─┘          the new view back
-//!                                                                    views for snapshots to send
+//!  pump::Pump┼─ apply ──► ApplyWorker   Store            ─┐ Exchange: frozen changes,
+//!   (Node)   └─ commit ─► CommitWorker  bolt::Database   ─┘          committed views,
+//!                                                                    views for snapshots,
 //!                                                                    a received database
 //! ```
 //!
@@ -25,13 +25,13 @@ pub mod bootstrap;
 mod commit;
 mod damaged;
 mod exchange;
-mod found;
+mod inspect;
 mod install;
 mod log;
-mod old;
 mod old_members;
 pub mod pump;
 mod sweep;
+mod v2_migration;
 
 use node::{Finder, Input};
 use thiserror::Error;

@@ -8,14 +8,14 @@
 //! *Invariants.* Nothing here writes to the disk.
 //!
 //! *Absent.* Asking the other members for their versions (`discovery::old_peers`). The keys of the
-//! v2 API (`old`).
+//! v2 API (`v2_migration`).
 //!
 //! *Contract.* `Recover` in `server/etcdserver/api/membership/cluster.go` of etcd v3.5.
 
 use std::collections::BTreeMap;
 
+use base::MemberId;
 use base::limits::PEER_VERSION_MIN;
-use base::{LogIndex, MemberId};
 use proto::raftpb::Snapshot;
 use storage::wal::Locked;
 use store::membership::Membership;
@@ -23,12 +23,12 @@ use store::v2::Old;
 use store::{Member, Store, Version};
 
 use crate::install::ReceivedError;
-use crate::old::{FIRST_WITHOUT, V2Source};
+use crate::v2_migration::{FIRST_WITHOUT_V2, LastSnapshot};
 
 /// Every release sets this cluster version while the version of some member is unknown.
 const UNDECIDED: (u64, u64) = (3, 0);
 
-/// What the snapshot and the log of an older etcd say about the members.
+/// The members according to the snapshot and the log of an older etcd.
 pub(crate) struct OldMembers {
     /// The members as of the last entry that the database has.
     pub(crate) applied: Membership,
@@ -39,7 +39,7 @@ pub(crate) struct OldMembers {
 impl OldMembers {
     /// Reads the members. Returns `None` unless the cluster may have members older than 3.6.
     pub(crate) fn read(
-        files: V2Source<'_>,
+        files: LastSnapshot<'_>,
         log: &Locked,
         state: Option<&Store>,
         own: MemberId,
@@ -47,7 +47,7 @@ impl OldMembers {
     ) -> Option<Self> {
         let stored = state.and_then(cluster_version);
         let is_old = match stored {
-            Some(version) if version > UNDECIDED => version < FIRST_WITHOUT,
+            Some(version) if version > UNDECIDED => version < FIRST_WITHOUT_V2,
             _ => {
                 let is_old_record = files.at.index() > 0 && files.at.conf_state.is_none();
                 is_old_record || log.entries().iter().any(store::is_legacy_entry)
@@ -90,8 +90,7 @@ fn cluster_version(store: &Store) -> Option<(u64, u64)> {
 
 /// The v2 store that was sent with a snapshot, if it has one.
 fn v2_store(snapshot: &Snapshot) -> Option<Old> {
-    let index = snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index());
-    Old::read(snapshot.data(), LogIndex(index)).ok()
+    Old::read(snapshot.data(), raft::snapshot_position(snapshot).index).ok()
 }
 
 /// Rejects a leader's snapshot that has v2 keys. Those keys are not in the accompanying database,
@@ -105,7 +104,7 @@ pub fn check_snapshot(snapshot: &Snapshot) -> Result<(), ReceivedError> {
 
 /// Corrects the members of a store that has just installed the database of this snapshot.
 pub(crate) fn correct_installed(store: &mut Store, snapshot: &Snapshot) {
-    if cluster_version(store).is_some_and(|version| version < FIRST_WITHOUT)
+    if cluster_version(store).is_some_and(|version| version < FIRST_WITHOUT_V2)
         && let Some(old) = v2_store(snapshot)
     {
         store.correct_members(old.membership());

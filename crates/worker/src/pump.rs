@@ -224,6 +224,5 @@ impl Pump {
 
 /// The index of the snapshot in a `MsgSnap`.
 pub fn snapshot_index(message: &Message) -> LogIndex {
-    let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
-    LogIndex(metadata.map_or(0, |metadata| metadata.index()))
+    message.snapshot.as_ref().map(raft::snapshot_position).unwrap_or_default().index
 }

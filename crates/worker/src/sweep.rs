@@ -13,7 +13,7 @@ use std::time::Duration;
 use base::{Moment, Revision};
 
 /// Without a configured pause, the pause after a slice is this many times the slice's duration.
-const REST: u32 = 3;
+const PAUSE_FACTOR: u32 = 3;
 
 /// The number of uncommitted changes above which a compaction waits. It is below the number that
 /// triggers an early commit, so a compaction causes no extra commits that compete with the log.
@@ -48,7 +48,7 @@ impl Sweep {
 
     /// Schedules the next slice after one has finished. Returns whether the node is due a receipt.
     pub(crate) fn swept(&mut self, now: Moment, took: Duration, pause: Option<Duration>) -> bool {
-        self.next = now + pause.unwrap_or(took * REST);
+        self.next = now + pause.unwrap_or(took * PAUSE_FACTOR);
         let is_due = now - self.reported >= RECEIPT_INTERVAL;
         if is_due {
             self.reported = now;
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slice_is_followed_by_a_rest_and_few_are_reported() {
+    fn slices_are_paced_and_receipts_rate_limited() {
         let at = |ms: u64| Moment::from_nanos(ms * 1_000_000);
         let ms = Duration::from_millis;
         let mut sweep = Sweep::new(Revision(7), at(100));

@@ -7,10 +7,12 @@ use base::{LogIndex, MemberId, RequestId, limits};
 use proto::raftpb::{ConfChange, Entry, EntryType, Message, MessageType};
 use raft::ProposeError;
 
+use super::work::Postponed;
 use super::{Node, request_timeout};
 use crate::effect::Completion;
 use crate::held::Proposal;
 use crate::leader::Leadership;
+use crate::report::DroppedChange;
 use crate::requests::{Rejected, membership};
 
 /// The size of unapplied entries above which new proposals are rejected.
@@ -20,37 +22,20 @@ const UNAPPLIED_BYTES_MAX: usize = 256 << 20;
 /// Further changes are replaced with empty entries, as in etcd.
 const CHANGES_MAX: usize = 64;
 
-/// A forwarded membership change that was kept out of the log, because it would crash etcd members.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DroppedChange {
-    /// The member that forwarded the change.
-    pub asked_by: MemberId,
-    /// Why the change is invalid.
-    pub reason: String,
-}
-
-/// A membership change that waits for the previous change to be applied.
-pub(super) enum Postponed {
-    /// A change requested by a client of this member.
-    Own(RequestId, Box<ConfChange>),
-    /// A change forwarded by another member.
-    Forwarded(Box<Message>),
-}
-
 impl Node {
     pub(super) fn propose(&mut self, id: RequestId, proposal: Proposal) {
         let crashes_members = match &proposal {
             Proposal::Request(_) => false,
             Proposal::Change(change) => membership::check(change).is_err(),
         };
-        let refused = self.cannot_take_in().or(crashes_members.then_some(Rejected::MemberBadUrls));
+        let refused = self.admission_error().or(crashes_members.then_some(Rejected::MemberBadUrls));
         if let Some(reason) = refused {
             self.completions.push(Completion::Refused { id, reason });
             return;
         }
         let proposal = match proposal {
             Proposal::Change(change) if !self.raft.takes_changes() && self.may_postpone() => {
-                self.postpone(Postponed::Own(id, change));
+                self.changes.push_back(Postponed::Own(id, change));
                 return;
             }
             now => now,
@@ -89,7 +74,8 @@ impl Node {
     /// Proposals would be lost, and their clients would wait for the timeout. A follower with a
     /// stalled disk could not respond: a lock could be granted without its client finding out.
     fn holds_proposals(&self) -> bool {
-        self.doubts_leader_until.is_some() || !self.leads() && self.stall.is_waiting(self.logged)
+        self.leader_unconfirmed_until.is_some()
+            || !self.leads() && self.stall.is_waiting(self.logged)
     }
 
     /// Drops a proposal that has not left this member, so that it has no effect later.
@@ -98,7 +84,7 @@ impl Node {
         self.changes.retain(|change| !matches!(change, Postponed::Own(own, _) if *own == id));
     }
 
-    pub(super) fn cannot_take_in(&self) -> Option<Rejected> {
+    pub(super) fn admission_error(&self) -> Option<Rejected> {
         let status = self.raft.status();
         let backlog = status.committed.0.saturating_sub(status.applied.0);
         if self.is_stopping() {
@@ -173,10 +159,6 @@ impl Node {
         is_dropped
     }
 
-    pub(super) fn postpone(&mut self, change: Postponed) {
-        self.changes.push_back(change);
-    }
-
     /// Submits postponed membership changes: a leader proposes one at a time, and a former leader
     /// forwards all of them.
     pub(super) fn release_changes(&mut self) {
@@ -213,9 +195,9 @@ impl Node {
         let tracker = self.raft.tracker();
         let members = || tracker.members().map(|(id, _)| id).collect();
         let mut proposals = Vec::new();
-        let beside_others = self.proposed_bytes > 0;
+        let has_client_proposals = self.proposed_bytes > 0;
         let (own, state) = (&mut self.own_proposals, &*self.state);
-        own.due(self.now, leadership, beside_others, &members, state, &mut proposals);
+        own.due(self.now, leadership, has_client_proposals, &members, state, &mut proposals);
         for (id, data) in proposals {
             // A dropped proposal is repeated later, in most cases after its timeout.
             let bytes = data.len();

@@ -7,8 +7,7 @@ use proto::raftpb::MessageType;
 use raft::Role;
 
 use super::Node;
-use super::receipts::{Applying, Logging};
-use super::snapshots::Install;
+use super::work::{Applying, Install, Logging};
 use crate::effect::{ApplyEffect, LogEffect};
 
 /// The maximum encoded size of one batch of entries to apply; etcd's `MaxSizePerMsg`.
@@ -35,7 +34,7 @@ impl Node {
         }
         for read in ready.reads {
             if read.context == super::PAUSE_CONTEXT {
-                self.doubts_leader_until = None;
+                self.leader_unconfirmed_until = None;
             }
             self.reads.found(&read.context, read.index);
         }
@@ -74,7 +73,10 @@ impl Node {
             let entries = self.raft.take_committed(APPLY_BYTES_MAX);
             let Some(last) = entries.last() else { return };
             let upto = LogIndex(last.index());
-            assert!(upto <= self.raft.log().stable(), "an entry was to be applied before its sync");
+            assert!(
+                upto <= self.raft.log().stable(),
+                "an entry must be synced before it is applied"
+            );
             let bytes = entries.iter().map(|entry| entry.data().len()).sum();
             self.applying.push_back(Applying { upto, bytes });
             self.effects.apply.push(ApplyEffect::Entries(entries));
@@ -111,7 +113,7 @@ impl Node {
             let log = self.raft.log();
             assert!(
                 effect.upto <= self.synced_commit && effect.upto <= log.stable(),
-                "the database was to get ahead of the log"
+                "the database must not get ahead of the log"
             );
         }
     }

@@ -4,37 +4,17 @@
 
 use base::LogIndex;
 use base::mutant::{Mutant, is_on};
-use proto::raftpb::{ConfChange, ConfChangeType, Message};
-use raft::AppendReceipt;
+use proto::raftpb::{ConfChange, ConfChangeType};
 
 use super::Node;
-use crate::effect::Completion;
-use crate::input::{ApplyReceipt, LogReceipt, Pending};
-
-/// An effect whose receipt from the log worker is outstanding.
-pub(super) enum Logging {
-    Append {
-        commit: Option<LogIndex>,
-        must_sync: bool,
-        after: Vec<Message>,
-        done: AppendReceipt,
-    },
-    Sync,
-    /// A snapshot write: `Some(index)` for a database received for a repair, `None` for this
-    /// member's own database.
-    Snapshot(Option<LogIndex>),
-}
-
-/// A batch that the apply worker has not reported yet: its last index, and the size of its data.
-pub(super) struct Applying {
-    pub(super) upto: LogIndex,
-    pub(super) bytes: usize,
-}
+use super::work::Logging;
+use crate::effect::{Completion, LogEffect};
+use crate::input::{ApplyReceipt, LogReceipt};
 
 impl Node {
     pub(super) fn logged(&mut self, receipt: LogReceipt) {
         let Some(logging) = self.logging.pop_front() else {
-            panic!("a log receipt that nobody waits for");
+            panic!("got a log receipt, but no log effect is outstanding");
         };
         self.logged += 1;
         match (logging, receipt) {
@@ -42,7 +22,10 @@ impl Node {
                 Logging::Append { commit, must_sync, after, done },
                 LogReceipt::Appended { synced },
             ) => {
-                assert!(synced || !must_sync, "a promise was to leave before its sync");
+                assert!(
+                    synced || !must_sync,
+                    "an append that must be synced was reported unsynced"
+                );
                 self.written_commit = self.written_commit.max(commit.unwrap_or_default());
                 if synced {
                     self.synced_commit = self.written_commit;
@@ -77,9 +60,9 @@ impl Node {
         match receipt {
             ApplyReceipt::Entries { index, conf_changes, finished, force_snapshot, pending } => {
                 let Some(applying) = self.applying.pop_front() else {
-                    panic!("an apply receipt that nobody waits for");
+                    panic!("got an apply receipt, but no entries are being applied");
                 };
-                assert_eq!(applying.upto, index, "an apply receipt out of order");
+                assert_eq!(applying.upto, index, "apply receipt out of order");
                 self.unapplied.0 = self.unapplied.0.saturating_sub(applying.bytes);
                 if !self.is_before_snapshot(index) {
                     self.change_configuration(&conf_changes);
@@ -93,23 +76,24 @@ impl Node {
                 if force_snapshot {
                     self.commits.force_snapshot();
                 }
-                self.set_pending(pending);
+                self.commits.set_pending(pending, self.now);
                 self.compact_log(index);
             }
             ApplyReceipt::Frozen { upto, pending } => {
                 self.commits.frozen(upto);
-                self.set_pending(pending);
+                self.commits.set_pending(pending, self.now);
             }
             ApplyReceipt::Installed { index, pending } => {
-                assert_eq!(self.installing.take(), Some(index), "an install out of order");
+                assert_eq!(self.installing.take(), Some(index), "install receipt out of order");
                 self.raft.applied(index);
                 self.commits.installed(index);
-                self.set_pending(pending);
+                self.commits.set_pending(pending, self.now);
                 self.compacted_at = index;
-                self.snapshot_installed();
+                // Perform the release that was deferred during the installation.
+                self.effects.log.extend(self.release_at.take().map(LogEffect::Release));
                 self.repaired(index);
             }
-            ApplyReceipt::Changed { pending } => self.set_pending(pending),
+            ApplyReceipt::Changed { pending } => self.commits.set_pending(pending, self.now),
         }
     }
 
@@ -128,16 +112,12 @@ impl Node {
             self.changed_at = self.raft.status().committed;
             // The store has already rejected any invalid change, so an error here is a bug.
             if let Err(error) = self.raft.apply_conf_change(change) {
-                panic!("applied configuration change {change:?}: {error}");
+                panic!("raft rejects the applied configuration change {change:?}: {error}");
             }
             let removes = change.r#type() == ConfChangeType::ConfChangeRemoveNode;
             if removes && change.node_id() == self.config.member.0 {
                 self.removed = Some(self.now);
             }
         }
-    }
-
-    fn set_pending(&mut self, pending: Pending) {
-        self.commits.set_pending(pending, self.now);
     }
 }

@@ -4,11 +4,12 @@
 //! send its database.
 //!
 //! ```text
-//!  here                                                  another member
-//!  Damaged ─► leadership handed over
-//!          ─► MsgSnapStatus, to one after the other ───► its next commit
-//!  until the log has its entry, synced  ◄─── MsgSnap, marked as lent, and the database
-//!          ─► .snap and record ─► Install ─► applying goes on
+//!  damaged member                                       another member
+//!  1. transfers leadership, if it leads
+//!  2. asks each member in turn ──── MsgSnapStatus ────► commits its database
+//!  3. receives the database ◄────── MsgSnap, "lent" ─── sends that commit
+//!  4. waits until its own log has synced that index
+//!  5. logs the snapshot, installs it, resumes applying
 //! ```
 //!
 //! *Invariants.*
@@ -25,20 +26,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::{LogIndex, MemberId, Moment};
+use base::{LogIndex, MemberId};
 use bytes::Bytes;
 use proto::raftpb::{ConfChange, ConfChangeType, ConfState, Message, MessageType, Snapshot};
-use raft::Role;
+use raft::{Role, snapshot_position};
 
 use super::Node;
-use super::receipts::Logging;
-use super::snapshots::{Install, index_of};
+use super::work::{Install, Logging, Repair};
 use crate::effect::LogEffect;
 use crate::handover::hand_over_to_best;
-use crate::input::Finder;
-
-/// The context that marks a `MsgSnap` as part of a repair rather than of raft's replication.
-const LENT: &[u8] = b"lent";
+use crate::input::{Finder, LENT};
+use crate::report::RepairStep;
 
 /// The time to wait before asking the next member for its database.
 const ASK_INTERVAL: Duration = Duration::from_secs(3);
@@ -49,41 +47,7 @@ const SEARCH_MAX: Duration = Duration::from_secs(60);
 
 /// How long after a repair damage reports from readers are ignored, because readers may still be
 /// using the old database.
-const SETTLE_INTERVAL: Duration = Duration::from_secs(30);
-
-/// An event of a repair, to be logged for the operator.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RepairStep {
-    /// Damage was found; the text describes it.
-    Found(String),
-    /// Another member's database, complete up to this index, has replaced the damaged database.
-    Done(LogIndex),
-    /// No member sent a database, so this member must exit with this error.
-    Failed(String),
-}
-
-/// A repair in progress.
-pub(super) struct Repair {
-    /// The description of the damage, for the operator.
-    damage: String,
-    /// The commit index when the damage was found. The replacement must reach at least this index.
-    least: LogIndex,
-    /// The start of the current wait for a database, which [`SEARCH_MAX`] limits.
-    since: Moment,
-    next_ask: Moment,
-    /// The earliest time for the next attempt to transfer leadership.
-    next_handover: Moment,
-    /// The member that was asked last.
-    asked: MemberId,
-    /// Whether a database is being received.
-    is_coming: bool,
-    lent: Option<Snapshot>,
-}
-
-/// Whether a `MsgSnap` carries a database for a repair, rather than a raft snapshot.
-pub fn is_lent(message: &Message) -> bool {
-    message.context() == LENT
-}
+const STALE_READER_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Node {
     /// Takes the next event of a repair.
@@ -101,7 +65,7 @@ impl Node {
         if by == Finder::Commit {
             self.commits.failed();
         }
-        let is_settling = self.repaired_at.is_some_and(|at| self.now < at + SETTLE_INTERVAL);
+        let is_settling = self.repaired_at.is_some_and(|at| self.now < at + STALE_READER_INTERVAL);
         if self.is_damaged() || (by == Finder::Reader && is_settling) {
             return;
         }
@@ -115,34 +79,32 @@ impl Node {
             next_ask: self.now,
             next_handover: self.now,
             asked: self.config.member,
-            is_coming: false,
+            is_arriving: false,
             lent: None,
         });
     }
 
     /// Records that a database for the repair has begun to arrive, or that its transfer has failed.
-    pub(super) fn lent_is_coming(&mut self, is_coming: bool) {
+    pub(super) fn set_lent_arriving(&mut self, is_arriving: bool) {
         if let Some(repair) = &mut self.repair {
-            (repair.is_coming, repair.since) = (is_coming, self.now);
+            (repair.is_arriving, repair.since) = (is_arriving, self.now);
         }
     }
 
     /// Accepts a completely received database for the repair, or discards it if it is of no use.
     pub(super) fn lent(&mut self, message: Message) {
         let snapshot = message.snapshot.unwrap_or_default();
-        let index = index_of(&snapshot);
-        let is_wanted = self.install.is_none() && self.installing.is_none();
+        let index = snapshot_position(&snapshot).index;
+        let is_wanted = !self.is_replacing_state();
         match &mut self.repair {
             Some(repair) if is_wanted && repair.lent.is_none() && index >= repair.least => {
                 repair.lent = Some(snapshot);
             }
             repair => {
                 if let Some(repair) = repair {
-                    repair.is_coming = false;
+                    repair.is_arriving = false;
                 }
-                let is_in_use = self.installing == Some(index)
-                    || self.install.as_ref().is_some_and(|install| install.index == index);
-                if !is_in_use {
+                if !self.is_installing(index) {
                     self.effects.log.push(LogEffect::Discard(index));
                 }
             }
@@ -152,8 +114,8 @@ impl Node {
     /// Handles a damaged member's request: sends it this member's database after the next commit.
     pub(super) fn lend(&mut self, to: MemberId, least: LogIndex) {
         let is_behind = self.raft.log().applied() < least;
-        let is_under_way = self.sending.get(&to).is_some_and(Option::is_none);
-        if is_behind || self.is_damaged() || is_under_way {
+        let is_in_progress = self.sending.get(&to).is_some_and(Option::is_none);
+        if is_behind || self.is_damaged() || is_in_progress {
             // Ignore the request. The damaged member will ask again, or ask another member.
             return;
         }
@@ -170,7 +132,7 @@ impl Node {
     /// Takes the next step of a repair, if it is due.
     pub(super) fn advance_repair(&mut self) {
         // A snapshot of the leader replaces the damaged database, too.
-        if self.install.is_some() || self.installing.is_some() || self.is_stopping() {
+        if self.is_replacing_state() || self.is_stopping() {
             return;
         }
         let Some(mut repair) = self.repair.take() else { return };
@@ -192,7 +154,7 @@ impl Node {
     /// Records the received database as a snapshot in the log, so that it gets installed. Gives the
     /// snapshot back if the log does not have all of its entries yet.
     fn record_lent(&mut self, snapshot: Snapshot) -> Option<Snapshot> {
-        let (log, index) = (self.raft.log(), index_of(&snapshot));
+        let (log, index) = (self.raft.log(), snapshot_position(&snapshot).index);
         if index > log.committed() || index > log.stable() {
             return Some(snapshot);
         }
@@ -206,7 +168,7 @@ impl Node {
         self.unapplied.0 = self.unapplied.0.saturating_sub(bytes);
         let metadata = snapshot.metadata.clone().unwrap_or_default();
         let now = self.raft.tracker().configuration().conf_state();
-        let changes = differences(&now, &metadata.conf_state.unwrap_or_default());
+        let changes = conf_changes_between(&now, &metadata.conf_state.unwrap_or_default());
         self.change_configuration(&changes);
         // The configuration now includes all changes up to the snapshot's index.
         self.restored = index;
@@ -219,7 +181,7 @@ impl Node {
 
     /// Asks the next member for its database, if that is due.
     fn search(&mut self, repair: &mut Repair) {
-        if repair.is_coming || self.now < repair.next_ask {
+        if repair.is_arriving || self.now < repair.next_ask {
             return;
         }
         let own = self.config.member;
@@ -262,7 +224,7 @@ impl Node {
 
 /// The changes that lead from one configuration to another. Members are added first, so that there
 /// is always a voter.
-fn differences(from: &ConfState, to: &ConfState) -> Vec<ConfChange> {
+fn conf_changes_between(from: &ConfState, to: &ConfState) -> Vec<ConfChange> {
     let change = |kind: ConfChangeType, id: u64| ConfChange {
         r#type: Some(kind.into()),
         node_id: Some(id),
@@ -289,7 +251,7 @@ mod tests {
             learners: learners.to_vec(),
             ..ConfState::default()
         };
-        let found = differences(&state(&[1, 2, 3], &[4, 5]), &state(&[2, 3, 4], &[6]));
+        let found = conf_changes_between(&state(&[1, 2, 3], &[4, 5]), &state(&[2, 3, 4], &[6]));
         let found: Vec<_> =
             found.iter().map(|change| (change.r#type(), change.node_id())).collect();
         let expected = [
@@ -299,6 +261,6 @@ mod tests {
             (ConfChangeType::ConfChangeRemoveNode, 5),
         ];
         assert_eq!(found, expected);
-        assert!(differences(&state(&[1], &[2]), &state(&[1], &[2])).is_empty());
+        assert!(conf_changes_between(&state(&[1], &[2]), &state(&[1], &[2])).is_empty());
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   raft: MsgSnap ─► the next commit of the database ─► SendSnapshot ─► SnapshotSent
-//!   SnapshotReceived ─► raft ─► log queue: file, record, sync ─► nothing under way? ─► Install
+//!   SnapshotReceived ─► raft ─► log queue: file, record, sync ─► workers idle? ─► Install
 //! ```
 //!
 //! *Contract.* `createMergedSnapshotMessage`, `applySnapshot`, `compactRaftLog` of
@@ -12,11 +12,12 @@
 use std::time::Duration;
 
 use base::{LogIndex, MemberId, limits};
-use proto::raftpb::{Message, Snapshot};
-use raft::ProgressState;
+use proto::raftpb::Message;
+use raft::{ProgressState, snapshot_position};
 
-use super::{Node, is_lent};
+use super::Node;
 use crate::effect::{ApplyEffect, LogEffect};
+use crate::input::is_lent;
 
 /// The size limit of the applied entries kept for lagging followers, regardless of their number.
 const CATCHUP_BYTES_MAX: usize = 64 << 20;
@@ -37,38 +38,41 @@ const SENDING_BYTES_MAX: usize = 256 << 20;
 /// and then fetch the entries after it (`releaseDelayAfterSnapshot` in etcd).
 const SENT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A received snapshot that waits to be installed.
-pub(super) struct Install {
-    pub(super) snapshot: Box<Snapshot>,
-    pub(super) index: LogIndex,
-    /// Whether the log has recorded the snapshot. From then on even a restart installs it.
-    pub(super) is_logged: bool,
-}
-
-/// The index of the last entry that a snapshot covers; 0 if it has no metadata.
-pub(super) fn index_of(snapshot: &Snapshot) -> LogIndex {
-    LogIndex(snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index()))
-}
-
 impl Node {
+    /// Whether a received snapshot is being installed or waits to be.
+    pub(super) fn is_replacing_state(&self) -> bool {
+        self.install.is_some() || self.installing.is_some()
+    }
+
+    /// Whether the snapshot at `index` is being installed or waits to be.
+    pub(super) fn is_installing(&self, index: LogIndex) -> bool {
+        self.installing == Some(index)
+            || self.install.as_ref().is_some_and(|install| install.index == index)
+    }
+
+    /// Reports raft's snapshots that still wait for a commit as failed.
+    pub(super) fn abandon_snapshots(&mut self) {
+        for message in self.commits.abandon_snapshots() {
+            self.snapshot_sent(MemberId(message.to()), false);
+        }
+    }
+
     /// Passes a received snapshot to raft. If raft ignores it, its database may be deleted.
     pub(super) fn snapshot_received(&mut self, message: Message) {
         if is_lent(&message) {
             self.lent(message);
             return;
         }
-        let index = message.snapshot.as_ref().map_or(LogIndex(0), index_of);
+        let index = message.snapshot.as_ref().map(snapshot_position).unwrap_or_default().index;
         let before = self.raft.log().base().index;
-        if message.to() == self.config.member.0 && !self.ignores_members() {
+        if message.to() == self.config.member.0 && !self.ignores_peers() {
             let _dropped = self.raft.step(message);
         }
         let base = self.raft.log().base().index;
         let is_taken = base == index && base > before;
-        let is_in_use = self.installing == Some(index)
-            || self.install.as_ref().is_some_and(|install| install.index == index);
         // Keep a file that is ahead of the database: the log may have recorded its snapshot without
         // installing it yet. The next snapshot on disk deletes that file.
-        if !is_taken && !is_in_use && index <= self.commits.database() {
+        if !is_taken && !self.is_installing(index) && index <= self.commits.database() {
             self.effects.log.push(LogEffect::Discard(index));
         }
     }
@@ -97,17 +101,12 @@ impl Node {
         }
     }
 
-    /// Performs the release that was deferred while a snapshot was being installed.
-    pub(super) fn snapshot_installed(&mut self) {
-        self.effects.log.extend(self.release_at.take().map(LogEffect::Release));
-    }
-
     /// Queues a snapshot to be sent after the next commit, unless too many are being sent already.
     pub(super) fn want_snapshot(&mut self, message: Message) {
         let to = MemberId(message.to());
-        let under_way = self.sending.values().filter(|until| until.is_none()).count();
+        let in_progress = self.sending.values().filter(|until| until.is_none()).count();
         let is_sent = self.sending.get(&to).is_some_and(Option::is_none);
-        if is_sent || under_way >= limits::SNAPSHOTS_SENDING_MAX || self.is_stopping() {
+        if is_sent || in_progress >= limits::SNAPSHOTS_SENDING_MAX || self.is_stopping() {
             self.raft.report_snapshot(to, false);
             return;
         }
@@ -117,8 +116,7 @@ impl Node {
 
     /// Hands a logged snapshot to the apply worker once no commit or other installation is running.
     pub(super) fn advance_install(&mut self) {
-        let is_replaced = self.install.is_some() || self.installing.is_some();
-        self.commits.hold(is_replaced || self.is_damaged());
+        self.commits.hold(self.is_replacing_state() || self.is_damaged());
         let is_free = self.installing.is_none() && self.commits.is_quiet();
         let Some(install) = self.install.take_if(|install| install.is_logged && is_free) else {
             return;

@@ -6,66 +6,12 @@
 use std::time::Duration;
 
 use base::mutant::{Mutant, is_on};
-use base::{LogIndex, MemberId, Moment, Term};
-use raft::{ProgressState, Raft, Role};
+use base::{MemberId, Moment};
+use raft::{Raft, Role};
 
-use super::{DroppedChange, Node};
+use super::Node;
 use crate::placement::Relocation;
-
-/// The status of a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Status {
-    /// The leader, or [`MemberId::NONE`].
-    pub leader: MemberId,
-    /// The current raft term.
-    pub term: Term,
-    /// The member that this member voted for in the current term.
-    pub vote: MemberId,
-    /// The role of this member.
-    pub role: Role,
-    /// The target of the leadership transfer in progress, or [`MemberId::NONE`].
-    pub transferee: MemberId,
-    /// The raft commit index.
-    pub committed: LogIndex,
-    /// The index of the last applied entry.
-    pub applied: LogIndex,
-    /// The index of the last entry in the database.
-    pub database: LogIndex,
-    /// Whether this member is a learner.
-    pub is_learner: bool,
-    /// Whether the database is damaged. Nothing is applied until another member has sent a copy.
-    pub is_damaged: bool,
-    /// Whether this member is the only member, leads, and has applied an entry of its term. Its
-    /// published view then has every acknowledged write, so reads need no read index.
-    pub is_alone: bool,
-}
-
-/// The progress of each member's log, as the leader knows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Progress {
-    /// The ID of the leader.
-    pub leader: MemberId,
-    /// Every member, the leader included.
-    pub members: Vec<(MemberId, Sent)>,
-}
-
-/// The leader's replication state for one member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sent {
-    /// The last index at which the member's log is known to match the leader's.
-    pub matched: LogIndex,
-    /// The entry that is sent next.
-    pub next: LogIndex,
-    /// The replication mode: probing, streaming or sending a snapshot.
-    pub state: ProgressState,
-}
-
-impl Progress {
-    /// The matched index of the member `id`; `None` if there is no such member.
-    pub fn of(&self, id: MemberId) -> Option<LogIndex> {
-        self.members.iter().find(|(member, _)| *member == id).map(|(_, sent)| sent.matched)
-    }
-}
+use crate::report::{DroppedChange, Progress, Sent, Status};
 
 impl Node {
     /// The status of the node.
@@ -83,7 +29,7 @@ impl Node {
             database: self.commits.database(),
             is_learner: own.is_some_and(|own| own.is_learner),
             is_damaged: self.is_damaged(),
-            is_alone: self.is_alone() && self.leads() && self.has_all() && !self.is_stopping(),
+            is_alone: self.is_alone() && self.leads() && self.is_caught_up() && !self.is_stopping(),
         }
     }
 
@@ -92,7 +38,7 @@ impl Node {
     }
 
     /// Whether all writes that removed members could have acknowledged are applied here.
-    pub(super) fn has_all(&self) -> bool {
+    pub(super) fn is_caught_up(&self) -> bool {
         self.raft.log().applied() >= self.changed_at || is_on(Mutant::AloneBeforeApplied)
     }
 

@@ -70,7 +70,7 @@ pub fn check_txn(request: &TxnRequest, max_ops: usize) -> Result<(), Rejected> {
     // As in etcd, look for duplicate keys only after every operation has passed its own checks.
     changes(&request.success)?;
     changes(&request.failure)?;
-    if let Outcome::Crashes = run(request, Gone::default()) {
+    if let Outcome::Crashes = run(request, DeletedFrom::default()) {
         return Err(Rejected::KeyNotFound);
     }
     Ok(())
@@ -127,13 +127,13 @@ impl<'a> Deletes<'a> {
         if end <= first {
             return;
         }
-        while let Some((&there, &its_end)) = self.ranges.range(..=end).next_back() {
-            if its_end < first {
+        while let Some((&other_first, &other_end)) = self.ranges.range(..=end).next_back() {
+            if other_end < first {
                 break;
             }
-            self.ranges.remove(there);
-            first = first.min(there);
-            end = end.max(its_end);
+            self.ranges.remove(other_first);
+            first = first.min(other_first);
+            end = end.max(other_end);
         }
         self.ranges.insert(first, end);
     }
@@ -145,7 +145,7 @@ impl<'a> Deletes<'a> {
         }
     }
 
-    fn hold(&self, key: &[u8]) -> bool {
+    fn contains(&self, key: &[u8]) -> bool {
         let range = self.ranges.range(..=key).next_back();
         self.singles.contains(key) || range.is_some_and(|(_, end)| key < *end)
     }
@@ -166,7 +166,7 @@ fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, Rejected> {
         let Some(Request::RequestTxn(txn)) = &op.request else { continue };
         let (mut success, mut failure) = (changes(&txn.success)?, changes(&txn.failure)?);
         success.puts.append(&mut failure.puts);
-        if success.puts.iter().any(|key| all.puts.contains(key) || all.deletes.hold(key)) {
+        if success.puts.iter().any(|key| all.puts.contains(key) || all.deletes.contains(key)) {
             return Err(Rejected::DuplicateKey);
         }
         all.puts.append(&mut success.puts);
@@ -175,7 +175,7 @@ fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, Rejected> {
     }
     for op in ops {
         let Some(Request::RequestPut(put)) = &op.request else { continue };
-        if !all.puts.insert(&put.key) || all.deletes.hold(&put.key) {
+        if !all.puts.insert(&put.key) || all.deletes.contains(&put.key) {
             return Err(Rejected::DuplicateKey);
         }
     }
@@ -185,9 +185,9 @@ fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, Rejected> {
 /// The keys that a path has deleted with open-ended ranges: all keys from the stored key on. Other
 /// deletes cannot cover a later put, because [`changes`] rejects that.
 #[derive(Debug, Clone, Copy, Default)]
-struct Gone<'a>(Option<&'a [u8]>);
+struct DeletedFrom<'a>(Option<&'a [u8]>);
 
-impl<'a> Gone<'a> {
+impl<'a> DeletedFrom<'a> {
     fn holds(self, key: &[u8]) -> bool {
         self.0.is_some_and(|first| first <= key)
     }
@@ -209,11 +209,11 @@ enum Outcome<'a> {
     /// restart. If the key does not exist, etcd answers "key not found".
     Crashes,
     /// At least one path does not crash. Holds the keys that all such paths have deleted.
-    Passes(Gone<'a>),
+    Passes(DeletedFrom<'a>),
 }
 
 /// Follows both branches of a transaction, or only the success branch if it has no comparison.
-fn run<'a>(request: &'a TxnRequest, before: Gone<'a>) -> Outcome<'a> {
+fn run<'a>(request: &'a TxnRequest, before: DeletedFrom<'a>) -> Outcome<'a> {
     let success = run_ops(&request.success, before);
     if request.compare.is_empty() {
         return success;
@@ -224,25 +224,25 @@ fn run<'a>(request: &'a TxnRequest, before: Gone<'a>) -> Outcome<'a> {
     }
 }
 
-fn run_ops<'a>(ops: &'a [RequestOp], mut gone: Gone<'a>) -> Outcome<'a> {
+fn run_ops<'a>(ops: &'a [RequestOp], mut deleted: DeletedFrom<'a>) -> Outcome<'a> {
     for op in ops {
         match &op.request {
             Some(Request::RequestDeleteRange(delete)) if &delete.range_end[..] == b"\0" => {
-                gone = gone.with(&delete.key);
+                deleted = deleted.with(&delete.key);
             }
             Some(Request::RequestPut(put))
-                if (put.ignore_value || put.ignore_lease) && gone.holds(&put.key) =>
+                if (put.ignore_value || put.ignore_lease) && deleted.holds(&put.key) =>
             {
                 return Outcome::Crashes;
             }
-            Some(Request::RequestTxn(nested)) => match run(nested, gone) {
-                Outcome::Passes(after) => gone = after,
+            Some(Request::RequestTxn(nested)) => match run(nested, deleted) {
+                Outcome::Passes(after) => deleted = after,
                 Outcome::Crashes => return Outcome::Crashes,
             },
             _ => {}
         }
     }
-    Outcome::Passes(gone)
+    Outcome::Passes(deleted)
 }
 
 /// Whether a read-only transaction may be answered without asking the leader, because all its
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_surely_dies_of_is_refused() {
+    fn transactions_that_always_crash_etcd_are_rejected() {
         let refused = Err(Rejected::KeyNotFound);
         let all = || delete("b", "\0");
         assert_eq!(check(vec![all(), keep("b")]), refused);
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_have_one_order() {
+    fn range_streams_support_only_key_order() {
         let mut range = RangeRequest { key: "a".into(), ..RangeRequest::default() };
         assert_eq!(check_range_stream(&range), Ok(()));
         range.set_sort_target(SortTarget::Mod);
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicates_agree_with_a_naive_reading() {
+    fn duplicate_detection_matches_a_naive_implementation() {
         let (mut refused, mut rng) = (0, Rng::new(11));
         for _ in 0..20_000 {
             let ops = random_ops(&mut rng, 2);

@@ -8,14 +8,12 @@
 //!
 //! *Absent.* Clocks and proposals.
 //!
-//! *Contract.* `server/etcdserver/api/v3compactor` of etcd v3.7, and its parsing of
-//! `--auto-compaction-retention` in `server/embed/etcd.go`.
+//! *Contract.* `server/etcdserver/api/v3compactor` of etcd v3.7.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use base::{Moment, Revision};
-use thiserror::Error;
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// How often the current revision is sampled per compaction interval.
@@ -30,46 +28,6 @@ pub enum Retention {
     Period(Duration),
     /// Retain this number of revisions.
     Revisions(i64),
-}
-
-/// The reasons why the compaction mode or retention is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum RetentionError {
-    /// The mode is neither `periodic` nor `revision`.
-    #[error("unsupported compaction mode {0}")]
-    Mode(String),
-    /// The retention is neither a valid number nor a duration.
-    #[error("error parsing CompactionRetention: {0}")]
-    Value(String),
-}
-
-impl Retention {
-    /// Parses `--auto-compaction-mode` and `--auto-compaction-retention`; `None` means off. In
-    /// periodic mode a bare number means hours. `parse_duration` parses Go's duration syntax. As in
-    /// etcd, a duration in revision mode counts as one revision per nanosecond.
-    pub fn parse(
-        mode: &str,
-        value: &str,
-        parse_duration: impl Fn(&str) -> Option<Duration>,
-    ) -> Result<Option<Self>, RetentionError> {
-        let number = value.parse::<i64>().ok();
-        let wrong = || RetentionError::Value(format!("{value:?}"));
-        let retention = match (mode, number) {
-            ("periodic", Some(hours)) => {
-                let hours = u32::try_from(hours).map_err(|_| wrong())?;
-                Self::Period(HOUR * hours)
-            }
-            ("periodic", None) => Self::Period(parse_duration(value).ok_or_else(wrong)?),
-            ("revision", Some(revisions)) if revisions >= 0 => Self::Revisions(revisions),
-            ("revision", _) => {
-                let nanos = parse_duration(value).ok_or_else(wrong)?.as_nanos();
-                Self::Revisions(i64::try_from(nanos).map_err(|_| wrong())?)
-            }
-            _ => return Err(RetentionError::Mode(mode.to_owned())),
-        };
-        let is_off = matches!(retention, Self::Period(Duration::ZERO) | Self::Revisions(0));
-        Ok((!is_off).then_some(retention))
-    }
 }
 
 /// Schedules automatic compactions.
@@ -143,24 +101,6 @@ impl Compactor {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn minutes(text: &str) -> Option<Duration> {
-        let minutes: u64 = text.strip_suffix('m')?.parse().ok()?;
-        Some(Duration::from_secs(60 * minutes))
-    }
-
-    #[test]
-    fn retentions_are_read_as_etcd_reads_them() {
-        let parse = |mode, value| Retention::parse(mode, value, minutes);
-        assert_eq!(parse("periodic", "0"), Ok(None));
-        assert_eq!(parse("periodic", "2"), Ok(Some(Retention::Period(2 * HOUR))));
-        assert_eq!(parse("periodic", "30m"), Ok(Some(Retention::Period(HOUR / 2))));
-        assert_eq!(parse("revision", "1000"), Ok(Some(Retention::Revisions(1000))));
-        assert_eq!(parse("revision", "1m"), Ok(Some(Retention::Revisions(60_000_000_000))));
-        assert!(parse("revision", "-1").is_err());
-        assert!(parse("periodic", "x").is_err());
-        assert!(parse("sometimes", "1").is_err());
-    }
 
     /// Runs `ticks` intervals with one write in each. Returns each compaction's tick and revision.
     fn run(retention: Retention, ticks: u32) -> Vec<(u32, i64)> {

@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_accuses_itself_of_a_hash_that_changes() {
+    fn the_leader_gets_the_alarm_if_its_own_hash_changes() {
         let check = |after| periodic(OWN, hash(7, 3, 10), &[], after, Revision(10)).0;
         assert_eq!(check(hash(8, 3, 10)), Some(OWN));
         assert_eq!(check(hash(8, 4, 10)), None);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn what_most_members_have_is_right() {
+    fn the_majority_hash_decides_the_alarms() {
         let verdict =
             |peers: &[Peer]| CompactionCheck::default().compare(OWN, hash(7, 3, 10), peers);
         let alarms = |peers: &[Peer]| verdict(peers).alarms;
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_all_agreed_on_is_not_looked_at_again() {
+    fn agreed_compactions_are_not_compared_again() {
         let mut check = CompactionCheck::default();
         let hashes = vec![hash(1, -1, 5), hash(2, 5, 9), hash(3, 9, 12)];
         let at = |hashes: Vec<HashKv>| -> Vec<_> {

@@ -128,6 +128,8 @@ reasons! {
     AuthNotEnabled => FailedPrecondition, "etcdserver: authentication is not enabled";
     /// The user lacks a required permission.
     PermissionDenied => PermissionDenied, "etcdserver: permission denied";
+    /// A v2 user lacks a required permission.
+    V2PermissionDenied => PermissionDenied, "Insufficient credentials";
     /// The token is invalid or has expired.
     InvalidAuthToken => Unauthenticated, "etcdserver: invalid auth token";
     /// No leader is known.
@@ -264,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_etcds() {
+    fn codes_and_texts_match_the_golden_file() {
         let mut table = String::new();
         for reason in Rejected::ALL {
             let (code, text) = reason.status();

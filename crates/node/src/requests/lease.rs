@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_unknown_is_no_error() {
+    fn an_unknown_lease_is_not_an_error() {
         let lessor = Lessor::new(2);
         let now = Moment::default();
         assert_eq!(keep_alive(&lessor, LeaseId(1), now), KeepAlive::NotPrimary);

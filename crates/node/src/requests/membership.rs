@@ -161,7 +161,11 @@ pub fn check(change: &ConfChange) -> Result<(), String> {
     let Context { member, is_promote } =
         serde_json::from_slice(change.context()).map_err(|error| error.to_string())?;
     if member.id.get() != change.node_id() {
-        return Err(format!("it is about {:x} and brings {}", change.node_id(), member.id));
+        return Err(format!(
+            "the change is for member {:x}, but describes member {}",
+            change.node_id(),
+            member.id
+        ));
     }
     if is_promote == Some(true) {
         return Ok(());
@@ -343,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_real_members_die_of_are_refused() {
+    fn changes_that_crash_etcd_are_rejected() {
         const ID: MemberId = MemberId(5);
         let with =
             |url: &str| Member { id: ID, peer_urls: vec![url.to_owned()], ..Member::default() };
@@ -359,7 +363,7 @@ mod tests {
             (add(&learner), host),
             (updated(bad), host),
             (update(ID, Vec::new()), "no valid URLs given"),
-            (ConfChange { node_id: Some(6), ..updated(good) }, "it is about 6 and brings 5"),
+            (ConfChange { node_id: Some(6), ..updated(good) }, "the change is for member 6"),
             (ConfChange { context: None, ..updated(good) }, "EOF while parsing"),
             (ConfChange { r#type: Some(9), ..updated(good) }, "unknown enumeration value 9"),
         ] {
@@ -369,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_etcds() {
+    fn changes_are_encoded_as_in_etcd() {
         let text = |change: ConfChange| {
             let context = String::from_utf8(change.context().to_vec()).unwrap();
             (change.r#type.unwrap(), change.node_id(), context)

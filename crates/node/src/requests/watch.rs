@@ -117,7 +117,7 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
-    /// A stream without watchers.
+    /// Creates a stream without watchers.
     pub fn new(shared: Arc<Shared>, limits: Limits, rng: &mut Rng) -> Self {
         let millis = u64::try_from(limits.progress_interval.as_millis()).unwrap_or(u64::MAX);
         // Add jitter, so that streams created together do not all send progress at once.
@@ -175,7 +175,7 @@ impl WatchStream {
         self.watchers.iter().map(|(id, watcher)| (*id, &watcher.watched))
     }
 
-    /// Cancels a watcher whose client has lost the permission to read its keys.
+    /// Cancels a watcher, and sends `reason` to its client: for example, a lost permission.
     pub fn expel(&mut self, id: WatchId, reason: &str) {
         if self.remove(id) {
             let revision = self.shared.revision();
@@ -192,7 +192,7 @@ impl WatchStream {
     pub fn handle(&mut self, request: WatchRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
-            Some(RequestUnion::CancelRequest(cancel)) => self.cancel(WatchId(cancel.watch_id)),
+            Some(RequestUnion::CancelRequest(cancel)) => self.expel(WatchId(cancel.watch_id), ""),
             Some(RequestUnion::ProgressRequest(_)) => self.progress(),
             None => {}
         }
@@ -276,13 +276,6 @@ impl WatchStream {
         if let Ok(subscription) = subscribed {
             watcher.state = State::Subscribed(subscription);
             self.catching_up.remove(&id);
-        }
-    }
-
-    fn cancel(&mut self, id: WatchId) {
-        if self.remove(id) {
-            let revision = self.shared.revision();
-            self.out.push(Response { canceled: true, ..Response::new(id, revision) });
         }
     }
 

@@ -11,8 +11,8 @@ use fuzz::{Result, Unstructured, Verdict, fuzz, int, mutate};
 use node::requests::check::{
     check_delete_range, check_put, check_range, check_range_stream, check_txn, is_serializable,
 };
+use node::requests::versions;
 use node::requests::watch::{Limits, WatchStream};
-use node::requests::{compactor, versions};
 use prost::Message as _;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -158,15 +158,11 @@ fn check_other_bytes(u: &mut Unstructured<'_>) -> Result<Verdict> {
     }
     let text = String::from_utf8_lossy(&bytes);
     drop(versions::parse_target(&text));
-    let number = int(u)?.cast_signed().to_string();
-    for mode in ["periodic", "revision"] {
-        drop(compactor::Retention::parse(mode, &number, |_| None));
-    }
     Ok(if verdict == Ok(true) { Verdict::Taken } else { Verdict::Refused })
 }
 
 #[test]
-fn requests_are_refused_or_sound() {
+fn requests_are_rejected_or_well_formed() {
     fuzz("requests", |u| if u.arbitrary()? { check_txn_bytes(u) } else { check_other_bytes(u) });
 }
 
@@ -193,7 +189,7 @@ fn watch_request(u: &mut Unstructured<'_>) -> Result<WatchRequest> {
 
 /// A watch stream must survive arbitrary requests without panicking or looping forever.
 #[test]
-fn watch_streams_live_with_any_request() {
+fn watch_streams_survive_any_request() {
     let mut member = Member::new();
     for value in 0..6 {
         member.txn(vec![put("a", &value.to_string())]);
@@ -221,7 +217,7 @@ fn watch_streams_live_with_any_request() {
             let mut rounds = 0;
             while session.poll(Waker::noop()).unwrap() {
                 rounds += 1;
-                assert!(rounds < 1_000, "a session without end");
+                assert!(rounds < 1_000, "polling never finishes");
             }
             taken |= !session.take_responses().is_empty();
         }

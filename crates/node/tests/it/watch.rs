@@ -374,7 +374,7 @@ fn show(responses: &[Response]) -> Vec<String> {
 }
 
 #[test]
-fn ids_refusals_and_cancels_are_etcds() {
+fn ids_rejections_and_cancels_match_etcd() {
     let mut member = Member::new();
     for _ in 0..5 {
         member.txn(vec![put("k", "v")]);

@@ -2,9 +2,9 @@
 //! know the term and index, so only the entries are sent.
 //!
 //! ```text
-//!  0                                                        a sign of life
-//!  1 | count u64 | { length u64 | Entry } x count | commit u64    at the known position
-//!  2 | length u64 | Message                                 anywhere; sets the position
+//!  0                                                        link heartbeat
+//!  1 | count u64 | { length u64 | Entry } x count | commit u64    continues the position
+//!  2 | length u64 | Message                                 sets a new position
 //! ```
 //!
 //! *Invariants.* On each connection both ends start at position (0, 0) and advance it identically.
@@ -32,7 +32,7 @@ struct Position {
 
 impl Position {
     /// The position after `message` was sent in full.
-    fn behind(message: &Message) -> Self {
+    fn after(message: &Message) -> Self {
         let index = message.entries.last().map_or(message.index(), Entry::index);
         Self { term: message.term(), index }
     }
@@ -86,7 +86,7 @@ impl AppEncoder {
         to.put_u8(MESSAGE);
         to.put_u64(length as u64);
         message.encode_raw(to);
-        self.0 = Position::behind(message);
+        self.0 = Position::after(message);
     }
 }
 
@@ -97,15 +97,17 @@ pub struct AppDecoder {
     remote: MemberId,
     position: Position,
     state: State,
+    batch: Entries,
 }
 
+/// The part of a frame that the decoder reads next.
 #[derive(Debug)]
 enum State {
     Kind,
     Count(Number),
-    EntryLength(Entries, Number),
-    Entry(Entries, Piece),
-    Commit(Entries, Number),
+    EntryLength(Number),
+    Entry(Piece),
+    Commit(Number),
     MessageLength(Number),
     Message(Piece),
 }
@@ -118,100 +120,72 @@ struct Entries {
     entries: Vec<Entry>,
 }
 
-/// The result of one step of the decoder.
-#[expect(clippy::large_enum_variant, reason = "it lives for a moment, on the stack")]
-enum Step {
-    /// The input is exhausted; decoding resumes in this state.
-    Wait(State),
-    Go(State),
-    Done(Message),
-}
-
 impl AppDecoder {
     /// Creates a decoder for a new connection on which `remote` sends to `local`.
     pub fn new(local: MemberId, remote: MemberId) -> Self {
-        Self { local, remote, position: Position::default(), state: State::Kind }
+        Self {
+            local,
+            remote,
+            position: Position::default(),
+            state: State::Kind,
+            batch: Entries::default(),
+        }
     }
 
     /// Consumes `input` up to the end of the next message. Returns `None` if more input is needed.
     pub fn decode(&mut self, input: &mut &[u8]) -> Result<Option<Message>, DecodeError> {
         loop {
-            let state = std::mem::replace(&mut self.state, State::Kind);
-            match self.step(state, input)? {
-                Step::Wait(state) => {
-                    self.state = state;
-                    return Ok(None);
+            self.state = match &mut self.state {
+                State::Kind => match input.split_off_first() {
+                    None => return Ok(None),
+                    Some(&LINK_HEARTBEAT) => return Ok(Some(link_heartbeat())),
+                    Some(&ENTRIES) => State::Count(Number::default()),
+                    Some(&MESSAGE) => State::MessageLength(Number::default()),
+                    Some(&kind) => return Err(DecodeError::Kind(kind)),
+                },
+                State::Count(number) => {
+                    let Some(missing) = number.fill(input) else { return Ok(None) };
+                    if missing > limits::MESSAGE_PARTS_MAX {
+                        return Err(DecodeError::TooManyParts);
+                    }
+                    let bytes_left = limits::MESSAGE_BYTES_MAX;
+                    self.batch = Entries { missing, bytes_left, entries: Vec::new() };
+                    self.batch.next_state()
                 }
-                Step::Go(state) => self.state = state,
-                Step::Done(message) => return Ok(Some(message)),
-            }
+                State::EntryLength(number) => {
+                    let Some(length) = number.fill(input) else { return Ok(None) };
+                    let piece = Piece::announced(length, self.batch.bytes_left)?;
+                    self.batch.bytes_left -= length;
+                    State::Entry(piece)
+                }
+                State::Entry(piece) => {
+                    let Some(bytes) = piece.fill(input) else { return Ok(None) };
+                    self.batch.entries.push(decode_entry(bytes)?);
+                    self.batch.missing -= 1;
+                    self.batch.next_state()
+                }
+                State::Commit(number) => {
+                    let Some(commit) = number.fill(input) else { return Ok(None) };
+                    self.state = State::Kind;
+                    return self.append(commit).map(Some);
+                }
+                State::MessageLength(number) => {
+                    let Some(length) = number.fill(input) else { return Ok(None) };
+                    State::Message(Piece::announced(length, limits::MESSAGE_BYTES_MAX)?)
+                }
+                State::Message(piece) => {
+                    let Some(bytes) = piece.fill(input) else { return Ok(None) };
+                    let message = decode(bytes)?;
+                    (self.state, self.position) = (State::Kind, Position::after(&message));
+                    return Ok(Some(message));
+                }
+            };
         }
     }
 
-    fn step(&mut self, state: State, input: &mut &[u8]) -> Result<Step, DecodeError> {
-        Ok(match state {
-            State::Kind => match input.split_first() {
-                None => Step::Wait(State::Kind),
-                Some((kind, rest)) => {
-                    *input = rest;
-                    match *kind {
-                        LINK_HEARTBEAT => Step::Done(link_heartbeat()),
-                        ENTRIES => Step::Go(State::Count(Number::default())),
-                        MESSAGE => Step::Go(State::MessageLength(Number::default())),
-                        kind => return Err(DecodeError::Kind(kind)),
-                    }
-                }
-            },
-            State::Count(mut number) => match number.fill(input) {
-                None => Step::Wait(State::Count(number)),
-                Some(count) if count > limits::MESSAGE_PARTS_MAX => {
-                    return Err(DecodeError::TooManyParts);
-                }
-                Some(missing) => {
-                    let bytes_left = limits::MESSAGE_BYTES_MAX;
-                    Step::Go(Entries { missing, bytes_left, entries: Vec::new() }.next())
-                }
-            },
-            State::EntryLength(mut entries, mut number) => match number.fill(input) {
-                None => Step::Wait(State::EntryLength(entries, number)),
-                Some(length) => {
-                    let piece = Piece::of(bounded(length, entries.bytes_left)?);
-                    entries.bytes_left -= length;
-                    Step::Go(State::Entry(entries, piece))
-                }
-            },
-            State::Entry(mut entries, mut piece) => match piece.fill(input) {
-                None => Step::Wait(State::Entry(entries, piece)),
-                Some(bytes) => {
-                    entries.entries.push(decode_entry(bytes)?);
-                    entries.missing -= 1;
-                    Step::Go(entries.next())
-                }
-            },
-            State::Commit(entries, mut number) => match number.fill(input) {
-                None => Step::Wait(State::Commit(entries, number)),
-                Some(commit) => Step::Done(self.append(entries.entries, commit)?),
-            },
-            State::MessageLength(mut number) => match number.fill(input) {
-                None => Step::Wait(State::MessageLength(number)),
-                Some(length) => {
-                    let length = bounded(length, limits::MESSAGE_BYTES_MAX)?;
-                    Step::Go(State::Message(Piece::of(length)))
-                }
-            },
-            State::Message(mut piece) => match piece.fill(input) {
-                None => Step::Wait(State::Message(piece)),
-                Some(bytes) => {
-                    let message = decode(bytes)?;
-                    self.position = Position::behind(&message);
-                    Step::Done(message)
-                }
-            },
-        })
-    }
-
     /// Builds the `MsgApp` for entries that continue at the current position.
-    fn append(&mut self, entries: Vec<Entry>, commit: u64) -> Result<Message, DecodeError> {
+    fn append(&mut self, commit: u64) -> Result<Message, DecodeError> {
+        let entries = std::mem::take(&mut self.batch.entries);
         let Position { term, index } = self.position;
         self.position.advance(entries.len() as u64).ok_or(DecodeError::Index)?;
         Ok(Message {
@@ -229,15 +203,10 @@ impl AppDecoder {
 }
 
 impl Entries {
-    fn next(self) -> State {
+    fn next_state(&self) -> State {
         match self.missing {
-            0 => State::Commit(self, Number::default()),
-            _ => State::EntryLength(self, Number::default()),
+            0 => State::Commit(Number::default()),
+            _ => State::EntryLength(Number::default()),
         }
     }
-}
-
-fn bounded(length: u64, max: u64) -> Result<usize, DecodeError> {
-    let piece = usize::try_from(length).ok().filter(|_| length <= max);
-    piece.ok_or(DecodeError::TooLong { length, max })
 }

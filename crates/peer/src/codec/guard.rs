@@ -11,7 +11,7 @@ use crate::limits;
 
 /// The parts of a message's schema that the scan needs.
 struct Shape {
-    /// Fields that are messages themselves.
+    /// The field numbers of nested messages, each with its own shape.
     nested: &'static [(u64, &'static Shape)],
     /// Repeated fields, whose elements count towards the limit.
     counted: &'static [u64],
@@ -51,12 +51,12 @@ pub(super) fn check_entry(encoded: &[u8]) -> Result<(), DecodeError> {
 }
 
 /// Fails unless `encoded` can be decoded as a `LeaseKeepAliveResponse` in bounded space.
-pub(super) fn check_renewal(encoded: &[u8]) -> Result<(), DecodeError> {
+pub(crate) fn check_renewal(encoded: &[u8]) -> Result<(), DecodeError> {
     scan(encoded, &RENEWAL)
 }
 
 /// Fails unless `encoded` can be decoded as a `LeaseInternalResponse` in bounded space.
-pub(super) fn check_lease(encoded: &[u8]) -> Result<(), DecodeError> {
+pub(crate) fn check_lease(encoded: &[u8]) -> Result<(), DecodeError> {
     scan(encoded, &LEASE)
 }
 
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn honest_messages_pass() {
+    fn valid_messages_pass() {
         let metadata = SnapshotMetadata {
             conf_state: Some(ConfState { voters: vec![1, 2, 3], ..ConfState::default() }),
             index: Some(7),
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_take_stack_or_memory_is_refused() {
+    fn deep_nesting_and_too_many_elements_are_rejected() {
         // Nested groups are rejected at every level that is decoded.
         assert_eq!(check_message(&[0x7b; 1_000]), Err(DecodeError::Malformed));
         assert_eq!(check_entry(&[0x7b; 1_000]), Err(DecodeError::Malformed));

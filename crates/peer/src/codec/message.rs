@@ -56,10 +56,7 @@ impl MessageDecoder {
             match &mut self.state {
                 State::Length(number) => {
                     let Some(length) = number.fill(input) else { return Ok(None) };
-                    let max = self.max;
-                    let piece = usize::try_from(length).ok().filter(|_| length <= max);
-                    let piece = piece.ok_or(DecodeError::TooLong { length, max })?;
-                    self.state = State::Message(Piece::of(piece));
+                    self.state = State::Message(Piece::announced(length, self.max)?);
                 }
                 State::Message(piece) => {
                     let Some(bytes) = piece.fill(input) else { return Ok(None) };

@@ -29,6 +29,7 @@ use proto::raftpb::{Entry, Message, MessageType};
 use thiserror::Error;
 
 pub use app::{AppDecoder, AppEncoder};
+pub(crate) use guard::{check_lease, check_renewal};
 pub use message::{MessageDecoder, MessageEncoder};
 
 use crate::limits;
@@ -45,7 +46,7 @@ pub enum DecodeError {
         max: u64,
     },
     /// The message has too many entries, or its snapshot has too many members.
-    #[error("message has more than {} parts", limits::MESSAGE_PARTS_MAX)]
+    #[error("message has more than {} entries or members", limits::MESSAGE_PARTS_MAX)]
     TooManyParts,
     /// The bytes are not a valid protobuf message.
     #[error("malformed raft message")]
@@ -75,14 +76,6 @@ pub fn is_link_heartbeat(message: &Message) -> bool {
 pub fn decode(bytes: Bytes) -> Result<Message, DecodeError> {
     guard::check_message(&bytes)?;
     Message::decode(bytes).map_err(|_| DecodeError::Malformed)
-}
-
-pub(crate) fn check_renewal(encoded: &[u8]) -> Result<(), DecodeError> {
-    guard::check_renewal(encoded)
-}
-
-pub(crate) fn check_lease(encoded: &[u8]) -> Result<(), DecodeError> {
-    guard::check_lease(encoded)
 }
 
 fn decode_entry(bytes: Bytes) -> Result<Entry, DecodeError> {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::DecodeError;
 use crate::limits;
 
 /// Collects a known number of bytes from chunks of any size.
@@ -13,9 +14,10 @@ pub(super) struct Piece {
 }
 
 impl Piece {
-    /// Creates a buffer that collects `length` bytes.
-    pub(super) fn of(length: usize) -> Self {
-        Self { length, bytes: Vec::new() }
+    /// Creates a buffer for the `length` that a sender announced. Fails if that exceeds `max`.
+    pub(super) fn announced(length: u64, max: u64) -> Result<Self, DecodeError> {
+        let allowed = usize::try_from(length).ok().filter(|_| length <= max);
+        Ok(Self { length: allowed.ok_or(DecodeError::TooLong { length, max })?, bytes: Vec::new() })
     }
 
     /// Consumes the missing bytes from `input`, and returns all bytes once they are complete.
@@ -62,8 +64,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_length_that_lies_takes_no_memory() {
-        let mut piece = Piece::of(1 << 40);
+    fn a_false_length_does_not_reserve_memory() {
+        let mut piece = Piece::announced(1 << 40, u64::MAX).unwrap();
         assert_eq!(piece.fill(&mut &[1_u8; 10][..]), None);
         assert!(piece.bytes.capacity() <= limits::PIECE_BYTES);
         assert_eq!(piece.fill(&mut &vec![1_u8; 100_000][..]), None);
@@ -72,13 +74,13 @@ mod tests {
 
     #[test]
     fn a_complete_piece_has_its_exact_size() {
-        let mut piece = Piece::of(100_000);
+        let mut piece = Piece::announced(100_000, u64::MAX).unwrap();
         for _ in 0..10 {
             assert_eq!(piece.fill(&mut &[7_u8; 9_999][..]), None);
         }
         let mut input = &[8_u8; 20][..];
         assert_eq!(piece.fill(&mut input).map(|bytes| bytes.len()), Some(100_000));
         assert_eq!(input.len(), 10);
-        assert_eq!(Piece::of(0).fill(&mut &[][..]), Some(Bytes::new()));
+        assert_eq!(Piece::announced(0, u64::MAX).unwrap().fill(&mut &[][..]), Some(Bytes::new()));
     }
 }

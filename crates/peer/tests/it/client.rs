@@ -28,7 +28,8 @@ async fn client_of(text: impl Into<Vec<u8>>) -> (Client, Url, Canned) {
 #[tokio::test]
 async fn members() {
     let body = "[{\"id\":14287498043084791203,\"peerURLs\":[\"http://a:1\"],\"name\":\"m0\",\
-                \"clientURLs\":[\"http://a:2\"]},{\"id\":7,\"peerURLs\":null,\"isLearner\":true}]\n";
+                \"clientURLs\":[\"http://a:2\"]},\
+                {\"id\":7,\"peerURLs\":null,\"isLearner\":true}]\n";
     let headers = "X-Etcd-Cluster-Id: e71d93db51086437\r\n";
     let (client, url, _canned) = client_of(response("200 OK", headers, body)).await;
     let cluster = client.members(&url, WITHIN).await.expect("an answer");
@@ -191,7 +192,7 @@ async fn downgrades() {
 }
 
 #[tokio::test]
-async fn every_request_ends() {
+async fn failed_requests_return_errors() {
     // Nothing listens on the port.
     let client = Client::new(Arc::new(PlainDial), Duration::from_secs(1));
     let url = Url::parse("http://127.0.0.1:1").expect("valid");

@@ -62,7 +62,7 @@ fn appends_of_3_6_are_read() {
 }
 
 #[test]
-fn appends_are_etcds_bytes() {
+fn appends_are_encoded_as_in_etcd() {
     let steps = [
         (link_heartbeat(), "00"),
         (
@@ -96,7 +96,7 @@ fn appends_are_etcds_bytes() {
 }
 
 #[test]
-fn messages_are_etcds_bytes() {
+fn messages_are_encoded_as_in_etcd() {
     let far = Message {
         from: Some(0xc647_63c5_9328_5da3),
         commit: Some(300),
@@ -154,7 +154,7 @@ fn stream_heartbeats_are_recognised_by_content() {
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn invalid_frames_are_rejected() {
     let app = |bytes: &[u8]| AppDecoder::new(LOCAL, REMOTE).decode(&mut &bytes[..]);
     assert_eq!(app(&[3]), Err(DecodeError::Kind(3)));
     assert_eq!(app(&[1, 0, 0, 0, 0, 0xff, 0, 0, 0]), Err(DecodeError::TooManyParts));
@@ -222,7 +222,7 @@ fn any_appends(u: &mut Unstructured<'_>) -> arbitrary::Result<Vec<Message>> {
 }
 
 #[test]
-fn appends_survive_any_cut() {
+fn appends_round_trip_in_any_chunks() {
     arbtest(|u| {
         let messages = any_appends(u)?;
         let (mut encoder, mut bytes) = (AppEncoder::new(), BytesMut::new());
@@ -246,7 +246,7 @@ fn appends_survive_any_cut() {
 }
 
 #[test]
-fn messages_survive_any_cut() {
+fn messages_round_trip_in_any_chunks() {
     arbtest(|u| {
         let messages = any_appends(u)?;
         let mut bytes = BytesMut::new();
@@ -272,7 +272,7 @@ fn messages_survive_any_cut() {
 /// Decoders never panic, whatever the input. Corrupted valid streams are included, because they
 /// reach deeper into a decoder than random bytes do.
 #[test]
-fn noise_is_survived() {
+fn random_bytes_cause_no_panic() {
     arbtest(|u| {
         let mut bytes = BytesMut::new();
         if u.ratio(3, 4)? {

@@ -130,10 +130,10 @@ fn check_decoded(decoded: &Decoded) -> Verdict {
 }
 
 #[test]
-fn append_streams_mean_the_same_in_any_pieces() {
+fn append_streams_decode_the_same_in_any_chunks() {
     fuzz("msgappv2", |u| {
         if !u.ratio(15, 16)? {
-            return lie(u);
+            return announce_false_length(u);
         }
         let (messages, mut bytes) = (appends(u)?, BytesMut::new());
         let mut encoder = AppEncoder::new();
@@ -155,7 +155,7 @@ fn append_streams_mean_the_same_in_any_pieces() {
 }
 
 #[test]
-fn message_streams_mean_the_same_in_any_pieces() {
+fn message_streams_decode_the_same_in_any_chunks() {
     fuzz("message stream", |u| {
         if u.arbitrary()? {
             return one_message(u);
@@ -195,7 +195,7 @@ fn one_message(u: &mut Unstructured<'_>) -> Result<Verdict> {
 
 /// Announces the maximum length, or one byte more, but sends only a few bytes. A decoder that
 /// reserved the announced length would show up in the memory use of the process.
-fn lie(u: &mut Unstructured<'_>) -> Result<Verdict> {
+fn announce_false_length(u: &mut Unstructured<'_>) -> Result<Verdict> {
     let max = limits::MESSAGE_BYTES_MAX;
     let length = if u.arbitrary()? { max } else { max + 1 };
     let some = vec![7; u.int_in_range(0..=70_000)?];

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::member::{Database, Member, poll};
-use crate::raw::{self, Canned, SIGNED, request, send};
+use crate::raw::{self, Canned, IDENTITY_HEADERS, request, send};
 
 const TWO: MemberId = MemberId(2);
 
@@ -44,39 +44,39 @@ fn brief(response: &str) -> String {
 }
 
 #[tokio::test]
-async fn refusals_are_etcds() {
+async fn error_responses_match_etcd() {
     let one = Member::start(1).await;
     one.transport.set_members(&[(TWO, vec!["http://127.0.0.1:1".to_owned()])]);
     one.recorder.remove(MemberId(9));
-    let to_one = format!("{SIGNED}X-Raft-To: 1\r\n");
-    let old = SIGNED.replace("Version: 3.7.1", "Version: 2.3.8");
-    let odd = SIGNED.replace("Version: 3.7.1", "Version: quorate");
-    let newer = SIGNED.replace("3.0.0", "3.8.0");
-    let stranger = SIGNED.replace("c1", "c2");
+    let to_one = format!("{IDENTITY_HEADERS}X-Raft-To: 1\r\n");
+    let old = IDENTITY_HEADERS.replace("Version: 3.7.1", "Version: 2.3.8");
+    let odd = IDENTITY_HEADERS.replace("Version: 3.7.1", "Version: quorate");
+    let newer = IDENTITY_HEADERS.replace("3.0.0", "3.8.0");
+    let stranger = IDENTITY_HEADERS.replace("c1", "c2");
     let heartbeat = message(MessageType::MsgHeartbeat).encode_to_vec();
     let mismatch = Message { to: Some(7), ..message(MessageType::MsgVote) }.encode_to_vec();
     let removed = Message { from: Some(9), ..message(MessageType::MsgVote) }.encode_to_vec();
     let snapshot = |bytes: &[u8]| [&(bytes.len() as u64).to_be_bytes(), bytes].concat();
     let bare = snapshot(&message(MessageType::MsgSnap).encode_to_vec());
     for (line, headers, body, expected) in [
-        ("PUT /raft", SIGNED, &[][..], "405 Method Not Allowed"),
+        ("PUT /raft", IDENTITY_HEADERS, &[][..], "405 Method Not Allowed"),
         ("POST /raft", "", &[], "412 incompatible version"),
         ("POST /raft", &old, &[], "412 incompatible version"),
         ("POST /raft", &odd, &[], "412 incompatible version"),
         ("POST /raft", &newer, &[], "412 incompatible version"),
         ("POST /raft", &stranger, &[], "412 cluster ID mismatch"),
-        ("POST /raft", SIGNED, b"\xff\xff", "400 error unmarshalling raft message"),
-        ("POST /raft", SIGNED, &[0x7b; 100_000], "400 error unmarshalling raft message"),
-        ("POST /raft", SIGNED, &heartbeat, "204 "),
+        ("POST /raft", IDENTITY_HEADERS, b"\xff\xff", "400 error unmarshalling raft message"),
+        ("POST /raft", IDENTITY_HEADERS, &[0x7b; 100_000], "400 error unmarshalling raft message"),
+        ("POST /raft", IDENTITY_HEADERS, &heartbeat, "204 "),
         (
             "POST /raft",
-            SIGNED,
+            IDENTITY_HEADERS,
             &mismatch,
             "412 {\"message\":\"cannot process message to mismatch member\"}",
         ),
         (
             "POST /raft",
-            SIGNED,
+            IDENTITY_HEADERS,
             &removed,
             "403 {\"message\":\"cannot process message from removed member\"}",
         ),
@@ -87,19 +87,29 @@ async fn refusals_are_etcds() {
         ("GET /raft/stream/message/x", &to_one, &[], "404 invalid from"),
         ("GET /raft/stream/message/3", &to_one, &[], "404 error sender not found"),
         ("GET /raft/stream/message/9", &to_one, &[], "410 removed member"),
-        ("GET /raft/stream/message/2", SIGNED, &[], "412 to field mismatch"),
-        ("GET /raft/snapshot", SIGNED, &[], "405 Method Not Allowed"),
-        ("POST /raft/snapshot", SIGNED, &[], "400 failed to decode raft message (unexpected EOF)"),
+        ("GET /raft/stream/message/2", IDENTITY_HEADERS, &[], "412 to field mismatch"),
+        ("GET /raft/snapshot", IDENTITY_HEADERS, &[], "405 Method Not Allowed"),
         (
             "POST /raft/snapshot",
-            SIGNED,
+            IDENTITY_HEADERS,
+            &[],
+            "400 failed to decode raft message (unexpected EOF)",
+        ),
+        (
+            "POST /raft/snapshot",
+            IDENTITY_HEADERS,
             &u64::MAX.to_be_bytes(),
             "400 failed to decode raft message (rafthttp: error limit exceeded \
              (18446744073709551615 bytes, at most 67108864))",
         ),
-        ("POST /raft/snapshot", SIGNED, &snapshot(&heartbeat), "400 wrong raft message type"),
-        ("POST /raft/snapshot", SIGNED, &bare, "400 wrong raft message type"),
-        ("GET /raft/other", SIGNED, &[], "404 404 page not found"),
+        (
+            "POST /raft/snapshot",
+            IDENTITY_HEADERS,
+            &snapshot(&heartbeat),
+            "400 wrong raft message type",
+        ),
+        ("POST /raft/snapshot", IDENTITY_HEADERS, &bare, "400 wrong raft message type"),
+        ("GET /raft/other", IDENTITY_HEADERS, &[], "404 404 page not found"),
     ] {
         let response = send(one.address, &request(line, headers, body)).await;
         assert_eq!(brief(&response), expected, "{line} {headers}");
@@ -112,7 +122,7 @@ async fn refusals_are_etcds() {
         );
     }
     one.recorder.look(|seen| assert_eq!(seen.messages, [message(MessageType::MsgHeartbeat)]));
-    let response = send(one.address, &request("PUT /raft", SIGNED, &[])).await;
+    let response = send(one.address, &request("PUT /raft", IDENTITY_HEADERS, &[])).await;
     assert_eq!(head(&response, "allow").as_deref(), Some("POST"));
     assert_eq!(head(&response, "content-type").as_deref(), Some("text/plain; charset=utf-8"));
     assert_eq!(head(&response, "x-content-type-options").as_deref(), Some("nosniff"));
@@ -130,11 +140,11 @@ async fn messages_that_members_do_not_send_are_dropped() {
         MessageType::MsgStorageAppend,
     ] {
         let body = message(kind).encode_to_vec();
-        let response = send(one.address, &request("POST /raft", SIGNED, &body)).await;
+        let response = send(one.address, &request("POST /raft", IDENTITY_HEADERS, &body)).await;
         assert_eq!(brief(&response), "204 ");
     }
     let body = Message { r#type: Some(99), ..message(MessageType::MsgHup) }.encode_to_vec();
-    let response = send(one.address, &request("POST /raft", SIGNED, &body)).await;
+    let response = send(one.address, &request("POST /raft", IDENTITY_HEADERS, &body)).await;
     assert_eq!(brief(&response), "204 ");
     one.recorder.look(|seen| {
         assert!(seen.messages.is_empty());
@@ -148,7 +158,7 @@ async fn learning_of_members_is_bounded() {
     let one = Member::start(1).await;
     let body = message(MessageType::MsgHeartbeat).encode_to_vec();
     for id in 0x10..0x10 + limits::REMOTES_MAX + 10 {
-        let headers = SIGNED.replace("From: 2", &format!("From: {id:x}"));
+        let headers = IDENTITY_HEADERS.replace("From: 2", &format!("From: {id:x}"));
         let headers = format!("{headers}X-PeerURLs: http://127.0.0.1:1,nonsense\r\n");
         let response = send(one.address, &request("POST /raft", &headers, &body)).await;
         assert_eq!(brief(&response), "204 ");
@@ -163,7 +173,7 @@ async fn learning_of_members_is_bounded() {
 }
 
 #[tokio::test]
-async fn a_cut_upload_is_no_snapshot() {
+async fn a_truncated_snapshot_upload_fails() {
     let one = Member::start(1).await;
     let metadata = SnapshotMetadata { index: Some(5), term: Some(1), conf_state: None };
     let snapshot = Snapshot { data: None, metadata: Some(metadata) };
@@ -171,12 +181,13 @@ async fn a_cut_upload_is_no_snapshot() {
     let mut body = BytesMut::new();
     MessageEncoder.encode(&message, &mut body);
     body.extend_from_slice(&[7; 100]);
-    let mut bytes = request("POST /raft/snapshot", SIGNED, &body);
+    let mut bytes = request("POST /raft/snapshot", IDENTITY_HEADERS, &body);
     bytes.truncate(bytes.len() - 1);
     drop(send(one.address, &bytes).await);
     one.recorder.until("the failure", |seen| !seen.snapshots.is_empty()).await;
     one.recorder.look(|seen| assert_eq!(seen.snapshots[0].1, Err("unexpected EOF".to_owned())));
-    let response = send(one.address, &request("POST /raft/snapshot", SIGNED, &body)).await;
+    let response =
+        send(one.address, &request("POST /raft/snapshot", IDENTITY_HEADERS, &body)).await;
     assert_eq!(brief(&response), "204 ");
     one.recorder.look(|seen| {
         assert_eq!(seen.snapshots[1].1, Ok(vec![7; 100]));
@@ -189,7 +200,7 @@ async fn a_cut_upload_is_no_snapshot() {
 async fn a_member_that_does_not_read_is_disconnected() {
     let one = Member::start(1).await;
     one.transport.set_members(&[(TWO, vec!["http://127.0.0.1:1".to_owned()])]);
-    let headers = format!("{SIGNED}X-Raft-To: 1\r\n");
+    let headers = format!("{IDENTITY_HEADERS}X-Raft-To: 1\r\n");
     let mut streams = Vec::new();
     for kind in ["msgapp", "message"] {
         let mut stream = TcpStream::connect(one.address).await.expect("a listener");
@@ -235,7 +246,7 @@ async fn a_member_that_does_not_read_is_disconnected() {
 async fn a_newer_stream_replaces_the_older() {
     let one = Member::start(1).await;
     one.transport.set_members(&[(TWO, vec!["http://127.0.0.1:1".to_owned()])]);
-    let headers = format!("{SIGNED}X-Raft-To: 1\r\n");
+    let headers = format!("{IDENTITY_HEADERS}X-Raft-To: 1\r\n");
     let bytes = request("GET /raft/stream/message/2", &headers, &[]);
     let mut old = TcpStream::connect(one.address).await.expect("a listener");
     old.write_all(&bytes).await.expect("written");
@@ -269,7 +280,7 @@ async fn a_newer_stream_replaces_the_older() {
 async fn a_stream_to_a_silent_member_is_closed() {
     let one = Member::start(1).await;
     one.transport.set_members(&[(TWO, vec!["http://127.0.0.1:1".to_owned()])]);
-    let headers = format!("{SIGNED}X-Raft-To: 1\r\n");
+    let headers = format!("{IDENTITY_HEADERS}X-Raft-To: 1\r\n");
     let mut stream = TcpStream::connect(one.address).await.expect("a listener");
     let bytes = request("GET /raft/stream/message/2", &headers, &[]);
     stream.write_all(&bytes).await.expect("written");
@@ -373,7 +384,7 @@ async fn invalid_responses_are_survived() {
 }
 
 #[tokio::test]
-async fn a_snapshot_to_a_member_that_goes_ends() {
+async fn a_snapshot_to_a_removed_member_fails() {
     let (one, canned) = dialing("").await;
     let metadata = SnapshotMetadata { index: Some(5), term: Some(1), conf_state: None };
     let snapshot = Snapshot { data: None, metadata: Some(metadata) };

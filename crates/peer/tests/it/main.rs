@@ -7,4 +7,4 @@ mod fuzz;
 mod hostile;
 mod member;
 mod raw;
-mod two;
+mod two_members;

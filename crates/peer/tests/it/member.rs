@@ -27,7 +27,7 @@ use crate::dial::PlainDial;
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 
 /// The timeout for every wait in these tests; far longer than any of them should need.
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The calls that a handler has received.
 #[derive(Debug, Default)]
@@ -72,7 +72,7 @@ impl Recorder {
 
     /// Waits until the recorded calls satisfy `is_enough`, and panics on a timeout.
     pub(crate) async fn until(&self, what: &str, is_enough: impl Fn(&Seen) -> bool) {
-        let waited = timeout(PATIENCE, async {
+        let waited = timeout(WAIT_MAX, async {
             loop {
                 let changed = self.changed.notified();
                 if is_enough(&self.seen.lock()) {
@@ -85,7 +85,7 @@ impl Recorder {
             let seen = self.seen.lock();
             let events: Vec<_> = seen.events.iter().map(ToString::to_string).collect();
             panic!(
-                "waited for {what} in vain: {} messages, {:?}\n{}",
+                "timed out waiting for {what}: {} messages, {:?}\n{}",
                 seen.messages.len(),
                 seen.snapshots_sent,
                 events.join("\n")
@@ -248,12 +248,12 @@ pub(crate) async fn pair() -> (Member, Member) {
 
 /// Polls for a condition that no event reports.
 pub(crate) async fn poll(what: &str, is_enough: impl Fn() -> bool) {
-    let waited = timeout(PATIENCE, async {
+    let waited = timeout(WAIT_MAX, async {
         while !is_enough() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     });
-    assert!(waited.await.is_ok(), "waited for {what} in vain");
+    assert!(waited.await.is_ok(), "timed out waiting for {what}");
 }
 
 /// Waits for all four streams between two members.

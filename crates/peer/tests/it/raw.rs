@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// The identity headers of member 2 of the default test cluster.
-pub(crate) const SIGNED: &str = "X-Server-From: 2\r\nX-Server-Version: 3.7.1\r\n\
+pub(crate) const IDENTITY_HEADERS: &str = "X-Server-From: 2\r\nX-Server-Version: 3.7.1\r\n\
      X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\n";
 
 /// Builds an HTTP request with a `Content-Length` header.

@@ -3,8 +3,8 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test fails by it, and says more")]
 
-mod founders;
-mod noise;
+mod election_timeouts;
+mod random_messages;
 mod script;
 mod sim;
 mod upstream;

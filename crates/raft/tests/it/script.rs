@@ -173,13 +173,10 @@ impl Runner {
             check_quorum: true,
             message_bytes_max: args.number("message_bytes")?.unwrap_or(1 << 20),
             inflight_messages_max: usize::try_from(args.number("inflight")?.unwrap_or(512))?,
-            inflight_bytes_max: args.number("inflight_bytes")?.unwrap_or(0),
-            uncommitted_bytes_max: args.number("uncommitted")?.unwrap_or(0),
             read_mode: match args.text("reads") {
                 Some("lease") => ReadMode::Lease,
                 _ => ReadMode::Safe,
             },
-            disable_proposal_forwarding: args.text("forward") == Some("false"),
             disable_conf_change_validation: false,
             step_down_on_removal: true,
             gather: args.text("gather") != Some("false"),
@@ -354,7 +351,7 @@ impl Runner {
             );
             let inflights = progress.inflights();
             if inflights.count() > 0 {
-                let _ = write!(out, " inflight={}, {} bytes", inflights.count(), inflights.bytes());
+                let _ = write!(out, " inflight={}", inflights.count());
             }
             for (word, is) in [
                 ("learner", progress.is_learner),

@@ -80,7 +80,7 @@ fn nothing_acknowledged_is_lost_whatever_the_power_interrupts() {
     let ends = fuzz::on_all_cores(first..first + seeds, |seed| {
         let mut seen = Seen::default();
         let ended = catch_unwind(AssertUnwindSafe(|| run(seed, false, &mut seen)));
-        (seed, seen, ended.unwrap_or_else(|_| Err("a promise to the member is broken".into())))
+        (seed, seen, ended.unwrap_or_else(|_| Err("the member panicked".into())))
     });
     let mut seen = Seen::default();
     let mut losses = Vec::new();
@@ -120,7 +120,7 @@ fn nothing_acknowledged_is_lost_whatever_the_power_interrupts() {
 
 /// Crashes the same run at each of its disk operations, or by default at a sample of them.
 #[test]
-fn every_operation_may_be_the_last() {
+fn a_crash_at_any_operation_loses_nothing() {
     const OPERATIONS: u64 = 700;
     let every = number("CRASH_EVERY", 29);
     let mut images = 0;
@@ -144,7 +144,7 @@ const LIES: u64 = 20;
 const LIES_FOUND_MIN: usize = 15;
 
 #[test]
-fn syncs_that_lie_are_found_out() {
+fn a_disk_that_ignores_syncs_is_detected() {
     let lost = |seed: &u64| {
         let run = || run(*seed, true, &mut Seen::default());
         !matches!(catch_unwind(run), Ok(Ok(())))

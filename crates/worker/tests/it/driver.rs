@@ -214,7 +214,7 @@ pub(crate) enum Doing {
 
 /// Why a member cannot start.
 #[derive(Debug)]
-pub(crate) enum NoStart {
+pub(crate) enum OpenFailure {
     Refused(StartError),
     /// The member would start, but it has lost data.
     Wrong(String),
@@ -315,19 +315,21 @@ impl Member {
         time: &Arc<Time>,
         history: &mut History,
         seed: u64,
-    ) -> Result<Self, NoStart> {
+    ) -> Result<Self, OpenFailure> {
         let (disk, dir) = (Arc::new(sim_disk.clone()) as Arc<dyn Disk>, DataDir::new(ROOT));
         time.pass(Duration::from_secs(1));
         let now = time.now();
         let options = |identity: bootstrap::Identity| settings.store(identity.member);
         let opened = bootstrap::open(&disk, &dir, &settings.files(), options, now, Role::Member)
-            .map_err(NoStart::Refused)?;
+            .map_err(OpenFailure::Refused)?;
         let restored = &opened.restored;
-        history.recover(restored.base.index.get(), &restored.entries).map_err(NoStart::Wrong)?;
+        history
+            .recover(restored.base.index.get(), &restored.entries)
+            .map_err(OpenFailure::Wrong)?;
         let database = opened.store.applied().0;
         if database.get() < history.database {
             let promised = history.database;
-            return Err(NoStart::Wrong(format!("the database has {database}, not {promised}")));
+            return Err(OpenFailure::Wrong(format!("the database has {database}, not {promised}")));
         }
         let member = opened.identity.member;
         let config = NodeConfig {
@@ -351,7 +353,7 @@ impl Member {
         let shared = opened.store.handle();
         let started = Started { restored: opened.restored, database, damage: opened.damage, now };
         let node = Node::new(config, started, Arc::clone(&ids), Box::new(shared))
-            .map_err(|error| NoStart::Refused(error.into()))?;
+            .map_err(|error| OpenFailure::Refused(error.into()))?;
         let clock: Arc<dyn Clock> = Arc::clone(time) as Arc<dyn Clock>;
         let options = ApplyOptions {
             member,
@@ -528,7 +530,7 @@ impl Member {
             }
             self.step(rng, history, None).map_err(|error| error.to_string())?;
         }
-        Err(format!("it never stopped: {:?}", self.pump.node().status()))
+        Err(format!("the member never stopped: {:?}", self.pump.node().status()))
     }
 
     /// Runs without new requests until the member has replayed its log and finished its
@@ -549,12 +551,12 @@ impl Member {
             }
             self.step(rng, history, None).map_err(|error| error.to_string())?;
         }
-        Err(format!("it never came to lead: {:?}", self.pump.node().status()))
+        Err(format!("the member never became leader: {:?}", self.pump.node().status()))
     }
 }
 
 /// Whether the disk has an initialized data directory.
-pub(crate) fn is_made(disk: &SimDisk) -> bool {
+pub(crate) fn is_initialized(disk: &SimDisk) -> bool {
     DataDir::new(ROOT).is_initialized(disk).unwrap_or(false)
 }
 

@@ -13,7 +13,7 @@ use storage::wal::Wal;
 use store::schema;
 use worker::bootstrap::{self, Opened, StartError};
 
-use crate::begin::{directory, files, founders, open};
+use crate::create::{directory, files, founders, open};
 use crate::untouched::member;
 
 /// The number of random disk images checked for a power loss at each operation.
@@ -46,7 +46,7 @@ fn after_power_losses(make: impl Fn() -> SimDisk, mut check: impl FnMut(&SimDisk
 }
 
 #[test]
-fn a_founder_knows_its_members() {
+fn the_first_entries_survive_a_kill_and_a_power_loss() {
     let uninterrupted = SimDisk::new(1);
     let shared: Arc<dyn Disk> = Arc::new(uninterrupted.clone());
     bootstrap::create(&shared, &directory(), "b", &founders(), "t", &files()).unwrap();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::Rng;
 use storage::disk::{Image, SimDisk};
 
-use crate::driver::{self, History, Member, NoStart, Settings, Time, own_id};
+use crate::driver::{self, History, Member, OpenFailure, Settings, Time, own_id};
 use crate::oracle::{Oracle, Summary, summary};
 
 /// Compares disk images with the state that a replay of the log produces.
@@ -31,7 +31,7 @@ impl Judge {
         rng: &mut Rng,
     ) -> Result<Option<Summary>, String> {
         let disk = SimDisk::from_image(image, 1).map_err(|error| error.to_string())?;
-        if !driver::is_made(&disk) {
+        if !driver::is_initialized(&disk) {
             if history.applied > 0 {
                 return Err("the member is gone".into());
             }
@@ -44,8 +44,8 @@ impl Judge {
         let seed = rng.next_u64();
         let opened = Member::open(&disk, &self.settings, &self.time, &mut after, seed);
         let mut member = opened.map_err(|error| match error {
-            NoStart::Refused(error) => error.to_string(),
-            NoStart::Wrong(what) => what,
+            OpenFailure::Refused(error) => error.to_string(),
+            OpenFailure::Wrong(what) => what,
         })?;
         let recovered = member.recovered as usize;
         let entries = after.entries[..recovered].to_vec();

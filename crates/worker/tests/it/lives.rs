@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::Rng;
 use storage::disk::{Image, SimDisk};
 
-use crate::driver::{self, Doing, History, Member, NoStart, Settings, Time};
+use crate::driver::{self, Doing, History, Member, OpenFailure, Settings, Time};
 use crate::judge::Judge;
 use crate::workload::{Kinds, Workload};
 
@@ -54,7 +54,7 @@ impl Run {
 
     fn live_until_crash(&mut self) -> Result<Doing, String> {
         let rng = &mut self.rng;
-        let made = driver::is_made(&self.disk);
+        let made = driver::is_initialized(&self.disk);
         if let Err(error) = driver::create(&self.disk, &self.settings) {
             return if self.disk.crashed() { Ok(Doing::Create) } else { Err(error.to_string()) };
         }
@@ -62,9 +62,9 @@ impl Run {
         let (settings, time, history) = (&self.settings, &self.time, &mut self.history);
         let mut member = match Member::open(&self.disk, settings, time, history, seed) {
             Ok(member) => member,
-            Err(NoStart::Refused(_)) if self.disk.crashed() => return Ok(Doing::Open),
-            Err(NoStart::Refused(error)) => return Err(error.to_string()),
-            Err(NoStart::Wrong(what)) => return Err(what),
+            Err(OpenFailure::Refused(_)) if self.disk.crashed() => return Ok(Doing::Open),
+            Err(OpenFailure::Refused(error)) => return Err(error.to_string()),
+            Err(OpenFailure::Wrong(what)) => return Err(what),
         };
         if self.disk.crashed() {
             return Ok(if made { Doing::Open } else { Doing::Create });
@@ -88,7 +88,7 @@ impl Run {
             let seed = self.rng.next_u64();
             self.disk = SimDisk::from_image(image, seed).map_err(|error| error.to_string())?;
         }
-        if !driver::is_made(&self.disk) {
+        if !driver::is_initialized(&self.disk) {
             self.history = History::default();
         }
         Ok(())

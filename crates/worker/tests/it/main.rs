@@ -5,15 +5,15 @@
     reason = "clippy.toml allows it in test functions, not in their helpers"
 )]
 
-mod begin;
 mod crash;
+mod create;
 mod driver;
 mod durable;
 mod judge;
 mod lives;
-mod old;
 mod oracle;
 mod received;
 mod space;
 mod untouched;
+mod v2_migration;
 mod workload;

@@ -56,7 +56,7 @@ fn only_a_complete_database_of_that_entry_is_accepted() {
     let complete = received(&files, &[]);
     assert_eq!(refused(&files, &complete, AT), "");
     let other = refused(&files, &complete, LogIndex(41));
-    assert_eq!(other, "received database: it has entry 42, the snapshot is at 41");
+    assert_eq!(other, "received database: its last entry is 42, but the snapshot is at 41");
     // A truncated upload is rejected, wherever it was cut.
     for len in [0, 1, 4095, 4096, complete.len() / 2, complete.len() - 1] {
         let text = refused(&files, &complete[..len], AT);
@@ -73,7 +73,7 @@ fn only_a_complete_database_of_that_entry_is_accepted() {
 }
 
 #[test]
-fn what_cannot_be_served_is_refused_in_one_line() {
+fn a_database_of_a_newer_version_is_rejected_in_one_line() {
     let (_, files) = files();
     let newer =
         received(&files, &[("auth", "authEnabled", &[0]), ("cluster", "clusterVersion", b"3.8.0")]);

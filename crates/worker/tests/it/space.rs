@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use storage::disk::{Blob, SimDisk};
 
-use crate::driver::{self, Member, NoStart, ROOT};
+use crate::driver::{self, Member, OpenFailure, ROOT};
 use crate::lives::Run;
 use crate::workload::Kinds;
 
@@ -22,8 +22,8 @@ impl Run {
         let (settings, seed) = (&self.settings, self.rng.next_u64());
         let opened = Member::open(&self.disk, settings, &self.time, &mut self.history, seed);
         opened.map_err(|error| match error {
-            NoStart::Refused(error) => error.to_string(),
-            NoStart::Wrong(what) => panic!("{what}"),
+            OpenFailure::Refused(error) => error.to_string(),
+            OpenFailure::Wrong(what) => panic!("{what}"),
         })
     }
 
@@ -56,7 +56,7 @@ fn check_line(line: &str) {
 }
 
 #[test]
-fn a_full_disk_ends_the_member_and_space_brings_it_back() {
+fn a_full_disk_stops_the_member_and_it_restarts_with_space() {
     let (mut logs, mut databases) = (0, 0);
     for seed in 1..=14 {
         let mut run = new(seed);
@@ -86,7 +86,7 @@ fn a_full_disk_ends_the_member_and_space_brings_it_back() {
 }
 
 #[test]
-fn a_failed_sync_ends_the_member() {
+fn a_failed_sync_stops_the_member() {
     for seed in 1..=12 {
         let mut run = new(seed);
         let mut member = run.open().unwrap();
@@ -134,7 +134,7 @@ fn a_disk_that_is_full_from_the_start_is_named_and_left_usable() {
 
 /// A log that lost synced sectors is rejected, even though the database has their entries.
 #[test]
-fn a_log_that_lost_what_the_database_has_is_refused() {
+fn a_log_that_is_behind_the_database_is_rejected() {
     let mut refused = 0;
     for seed in 1..=10 {
         let mut run = new(seed);
@@ -154,7 +154,10 @@ fn a_log_that_lost_what_the_database_has_is_refused() {
         refused += 1;
         check_line(&line);
         assert!(line.ends_with(storage::REMEDY), "{line}");
-        assert!(line.contains(": it ends at entry ") || line.contains("damaged at byte"), "{line}");
+        assert!(
+            line.contains(": the log ends at entry ") || line.contains("damaged at byte"),
+            "{line}"
+        );
     }
     assert!(refused >= 5, "{refused}");
 }

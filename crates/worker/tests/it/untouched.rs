@@ -16,7 +16,7 @@ use storage::wal::{self, Wal};
 use store::{StoreOptions, schema};
 use worker::bootstrap::{self, Identity, Role, StartError};
 
-use crate::begin::{directory, files, founders, open};
+use crate::create::{directory, files, founders, open};
 
 /// A member that has applied its first entries, and stopped.
 pub(crate) fn member() -> SimDisk {
@@ -97,7 +97,7 @@ fn rows_of_a_newer_version_keep_a_torn_log_and_leftovers_as_they_are() {
 }
 
 #[test]
-fn a_database_that_is_missing_or_ahead_of_its_log_is_not_made() {
+fn a_database_that_is_missing_or_ahead_of_its_log_is_rejected() {
     let disk = member();
     database(&disk, &schema::applied(LogIndex(9), Term(1)), schema::META);
     tear(&disk);
@@ -116,7 +116,7 @@ fn a_database_that_is_missing_or_ahead_of_its_log_is_not_made() {
 }
 
 #[test]
-fn a_question_about_users_in_the_log_is_passed_over() {
+fn an_auth_query_in_the_log_is_skipped() {
     let disk = member();
     let list = Some(AuthUserListRequest {});
     let ask = InternalRaftRequest { id: 7, auth_user_list: list, ..Default::default() };

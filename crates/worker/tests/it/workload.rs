@@ -29,14 +29,14 @@ pub(crate) struct Kinds {
     /// Whether to add and remove learners.
     pub(crate) members: bool,
     /// Whether to include transactions that crash etcd: an open-ended delete followed by a put.
-    pub(crate) deadly: bool,
+    pub(crate) crashes_etcd: bool,
     /// Whether to compact at the newest revision, whose hash depends on when it is computed.
     pub(crate) newest: bool,
 }
 
 impl Kinds {
     pub(crate) const ALL: Self =
-        Self { short_leases: true, members: true, deadly: true, newest: true };
+        Self { short_leases: true, members: true, crashes_etcd: true, newest: true };
 }
 
 pub(crate) struct Workload {
@@ -201,7 +201,7 @@ impl Workload {
                 limit: 5,
                 ..RangeRequest::default()
             }),
-            2 | 3 => Request::RequestDeleteRange(self.delete(if self.kinds.deadly {
+            2 | 3 => Request::RequestDeleteRange(self.delete(if self.kinds.crashes_etcd {
                 b"\0"
             } else {
                 b"key0"

@@ -11,7 +11,7 @@ use store::auth::Need;
 use store::auth::need::Judge;
 use store::{ApplyError, Shared};
 
-use super::{RateClass, Request, Standing, Subject, Way, plain};
+use super::{RateClass, Request, Standing, Subject, Way, simple_plans};
 use crate::requests::error::Rejected;
 use crate::requests::membership;
 
@@ -97,7 +97,7 @@ impl Request for SnapshotRequest {
     }
 }
 
-plain! {
+simple_plans! {
     MemberRemoveRequest: Propose, |_| Need::Root, |it| Subject::member(it.id);
     MemberUpdateRequest: Propose, |_| Need::Root, |it| Subject::member(it.id);
     MemberPromoteRequest: AskLeader, |_| Need::Root, |it| Subject::member(it.id);

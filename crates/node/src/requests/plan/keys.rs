@@ -14,7 +14,7 @@ use store::auth::{Need, Right};
 use store::quota::{LEASE_COST, put_cost, txn_cost};
 use store::{ApplyError, Shared, is_read_only};
 
-use super::{RateClass, Request, Standing, Subject, Way, plain, read};
+use super::{RateClass, Request, Standing, Subject, Way, read, simple_plans};
 use crate::requests::check::{
     check_delete_range, check_put, check_range, check_range_stream, check_txn, is_serializable,
 };
@@ -30,7 +30,7 @@ fn read_way(is_serializable: bool) -> Way {
 }
 
 /// Whether the range looks up the holder of a lock or election, or a waiter's predecessor.
-fn is_first_of(request: &RangeRequest) -> bool {
+fn is_oldest_key_lookup(request: &RangeRequest) -> bool {
     request.limit == 1 && request.sort_target == SortTarget::Create as i32
 }
 
@@ -71,12 +71,12 @@ impl Request for RangeRequest {
     }
 
     fn rate_class(&self, store: &Shared) -> RateClass {
-        let is_predecessor = is_first_of(self)
+        let is_predecessor = is_oldest_key_lookup(self)
             && self.sort_order == SortOrder::Descend as i32
             && self.max_create_revision > 0;
         if is_predecessor || is_lock_key(&self.key, &self.range_end, store) {
             RateClass::Lock
-        } else if is_first_of(self) {
+        } else if is_oldest_key_lookup(self) {
             RateClass::Election
         } else {
             RateClass::Ordinary
@@ -169,16 +169,18 @@ impl Request for TxnRequest {
         match &self.compare[..] {
             [only] if only.target == CompareTarget::Create as i32 && only.range_end.is_empty() => {
                 let key = &only.key;
-                let is_about_it = |op: &RequestOp| match &op.request {
+                let uses_key = |op: &RequestOp| match &op.request {
                     Some(Op::RequestPut(put)) => put.key == *key,
-                    Some(Op::RequestRange(range)) => range.key == *key || is_first_of(range),
+                    Some(Op::RequestRange(range)) => {
+                        range.key == *key || is_oldest_key_lookup(range)
+                    }
                     Some(Op::RequestDeleteRange(delete)) => {
                         delete.key == *key && delete.range_end.is_empty()
                     }
                     _ => false,
                 };
                 let mut ops = self.success.iter().chain(&self.failure);
-                let is_lock = ops.all(is_about_it) && is_lock_key(key, &[], store);
+                let is_lock = ops.all(uses_key) && is_lock_key(key, &[], store);
                 if is_lock { RateClass::Lock } else { RateClass::Ordinary }
             }
             _ => RateClass::Ordinary,
@@ -321,6 +323,6 @@ impl Request for LeaseLeasesRequest {
     }
 }
 
-plain! {
+simple_plans! {
     CompactionRequest: Propose, |_| Need::Root;
 }

@@ -2,9 +2,8 @@
 //! caller needs. Servers only execute these plans.
 //!
 //! ```text
-//!  call ─► admit (learners, metadata, a leader) ─► plan (space, form) ─► Way
-//!                                                                         │
-//!            rights (what its caller needs, by one walk over the request) ┘─► view, log, leader
+//!  call ─► admit (learner, metadata, leader) ─► plan (quota, validation) ─► rights (permissions)
+//!       ─► answer from a view, through the log, or by the leader
 //! ```
 //!
 //! *Invariants.*
@@ -172,11 +171,11 @@ pub enum RateClass {
     Lock,
     /// Granting leases, which each new session begins with.
     Lease,
-    /// Creating watchers.
+    /// The class for requests that create watchers.
     Watch,
     /// Looking for the leader of an election.
     Election,
-    /// Logging in.
+    /// The class for login requests.
     Login,
     /// Listing the members and querying their status.
     Status,
@@ -251,9 +250,10 @@ fn write<'a>(key: &'a [u8], range_end: &'a [u8]) -> Need<'a> {
     Need::Keys(Right::Write, key, range_end)
 }
 
-/// Implements [`Request`] for request types that need no validation.
-macro_rules! plain {
-    ($($request:ident: $way:ident, $need:expr $(, $about:expr)?;)*) => {
+/// Implements [`Request`] for request types that need no validation. Each row is
+/// `Type: Way [RateClass], permission, subject`; the rate class and the subject are optional.
+macro_rules! simple_plans {
+    ($($request:ident: $way:ident $([$class:ident])?, $need:expr $(, $about:expr)?;)*) => {
         $(impl super::Request for $request {
             fn way(&self) -> super::Way {
                 super::Way::$way
@@ -262,6 +262,10 @@ macro_rules! plain {
             $(fn subject(&self) -> super::Subject<'_> {
                 let about: fn(&Self) -> super::Subject<'_> = $about;
                 about(self)
+            })?
+
+            $(fn rate_class(&self, _: &store::Shared) -> super::RateClass {
+                super::RateClass::$class
             })?
 
             fn needs(
@@ -275,4 +279,4 @@ macro_rules! plain {
     };
 }
 
-use plain;
+use simple_plans;

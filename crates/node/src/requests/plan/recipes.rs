@@ -4,13 +4,15 @@
 //! caller. This module covers only the permissions for what a recipe reads outside those requests.
 
 use bytes::Bytes;
-use proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
+use proto::v3electionpb::{
+    CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest,
+};
 use proto::v3lockpb::{LockRequest, UnlockRequest};
 use store::auth::Need;
 use store::auth::need::Judge;
 use store::{ApplyError, Shared};
 
-use super::{RateClass, Request, Subject, Way, read, write};
+use super::{RateClass, Request, Subject, Way, read, simple_plans, write};
 
 /// The key range (first key and exclusive end) of all waiters for the lock or election `name`.
 pub fn line_of(name: &[u8]) -> (Bytes, Bytes) {
@@ -68,42 +70,20 @@ impl Request for LeaderRequest {
     }
 }
 
-macro_rules! led {
-    ($($request:ident)*) => {
-        $(impl Request for $request {
-            fn way(&self) -> Way {
-                Way::Here
-            }
-
-            fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
-                // A request without a leader key needs no permission here: it is rejected as
-                // invalid later.
-                judge(self.leader.as_ref().map_or(Need::Nothing, |leader| write(&leader.key, &[])))
-            }
-
-            fn subject(&self) -> Subject<'_> {
-                Subject::lease(self.leader.as_ref().map_or(0, |leader| leader.lease))
-            }
-
-            fn rate_class(&self, _: &Shared) -> RateClass {
-                RateClass::Lock
-            }
-        })*
-    };
+/// The permission to write the leader key. A request without that key needs no permission here: it
+/// is rejected as invalid later.
+fn write_leader(leader: Option<&LeaderKey>) -> Need<'_> {
+    leader.map_or(Need::Nothing, |leader| write(&leader.key, &[]))
 }
 
-led! { ProclaimRequest ResignRequest }
+fn leader_lease(leader: Option<&LeaderKey>) -> Subject<'_> {
+    Subject::lease(leader.map_or(0, |leader| leader.lease))
+}
 
-impl Request for UnlockRequest {
-    fn way(&self) -> Way {
-        Way::Here
-    }
-
-    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
-        judge(write(&self.key, &[]))
-    }
-
-    fn rate_class(&self, _: &Shared) -> RateClass {
-        RateClass::Lock
-    }
+simple_plans! {
+    ProclaimRequest: Here [Lock],
+        |it| write_leader(it.leader.as_ref()), |it| leader_lease(it.leader.as_ref());
+    ResignRequest: Here [Lock],
+        |it| write_leader(it.leader.as_ref()), |it| leader_lease(it.leader.as_ref());
+    UnlockRequest: Here [Lock], |it| write(&it.key, &[]);
 }

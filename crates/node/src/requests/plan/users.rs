@@ -13,7 +13,7 @@ use store::auth::Need;
 use store::auth::need::Judge;
 use store::{ApplyError, Shared};
 
-use super::{RateClass, Request, Subject, Way, plain};
+use super::{RateClass, Request, Subject, Way, simple_plans};
 
 fn membership<'a>(user: &'a str, role: &'a str) -> Subject<'a> {
     Subject { user, role, ..Subject::default() }
@@ -42,7 +42,7 @@ impl Request for AuthenticateRequest {
     }
 }
 
-plain! {
+simple_plans! {
     AuthEnableRequest: Propose, |_| Need::Root;
     AuthDisableRequest: Propose, |_| Need::Root;
     AuthStatusRequest: ConfirmedView, |_| Need::Nothing;

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_alarm_ends_at_once_and_the_next_after_a_minute() {
+    fn alarms_are_disarmed_at_most_once_a_minute() {
         let begin = [Some(FULL), Some(ROOMY), Some(FULL), Some(ROOMY), Some(ROOMY), None];
         let rest = std::iter::repeat_n(Some(ROOMY), 125);
         let found = steps(begin.into_iter().chain(rest));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn nine_tenths_of_the_quota_are_no_room() {
+    fn the_alarm_stays_at_ninety_percent_of_the_quota() {
         let used = |used_bytes| [Some(Space { used_bytes, ..FULL }); 3];
         assert_eq!(steps(used(900)), []);
         assert_eq!(steps(used(899)).len(), 1);

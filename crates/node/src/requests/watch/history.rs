@@ -1,8 +1,8 @@
 //! Catches up lagging watchers from the history, in slices that all watchers of a stream share.
 //!
 //! ```text
-//!  few keys:   their changes, by the index ─┐
-//!  otherwise:  a scan of all revisions ─────┴─► events, held ─► a response, when it is full
+//!  few watched keys:  search the index ───┐
+//!  otherwise:         scan all revisions ─┴─► collect events ─► send each full response
 //! ```
 //!
 //! *Invariants.* Events are grouped into responses as in etcd, however the slices were read. Only a

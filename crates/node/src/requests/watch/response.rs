@@ -132,7 +132,7 @@ pub enum Part<'a> {
     Encoded(Bytes),
     /// Several short events, each encoded with its field number and length.
     Short(&'a [Event]),
-    /// One long event.
+    /// One long event, sent without being copied.
     Long(&'a Event),
 }
 
@@ -259,7 +259,7 @@ impl Response {
         put_events(&self.events, buffer)
     }
 
-    /// The bytes that [`Response::encode`] writes.
+    /// The number of bytes that [`Response::encode`] writes.
     pub fn encoded_len(&self, header: (ClusterId, MemberId, Term)) -> usize {
         self.without_events(header).encoded_len() + self.encoded_events_len()
     }
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_encoding_is_that_of_the_message() {
+    fn the_encoding_equals_the_protobuf_encoding() {
         let event = mvccpb::Event {
             kv: Some(KeyValue { key: "k".into(), mod_revision: 4, ..KeyValue::default() }),
             ..mvccpb::Event::default()
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_are_the_encoding_whatever_their_size() {
+    fn parts_of_any_size_concatenate_to_the_encoding() {
         let header = (ClusterId(1), MemberId(2), Term(3));
         let event = |len: usize| Event::Here(vec![len as u8; len].into(), None);
         let events = [200, 1, 30, 30, 30, 0, 90, 90, 7].map(event).into();

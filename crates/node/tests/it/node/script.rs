@@ -358,7 +358,7 @@ impl Runner {
     fn logged(&mut self, args: &Args) -> Result<(), Box<dyn Error>> {
         let synced = args.text("synced") != Some("false");
         for _ in 0..args.first(1)? {
-            let receipt = match self.log.pop_front().ok_or("the log lane is empty")? {
+            let receipt = match self.log.pop_front().ok_or("the log queue is empty")? {
                 LogEffect::Append { must_sync, .. } => {
                     LogReceipt::Appended { synced: synced || must_sync }
                 }
@@ -372,7 +372,7 @@ impl Runner {
 
     /// `applied [changes=n] [bytes=n]`: the apply worker has done its next effect.
     fn applied(&mut self, args: &Args) -> Result<(), Box<dyn Error>> {
-        let receipt = match self.apply.pop_front().ok_or("the apply lane is empty")? {
+        let receipt = match self.apply.pop_front().ok_or("the apply queue is empty")? {
             ApplyEffect::Entries(entries) => {
                 self.applied = LogIndex(entries.last().map_or(0, Entry::index));
                 self.pending.changes += entries.len();
@@ -414,7 +414,7 @@ impl Runner {
     /// `committed`: the commit worker reports its next effect.
     fn committed(&mut self) -> Result<(), Box<dyn Error>> {
         let CommitEffect { upto, snapshot, .. } =
-            self.commit.pop_front().ok_or("the commit lane is empty")?;
+            self.commit.pop_front().ok_or("the commit queue is empty")?;
         let snapshot = snapshot.then(|| Box::new(snapshot_at(upto.0, 0, 3)));
         self.node()?.handle(Input::Committed(CommitReceipt { upto, snapshot }));
         Ok(())
@@ -438,7 +438,7 @@ impl Runner {
             let answers = shown.lines().filter(|line| line.starts_with("answer"));
             out.extend(answers.map(|line| format!("{line}\n")));
         }
-        Err("it does not settle".into())
+        Err("the workers never became idle".into())
     }
 
     /// `recv KIND from=n [term=n] [index=n] [log-term=n] [commit=n] [entries=n] [reject=true]
@@ -545,7 +545,7 @@ impl Runner {
             }
             self.take(String::new())?;
         }
-        Err("it does not come to lead".into())
+        Err("the node never became leader".into())
     }
 
     /// Executes the commands that involve other members. Returns false for an unknown command.
@@ -561,7 +561,7 @@ impl Runner {
             "damaged" => {
                 let by = match args.text("by") {
                     Some("commit") => {
-                        self.commit.pop_front().ok_or("the commit lane is empty")?;
+                        self.commit.pop_front().ok_or("the commit queue is empty")?;
                         Finder::Commit
                     }
                     _ => Finder::Reader,

@@ -71,7 +71,7 @@ enum Event {
     Write(u64),
     Apply(u64),
     Ask(u64),
-    Disturb,
+    Fault,
 }
 
 pub(crate) struct Group {
@@ -97,10 +97,7 @@ fn config(rng: &mut Rng, id: u64) -> Config {
         check_quorum: false,
         message_bytes_max: [0, 60, 300, 1 << 20][usize::try_from(rng.below(4)).unwrap()],
         inflight_messages_max: usize::try_from(1 + rng.below(8)).unwrap(),
-        inflight_bytes_max: 0,
-        uncommitted_bytes_max: if rng.one_in(2) { 0 } else { 100 },
         read_mode: ReadMode::Safe,
-        disable_proposal_forwarding: rng.one_in(8),
         disable_conf_change_validation: false,
         step_down_on_removal: rng.one_in(2),
         gather: rng.one_in(2),
@@ -150,9 +147,9 @@ impl Group {
         }
         self.heal();
         let healed_at = self.round;
-        while !self.has_got_on() {
+        while !self.has_made_progress() {
             let rounds = self.round - healed_at;
-            assert!(rounds < HEALED_ROUNDS, "no progress: {:?}", self.standing());
+            assert!(rounds < HEALED_ROUNDS, "no progress: {:?}", self.describe_members());
             if rounds % 15 == 14 {
                 self.propose_marker();
             }
@@ -164,7 +161,7 @@ impl Group {
         self.counts
     }
 
-    fn standing(&self) -> Vec<String> {
+    fn describe_members(&self) -> Vec<String> {
         let each = self.machines.values().map(|machine| {
             let status = machine.raft.as_ref().map(Raft::status);
             format!("{} {status:?} {:?}", machine.id(), machine.state)
@@ -188,7 +185,7 @@ impl Group {
             }
         }
         if !self.healed {
-            events.push(Event::Disturb);
+            events.push(Event::Fault);
         }
         let mut arriving = self.arriving();
         while !events.is_empty() || !arriving.is_empty() {
@@ -222,15 +219,15 @@ impl Group {
             Event::Tick(id) => self.with(id, Raft::tick),
             Event::Write(id) => {
                 let outcome = self.machine(id).write();
-                self.take_in(id, outcome);
+                self.handle_outcome(id, outcome);
             }
             Event::Apply(id) => {
                 let outcome = self.machine(id).apply();
-                self.take_in(id, outcome);
+                self.handle_outcome(id, outcome);
                 self.retire(id);
             }
             Event::Ask(id) => self.ask(id),
-            Event::Disturb => self.disturb(),
+            Event::Fault => self.inject_fault(),
         }
     }
 
@@ -242,11 +239,11 @@ impl Group {
     fn with(&mut self, id: u64, act: impl FnOnce(&mut Raft)) {
         if let Some(raft) = &mut self.machine(id).raft {
             act(raft);
-            self.take_in(id, Outcome::default());
+            self.handle_outcome(id, Outcome::default());
         }
     }
 
-    fn take_in(&mut self, id: u64, outcome: Outcome) {
+    fn handle_outcome(&mut self, id: u64, outcome: Outcome) {
         self.absorb(id, outcome);
         if self.rng.one_in(2) {
             self.take_ready(id);
@@ -341,7 +338,7 @@ impl Group {
         });
     }
 
-    /// A removed member stops.
+    /// Stops the member if it knows that it was removed.
     fn retire(&mut self, id: u64) {
         let machine = self.machine(id);
         if machine.is_removed() {
@@ -400,7 +397,7 @@ impl Group {
 
     fn change_one(&mut self, id: u64) {
         let one = self.change();
-        if self.stays_able(id, &[one]) {
+        if self.can_still_elect(id, &[one]) {
             let (r#type, node_id) = (one.r#type, one.node_id);
             let change = ConfChange { r#type, node_id, ..ConfChange::default() };
             self.with(id, |raft| {
@@ -421,7 +418,7 @@ impl Group {
             _ => ConfChangeTransition::JointExplicit,
         };
         let changes: Vec<_> = (0..count).map(|_| self.change()).collect();
-        if self.stays_able(id, &changes) {
+        if self.can_still_elect(id, &changes) {
             let transition = Some(transition.into());
             let change = ConfChangeV2 { transition, changes, context: None };
             self.with(id, |raft| {
@@ -434,7 +431,7 @@ impl Group {
     /// committed. A majority of the old voters must stay, and no voter may become a learner, since
     /// with a longer log it could neither lead nor vote. go.etcd.io/raft has the same limits, and
     /// etcd never makes such a change.
-    fn stays_able(&self, id: u64, changes: &[ConfChangeSingle]) -> bool {
+    fn can_still_elect(&self, id: u64, changes: &[ConfChangeSingle]) -> bool {
         let raft = self.machines[&id].raft.as_ref().unwrap();
         let before = &raft.tracker().configuration().voters.incoming.0;
         let goes = |voter: &MemberId| {
@@ -451,7 +448,7 @@ impl Group {
 
     // ---- faults ----
 
-    fn disturb(&mut self) {
+    fn inject_fault(&mut self) {
         let mut id = 1 + self.rng.below(IDS);
         if self.rng.one_in(3) {
             // Prefer the leader, because its faults reveal more bugs.
@@ -529,7 +526,7 @@ impl Group {
     }
 
     /// Whether the marker was committed after healing, and every member has applied the whole log.
-    fn has_got_on(&self) -> bool {
+    fn has_made_progress(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let Some(raft) = &leader.raft else { return false };
         let (status, log) = (raft.status(), raft.log());

@@ -95,10 +95,10 @@ fn target(id: u64) -> String {
 }
 
 pub(crate) fn message(message: &Message) -> String {
-    message_behind("", message)
+    indented_message("", message)
 }
 
-fn message_behind(indent: &str, message: &Message) -> String {
+fn indented_message(indent: &str, message: &Message) -> String {
     let mut out = format!(
         "{indent}{}->{} {} Term:{} Log:{}/{}",
         target(message.from()),
@@ -136,7 +136,7 @@ fn message_behind(indent: &str, message: &Message) -> String {
     if !message.responses.is_empty() {
         out.push_str(" Responses:[");
         for response in &message.responses {
-            let _ = write!(out, "\n{}", message_behind(&format!("{indent}  "), response));
+            let _ = write!(out, "\n{}", indented_message(&format!("{indent}  "), response));
         }
         let _ = write!(out, "\n{indent}]");
     }

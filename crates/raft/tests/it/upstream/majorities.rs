@@ -75,7 +75,7 @@ pub(crate) fn handle(directive: &Directive) -> String {
             order.push(id);
         }
     }
-    let log_lines: Vec<u64> = [directive.values("idx"), directive.values("votes")]
+    let values: Vec<u64> = [directive.values("idx"), directive.values("votes")]
         .concat()
         .iter()
         .map(|text| match text.as_str() {
@@ -85,9 +85,9 @@ pub(crate) fn handle(directive: &Directive) -> String {
             index => index.parse().unwrap(),
         })
         .collect();
-    assert_eq!(order.len(), log_lines.len(), "{}: one value for each voter", directive.position);
+    assert_eq!(order.len(), values.len(), "{}: one value for each voter", directive.position);
     let acknowledged: Acknowledged =
-        order.into_iter().zip(log_lines).filter(|&(_, index)| index > 0).collect();
+        order.into_iter().zip(values).filter(|&(_, index)| index > 0).collect();
     let joint = Joint { incoming: incoming.clone(), outgoing: outgoing.clone() };
     let swapped = Joint { incoming: outgoing, outgoing: incoming };
     match directive.command.as_str() {
@@ -139,7 +139,7 @@ pub(crate) struct Changer {
 
 impl Default for Changer {
     fn default() -> Self {
-        Self { tracker: Tracker::new(10, 0), last: LogIndex(0) }
+        Self { tracker: Tracker::new(10), last: LogIndex(0) }
     }
 }
 

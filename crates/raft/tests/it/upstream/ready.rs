@@ -181,7 +181,7 @@ impl Member {
                 _ => true,
             });
         } else {
-            self.work_off(append, &committed);
+            self.process_synchronously(append, &committed);
         }
         (out, messages)
     }
@@ -215,7 +215,7 @@ impl Member {
     }
 
     /// Writes and applies synchronously, and reports both to the core.
-    fn work_off(&mut self, append: Append, committed: &[Entry]) {
+    fn process_synchronously(&mut self, append: Append, committed: &[Entry]) {
         self.disk.write(append.snapshot.as_ref(), &append.entries);
         self.apply(committed);
         for message in append.after {

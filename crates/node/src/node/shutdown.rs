@@ -1,34 +1,22 @@
 //! Graceful shutdown: the member transfers leadership, drains its work, and stops.
 
-use base::{MemberId, Moment};
+use base::MemberId;
 
 use super::Node;
+use super::work::Shutdown;
 use crate::effect::Completion;
 use crate::handover::hand_over;
 use crate::input::Ticket;
 use crate::requests::Rejected;
 
-/// The stages of a shutdown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
-    /// The member is not stopping.
-    None,
-    /// The member waits for a new leader, at most until this time.
-    HandingOver(Moment),
-    /// The member ignores its peers, applies the committed entries, and commits the database.
-    Draining,
-    /// The member has stopped.
-    Stopped,
-}
-
 impl Node {
     pub(super) fn is_stopping(&self) -> bool {
-        self.ending != Ending::None
+        self.shutdown != Shutdown::None
     }
 
     /// Whether messages from other members are ignored.
-    pub(super) fn ignores_members(&self) -> bool {
-        matches!(self.ending, Ending::Draining | Ending::Stopped)
+    pub(super) fn ignores_peers(&self) -> bool {
+        matches!(self.shutdown, Shutdown::Draining | Shutdown::Stopped)
     }
 
     pub(super) fn transfer_leader(&mut self, to: MemberId, ticket: Ticket) {
@@ -46,23 +34,21 @@ impl Node {
         self.held.refuse(&Rejected::Stopped, &mut self.completions);
         self.refuse_changes();
         if hand_over(&mut self.raft, connected) {
-            self.ending = Ending::HandingOver(self.now + self.election());
+            self.shutdown = Shutdown::HandingOver(self.now + self.election());
         } else {
             self.drain();
         }
     }
 
     pub(super) fn drain(&mut self) {
-        self.ending = Ending::Draining;
+        self.shutdown = Shutdown::Draining;
         self.commits.drain();
-        for message in self.commits.abandon_snapshots() {
-            self.snapshot_sent(MemberId(message.to()), false);
-        }
+        self.abandon_snapshots();
     }
 
     /// Finishes a shutdown once all committed entries are applied and in the database.
     pub(super) fn finish_stopping(&mut self) {
-        if self.ending != Ending::Draining {
+        if self.shutdown != Shutdown::Draining {
             return;
         }
         if self.is_damaged() && self.logging.is_empty() {
@@ -73,22 +59,18 @@ impl Node {
         let status = self.raft.status();
         let is_quiet = self.logging.is_empty()
             && self.applying.is_empty()
-            && self.install.is_none()
-            && self.installing.is_none()
+            && !self.is_replacing_state()
             && status.applied == status.committed
             && !self.raft.has_ready()
             && self.commits.is_idle();
-        if !is_quiet {
-            return;
-        }
         // If the database is still behind, the final commit is about to run.
-        if self.commits.is_drained(status.applied) {
+        if is_quiet && self.commits.is_drained(status.applied) {
             self.end();
         }
     }
 
     fn end(&mut self) {
-        self.ending = Ending::Stopped;
+        self.shutdown = Shutdown::Stopped;
         self.reads.refuse(&Rejected::Stopped, &mut self.completions);
         self.completions.push(Completion::Stopped);
     }

@@ -91,10 +91,7 @@ fn member(rng: &mut Rng) -> Raft {
         check_quorum: rng.one_in(2),
         message_bytes_max: rng.below(100),
         inflight_messages_max: 2,
-        inflight_bytes_max: 0,
-        uncommitted_bytes_max: 50,
         read_mode: ReadMode::Safe,
-        disable_proposal_forwarding: false,
         disable_conf_change_validation: false,
         step_down_on_removal: rng.one_in(2),
         gather: rng.one_in(2),
@@ -151,7 +148,7 @@ fn work(rng: &mut Rng, raft: &mut Raft) {
 }
 
 #[test]
-fn no_message_brings_a_member_down() {
+fn no_message_crashes_a_member() {
     let (mut led, mut taken, mut refused) = (0, 0, 0);
     for seed in 0..400 {
         let mut rng = Rng::new(seed);

@@ -14,7 +14,7 @@ use store::v2::Old;
 use store::{StoreOptions, schema};
 use worker::bootstrap::{self, Identity, InitialMember, Opened, Role, StartError};
 
-use crate::begin::{directory, files, founders};
+use crate::create::{directory, files, founders};
 
 /// The number of random disk images checked for a power loss at each operation.
 const DRAWS: u64 = 2;
@@ -117,7 +117,7 @@ fn after_power_losses<T>(
 }
 
 #[test]
-fn keys_are_taken_up_whenever_the_power_goes() {
+fn importing_keys_survives_power_loss() {
     after_power_losses(used, start, |disk, when| {
         check(&start(disk).unwrap_or_else(|error| panic!("{when}: {error}")), when);
         // A second start finds the keys in the database.
@@ -126,7 +126,7 @@ fn keys_are_taken_up_whenever_the_power_goes() {
 }
 
 #[test]
-fn a_directory_is_native_or_has_nothing_that_etcd_does_not_know() {
+fn returning_to_etcd_is_atomic_under_power_loss() {
     let native = || {
         let disk = used();
         drop(start(&disk).unwrap());
@@ -185,7 +185,7 @@ fn members_that_would_lose_keys_or_differ_are_refused_unchanged() {
 }
 
 #[test]
-fn keys_are_dropped_on_request_whenever_the_power_goes() {
+fn dropping_keys_survives_power_loss() {
     let start_dropping = |disk: &SimDisk| {
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let store = |identity: Identity| StoreOptions {

@@ -56,7 +56,7 @@ fn changes(entries: &[Entry]) -> Vec<(u64, ConfChangeType, u64)> {
 }
 
 #[test]
-fn founders_write_the_same_entries_without_having_met() {
+fn initial_members_write_the_same_entries_independently() {
     let opened = open(&found()).unwrap();
     let mut ids: Vec<MemberId> =
         founders().iter().map(|member| bootstrap::member_id(&member.peer_urls, "t")).collect();
@@ -71,7 +71,7 @@ fn founders_write_the_same_entries_without_having_met() {
 }
 
 #[test]
-fn a_member_that_joins_knows_who_it_is_and_nothing_else() {
+fn a_joining_member_stores_only_its_identity() {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
     let identity = Identity { member: MemberId(7), cluster: ClusterId(9) };
     bootstrap::join(&disk, &directory(), identity, &files()).unwrap();
@@ -89,7 +89,7 @@ fn a_member_that_joins_knows_who_it_is_and_nothing_else() {
 }
 
 #[test]
-fn what_is_not_committed_goes_with_the_members_that_are_left_behind() {
+fn leaving_a_cluster_drops_uncommitted_entries_and_other_members() {
     let disk = found();
     let mut opened = open(&disk).unwrap();
     let own = opened.identity.member;
@@ -147,7 +147,7 @@ fn identity_of_b() -> Identity {
 }
 
 #[test]
-fn a_log_without_entries_is_completed_by_those_who_know_the_members_alone() {
+fn an_empty_log_is_completed_only_if_the_members_are_given() {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
     let identity = identity_of_b();
     // `join` leaves the same state as an initial member that was killed before its first entries.
@@ -162,7 +162,7 @@ fn a_log_without_entries_is_completed_by_those_who_know_the_members_alone() {
 }
 
 #[test]
-fn a_log_without_entries_is_completed_beside_a_database_without_any() {
+fn an_empty_log_is_completed_next_to_an_empty_database() {
     let database = directory().database();
     for is_empty_file in [true, false] {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
@@ -178,7 +178,7 @@ fn a_log_without_entries_is_completed_beside_a_database_without_any() {
 }
 
 #[test]
-fn who_waits_for_a_leader_is_not_taken_for_a_founder() {
+fn a_joining_member_is_not_mistaken_for_an_initial_member() {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
     let identity = Identity { member: MemberId(7), cluster: ClusterId(9) };
     bootstrap::join(&disk, &directory(), identity, &files()).unwrap();

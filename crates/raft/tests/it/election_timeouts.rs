@@ -17,10 +17,7 @@ fn first_election(id: u64, seed: u64) -> u32 {
         check_quorum: true,
         message_bytes_max: 1 << 20,
         inflight_messages_max: 16,
-        inflight_bytes_max: 0,
-        uncommitted_bytes_max: 0,
         read_mode: ReadMode::Safe,
-        disable_proposal_forwarding: false,
         disable_conf_change_validation: false,
         step_down_on_removal: false,
         gather: true,
@@ -44,7 +41,7 @@ fn first_election(id: u64, seed: u64) -> u32 {
 /// The initial members of a cluster often start in the same millisecond, and so get the same seed.
 /// They must not campaign at the same tick more often than by chance, or they would split the vote.
 #[test]
-fn founders_of_the_same_millisecond_stand_at_different_times() {
+fn members_with_the_same_seed_campaign_at_different_times() {
     let mut rng = Rng::new(7);
     let mut together = 0;
     for moment in 0..PAIRS {

@@ -25,7 +25,7 @@ use crate::bootstrap::{FileOptions, Identity, StartError, directory};
 /// The database that a member starts with.
 pub(crate) enum Found {
     /// The member's database, with the index of its last entry.
-    There(Box<Database>, LogIndex),
+    Existing(Box<Database>, LogIndex),
     /// There is no database yet; the log has all entries.
     Missing,
     /// The database is damaged. Its file is kept until another member has sent a copy.
@@ -45,10 +45,10 @@ impl Found {
     ) -> Result<Self, StartError> {
         let path = dir.database();
         let (mut replaces, mut damage) = (LogIndex(0), None);
-        if has_bytes(&**disk, &path)? {
+        if is_nonempty_file(&**disk, &path)? {
             match open_own(disk, dir, options) {
                 Ok((database, index)) if index >= snapshot => {
-                    return Ok(Self::There(Box::new(database), index));
+                    return Ok(Self::Existing(Box::new(database), index));
                 }
                 Ok((database, index)) => {
                     replaces = index;
@@ -83,7 +83,7 @@ impl Found {
     ) -> Result<Option<Store>, StartError> {
         let loaded = self.view().map(|view| Store::open(view, options.clone(), now));
         match loaded.transpose().map_err(StartError::from) {
-            Err(error) if error.is_damage() && matches!(self, Self::There(..)) => {
+            Err(error) if error.is_damage() && matches!(self, Self::Existing(..)) => {
                 *self = Self::Damaged(Box::new(error));
                 Ok(None)
             }
@@ -94,7 +94,7 @@ impl Found {
     /// The index of the last entry in the database.
     pub(crate) const fn index(&self) -> LogIndex {
         match self {
-            Self::There(_, index) | Self::Received { index, .. } => *index,
+            Self::Existing(_, index) | Self::Received { index, .. } => *index,
             Self::Missing | Self::Damaged(_) => LogIndex(0),
         }
     }
@@ -102,7 +102,7 @@ impl Found {
     /// A view of the database, if there is a usable one.
     fn view(&self) -> Option<bolt::View> {
         match self {
-            Self::There(database, _) => Some(database.view()),
+            Self::Existing(database, _) => Some(database.view()),
             Self::Received { view, .. } => Some(view.clone()),
             Self::Missing | Self::Damaged(_) => None,
         }
@@ -112,7 +112,7 @@ impl Found {
     pub(crate) const fn replaces(&self) -> Option<LogIndex> {
         match self {
             Self::Received { replaces, .. } => Some(*replaces),
-            Self::There(..) | Self::Missing | Self::Damaged(_) => None,
+            Self::Existing(..) | Self::Missing | Self::Damaged(_) => None,
         }
     }
 
@@ -125,7 +125,7 @@ impl Found {
         options: &FileOptions,
     ) -> Result<Database, StartError> {
         match self {
-            Self::There(database, _) => {
+            Self::Existing(database, _) => {
                 // An earlier process may have been killed right after renaming the database. Sync,
                 // so that a power loss cannot bring the old file back once its checksums are
                 // replaced.
@@ -164,7 +164,7 @@ fn open_own(
 }
 
 /// Whether the file exists and is not empty. An interrupted creation leaves an empty file.
-fn has_bytes(disk: &dyn Disk, path: &Path) -> Result<bool, StartError> {
+fn is_nonempty_file(disk: &dyn Disk, path: &Path) -> Result<bool, StartError> {
     if !disk.exists(path).map_err(directory(path, "read"))? {
         return Ok(false);
     }
@@ -212,7 +212,7 @@ pub(crate) fn check_database(
         return Ok(());
     }
     // A member that joined appears in the database only once the entry that added it is applied.
-    let was_there = at.conf_state.as_ref().is_some_and(|state| {
+    let was_member = at.conf_state.as_ref().is_some_and(|state| {
         state.voters.iter().chain(&state.learners).any(|member| *member == own.get())
     });
     let applied = store.applied().0.get();
@@ -225,7 +225,7 @@ pub(crate) fn check_database(
         })
     };
     let mut done = log.entries().iter().take_while(|entry| entry.index() <= applied);
-    if !was_there && !done.any(adds_own) {
+    if !was_member && !done.any(adds_own) {
         return Ok(());
     }
     let members: Vec<String> = members.iter().map(|member| member.id.to_string()).collect();
@@ -241,7 +241,7 @@ pub(crate) fn last_entry(
     options: &FileOptions,
 ) -> Result<Option<LogIndex>, StartError> {
     let database = dir.database();
-    if !has_bytes(disk, &database)? {
+    if !is_nonempty_file(disk, &database)? {
         return Ok(None);
     }
     let view = bolt::View::glance(disk, &database, options.database.cache_bytes)?;

@@ -4,7 +4,7 @@ use base::{ClusterId, MemberId};
 use bytes::Bytes;
 use proto::raftpb::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 
-use crate::member::{Database, Member, connected, pair, poll};
+use crate::member::{Database, Member, connected, pair};
 
 fn message(from: &Member, to: &Member, kind: MessageType, index: u64) -> Message {
     Message {
@@ -241,27 +241,6 @@ async fn members_move_come_and_go() {
         .await;
     one.transport.send(vec![message(&one, &moved, MessageType::MsgAppResp, 5)]);
     moved.recorder.until("a post", |seen| seen.messages.iter().any(|m| m.index() == 5)).await;
-}
-
-#[tokio::test]
-async fn a_paused_transport_neither_receives_nor_sends() {
-    let (one, two) = pair().await;
-    one.transport.cut(two.id);
-    one.transport.send(vec![message(&one, &two, MessageType::MsgHeartbeat, 1)]);
-    two.transport.send(vec![message(&two, &one, MessageType::MsgHeartbeat, 1)]);
-    one.transport.mend(two.id);
-    one.transport.send(vec![message(&one, &two, MessageType::MsgHeartbeat, 2)]);
-    two.recorder.until("a message", |seen| !seen.messages.is_empty()).await;
-    two.recorder.look(|seen| assert_eq!(kinds(&seen.messages, MessageType::MsgHeartbeat), [2]));
-    two.transport.pause();
-    one.transport.send(vec![message(&one, &two, MessageType::MsgHeartbeat, 3)]);
-    // Wait for more than the 11 bytes that the link heartbeats of both streams take.
-    let bytes = two.transport.figures()[0].received_bytes;
-    poll("bytes", || two.transport.figures()[0].received_bytes > bytes + 11).await;
-    two.transport.resume();
-    one.transport.send(vec![message(&one, &two, MessageType::MsgHeartbeat, 4)]);
-    two.recorder.until("a message", |seen| seen.messages.len() == 2).await;
-    two.recorder.look(|seen| assert_eq!(kinds(&seen.messages, MessageType::MsgHeartbeat), [2, 4]));
 }
 
 #[tokio::test]

@@ -1,9 +1,9 @@
 //! Detects and migrates the v2 API keys in the data directory of an etcd before 3.6.
 //!
 //! ```text
-//!  .snap, log ─► v2 store ─┬─ nothing of users in it ─────────► (start)
-//!                          ├─ not served, or of several members ─► refused, in a line
-//!                          └─ served, the only member ─► every entry applied ─► database ─► .snap
+//!  .snap, log ─► v2 store ─┬─ no v2 keys ──────────────────► start normally
+//!                          ├─ v2 off, or several members ──► refuse to start
+//!                          └─ v2 on, sole member ──► apply the log ─► commit ─► new .snap
 //! ```
 //!
 //! *Invariants.*
@@ -31,7 +31,7 @@ use crate::apply::{conf_state, document};
 use crate::bootstrap::{Opened, Role, StartError, members_after, restore};
 
 /// The first cluster version that has no keys of the v2 API.
-pub(crate) const FIRST_WITHOUT: (u64, u64) = (3, 6);
+pub(crate) const FIRST_WITHOUT_V2: (u64, u64) = (3, 6);
 
 /// The first version whose members have a database.
 const FIRST_WITH_DATABASE: (u64, u64) = (3, 0);
@@ -51,7 +51,7 @@ pub(crate) struct V2Data {
 
 /// The inputs for inspecting a data directory for v2 data.
 pub(crate) struct Inspection<'a> {
-    pub(crate) files: V2Source<'a>,
+    pub(crate) files: LastSnapshot<'a>,
     pub(crate) log: &'a Locked,
     /// The store; `None` if there is no database yet.
     pub(crate) state: Option<&'a Store>,
@@ -62,13 +62,13 @@ pub(crate) struct Inspection<'a> {
 
 /// Locates the snapshot file that the log begins with, which holds an older etcd's v2 store.
 #[derive(Clone, Copy)]
-pub(crate) struct V2Source<'a> {
+pub(crate) struct LastSnapshot<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
     pub(crate) dir: &'a DataDir,
     pub(crate) at: &'a walpb::Snapshot,
 }
 
-impl V2Source<'_> {
+impl LastSnapshot<'_> {
     /// Reads the v2 store from the last snapshot file.
     pub(crate) fn read(self) -> Result<Old, StartError> {
         let index = LogIndex(self.at.index());
@@ -101,7 +101,7 @@ impl Inspection<'_> {
         let version = version.as_deref().and_then(Version::parse).map(|version| version.pair());
         // The cluster version is set before the first snapshot. If the database has none, the log
         // is still complete and shows any v2 request.
-        let is_new = version.map_or(self.state.is_some(), |version| version >= FIRST_WITHOUT);
+        let is_new = version.map_or(self.state.is_some(), |version| version >= FIRST_WITHOUT_V2);
         let has_none = is_native || is_new;
         if has_none && !has_requests {
             return Ok(None);

@@ -1,0 +1,72 @@
+//! The records that a node keeps of its work in progress.
+
+use base::{LogIndex, MemberId, Moment, RequestId};
+use proto::raftpb::{ConfChange, Message, Snapshot};
+use raft::AppendReceipt;
+
+/// An effect whose receipt from the log worker is outstanding.
+pub(super) enum Logging {
+    Append {
+        commit: Option<LogIndex>,
+        must_sync: bool,
+        after: Vec<Message>,
+        done: AppendReceipt,
+    },
+    Sync,
+    /// A snapshot write: `Some(index)` for a database received for a repair, `None` for this
+    /// member's own database.
+    Snapshot(Option<LogIndex>),
+}
+
+/// A batch that the apply worker has not reported yet: its last index, and the size of its data.
+pub(super) struct Applying {
+    pub(super) upto: LogIndex,
+    pub(super) bytes: usize,
+}
+
+/// A membership change that waits for the previous change to be applied.
+pub(super) enum Postponed {
+    /// A change requested by a client of this member.
+    Own(RequestId, Box<ConfChange>),
+    /// A change forwarded by another member.
+    Forwarded(Box<Message>),
+}
+
+/// A received snapshot that waits to be installed.
+pub(super) struct Install {
+    pub(super) snapshot: Box<Snapshot>,
+    pub(super) index: LogIndex,
+    /// Whether the log has recorded the snapshot. From then on even a restart installs it.
+    pub(super) is_logged: bool,
+}
+
+/// A repair in progress.
+pub(super) struct Repair {
+    /// The description of the damage, for the operator.
+    pub(super) damage: String,
+    /// The commit index when the damage was found. The replacement must reach at least this index.
+    pub(super) least: LogIndex,
+    /// The start of the current wait for a database, after which the repair times out.
+    pub(super) since: Moment,
+    pub(super) next_ask: Moment,
+    /// The earliest time for the next attempt to transfer leadership.
+    pub(super) next_handover: Moment,
+    /// The member that was asked last.
+    pub(super) asked: MemberId,
+    /// Whether a database is being received.
+    pub(super) is_arriving: bool,
+    pub(super) lent: Option<Snapshot>,
+}
+
+/// The stages of a shutdown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shutdown {
+    /// The member is not stopping.
+    None,
+    /// The member waits for a new leader, at most until this time.
+    HandingOver(Moment),
+    /// The member ignores its peers, applies the committed entries, and commits the database.
+    Draining,
+    /// The member has stopped.
+    Stopped,
+}
