@@ -1,66 +1,56 @@
-//! Sends requests to members: connects, bounds every request by its deadline, and puts errors in
-//! the words in which the Go client puts them.
+//! Sends a command's requests to the members, with its deadline and retries, and words errors as
+//! the Go client does.
 //!
-//! *Invariants.* A request that changes something is sent again only after a response that shows
-//! that nothing was done (the token is outdated, the member is a learner); one that may be
-//! performed twice is sent again while members are unavailable; both at most [`ATTEMPTS_MAX`]
-//! times and not past the deadline.
+//! *Invariants.* A request that changes state is resent only after an error that proves it had no
+//! effect: an outdated token, or a learner's rejection. An idempotent request is also resent while
+//! members are unavailable. Retries stop after [`ATTEMPTS_MAX`] attempts or at the deadline.
 //!
-//! *Absent.* Which endpoint gets a request: that is the pool's.
+//! *Absent.* Connecting and choosing an endpoint, which [`rpc::Pool`] does.
 //!
 //! *Contract.* `client/v3/client.go`, `retry.go` and `retry_interceptor.go` of etcd v3.7.
 
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::io::Write as _;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use base::grpc;
 use bytes::Bytes;
 use cli::failure::{self, Failure, Outcome};
-use proto::etcdserverpb as pb;
-use rpc::{BidirectionalStreaming, EncodedRequest, Method, Responses, ServerStreaming, Unary};
+use rpc::status::{LEARNER, OUTDATED_TOKEN, USER_EMPTY, client_text, grpc_text};
+use rpc::{
+    BidirectionalStreaming, ConnectError, Credentials, EncodedRequest, Login, Method, Pool,
+    Responses, ServerStreaming, Target, Unary,
+};
 use tokio::time::Instant;
 use tokio_stream::Stream;
 use tonic::codegen::BoxFuture;
-use tonic::metadata::{Ascii, MetadataValue};
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-use super::global::{Credentials, Settings};
-use super::pool::{Pings, Pool};
-use cli::target::Target;
+use super::global::{Settings, log_line};
 
-/// How often a request is sent at most.
+/// The maximum number of attempts of one request.
 const ATTEMPTS_MAX: usize = 100;
-/// Between two rounds over the endpoints.
+/// The pause after a request has been tried on a majority of the endpoints.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
-/// Between two attempts to log in while no member responds.
+/// The pause between login attempts while no member responds.
 const LOGIN_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval of pings is raised to this, as gRPC for Go does.
-const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// A message longer than this is not sent, unless `--max-request-bytes` sets another limit.
+/// The default size limit of a request; `--max-request-bytes` overrides it.
 const SEND_BYTES_MAX: usize = 2 << 20;
-/// A message longer than this is not taken, unless `--max-recv-bytes` sets another limit.
+/// The default size limit of a response; `--max-recv-bytes` overrides it.
 const RECEIVE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// A member's error when nobody needs to log in.
-const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
-/// A learner's error; another endpoint may be a voter.
-const LEARNER: &str = "etcdserver: rpc not supported for learner";
-/// The codes of a member that cannot do it now. That its time was over, or that it gave up, it
-/// reports where there is no leader.
-const PASSING: [Code; 3] = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled];
-const NAMELESS: &str = "etcdserver: user name is empty";
-/// Refusals that a new token may mend.
-const OUTDATED_TOKEN: [&str; 3] =
-    [NAMELESS, "etcdserver: invalid auth token", "etcdserver: revision of auth store is old"];
+/// The status codes of temporary errors. A member without a leader may return any of them.
+const TEMPORARY: [Code; 3] = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled];
 
-/// Why a request got no response.
+/// The reason why a request failed.
 #[derive(Debug)]
 pub(crate) enum RequestError {
-    /// The command's time is over.
+    /// The command's deadline has passed.
     Deadline,
-    /// The member refused, or the connection to it failed.
+    /// The member rejected the request, or the connection to the member broke.
     Status(Box<Status>),
 }
 
@@ -70,7 +60,7 @@ impl From<Status> for RequestError {
     }
 }
 
-/// A response above the limit, in the words of gRPC for Go.
+/// Rewords tonic's error for an oversized response to match that of grpc-go.
 fn too_large(status: &Status) -> Option<Status> {
     let rest = status.message().strip_prefix("Error, decoded message length too large: found ")?;
     let (found, rest) = rest.split_once(" bytes, the limit is: ")?;
@@ -83,23 +73,19 @@ impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RequestError::Deadline => f.write_str("context deadline exceeded"),
-            // etcd's own errors are known by their text alone.
-            RequestError::Status(status) if status.message().starts_with("etcdserver: ") => {
-                f.write_str(status.message())
-            }
-            RequestError::Status(_) => f.write_str(&self.raw()),
+            RequestError::Status(s) => f.write_str(&client_text(s.code().into(), s.message())),
         }
     }
 }
 
 impl RequestError {
-    /// Whether sending it again, perhaps to another member, may help.
+    /// Whether a retry, possibly on another member, may succeed.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self, RequestError::Status(s)
             if matches!(s.code(), Code::Unavailable | Code::Internal | Code::Unknown))
     }
 
-    /// Whether no member could respond.
+    /// Whether the request failed because no member was available in time.
     pub(crate) fn is_unavailable(&self) -> bool {
         match self {
             RequestError::Deadline => true,
@@ -107,58 +93,51 @@ impl RequestError {
         }
     }
 
-    /// The error as gRPC prints it, also where it is one of etcd's own.
+    /// Formats the error as grpc-go does, with the status code even for etcd's own errors.
     pub(crate) fn raw(&self) -> String {
         match self {
             RequestError::Deadline => self.to_string(),
-            RequestError::Status(status) => {
-                // tonic makes a code that it does not know `Unknown`.
-                let code = grpc::Code::from_number(status.code().into());
-                let name = code.unwrap_or(grpc::Code::Unknown).name();
-                format!("rpc error: code = {name} desc = {}", status.message())
-            }
+            RequestError::Status(status) => grpc_text(status.code().into(), status.message()),
         }
     }
 
-    /// The end of a command that met this error.
+    /// Converts the error into the failure that ends the command.
     pub(crate) fn fail(self) -> Failure {
         Failure::new(failure::ERROR, self)
     }
 }
 
-/// Connections to the members, with the deadline of the command that uses them.
+/// A command's connections to the members, with its credentials and deadline.
 pub(crate) struct Client {
-    pool: Pool,
-    /// Sends over the pool.
+    pool: Arc<Pool>,
+    /// The gRPC client that sends through `pool`.
     rpc: rpc::Client,
-    /// How many endpoints there are to choose from.
+    /// The number of endpoints.
     endpoints: usize,
-    credentials: Option<Credentials>,
-    token: Mutex<Option<MetadataValue<Ascii>>>,
+    login: Option<Login>,
     dial_timeout: Duration,
     deadline: Option<Instant>,
-    send_bytes_max: usize,
 }
 
-/// How a request is sent once.
+/// A function that sends a request once.
 type Attempt<T> = fn(&rpc::Client, EncodedRequest) -> BoxFuture<T, Status>;
 
 const UNARY: Attempt<Bytes> = rpc::Client::unary_encoded;
 
 impl Client {
-    /// Connects for a short command, which ends when `--command-timeout` is over.
+    /// Connects for a short command, whose deadline is `--command-timeout`.
     pub(crate) async fn connect(settings: &Settings) -> Outcome<Client> {
         let deadline = Instant::now() + settings.command_timeout;
         Client::connect_to(settings, &settings.endpoints, Some(deadline)).await
     }
 
-    /// Connects for a command that has no end of its own.
+    /// Connects for a long-running command, which has no deadline.
     pub(crate) async fn connect_unbounded(settings: &Settings) -> Outcome<Client> {
         Client::connect_to(settings, &settings.endpoints, None).await
     }
 
-    /// Begins to connect to all `endpoints`, and logs in if a user was given. Not being let in ends
-    /// the command; who goes on without it takes [`Client::begin`].
+    /// Starts connecting to all `endpoints` and logs in if a user was given. To continue after a
+    /// failed login, use [`Client::begin`] instead.
     pub(crate) async fn connect_to(
         settings: &Settings,
         endpoints: &[String],
@@ -169,14 +148,14 @@ impl Client {
         Ok(client)
     }
 
-    /// Begins to connect to all `endpoints`, and does not log in. What fails is a mistake in the
-    /// settings.
+    /// Starts connecting to all `endpoints` without logging in. Fails only for invalid settings.
     pub(crate) fn begin(
         settings: &Settings,
         endpoints: &[String],
         deadline: Option<Instant>,
     ) -> Outcome<Client> {
-        let dialer = settings.tls.dialer(endpoints)?;
+        let dialer = settings.tls.dialer(endpoints);
+        let dialer = dialer.map_err(|error| Failure::new(failure::BAD_ARGS, error))?;
         let refused = |reason: &str| Failure::new(failure::BAD_CONNECTION, reason);
         if endpoints.is_empty() {
             return Err(refused("etcdclient: no available endpoints"));
@@ -189,70 +168,33 @@ impl Client {
                  ({send} bytes)"
             )));
         }
-        let targets = endpoints.iter().map(|e| Target::of(e, dialer.is_some())).collect();
-        let is_pinged = !settings.keepalive_time.is_zero();
-        let pings = Pings {
-            interval: is_pinged.then(|| settings.keepalive_time.max(PING_INTERVAL_MIN)),
-            timeout: settings.keepalive_timeout,
-        };
-        let pool = Pool::new(targets, dialer.as_ref(), pings, settings.dial_timeout);
-        let sender = pool.clone();
-        let rpc = rpc::Client::over(move |request| {
-            let pool = sender.clone();
-            Box::pin(async move { Ok(pool.send(request).await?) })
+        let targets = endpoints.iter().map(|text| Target::new(text, dialer.clone())).collect();
+        let ping_interval = Some(settings.keepalive_time).filter(|time| !time.is_zero());
+        let options = rpc::http2(ping_interval, settings.keepalive_timeout);
+        let pool = Pool::new(targets, &options, settings.dial_timeout, report_unreached);
+        let rpc = Arc::clone(&pool)
+            .client()
+            .with_metadata("client-api-version", MetadataValue::from_static("3.7"))
+            .with_request_bytes_max(settings.send_bytes_max.unwrap_or(SEND_BYTES_MAX))
+            .with_response_bytes_max(settings.receive_bytes_max.unwrap_or(RECEIVE_BYTES_MAX));
+        // etcd's client does not log in if the user name or the password is empty.
+        let credentials = settings.credentials.clone().filter(|credentials| match credentials {
+            Credentials::Password { user, password } => !user.is_empty() && !password.is_empty(),
+            Credentials::Token(_) => true,
         });
-        let receive_bytes_max = settings.receive_bytes_max.unwrap_or(RECEIVE_BYTES_MAX);
-        Ok(Client {
-            pool,
-            rpc: rpc.with_response_bytes_max(receive_bytes_max),
-            endpoints: endpoints.len(),
-            credentials: settings.credentials.clone(),
-            token: Mutex::new(None),
-            dial_timeout: settings.dial_timeout,
-            deadline,
-            send_bytes_max: settings.send_bytes_max.unwrap_or(SEND_BYTES_MAX),
-        })
+        let (login, dial_timeout) = (credentials.map(Login::new), settings.dial_timeout);
+        Ok(Client { pool, rpc, endpoints: endpoints.len(), login, dial_timeout, deadline })
     }
 
-    /// Gets the token that all requests carry, if a user was given. It lasts only for a while: who
-    /// opens a stream again gets another first.
+    /// Obtains the auth token for all requests, if a user was given. Tokens expire, so call this
+    /// again before reopening a stream.
     pub(crate) async fn log_in(&self) -> Result<(), RequestError> {
-        let token = match &self.credentials {
-            None => return Ok(()),
-            Some(Credentials::Token(token)) => token.clone(),
-            // etcd's client takes an empty password for none.
-            Some(Credentials::Password { user, password })
-                if user.is_empty() || password.is_empty() =>
-            {
-                return Ok(());
-            }
-            Some(Credentials::Password { user, password }) => {
-                let request =
-                    pb::AuthenticateRequest { name: user.clone(), password: password.clone() };
-                let deadline =
-                    (!self.dial_timeout.is_zero()).then(|| Instant::now() + self.dial_timeout);
-                let method = &rpc::auth::AUTHENTICATE;
-                let sent = self.send_until(deadline, UNARY, method.encode(&request));
-                match sent.await {
-                    Ok(response) => method.decode(response)?.token,
-                    Err(RequestError::Status(status)) if status.message() == AUTH_NOT_ENABLED => {
-                        String::new()
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-        };
-        let mut value = None;
-        if !token.is_empty() {
-            value = Some(token.parse().map_err(|_| {
-                Status::internal("the token has characters that no header may have")
-            })?);
-        }
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = value;
-        Ok(())
+        let Some(login) = &self.login else { return Ok(()) };
+        let deadline = (!self.dial_timeout.is_zero()).then(|| Instant::now() + self.dial_timeout);
+        self.attempt(deadline, login.refresh(&self.rpc())).await
     }
 
-    /// Logs in as one who has been under way: that no member can respond is no reason to end.
+    /// Logs in again during a long-running command, retrying for as long as no member is available.
     pub(crate) async fn log_in_again(&self) -> Result<(), RequestError> {
         loop {
             match self.log_in().await {
@@ -262,18 +204,16 @@ impl Client {
         }
     }
 
-    /// Calls methods with what every request carries.
+    /// Returns a gRPC client that sends the API version and the auth token with each request.
     fn rpc(&self) -> rpc::Client {
-        let version = MetadataValue::from_static("3.7");
-        let rpc = self.rpc.clone().with_metadata("client-api-version", version);
-        match &*self.token.lock().unwrap_or_else(PoisonError::into_inner) {
-            Some(token) => rpc.with_metadata("token", token.clone()),
+        let rpc = self.rpc.clone();
+        match &self.login {
+            Some(login) => login.authorize(rpc),
             None => rpc,
         }
     }
 
-    /// Opens a stream of requests and responses that must not outlive its member's contact with a
-    /// leader.
+    /// Opens a bidirectional stream, which the member ends if it loses contact with the leader.
     pub(crate) async fn open<Q: 'static, A>(
         &self,
         method: &Method<BidirectionalStreaming, Q, A>,
@@ -283,7 +223,7 @@ impl Client {
         Ok(rpc.streaming(method, requests).await?)
     }
 
-    /// Sends a request that may change something: again only if it has changed nothing.
+    /// Sends a request that may change state. It is resent only if it certainly had no effect.
     pub(crate) async fn send<Q, A>(
         &self,
         method: &Method<Unary, Q, A>,
@@ -293,9 +233,8 @@ impl Client {
         Ok(method.decode(sent.await?)?)
     }
 
-    /// Sends a request that does no harm when it is performed twice (it reads; or it grants a
-    /// lease, the other of which ends by itself; or it revokes one): again while members are
-    /// unavailable, to one after the other.
+    /// Sends a request that is harmless to apply twice, such as a read, a lease grant or a lease
+    /// revocation. It is resent to other members while they are unavailable.
     pub(crate) async fn send_repeatable<Q, A>(
         &self,
         method: &Method<Unary, Q, A>,
@@ -305,7 +244,7 @@ impl Client {
         Ok(method.decode(sent.await?)?)
     }
 
-    /// Sends a request that has many responses: again as [`Client::send`] does, until they begin.
+    /// Opens a response stream, retrying as [`Client::send`] does until the stream has started.
     pub(crate) async fn stream<Q, A>(
         &self,
         method: &Method<ServerStreaming, Q, A>,
@@ -322,17 +261,17 @@ impl Client {
         request: EncodedRequest,
         is_repeatable: bool,
     ) -> Result<T, RequestError> {
-        // Between two pauses a majority of the endpoints gets the request.
+        // Pause only after a majority of the endpoints has been tried.
         let majority = self.endpoints / 2 + 1;
         for attempt in 1.. {
-            let sent = self.send_until(self.deadline, send, request.clone());
+            let sent = self.attempt(self.deadline, send(&self.rpc(), request.clone()));
             let error = match sent.await {
                 Err(RequestError::Status(status)) if attempt < ATTEMPTS_MAX => status,
                 result => return result,
             };
-            if self.is_about_token(&error) {
+            if self.needs_new_token(&error) {
                 self.log_in().await?;
-            } else if !(is_repeatable && PASSING.contains(&error.code())
+            } else if !(is_repeatable && TEMPORARY.contains(&error.code())
                 || error.message() == LEARNER && self.endpoints > 1)
             {
                 return Err(RequestError::Status(error));
@@ -348,59 +287,62 @@ impl Client {
         Err(RequestError::Deadline)
     }
 
-    /// Whether another token may help. Who is known by a certificate needs none, and is refused
-    /// when users or roles have changed meanwhile: then it is enough to send it again.
-    fn is_about_token(&self, status: &Status) -> bool {
-        let is_nameless = status.message() == NAMELESS;
-        OUTDATED_TOKEN.contains(&status.message())
-            && match self.credentials {
-                Some(Credentials::Token(_)) => false,
-                Some(Credentials::Password { .. }) => true,
-                None => !is_nameless,
-            }
+    /// Whether a retry with a new token may succeed. A client that authenticates by certificate has
+    /// no token, but is also rejected after a change of users or roles, and only needs to retry.
+    fn needs_new_token(&self, status: &Status) -> bool {
+        let is_outdated = OUTDATED_TOKEN.contains(&status.message());
+        match &self.login {
+            Some(login) => login.is_renewable() && (is_outdated || status.message() == USER_EMPTY),
+            None => is_outdated,
+        }
     }
 
-    /// Sends a request once.
-    async fn send_until<T>(
+    /// Runs one attempt of a request. After a timeout, reports why no member could be reached.
+    async fn attempt<T>(
         &self,
         deadline: Option<Instant>,
-        send: Attempt<T>,
-        request: EncodedRequest,
+        request: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, RequestError> {
-        self.check_size(&request)?;
-        let response = async { Ok(send(&self.rpc(), request).await?) };
-        let response = within(deadline, response).await;
+        let response = within(deadline, async { Ok(request.await?) }).await;
         if let Err(RequestError::Deadline) = response {
             self.pool.report_unreached();
         }
         response
     }
 
-    /// Waits for the next message of a stream, not past the deadline.
+    /// Waits for the next message of a stream, until the command's deadline.
     pub(crate) async fn next<A>(
         &self,
         responses: &mut Responses<A>,
     ) -> Result<Option<A>, RequestError> {
         within(self.deadline, async { Ok(responses.message().await?) }).await
     }
-
-    fn check_size(&self, request: &EncodedRequest) -> Result<(), RequestError> {
-        let (size, max) = (request.message_bytes(), self.send_bytes_max);
-        if size > max {
-            let reason = format!("trying to send message larger than max ({size} vs. {max})");
-            return Err(Status::resource_exhausted(reason).into());
-        }
-        Ok(())
-    }
 }
 
-/// Runs until the deadline. A response that time is over counts as this side's.
+/// Logs on stderr why an endpoint is unreachable, once per endpoint and process.
+fn report_unreached(endpoint: &str, error: &ConnectError) {
+    static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if !REPORTED.lock().unwrap_or_else(PoisonError::into_inner).insert(endpoint.to_owned()) {
+        return;
+    }
+    let fields = [("endpoint", endpoint), ("error", &error.to_string())];
+    let mut text = log_line("warn", "cannot connect to the endpoint", &fields);
+    if let ConnectError::PlainHandshake(_) = error {
+        text += &format!(
+            "Hint: {endpoint} did not accept an unencrypted connection. If this port uses TLS, \
+             write the endpoint with https:// and pass --cacert.\n"
+        );
+    }
+    let _ = std::io::stderr().write_all(text.as_bytes());
+}
+
+/// Runs `work`, and fails with [`RequestError::Deadline`] if it does not finish in time.
 async fn within<T>(
     deadline: Option<Instant>,
     work: impl Future<Output = Result<T, RequestError>>,
 ) -> Result<T, RequestError> {
     match deadline {
-        // What is late before it begins is not sent.
+        // Do not start a request whose deadline has already passed.
         Some(deadline) if deadline <= Instant::now() => Err(RequestError::Deadline),
         Some(deadline) => {
             tokio::time::timeout_at(deadline, work).await.unwrap_or(Err(RequestError::Deadline))
@@ -409,7 +351,7 @@ async fn within<T>(
     }
 }
 
-/// Bounds a request that has no bound by its connection.
+/// Applies a timeout to one request of a client that has no deadline.
 pub(crate) async fn bounded<T>(
     time_max: Duration,
     request: impl Future<Output = Result<T, RequestError>>,

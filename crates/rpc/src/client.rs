@@ -1,15 +1,15 @@
-//! Calls methods over tonic's transport.
+//! Calls gRPC methods with tonic, over any HTTP/2 transport.
 //!
 //! ```text
 //!  typed edge    request ─► encode ─┐                  ┌─► decode ─► response
 //!  core                             └► bytes ─► bytes ─┘
 //! ```
 //!
-//! *Invariants.* What does not depend on the type of a message is compiled once, in this crate: a
-//! function that awaits here returns its future boxed, since a crate that awaits another's `async
-//! fn` compiles it again.
+//! *Invariants.* Code that does not depend on a message type is compiled once, in this crate. Such
+//! functions return boxed futures, because a crate that awaits another crate's `async fn` compiles
+//! that function again.
 //!
-//! *Absent.* Retries and deadlines: they belong to the callers.
+//! *Absent.* Retries and deadlines, which differ between callers.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,22 +28,23 @@ use tonic::{Extensions, Request, Response, Status, Streaming};
 
 use crate::method::{BidirectionalStreaming, EncodedRequest, Method, ServerStreaming, Unary};
 
-/// Encoded messages that become a request's body.
+/// The stream of encoded messages that forms the body of a request.
 type Messages = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
 
-/// The head of a response that is waited for.
+/// A future that resolves when the headers of the response arrive.
 type Exchange = BoxFuture<http::Response<Body>, StdError>;
 
-/// Calls methods of a server. Clones share the connections.
+/// A gRPC client. Clones share the underlying connections.
 #[derive(Clone)]
 pub struct Client {
     transport: Transport,
     metadata: MetadataMap,
-    response_bytes_max: Option<usize>,
+    request_bytes_max: usize,
+    response_bytes_max: usize,
 }
 
 impl Client {
-    /// A client over a channel of tonic's.
+    /// Creates a client that sends its requests over a tonic channel.
     pub fn new(channel: Channel) -> Client {
         Client::over(move |request| {
             let mut channel = channel.clone();
@@ -56,20 +57,26 @@ impl Client {
         })
     }
 
-    /// A client over anything that sends an HTTP request and returns the response.
+    /// Creates a client from a function that sends an HTTP request and returns the response.
     pub fn over(send: impl Fn(http::Request<Body>) -> Exchange + Send + Sync + 'static) -> Client {
         let transport = Transport(Arc::new(send));
-        Client { transport, metadata: MetadataMap::new(), response_bytes_max: None }
+        let (request_bytes_max, response_bytes_max) = (usize::MAX, 4 << 20);
+        Client { transport, metadata: MetadataMap::new(), request_bytes_max, response_bytes_max }
     }
 
-    /// Takes messages of responses up to this size, instead of 4 MiB.
+    /// Rejects single requests above `max` bytes before sending them. The default is no limit.
     #[must_use]
-    pub fn with_response_bytes_max(mut self, max: usize) -> Client {
-        self.response_bytes_max = Some(max);
-        self
+    pub fn with_request_bytes_max(self, max: usize) -> Client {
+        Client { request_bytes_max: max, ..self }
     }
 
-    /// Sends this with every request.
+    /// Accepts response messages of up to `max` bytes. The default is 4 MiB.
+    #[must_use]
+    pub fn with_response_bytes_max(self, max: usize) -> Client {
+        Client { response_bytes_max: max, ..self }
+    }
+
+    /// Adds a metadata header to every request of this client.
     #[must_use]
     pub fn with_metadata(mut self, key: &'static str, value: MetadataValue<Ascii>) -> Client {
         self.metadata.insert(key, value);
@@ -95,54 +102,59 @@ impl Client {
         Ok(Responses::new(method, encoded))
     }
 
-    /// Sends requests as they come, and returns the stream of responses. The call ends with the
-    /// requests, or when the responses are dropped.
+    /// Streams requests to the server, and returns the stream of responses. Dropping the responses
+    /// cancels the call.
     pub async fn streaming<Q: 'static, A>(
         &self,
         method: &Method<BidirectionalStreaming, Q, A>,
         requests: impl Stream<Item = Q> + Send + 'static,
     ) -> Result<Responses<A>, Status> {
         let encode = method.encode;
-        let messages = Box::pin(requests.map(move |request| encode(&request)));
-        Ok(Responses::new(method, self.stream(method.path, messages).await?))
+        let messages: Messages = Box::pin(requests.map(move |request| encode(&request)));
+        Ok(Responses::new(method, self.stream(method.path, Ok(messages)).await?))
     }
 
-    /// [`Client::unary`] without types.
+    /// Like [`Client::unary`], for a request and a response that are encoded.
     pub fn unary_encoded(&self, request: EncodedRequest) -> BoxFuture<Bytes, Status> {
-        let EncodedRequest { path, message } = request;
-        let (mut grpc, path) = (self.grpc(), PathAndQuery::from_static(path));
-        let request = self.request(Box::pin(tokio_stream::once(message)));
+        let (mut grpc, path) = (self.grpc(), PathAndQuery::from_static(request.path));
+        let request = self.single(request).map(|message| self.request(message));
         Box::pin(async move {
-            grpc.client_streaming(request, path, Plain).await.map(Response::into_inner)
+            grpc.client_streaming(request?, path, Plain).await.map(Response::into_inner)
         })
     }
 
-    /// A stream of responses to one request, without types.
+    /// Like [`Client::server_streaming`], for a request and responses that are encoded.
     pub fn streaming_encoded(
         &self,
         request: EncodedRequest,
     ) -> BoxFuture<Streaming<Bytes>, Status> {
-        self.stream(request.path, Box::pin(tokio_stream::once(request.message)))
+        self.stream(request.path, self.single(request))
+    }
+
+    /// Checks the size of a request, and turns it into a stream of one message.
+    fn single(&self, request: EncodedRequest) -> Result<Messages, Status> {
+        let (size, max) = (request.message.len(), self.request_bytes_max);
+        if size > max {
+            let reason = format!("trying to send message larger than max ({size} vs. {max})");
+            return Err(Status::resource_exhausted(reason));
+        }
+        Ok(Box::pin(tokio_stream::once(request.message)))
     }
 
     fn stream(
         &self,
         path: &'static str,
-        messages: Messages,
+        messages: Result<Messages, Status>,
     ) -> BoxFuture<Streaming<Bytes>, Status> {
         let (mut grpc, path) = (self.grpc(), PathAndQuery::from_static(path));
-        let request = self.request(messages);
+        let request = messages.map(|messages| self.request(messages));
         Box::pin(
-            async move { grpc.streaming(request, path, Plain).await.map(Response::into_inner) },
+            async move { grpc.streaming(request?, path, Plain).await.map(Response::into_inner) },
         )
     }
 
     fn grpc(&self) -> Grpc<Transport> {
-        let grpc = Grpc::new(self.transport.clone());
-        match self.response_bytes_max {
-            Some(max) => grpc.max_decoding_message_size(max),
-            None => grpc,
-        }
+        Grpc::new(self.transport.clone()).max_decoding_message_size(self.response_bytes_max)
     }
 
     fn request(&self, messages: Messages) -> Request<Messages> {
@@ -150,25 +162,25 @@ impl Client {
     }
 }
 
-/// The responses of a call that has many. When it is dropped, the call is cancelled.
+/// The response stream of a streaming call. Dropping it cancels the call.
 pub struct Responses<A> {
     encoded: Streaming<Bytes>,
     decode: fn(Bytes) -> Result<A, Status>,
 }
 
 impl<A> Responses<A> {
-    /// Gives responses of a method their type.
+    /// Wraps a stream of encoded responses so that they are decoded as `method` defines.
     pub fn new<Kind, Q>(method: &Method<Kind, Q, A>, encoded: Streaming<Bytes>) -> Responses<A> {
         Responses { encoded, decode: method.decode }
     }
 
-    /// The next response; none when the server has ended the call without an error.
+    /// Returns the next response, or `None` when the server has ended the call successfully.
     pub async fn message(&mut self) -> Result<Option<A>, Status> {
         self.encoded.message().await?.map(self.decode).transpose()
     }
 }
 
-/// What a [`Client`] sends with, as the service that tonic takes.
+/// Adapts the send function of a [`Client`] to the `Service` trait that tonic requires.
 #[derive(Clone)]
 struct Transport(Arc<dyn Fn(http::Request<Body>) -> Exchange + Send + Sync>);
 
@@ -186,7 +198,7 @@ impl Service<http::Request<Body>> for Transport {
     }
 }
 
-/// The codec of messages that are encoded already.
+/// A codec that passes already encoded messages through unchanged.
 struct Plain;
 
 impl Codec for Plain {

@@ -1,19 +1,33 @@
-//! Calls gRPC methods: a client, and a static for each method of etcd's services, of the health
-//! service and of a collector of traces.
+//! The gRPC client that the tools, discovery, the gRPC proxy and the recipes share. It has a static
+//! for each method of etcd's services, the health service and the trace collector.
 //!
 //! ```text
 //! let response = client.unary(&rpc::kv::PUT, &request).await?;
 //! ```
 //!
-//! *Absent.* The messages, which are crate `proto`'s; servers, which `server` writes on hyper
-//! (decision 006); and every meaning.
+//! The feature `connect` adds endpoints, TLS, connections and a pool with failover. Without it, a
+//! [`Client`] runs over a tonic channel, so applications that use `recipes` build no TLS stack.
+//!
+//! *Absent.* The message types, which are in crate `proto`. Servers, which are in crate `grpc`.
+//! Retry policies, because each caller knows which of its requests are safe to repeat.
 
 mod client;
+#[cfg(feature = "connect")]
+mod connect;
+mod login;
 mod method;
+pub mod status;
 #[cfg(test)]
 mod tests;
 
 pub use client::{Client, Responses};
+#[cfg(feature = "connect")]
+pub use connect::{
+    connection::{ConnectError, Connection, Http2, ResponseBody, Unanswered, http2, root_cause},
+    pool::Pool,
+    target::{EndpointError, Target, TlsOptions},
+};
+pub use login::{Credentials, Login};
 pub use method::{BidirectionalStreaming, EncodedRequest, Method, ServerStreaming, Unary};
 
 include!("generated/services.rs");

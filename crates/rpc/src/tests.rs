@@ -1,4 +1,4 @@
-//! What a call sends, and what it makes of responses, over a transport that is a function.
+//! Tests the encoding of requests and the decoding of responses, over a mock transport.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,7 +7,8 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use prost::Message as _;
 use proto::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest, RangeResponse,
+    AuthenticateResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest,
+    RangeResponse,
 };
 use proto::mvccpb::KeyValue;
 use tonic::body::Body;
@@ -16,9 +17,9 @@ use tonic::{Code, Status};
 
 use crate::kv::{PUT, RANGE};
 use crate::lease::LEASE_KEEP_ALIVE;
-use crate::{Client, Responses};
+use crate::{Client, Credentials, Login, Responses};
 
-/// A message behind the prefix that gRPC gives it.
+/// Adds the five-byte gRPC length prefix to a message.
 fn framed(message: &[u8]) -> Bytes {
     let mut framed = vec![0];
     framed.put_u32(message.len() as u32);
@@ -26,7 +27,7 @@ fn framed(message: &[u8]) -> Bytes {
     framed.into()
 }
 
-/// A server's response: messages, then a status.
+/// Builds a server response that carries `messages` and ends with the given status.
 fn response(messages: Vec<Bytes>, code: Code, text: &str) -> http::Response<Body> {
     let mut trailers = http::HeaderMap::new();
     Status::new(code, text).add_header(&mut trailers).unwrap();
@@ -37,7 +38,7 @@ fn response(messages: Vec<Bytes>, code: Code, text: &str) -> http::Response<Body
 
 type Sent = Arc<Mutex<Vec<(http::request::Parts, Bytes)>>>;
 
-/// A client whose server responds like this to everything, and what it was sent.
+/// Returns a client whose mock server always calls `respond`, and a log of the requests.
 fn client(
     respond: impl Fn() -> http::Response<Body> + Send + Sync + Copy + 'static,
 ) -> (Client, Sent) {
@@ -105,6 +106,38 @@ async fn errors_keep_their_codes_and_texts() {
     assert_eq!((status.code(), status.message()), (Code::Aborted, "no way"));
 }
 
+#[tokio::test]
+async fn an_oversized_request_is_not_sent() {
+    let (client, sent) = client(|| response(vec![framed(&[])], Code::Ok, ""));
+    let put = PutRequest { key: "key".into(), ..PutRequest::default() };
+    let status = client.clone().with_request_bytes_max(4).unary(&PUT, &put).await.unwrap_err();
+    assert_eq!(status.message(), "trying to send message larger than max (5 vs. 4)");
+    assert!(sent.lock().unwrap().is_empty());
+    client.with_request_bytes_max(5).unary(&PUT, &put).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_login_holds_a_token_only_while_authentication_is_enabled() {
+    let login = Login::new(Credentials::Password { user: "u".into(), password: "p".into() });
+    let (enabled, sent) = client(|| {
+        let issued = AuthenticateResponse { header: None, token: "t".to_owned() };
+        response(vec![framed(&issued.encode_to_vec())], Code::Ok, "")
+    });
+    login.refresh(&enabled).await.unwrap();
+    login.refresh(&login.authorize(enabled)).await.unwrap();
+    let token_of = |index: usize| sent.lock().unwrap()[index].0.headers.get("token").cloned();
+    assert_eq!((token_of(0), token_of(1)), (None, "t".parse().ok()));
+
+    let (rejecting, _) = client(|| response(vec![], Code::InvalidArgument, "wrong password"));
+    assert_eq!(login.refresh(&rejecting).await.unwrap_err().message(), "wrong password");
+
+    let (disabled, _) = client(|| {
+        response(vec![], Code::FailedPrecondition, "etcdserver: authentication is not enabled")
+    });
+    login.refresh(&disabled).await.unwrap();
+    assert!(!login.has_token());
+}
+
 #[test]
 fn a_value_is_a_slice_of_its_response() {
     let bytes = Bytes::from(one().encode_to_vec());
@@ -116,7 +149,7 @@ fn a_value_is_a_slice_of_its_response() {
 async fn a_stream_gives_every_response_and_then_its_end() {
     let renewed = |ttl| LeaseKeepAliveResponse { ttl, ..LeaseKeepAliveResponse::default() };
     let respond = move || {
-        // Messages and frames of HTTP/2 have different ends.
+        // Split the data inside a message: HTTP/2 frames need not align with gRPC messages.
         let bytes = [1, 2].map(|ttl| framed(&renewed(ttl).encode_to_vec())).concat();
         let (first, rest) = bytes.split_at(7);
         let frames = [first, rest].map(Bytes::copy_from_slice).to_vec();

@@ -1,0 +1,85 @@
+//! Logs in to a cluster, and attaches the resulting auth token to requests.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use proto::etcdserverpb::AuthenticateRequest;
+use tonic::Status;
+use tonic::metadata::{Ascii, MetadataValue};
+
+use crate::Client;
+
+/// The error that `Authenticate` returns while authentication is disabled.
+const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+
+/// The proof of a client's identity.
+#[derive(Clone)]
+pub enum Credentials {
+    /// An auth token that was issued elsewhere, and that this client cannot renew.
+    Token(String),
+    /// A user name and password, which the client exchanges for auth tokens.
+    Password {
+        /// The name of the user.
+        user: String,
+        /// The user's password in plain text.
+        password: String,
+    },
+}
+
+/// A user's credentials and current auth token.
+pub struct Login {
+    credentials: Credentials,
+    token: Mutex<Option<MetadataValue<Ascii>>>,
+}
+
+impl Login {
+    /// Creates a login that has no token until [`Login::refresh`] is called.
+    pub fn new(credentials: Credentials) -> Login {
+        Login { credentials, token: Mutex::default() }
+    }
+
+    /// Obtains a new token, with a single attempt and no timeout. If the cluster has
+    /// authentication disabled, this succeeds and leaves the login without a token.
+    pub async fn refresh(&self, client: &Client) -> Result<(), Status> {
+        let token = match self.credentials.clone() {
+            Credentials::Token(token) => token,
+            Credentials::Password { user: name, password } => {
+                let request = AuthenticateRequest { name, password };
+                match client.unary(&crate::auth::AUTHENTICATE, &request).await {
+                    Ok(response) => response.token,
+                    Err(status) if status.message() == AUTH_NOT_ENABLED => String::new(),
+                    Err(status) => return Err(status),
+                }
+            }
+        };
+        let invalid = |_| Status::invalid_argument("the auth token is not a valid header value");
+        *self.token() = (!token.is_empty()).then(|| token.parse()).transpose().map_err(invalid)?;
+        Ok(())
+    }
+
+    /// Makes `client` send the current token, if there is one, with every request.
+    pub fn authorize(&self, client: Client) -> Client {
+        match self.token().clone() {
+            Some(token) => client.with_metadata("token", token),
+            None => client,
+        }
+    }
+
+    /// Whether [`Login::refresh`] can replace a token that a member has rejected.
+    pub fn is_renewable(&self) -> bool {
+        matches!(self.credentials, Credentials::Password { .. })
+    }
+
+    /// Whether the login currently holds a token.
+    pub fn has_token(&self) -> bool {
+        self.token().is_some()
+    }
+
+    /// Discards the current token.
+    pub fn forget_token(&self) {
+        *self.token() = None;
+    }
+
+    fn token(&self) -> MutexGuard<'_, Option<MetadataValue<Ascii>>> {
+        self.token.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,27 @@
+//! Recognizes and formats the errors that etcd members return.
+//!
+//! *Contract.* `api/v3rpc/rpctypes/error.go` of etcd v3.7. Clients identify etcd's errors by their
+//! message, because the status codes differ between versions.
+
+use base::grpc::Code;
+
+/// The prefix of all error messages that etcd itself defines.
+pub const ETCD_PREFIX: &str = "etcdserver: ";
+/// The error of a learner for a request that only voting members serve.
+pub const LEARNER: &str = "etcdserver: rpc not supported for learner";
+/// The error for a request without credentials while authentication is enabled.
+pub const USER_EMPTY: &str = "etcdserver: user name is empty";
+/// The errors for an auth token that has expired, or that predates a change of permissions.
+pub const OUTDATED_TOKEN: [&str; 2] =
+    ["etcdserver: invalid auth token", "etcdserver: revision of auth store is old"];
+
+/// Formats a status as grpc-go does: `rpc error: code = NAME desc = MESSAGE`.
+pub fn grpc_text(code: i32, message: &str) -> String {
+    let name = Code::from_number(code).unwrap_or(Code::Unknown).name();
+    format!("rpc error: code = {name} desc = {message}")
+}
+
+/// Formats a status as etcd's Go client does, which prints etcd's own errors without the code.
+pub fn client_text(code: i32, message: &str) -> String {
+    if message.starts_with(ETCD_PREFIX) { message.to_owned() } else { grpc_text(code, message) }
+}
