@@ -1,4 +1,4 @@
-//! What others may do between the reads and the writes of a transaction.
+//! Tests how each STM isolation level handles concurrent writes.
 
 use std::sync::Mutex;
 
@@ -7,8 +7,8 @@ use recipes::{Client, Result, Session, Txn};
 
 use crate::member::{Member, within};
 
-/// Reads `a` and `b` and writes `c`, while another client writes some of them between the reads.
-/// Returns what was read, one attempt after the other.
+/// Reads `a` and `b` and writes `c`, while the keys in `changed` are overwritten between the reads.
+/// Returns the values that each attempt read.
 async fn interrupted(session: &Session, isolation: Isolation, changed: &[&str]) -> Vec<String> {
     let client: &Client = session.client();
     client.txn(Txn::new().put("a", "1").put("b", "1").put("c", "1")).await.unwrap();
@@ -21,9 +21,9 @@ async fn interrupted(session: &Session, isolation: Isolation, changed: &[&str]) 
             assert!(client.txn(txn).await?.succeeded);
         }
         let b = tx.get("b").await?.unwrap();
-        assert_eq!(tx.get("a").await?.unwrap(), a, "what is read twice is the same");
+        assert_eq!(tx.get("a").await?.unwrap(), a, "a repeated read returns the same value");
         tx.put("c", "3");
-        assert_eq!(tx.get("c").await?.unwrap(), "3", "one's own writes are seen");
+        assert_eq!(tx.get("c").await?.unwrap(), "3", "a transaction sees its own writes");
         recorded.lock().unwrap().push(String::from_utf8([a, b].concat()).unwrap());
         Result::Ok(())
     })
@@ -34,19 +34,19 @@ async fn interrupted(session: &Session, isolation: Isolation, changed: &[&str]) 
 }
 
 #[tokio::test]
-async fn each_level_sees_what_it_may() {
+async fn each_isolation_level_detects_its_conflicts() {
     use Isolation::{ReadCommitted, RepeatableReads, Serializable, SerializableSnapshot};
     let member = Member::start();
     within(async {
         let session = member.session().await;
         for (changed, isolation, attempts) in [
-            // All reads are of one moment, and all is run again.
+            // Both reads see one revision, and the conflict causes a second attempt.
             (&["a", "b"][..], SerializableSnapshot, &["11", "22"][..]),
             (&["a", "b"], Serializable, &["11", "22"]),
-            // Reads are of two moments; that shows at the end, or never.
+            // The reads see different revisions. Only `RepeatableReads` detects this at commit.
             (&["a", "b"], RepeatableReads, &["12", "22"]),
             (&["a", "b"], ReadCommitted, &["12"]),
-            // Only the strictest minds a write that it has not read.
+            // Only the strictest level detects a conflict on a key that is written but not read.
             (&["c"], SerializableSnapshot, &["11", "11"]),
             (&["c"], Serializable, &["11"]),
             (&["c"], RepeatableReads, &["11"]),

@@ -1,4 +1,4 @@
-//! Locks and elections: one at a time, also when holders die, freeze or give up.
+//! Tests that locks stay exclusive, even when holders crash, pause or cancel their wait.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,7 +13,7 @@ use crate::member::{Member, within};
 /// The shortest lease that a member grants.
 const SHORT: Duration = Duration::from_secs(2);
 
-/// Sixteen processes want one lock, some of them only for a moment.
+/// Runs sixteen sessions that compete for one lock and sometimes cancel their wait.
 pub(crate) async fn contend(member: &Member, seed: u64) {
     const CONTENDERS: u64 = 16;
     const ROUNDS: usize = 3;
@@ -70,7 +70,7 @@ async fn a_position_in_the_queue_outlives_timeouts() {
     let member = Member::start();
     within(async {
         let first = Lock::new(&member.session().await, "lock").lock().await.unwrap();
-        // Each failed request returns at once, and yet the position is not lost.
+        // This client never retries a request, but must still keep its place in the queue.
         let impatient = member.client().with_patience(Duration::ZERO);
         let session = Session::open(&impatient, Duration::from_secs(30)).await.unwrap();
         let waits = tokio::spawn(async move { Lock::new(&session, "lock").lock().await });
@@ -92,7 +92,7 @@ async fn a_position_in_the_queue_outlives_timeouts() {
 }
 
 #[tokio::test]
-async fn a_process_that_comes_back_in_time_still_holds() {
+async fn an_adopted_lease_keeps_its_lock() {
     let member = Member::start();
     within(async {
         let before = Session::open(&member.client(), 3 * SHORT).await.unwrap();
@@ -111,14 +111,14 @@ async fn a_process_that_comes_back_in_time_still_holds() {
     .await;
 }
 
-/// Freezes a process while it holds the lock, until another one has it.
+/// Pauses a lock holder until another session has the lock, and checks that its writes fail.
 async fn freeze() {
     let member = Member::start();
     let (client, other) = (member.client(), member.session().await);
     let (holds, held) = tokio::sync::oneshot::channel();
     let (thaw, thawed) = mpsc::channel::<()>();
     let address = member.address.clone();
-    // All that the first process has runs on this thread: nothing of it goes on while it waits.
+    // The first holder runs entirely on this thread, so blocking it also stops lease renewals.
     let frozen = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
@@ -129,10 +129,10 @@ async fn freeze() {
             locked.write(Txn::new().put("shared", "first")).await.unwrap();
             holds.send(locked.token()).unwrap();
             thawed.recv().unwrap();
-            // It believes that it holds the lock. The cluster refuses its writes, by the token ...
+            // The stale holder still has its guard, but the cluster rejects its fencing token.
             let late = Txn::new().when(locked.token().holds()).put("shared", "late");
             assert!(!client.txn(late).await.unwrap().succeeded);
-            // ... and so does the session.
+            // A write through the expired session fails too.
             let late = locked.write(Txn::new().put("shared", "late")).await;
             assert_eq!(late.unwrap_err(), Error::Lost);
             session.lost().await;

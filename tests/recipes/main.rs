@@ -1,5 +1,4 @@
-//! The crate `recipes` on a real member: what each recipe promises, also when processes freeze and
-//! the member is killed.
+//! Tests crate `recipes` against a real member, including paused clients and member crashes.
 #![allow(clippy::unwrap_used)]
 
 mod isolation;

@@ -1,4 +1,4 @@
-//! A member that is killed and comes back.
+//! A test member that can be killed and restarted.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,24 +9,24 @@ use tempfile::TempDir;
 
 use crate::process::Server;
 
-/// Longer than any member is away here.
+/// The session TTL, which is longer than any restart of the member in these tests.
 const TTL: Duration = Duration::from_secs(30);
-/// How often a member is killed under a recipe, and how long that goes on in between.
+/// How many times the member is killed during a test, and the pause before each kill.
 const KILLS: usize = 3;
 const BETWEEN_KILLS: Duration = Duration::from_millis(300);
-/// When a test has hung, and not just met a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// The test timeout. It is long enough that only a hang exceeds it, even on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Runs a test, unless it hangs.
+/// Runs a test, and panics if it exceeds the test timeout.
 pub(crate) async fn within(test: impl Future<Output = ()>) {
-    tokio::time::timeout(PATIENCE, test).await.expect("the test hangs");
+    tokio::time::timeout(TIMEOUT, test).await.expect("the test hangs");
 }
 
 pub(crate) struct Member {
     directory: TempDir,
     server: Arc<Mutex<Option<Server>>>,
     pub(crate) address: String,
-    /// The user of its clients.
+    /// The user name and password of the test's clients.
     user: Option<(&'static str, &'static str)>,
 }
 
@@ -47,7 +47,7 @@ impl Member {
     }
 
     /// Enables authentication, with a user who may access only these prefixes.
-    pub(crate) fn only(&mut self, name: &'static str, prefixes: &[&str]) {
+    pub(crate) fn restrict_to(&mut self, name: &'static str, prefixes: &[&str]) {
         let password = "Correct-Horse-7";
         for (user, role) in [("root", "root"), (name, name)] {
             self.ctl(&["user", "add", &format!("{user}:{password}")]);
@@ -64,7 +64,7 @@ impl Member {
         self.user = Some((name, password));
     }
 
-    /// A session of a process of its own, with connections of its own.
+    /// Opens a session with its own connection, as a separate process would.
     pub(crate) async fn session(&self) -> Session {
         Session::open(&self.client(), TTL).await.unwrap()
     }
@@ -73,7 +73,7 @@ impl Member {
         self.server.lock().unwrap().as_ref().unwrap().ctl(words)
     }
 
-    /// Kills the member, again and again, while something is done.
+    /// Runs `work` while the member is killed and restarted up to [`KILLS`] times.
     pub(crate) async fn killed_during<T>(&self, work: impl Future<Output = T>) -> T {
         let kills = async {
             for _ in 0..KILLS {
@@ -84,7 +84,7 @@ impl Member {
         };
         tokio::select! {
             done = work => done,
-            () = kills => unreachable!("that waits for ever"),
+            () = kills => unreachable!("the kill loop never returns"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Queues whose consumers die in the middle: nothing is lost, and nothing is done twice.
+//! Tests that queues neither lose nor repeat elements when consumers crash.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,7 +12,7 @@ use crate::member::{Member, within};
 
 const ELEMENTS: usize = 32;
 
-/// Works on an element: what it counts in the cluster goes with the element itself.
+/// Processes an element by writing a marker key atomically with the element's completion.
 async fn work(session: &Session, element: Element) -> bool {
     let key = format!("done/{}", String::from_utf8_lossy(element.value()));
     let done = session.client().get(&key).await.unwrap();
@@ -20,12 +20,12 @@ async fn work(session: &Session, element: Element) -> bool {
     element.done_with(Txn::new().put(key, "1")).await.unwrap().succeeded
 }
 
-/// A consumer that gives up and dies now and then, at any point.
+/// Runs a consumer that randomly cancels its wait, drops elements, or crashes.
 async fn consume(session: Session, seed: u64, done: Arc<AtomicUsize>) {
     let mut rng = Rng::new(seed);
     let queue = Queue::new(&session, "queue");
     while done.load(Ordering::SeqCst) < ELEMENTS {
-        // Sometimes it gives up at once, in the middle of taking.
+        // A very short timeout sometimes cancels `take` in the middle.
         let patience = if rng.one_in(4) { rng.below(20) } else { 300 };
         let patience = Duration::from_millis(patience);
         let Ok(element) = tokio::time::timeout(patience, queue.take()).await else { continue };
@@ -33,12 +33,12 @@ async fn consume(session: Session, seed: u64, done: Arc<AtomicUsize>) {
         match rng.below(6) {
             0 => drop(element),
             1 => {
-                // The session ends as if the process had died; it releases nothing itself.
+                // Simulate a crash: end the session without returning the element.
                 std::mem::forget(element);
                 return session.close().await;
             }
             _ if work(&session, element).await => drop(done.fetch_add(1, Ordering::SeqCst)),
-            _ => panic!("nothing stands against the work"),
+            _ => panic!("an unconditional transaction failed"),
         }
     }
 }
@@ -60,7 +60,7 @@ pub(crate) async fn produce_and_consume(member: &Member, seed: u64) {
     }
     let mut next = seed + 100;
     while done.load(Ordering::SeqCst) < ELEMENTS {
-        // A consumer that has died is replaced.
+        // Replace each consumer that has crashed.
         if consumers.join_next().await.is_some_and(|ended| ended.map(|()| true).unwrap()) {
             next += 1;
             consumers.spawn(consume(member.session().await, next, Arc::clone(&done)));
@@ -99,7 +99,7 @@ async fn elements_come_in_order() {
             by_priority.put(value, priority).await.unwrap();
         }
         let (mut by_age, mut ranked) = (String::new(), String::new());
-        // An element that is returned has its former position.
+        // An element that is given back keeps its position in the queue.
         queue.take().await.unwrap().give_back().await.unwrap();
         by_priority.take().await.unwrap().give_back().await.unwrap();
         for _ in 0..5 {

@@ -1,4 +1,4 @@
-//! Every recipe while its member is killed with signal 9 and started again.
+//! Tests every recipe while the member is repeatedly killed with SIGKILL and restarted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use crate::member::{Member, within};
 use crate::{locks, queues};
 
-/// Runs something in so many processes, each with its session.
+/// Simulates `count` processes by running tasks that each have their own session.
 async fn processes<R: Future<Output = ()> + Send + 'static>(
     member: &Member,
     count: usize,
@@ -116,7 +116,11 @@ async fn elections_have_one_leader_after_the_other() {
                 for _ in 0..5 {
                     let name = process.to_string();
                     let leads = Election::new(&session, "election").campaign(name).await.unwrap();
-                    assert_eq!(leaders.fetch_add(1, Ordering::SeqCst), 0, "two lead");
+                    assert_eq!(
+                        leaders.fetch_add(1, Ordering::SeqCst),
+                        0,
+                        "two sessions are leaders"
+                    );
                     leads.proclaim("more").await.unwrap();
                     assert_eq!(leaders.fetch_sub(1, Ordering::SeqCst), 1);
                     leads.resign().await.unwrap();
@@ -139,22 +143,26 @@ async fn barriers_hold_all_and_let_all_go() {
         let (client, session) = (member.client(), member.session().await);
         let barrier = Barrier::new(&client, "barrier");
         barrier.hold_while(&session).await.unwrap();
-        let come = Arc::new(AtomicUsize::new(0));
+        let entered = Arc::new(AtomicUsize::new(0));
         let waits = barrier.clone();
-        let (arrived, seen) = (Arc::clone(&come), Arc::clone(&come));
+        let (arrived, seen) = (Arc::clone(&entered), Arc::clone(&entered));
         let waiter = tokio::spawn(async move {
             waits.wait().await.unwrap();
             seen.load(Ordering::SeqCst)
         });
         processes(member, PROCESSES, |_, session| {
-            let come = Arc::clone(&arrived);
+            let entered = Arc::clone(&arrived);
             async move {
                 let barrier = DoubleBarrier::new(&session, "double", PROCESSES).unwrap();
                 for round in 1..=5 {
-                    come.fetch_add(1, Ordering::SeqCst);
+                    entered.fetch_add(1, Ordering::SeqCst);
                     let inside = barrier.enter().await.unwrap();
-                    let now = come.load(Ordering::SeqCst);
-                    assert_eq!(now, round * PROCESSES, "somebody is not here, or ahead");
+                    let now = entered.load(Ordering::SeqCst);
+                    assert_eq!(
+                        now,
+                        round * PROCESSES,
+                        "a process is missing, or is in the next round"
+                    );
                     inside.leave().await.unwrap();
                 }
             }

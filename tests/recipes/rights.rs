@@ -1,4 +1,4 @@
-//! Recipes of a user who may do no more than they need.
+//! Tests the recipes with a user who has only the minimum permissions.
 
 use recipes::{Client, Error, Lock, Queue, Received, Session, Topic};
 
@@ -7,8 +7,8 @@ use crate::member::{Member, within};
 #[tokio::test]
 async fn a_user_needs_the_name_and_two_more_prefixes() {
     let mut member = Member::start();
-    member.only("worker", &["work", "__work", "__recipes/"]);
-    // A member that was killed has lost the tokens.
+    member.restrict_to("worker", &["work", "__work", "__recipes/"]);
+    // A restart invalidates all auth tokens, so the clients must log in again.
     within(member.killed_during(async {
         let session = member.session().await;
         let (queue, lock) = (Queue::new(&session, "work"), Lock::new(&session, "work/lock"));

@@ -1,4 +1,4 @@
-//! Services that die and move, and followers whose history is gone.
+//! Tests service discovery, and how followers recover after a compaction.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const SHORT: Duration = Duration::from_secs(2);
 async fn a_service_is_gone_after_its_process() {
     let member = Member::start();
     let address = member.address.clone();
-    // A process: when its runtime stops, it sends nothing any more.
+    // Simulate a process that crashes: after its runtime stops, it sends nothing more.
     let process = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let session = runtime.block_on(async {
@@ -29,13 +29,13 @@ async fn a_service_is_gone_after_its_process() {
     within(async {
         let mut watcher = Watcher::new(&member.client(), "s");
         assert_eq!(watcher.next().await.unwrap()["s/h:1"].address, "h:1");
-        // The member deletes the key when the lease ends: no process does.
+        // No client deletes the key. The member does so when the lease expires.
         assert!(watcher.next().await.unwrap().is_empty());
     })
     .await;
 }
 
-/// The service is etcd's own API, on two members that know nothing of each other.
+/// Uses two independent members as the instances of the balanced service.
 #[tokio::test]
 async fn a_channel_follows_its_service() {
     let (registry, one, two) = (Member::start(), Member::start(), Member::start());
@@ -58,7 +58,7 @@ async fn a_channel_follows_its_service() {
 }
 
 #[tokio::test]
-async fn history_that_is_gone_is_read_again() {
+async fn followers_reread_the_state_after_a_compaction() {
     let member = Member::start();
     within(async {
         let (client, session) = (member.client(), member.session().await);

@@ -1,4 +1,4 @@
-//! Follows a number in a key. A value that is no number is reported, and the last good one stays.
+//! Watches a number in a key. An invalid value is reported, and the last valid value stays in use.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod common;
@@ -7,7 +7,7 @@ use recipes::{Config, Result};
 
 fn parse(value: Option<&[u8]>) -> std::result::Result<u32, String> {
     let text = String::from_utf8_lossy(value.unwrap_or(b"1"));
-    text.trim().parse().map_err(|_| format!("{text:?} is no number"))
+    text.trim().parse().map_err(|_| format!("{text:?} is not a number"))
 }
 
 #[tokio::main(flavor = "current_thread")]

@@ -1,4 +1,4 @@
-//! Begins together with others, and ends together with them when Enter was pressed at each.
+//! Enters a double barrier with other processes, and leaves once Enter is pressed in each of them.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod common;

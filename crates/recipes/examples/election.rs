@@ -1,4 +1,4 @@
-//! Leads, and proclaims each line that is typed; or, without a value, prints who leads.
+//! Campaigns with a value and proclaims each input line. Without a value, prints the leaders.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod common;

@@ -1,4 +1,4 @@
-//! Offers a service until Enter is pressed; or, without an address, prints who offers it.
+//! Registers an address until Enter is pressed. Without an address, prints the service's instances.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod common;

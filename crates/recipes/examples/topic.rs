@@ -1,4 +1,4 @@
-//! Publishes a message; or, without one, prints all that are published.
+//! Publishes a message. Without a message, subscribes and prints each published message.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod common;

@@ -1,4 +1,4 @@
-//! Moves an amount from one key to another, also while others change them.
+//! Atomically moves an amount from one key to another, even if other clients change them too.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod common;

@@ -1,34 +1,32 @@
-//! The client of a cluster, over one channel to all of its members.
+//! The client that all recipes use: one channel to all members, with login and retries.
 //!
-//! *Invariants.* An idempotent request is retried until the client's patience ends. Any other one
-//! is retried only if the attempt before has reached no member. Whenever a write may have been
-//! done, the caller gets [`Error::Unclear`]. What must be done exactly once goes through
-//! [`Session::write`](crate::Session::write).
+//! *Invariants.* An idempotent request is retried until the client's retry timeout (its patience)
+//! expires. Any other request is retried only if the previous attempt reached no member. Whenever a
+//! write may have been applied, the caller gets [`Error::Unclear`]. Writes that must be applied
+//! exactly once go through [`Session::write`](crate::Session::write).
 //!
-//! *Absent.* The choice of a member: tonic's balancer picks one. A member without a leader refuses
-//! at once, and another attempt follows.
+//! *Absent.* Choosing a member: tonic's load balancer does that. A member without a leader rejects
+//! a request immediately, and the request is retried.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
-use rpc::{BidirectionalStreaming, EncodedRequest, Method, Unary};
+use rpc::{BidirectionalStreaming, Credentials, EncodedRequest, Login, Method, Unary};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tonic::codegen::BoxFuture;
-use tonic::metadata::{Ascii, MetadataValue};
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::error::{Error, FailureKind, Result};
 use crate::limits;
 use crate::txn::{Committed, Txn, one};
 
-const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
-
-/// A connection to a cluster of etcd or Quorate. Clones share it.
+/// A connection to an etcd or Quorate cluster. Clones share the connection.
 #[derive(Clone)]
 pub struct Client {
     rpc: rpc::Client,
@@ -36,26 +34,18 @@ pub struct Client {
     patience: Duration,
 }
 
-/// The user of the requests.
-struct Login {
-    name: String,
-    password: String,
-    token: Mutex<Option<MetadataValue<Ascii>>>,
-}
-
-/// Whether a request may be sent again after an attempt whose fate is not known.
+/// Whether a request may be resent after an attempt whose outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeat {
-    /// It changes nothing.
+    /// The request changes nothing.
     Read,
-    /// Performed twice it changes no more than once.
+    /// The request is an idempotent write: applying it twice equals applying it once.
     Write,
     Never,
 }
 
 impl Repeat {
-    /// The error of a request. If an attempt may have been performed, it is that, whatever
-    /// followed.
+    /// Turns `error` into [`Error::Unclear`] if an earlier attempt may have applied a write.
     fn fail(self, error: Error, is_unclear: bool) -> Error {
         match error {
             error if !is_unclear || self == Repeat::Read => error,
@@ -64,7 +54,7 @@ impl Repeat {
     }
 }
 
-/// A response, and whether an attempt before it may have been performed, too.
+/// A response, and whether an earlier attempt of the same request may also have been applied.
 pub(crate) struct RetriedResponse<A> {
     pub(crate) body: A,
     pub(crate) is_repeated: bool,
@@ -76,7 +66,7 @@ impl RetriedResponse<Bytes> {
         method: &Method<Kind, Q, A>,
         repeat: Repeat,
     ) -> Result<RetriedResponse<A>> {
-        // It was performed, but nobody can read what came of it.
+        // The request was applied, but its result cannot be decoded.
         let unclear =
             |status: Status| repeat.fail(Error::Unavailable(status.message().to_owned()), true);
         let body = method.decode(self.body).map_err(unclear)?;
@@ -88,7 +78,7 @@ impl RetriedResponse<Bytes> {
 fn first_of_stream(rpc: &rpc::Client, request: EncodedRequest) -> BoxFuture<Bytes, Status> {
     let opened = rpc.streaming_encoded(request);
     Box::pin(async move {
-        let silent = || Status::unavailable("a renewal was not answered");
+        let silent = || Status::unavailable("the member closed the stream without a response");
         opened.await?.message().await?.ok_or_else(silent)
     })
 }
@@ -100,21 +90,21 @@ impl fmt::Debug for Client {
 }
 
 impl Client {
-    /// A client of the members at these addresses, as `host:port` or as URLs. It connects with the
-    /// first request, inside of a tokio runtime.
+    /// Creates a client for these endpoints, given as `host:port` or as URLs. Call this inside a
+    /// tokio runtime. The first request opens the connection.
     pub fn new(endpoints: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Client> {
         let endpoints: Vec<Endpoint> =
             endpoints.into_iter().map(|text| endpoint(text.as_ref())).collect::<Result<_>>()?;
         let channel = match &endpoints[..] {
-            [] => return Err(Error::Invalid("no endpoint is given".to_owned())),
+            [] => return Err(Error::Invalid("at least one endpoint is required".to_owned())),
             [one] => one.connect_lazy(),
             _ => Channel::balance_list(endpoints.into_iter()),
         };
         Ok(Client::over(channel))
     }
 
-    /// A client over a channel that the application has made: with TLS and its certificates, or
-    /// shared with another library.
+    /// Creates a client over an existing channel. Use this for TLS, or to share a channel with
+    /// another library.
     pub fn over(channel: Channel) -> Client {
         let rpc = rpc::Client::new(channel).with_response_bytes_max(limits::RESPONSE_BYTES_MAX);
         Client { rpc, login: None, patience: limits::PATIENCE }
@@ -123,12 +113,13 @@ impl Client {
     /// Authenticates requests as this user.
     #[must_use]
     pub fn with_user(mut self, name: &str, password: &str) -> Client {
-        let (name, password) = (name.to_owned(), password.to_owned());
-        self.login = Some(Arc::new(Login { name, password, token: Mutex::default() }));
+        let (user, password) = (name.to_owned(), password.to_owned());
+        self.login = Some(Arc::new(Login::new(Credentials::Password { user, password })));
         self
     }
 
-    /// Retries requests for so long while no member responds, instead of [`limits::PATIENCE`].
+    /// Sets how long requests are retried while no member responds. The default is
+    /// [`limits::PATIENCE`].
     #[must_use]
     pub fn with_patience(mut self, patience: Duration) -> Client {
         self.patience = patience;
@@ -150,17 +141,17 @@ impl Client {
         self.txn(Txn::new().delete(key)).await.map(drop)
     }
 
-    /// Performs a transaction.
+    /// Executes a transaction. It is not retried if an attempt may have been applied.
     pub async fn txn(&self, txn: Txn) -> Result<Committed> {
         self.send_txn(txn, Repeat::Never).await
     }
 
-    /// Performs one that only reads.
+    /// Executes a read-only transaction.
     pub(crate) async fn read(&self, txn: Txn) -> Result<Committed> {
         self.send_txn(txn, Repeat::Read).await
     }
 
-    /// Performs one that is idempotent.
+    /// Executes an idempotent transaction, which is safe to retry.
     pub(crate) async fn txn_idempotent(&self, txn: Txn) -> Result<Committed> {
         self.send_txn(txn, Repeat::Write).await
     }
@@ -181,13 +172,13 @@ impl Client {
         Ok(self.call(&rpc::kv::RANGE, range, Repeat::Read).await?.body)
     }
 
-    /// The first key of a range, and the revision at which it was.
+    /// Returns the first key of a range, and the store revision at the time of the read.
     pub(crate) async fn first(&self, range: pb::RangeRequest) -> Result<(Option<KeyValue>, i64)> {
         let response = self.range(&pb::RangeRequest { limit: 1, ..range }).await?;
         Ok((response.kvs.into_iter().next(), response.header.map_or(0, |header| header.revision)))
     }
 
-    /// Sends a request until it succeeds, is refused, or the patience ends.
+    /// Retries a request until it succeeds, is rejected, or the retry timeout expires.
     pub(crate) async fn call<Q, A>(
         &self,
         method: &Method<Unary, Q, A>,
@@ -199,7 +190,7 @@ impl Client {
         response.decode(method, repeat)
     }
 
-    /// The same for the first response of a stream that has one request.
+    /// Like [`Client::call`] for a streaming method: sends one request and reads one response.
     pub(crate) async fn call_once<Q, A>(
         &self,
         method: &Method<BidirectionalStreaming, Q, A>,
@@ -224,7 +215,7 @@ impl Client {
             let status = match response {
                 Ok(Ok(body)) => return Ok(RetriedResponse { body, is_repeated }),
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("a member did not answer in time"),
+                Err(_) => Status::deadline_exceeded("the request to a member timed out"),
             };
             let is_over = Instant::now() >= until;
             let kind = FailureKind::of(&status);
@@ -249,71 +240,54 @@ impl Client {
         self.patience
     }
 
-    /// Calls methods with the metadata of the user, who is logged in.
+    /// Returns a gRPC client that carries the user's auth token, logging in first if necessary.
     pub(crate) async fn authorized(&self) -> Result<rpc::Client> {
-        // A member without a leader then refuses, and does not let the request wait.
+        // With this header, a member without a leader rejects the request instead of blocking it.
         let yes = MetadataValue::from_static("true");
         let rpc = self.rpc.clone().with_metadata("hasleader", yes);
         let Some(login) = &self.login else { return Ok(rpc) };
-        let known = login.token.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let token = match known {
-            Some(token) => Some(token),
-            None => self.log_in(login).await?,
-        };
-        Ok(match token {
-            Some(token) => rpc.with_metadata("token", token),
-            None => rpc,
-        })
+        if !login.has_token() {
+            self.log_in(login).await?;
+        }
+        Ok(login.authorize(rpc))
     }
 
-    /// Authenticates, and returns the token; none from a cluster without authentication.
-    async fn log_in(&self, login: &Login) -> Result<Option<MetadataValue<Ascii>>> {
+    /// Retries a login until it succeeds, is rejected, or the retry timeout expires.
+    async fn log_in(&self, login: &Login) -> Result<()> {
         let until = Instant::now() + self.patience;
-        let token = loop {
-            let (name, password) = (login.name.clone(), login.password.clone());
-            let request = pb::AuthenticateRequest { name, password };
-            let response = self.rpc.unary(&rpc::auth::AUTHENTICATE, &request);
-            match timeout(limits::ATTEMPT_MAX, response).await {
-                Ok(Ok(response)) => break response.token,
-                Ok(Err(status)) if status.message() == AUTH_NOT_ENABLED => return Ok(None),
+        loop {
+            let cause = match timeout(limits::ATTEMPT_MAX, login.refresh(&self.rpc)).await {
+                Ok(Ok(())) => return Ok(()),
                 Ok(Err(status)) if FailureKind::of(&status) == FailureKind::Refused => {
                     return Err(Error::refused(&status));
                 }
-                Ok(Err(status)) if Instant::now() >= until => {
-                    return Err(Error::Unavailable(status.to_string()));
-                }
-                Err(_) if Instant::now() >= until => {
-                    return Err(Error::Unavailable("nobody answers a login".to_owned()));
-                }
-                _ => sleep(limits::RETRY_PAUSE).await,
+                Ok(Err(status)) => status.to_string(),
+                Err(_) => "the login request timed out".to_owned(),
+            };
+            if Instant::now() >= until {
+                return Err(Error::Unavailable(cause));
             }
-        };
-        let token = MetadataValue::try_from(token)
-            .map_err(|_| Error::Refused("the token is not a header's value".to_owned()))?;
-        *login.token.lock().unwrap_or_else(PoisonError::into_inner) = Some(token.clone());
-        Ok(Some(token))
+            sleep(limits::RETRY_PAUSE).await;
+        }
     }
 
-    /// Forgets a token that was refused; false if there was none.
+    /// Discards a rejected auth token. Returns false if the client has no user to log in as.
     pub(crate) fn forget_token(&self) -> bool {
-        self.login.as_ref().is_some_and(|login| {
-            *login.token.lock().unwrap_or_else(PoisonError::into_inner) = None;
-            true
-        })
+        self.login.as_ref().inspect(|login| login.forget_token()).is_some()
     }
 }
 
-/// An address of a member, as people write it.
+/// Parses an endpoint given as `host:port` or as an `http` URL.
 fn endpoint(text: &str) -> Result<Endpoint> {
     let url = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
     let endpoint = Endpoint::from_shared(url)
         .map_err(|error| Error::Invalid(format!("endpoint {text:?}: {error}")))?;
     if endpoint.uri().scheme_str() != Some("http") {
-        let text = format!("endpoint {text:?}: only http; for TLS make a channel (Client::over)");
+        let text = format!("endpoint {text:?}: the scheme must be http; for TLS, use Client::over");
         return Err(Error::Invalid(text));
     }
     if endpoint.uri().host().is_none_or(str::is_empty) {
-        return Err(Error::Invalid(format!("endpoint {text:?} names no host")));
+        return Err(Error::Invalid(format!("endpoint {text:?} has no host")));
     }
     Ok(endpoint
         .connect_timeout(limits::CONNECT_MAX)
@@ -328,10 +302,10 @@ mod tests {
     #[tokio::test]
     async fn a_wrong_endpoint_is_named() {
         let none: [&str; 0] = [];
-        assert_eq!(Client::new(none).unwrap_err().to_string(), "no endpoint is given");
+        assert_eq!(Client::new(none).unwrap_err().to_string(), "at least one endpoint is required");
         for (text, expected) in [
             ("a b:1", "endpoint \"a b:1\": "),
-            ("https://a:1", "endpoint \"https://a:1\": only http; for TLS make a channel"),
+            ("https://a:1", "endpoint \"https://a:1\": the scheme must be http; for TLS"),
             ("http://", "endpoint \"http://\": "),
         ] {
             let error = Client::new(["127.0.0.1:1", text]).unwrap_err();
@@ -340,17 +314,17 @@ mod tests {
         assert!(Client::new(["a:1", "http://b:2", "[::1]:3"]).is_ok());
     }
 
-    /// The errors of a write and of a read.
+    /// Returns the errors of one write and one read that are sent to `address`.
     async fn errors_of(address: std::net::SocketAddr) -> [Error; 2] {
         let client = Client::new([address.to_string()]).unwrap().with_patience(Duration::ZERO);
         [client.put("a", "1").await.unwrap_err(), client.get("a").await.unwrap_err()]
     }
 
     #[tokio::test]
-    async fn only_what_may_have_been_done_is_unclear() {
+    async fn only_a_write_that_may_have_been_applied_is_unclear() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        // Takes each request, and closes the connection.
+        // This server reads each request and closes the connection without responding.
         let silent = tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();

@@ -1,4 +1,4 @@
-//! Configuration that follows its key.
+//! A configuration value that is updated whenever its key changes.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::follow::{Follower, KeyValue, News, value_of};
 use crate::limits;
 
-/// The value of a key, as the application understands it, always the newest good one.
+/// The newest valid value of a key, parsed into the application's type.
 pub struct Config<T> {
     known: watch::Receiver<Known<T>>,
 }
@@ -27,11 +27,11 @@ impl<T> Clone for Config<T> {
 }
 
 impl<T: Send + Sync + 'static> Config<T> {
-    /// Reads a key and follows it until the last clone of this is dropped.
+    /// Reads a key, and keeps watching it until the last clone of the `Config` is dropped.
     ///
-    /// `parse` gets the value, or `None` where there is no key, and returns an error of one line if
-    /// it is wrong. A later value that is wrong is not used: [`fault`](Config::fault) has the
-    /// reason.
+    /// `parse` receives the value, or `None` if the key does not exist, and returns a one-line
+    /// error for an invalid value. An invalid update is ignored, and [`fault`](Config::fault)
+    /// reports why.
     pub async fn follow(
         client: &Client,
         key: &str,
@@ -65,19 +65,19 @@ impl<T: Send + Sync + 'static> Config<T> {
         Ok(Config { known })
     }
 
-    /// The newest good value.
+    /// Returns the newest valid value.
     pub fn get(&self) -> Arc<T> {
         Arc::clone(&self.known.borrow().value)
     }
 
-    /// Why a newer value is not used, or cannot be read.
+    /// Returns the reason if the latest value is invalid or cannot be read.
     pub fn fault(&self) -> Option<String> {
         self.known.borrow().fault.clone()
     }
 
-    /// Waits until there is another value, or another fault.
+    /// Waits until the value or the fault changes.
     pub async fn changed(&mut self) {
-        // The task that sends goes only with its runtime.
+        // The watching task stops only when the runtime shuts down.
         if self.known.changed().await.is_err() {
             std::future::pending::<()>().await;
         }

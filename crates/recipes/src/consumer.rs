@@ -1,16 +1,15 @@
-//! Takes elements out of a queue, so that none is lost with its consumer, and none is done twice.
+//! Takes elements from a queue so that each is completed exactly once, even if consumers crash.
 //!
 //! ```text
-//!  NAME/17665…            waits                     take: from here to the other two, at once
-//!  __NAME/taken/…         the element, while a consumer has it
-//!  __NAME/held/…          its consumer: deleted with its lease
-//!                         done: both are deleted, at once, with the consumer's own writes
+//!  NAME/17665…       a waiting element; `take` atomically replaces it with the two keys below
+//!  __NAME/taken/…    the element, while a consumer works on it
+//!  __NAME/held/…     the consumer's claim, which is deleted with the consumer's lease
 //! ```
 //!
-//! An element that is taken and not held has lost its consumer: the next one takes it first.
+//! An element with a `taken` key but no `held` key has lost its consumer, and is taken again first.
 //!
-//! *Invariants.* An element has one key at any revision. Consumers in Go see what waits and nothing
-//! else, and take it as they always do.
+//! *Invariants.* At every revision, an element is stored under exactly one key. Go consumers see
+//! only the waiting elements, and take them in their usual way.
 
 use std::collections::BTreeSet;
 
@@ -20,20 +19,20 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb::{Event, KeyValue};
 
-use crate::entry::{Entry, Token, moment};
+use crate::entry::{Entry, Token, now_nanos};
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::lock::write_held;
-use crate::session::{Session, to_its_end};
+use crate::session::{Session, run_to_completion};
 use crate::txn::{Committed, Condition, Txn, one, under};
 use crate::watch::{Changes, Update, is_deletion};
 
-/// Which element is first.
+/// The order in which elements leave a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// The one that was written first.
+    /// The oldest element comes first.
     Age,
-    /// The one with the lowest key.
+    /// The element with the lowest key comes first.
     Key,
 }
 
@@ -41,17 +40,17 @@ pub(crate) enum Order {
 #[derive(Clone)]
 pub(crate) struct Consumer {
     session: Session,
-    /// Before the keys of elements that wait.
+    /// The key prefix of waiting elements.
     prefix: String,
     taken: String,
     held: String,
     order: Order,
 }
 
-/// An element that this consumer has taken.
+/// A queue element that this consumer has taken.
 ///
-/// Another consumer gets it when this is dropped without [`done`](Element::done), or when the
-/// session ends.
+/// The element returns to the queue if it is dropped without a call to [`done`](Element::done), or
+/// if the session ends.
 #[must_use = "the element goes back to the queue when this is dropped"]
 pub struct Element {
     value: Bytes,
@@ -59,17 +58,17 @@ pub struct Element {
     taken: String,
 }
 
-/// An element without a consumer: its name when it is taken, and its key in the queue; `None` if
-/// its consumer was lost.
+/// An available element: its name under `taken/`, and its queue entry. The entry is `None` if the
+/// element was taken before and its consumer has died.
 type Found = (String, Option<KeyValue>);
 
 impl Element {
-    /// What was put into the queue.
+    /// The value that the producer put into the queue.
     pub fn value(&self) -> &Bytes {
         &self.value
     }
 
-    /// Proof that this consumer has the element.
+    /// A fencing token that proves that this consumer still owns the element.
     pub fn token(&self) -> Token {
         self.entry.token()
     }
@@ -79,16 +78,16 @@ impl Element {
         self.entry.leave().await
     }
 
-    /// The work is done: the element is gone for good. [`Error::Lost`] means that the session has
-    /// ended, and that another consumer gets the element.
+    /// Marks the element as processed and deletes it. [`Error::Lost`] means that the session has
+    /// ended and another consumer will get the element.
     pub async fn done(self) -> Result<()> {
         self.done_with(Txn::new()).await.map(drop)
     }
 
-    /// The same, together with writes that are the work, or a part of it: so they happen exactly
-    /// once for each element. If the transaction's own conditions fail, the element goes back.
+    /// Like [`done`](Element::done), and atomically applies `txn`, which therefore takes effect
+    /// exactly once per element. If a condition of `txn` fails, the element returns to the queue.
     pub async fn done_with(self, txn: Txn) -> Result<Committed> {
-        to_its_end(async move {
+        run_to_completion(async move {
             let txn = txn.delete(&self.entry.token().key).delete(&self.taken);
             let done = write_held(&self.entry, txn).await?;
             if done.succeeded {
@@ -116,7 +115,7 @@ impl Consumer {
         loop {
             match self.take_or_revision().await? {
                 Ok(element) => return Ok(element),
-                Err(now) => self.session.unless_lost(self.more(now + 1)).await?,
+                Err(now) => self.session.unless_lost(self.wait_for_element(now + 1)).await?,
             }
         }
     }
@@ -126,7 +125,7 @@ impl Consumer {
         Ok(self.take_or_revision().await?.ok())
     }
 
-    /// Takes an element, or returns the revision at which there was none.
+    /// Takes an element, or returns the revision at which the queue was empty.
     async fn take_or_revision(&self) -> Result<std::result::Result<Element, i64>> {
         let mut width = 1;
         loop {
@@ -134,17 +133,16 @@ impl Consumer {
             if found.is_empty() {
                 return Ok(Err(now));
             }
-            let drawn = usize::try_from(moment()).unwrap_or(0) % found.len();
+            let drawn = usize::try_from(now_nanos()).unwrap_or(0) % found.len();
             if let Some(element) = self.claim(found.swap_remove(drawn)).await? {
                 return Ok(Ok(element));
             }
-            // Other consumers take the same element: after each conflict one is chosen among more
-            // of them.
+            // Another consumer was faster. Pick among more elements to make conflicts rarer.
             width = (width * 2).min(limits::NEIGHBOURS_MAX);
         }
     }
 
-    /// Finds the first so many elements without a consumer, and the revision at which that was so.
+    /// Returns up to `width` available elements in queue order, and the revision of the read.
     async fn find(&self, width: usize) -> Result<(Vec<Found>, i64)> {
         let keys_under = |prefix: &str| pb::RangeRequest {
             limit: limits::TAKEN_MAX,
@@ -165,14 +163,14 @@ impl Consumer {
         let all = reads.into_iter().fold(Txn::new(), |txn, r| txn.then(Request::RequestRange(r)));
         let response = self.session.client().read(all).await?;
         let Ok([taken, held, first]) = <[Vec<KeyValue>; 3]>::try_from(response.found) else {
-            return Err(Error::Refused("an answer does not fit its transaction".to_owned()));
+            return Err(Error::Refused("the response does not match the transaction".to_owned()));
         };
         let held: BTreeSet<&[u8]> = held.iter().map(|kv| &kv.key[self.held.len()..]).collect();
         let taken = taken.iter().map(|kv| &kv.key[self.taken.len()..]);
         let orphans = taken.filter(|name| !held.contains(name));
         let orphans = orphans.map(|name| (String::from_utf8_lossy(name).into_owned(), None));
         let waiting = first.into_iter().map(|kv| (self.name(&kv), Some(kv)));
-        // By age, whatever was taken once is older than what was never.
+        // In age order, abandoned elements always come before elements that were never taken.
         let mut found: Vec<Found> = orphans.chain(waiting).collect();
         if self.order == Order::Key {
             found.sort_by(|a, b| a.0.cmp(&b.0));
@@ -181,8 +179,8 @@ impl Consumer {
         Ok((found, response.revision))
     }
 
-    /// The name of an element that is taken: it sorts as the elements do, and is not used again,
-    /// where keys of the queue may be.
+    /// The name of an element under `taken/` and `held/`. Names sort in queue order, and include
+    /// the revision because queue keys can be reused.
     fn name(&self, waiting: &KeyValue) -> String {
         let key = String::from_utf8_lossy(&waiting.key[self.prefix.len()..]).into_owned();
         match self.order {
@@ -191,7 +189,7 @@ impl Consumer {
         }
     }
 
-    /// Takes what was found, unless another consumer was faster.
+    /// Takes an available element. Returns `None` if another consumer was faster.
     async fn claim(&self, (name, waiting): Found) -> Result<Option<Element>> {
         let taken = self.taken.clone() + &name;
         let (value, txn) = match waiting {
@@ -208,14 +206,14 @@ impl Consumer {
             }
         };
         let held = self.held.clone() + &name;
-        // If another task of this session is about to take it, there is something else to take.
+        // Another task of this session is already taking this element, so look for another element.
         let Some(held) = self.session.try_name(held.as_bytes()) else { return Ok(None) };
         let entry = Entry::create(held, b"", txn).await?;
         Ok(entry.map(|entry| Element { value, entry, taken }))
     }
 
     /// Waits until an element is put into the queue, or loses its consumer.
-    async fn more(&self, from: i64) -> Result<()> {
+    async fn wait_for_element(&self, from: i64) -> Result<()> {
         let client = self.session.client();
         let mut waiting = Changes::new(client, under(self.prefix.as_bytes()), from);
         let own = &self.held[..self.held.len() - "held/".len()];
@@ -226,15 +224,15 @@ impl Consumer {
                 update = taken.next() => update,
             };
             match update {
-                Ok(Update::Events(events)) if !self.is_more(&events) => {}
-                // While the cluster is away nothing can be taken either.
+                Ok(Update::Events(events)) if !self.adds_element(&events) => {}
+                // Keep waiting: no element can be taken while the cluster is unavailable.
                 Err(Error::Unavailable(_)) => {}
                 update => return update.map(drop),
             }
         }
     }
 
-    fn is_more(&self, events: &[Event]) -> bool {
+    fn adds_element(&self, events: &[Event]) -> bool {
         let under = |prefix: &str, deleted: bool| -> BTreeSet<Vec<u8>> {
             let keys = events.iter().filter(|event| is_deletion(event) == deleted);
             let keys =

@@ -1,11 +1,11 @@
-//! A number that many change.
+//! A counter that many processes can update atomically.
 
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::session::Session;
 use crate::stm::{Isolation, run};
 
-/// A counter: a key with a decimal number. No key means 0.
+/// A counter, stored as a decimal number in one key. A missing key counts as 0.
 #[derive(Clone)]
 pub struct Counter {
     session: Session,
@@ -13,17 +13,17 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// The counter under this key.
+    /// Creates a handle for the counter that is stored in `key`.
     pub fn new(session: &Session, key: &str) -> Counter {
         Counter { session: session.clone(), key: key.to_owned() }
     }
 
-    /// Adds to the number exactly once, and returns what it is then.
+    /// Adds `more` exactly once, and returns the new value.
     pub async fn add(&self, more: i64) -> Result<i64> {
         run(&self.session, Isolation::Serializable, |tx| async move {
             let now = number(&self.key, tx.get(&self.key).await?.as_deref())?;
             let sum = now.checked_add(more).ok_or_else(|| {
-                Error::Invalid(format!("counter {:?}: {now} and {more} is too much", self.key))
+                Error::Invalid(format!("counter {:?}: {now} + {more} overflows i64", self.key))
             })?;
             tx.put(&self.key, sum.to_string());
             Ok(sum)
@@ -31,12 +31,12 @@ impl Counter {
         .await
     }
 
-    /// The number now.
+    /// Returns the current value of the counter.
     pub async fn get(&self) -> Result<i64> {
         Counter::read(self.session.client(), &self.key).await
     }
 
-    /// Reads the number of a counter without a session.
+    /// Reads a counter without a session.
     pub async fn read(client: &Client, key: &str) -> Result<i64> {
         number(key, client.get(key).await?.as_deref())
     }
@@ -45,5 +45,7 @@ impl Counter {
 fn number(key: &str, value: Option<&[u8]>) -> Result<i64> {
     let Some(value) = value else { return Ok(0) };
     let text = String::from_utf8_lossy(value);
-    text.parse().map_err(|_| Error::Invalid(format!("counter {key:?} has {text:?}, no number")))
+    text.parse().map_err(|_| {
+        Error::Invalid(format!("counter {key:?} holds {text:?}, which is not an integer"))
+    })
 }

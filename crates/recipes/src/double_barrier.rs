@@ -1,14 +1,14 @@
-//! Lets a number of processes begin together and end together.
+//! A double barrier: a fixed number of processes enter together and leave together.
 //!
 //! ```text
-//!  NAME/waiters/1766500000000000001   each that came, with its session
-//!  NAME/waiters/1766500000000000002   the last of them writes
-//!  NAME/ready                         which lets all in
+//!  NAME/waiters/1766500000000000001   one key per process, under its session's lease
+//!  NAME/waiters/1766500000000000002   the last process to arrive writes `ready`
+//!  NAME/ready                         releases all waiting processes
 //! ```
 //!
-//! *Invariants.* All that are let in together have come before `ready` was written. So a process
-//! that leaves waits for those keys alone, and not for one that has entered the next round: that
-//! would be a deadlock, since that one waits, too.
+//! *Invariants.* All processes of one round created their keys before `ready` was written. A
+//! leaving process waits only for those keys. Waiting for a process that has already entered the
+//! next round would deadlock, because that process is waiting too.
 //!
 //! *Contract.* `client/v3/experimental/recipes/double_barrier.go` of etcd v3.7: the keys are the
 //! same.
@@ -16,14 +16,14 @@
 use proto::etcdserverpb as pb;
 
 use crate::client::Client;
-use crate::entry::{Entry, gone, while_alive};
+use crate::entry::{Entry, retry_while_alive, wait_until_empty};
 use crate::error::{Error, Result};
 use crate::lock::write_held;
 use crate::session::Session;
 use crate::txn::{Condition, Txn, oldest, one};
 use crate::watch::{Changes, Update, is_deletion};
 
-/// A barrier for so many processes, each with a session of its own.
+/// A barrier for a fixed number of processes, each of which has its own session.
 #[derive(Clone)]
 pub struct DoubleBarrier {
     session: Session,
@@ -31,59 +31,60 @@ pub struct DoubleBarrier {
     count: usize,
 }
 
-/// All have come. A process that drops this, or dies, is not waited for at the end.
+/// Proof that all processes have entered. If it is dropped, the others leave without this process.
 #[must_use = "this process leaves when this is dropped"]
 pub struct Inside {
     entry: Entry,
     waiters: String,
     ready: String,
-    /// When the last one had come.
+    /// The revision at which the last process of this round entered.
     since: i64,
 }
 
 impl DoubleBarrier {
-    /// The barrier of this name, for `count` processes.
+    /// Creates a handle for the barrier with this name, for `count` processes.
     pub fn new(session: &Session, name: &str, count: usize) -> Result<DoubleBarrier> {
         if count == 0 {
-            return Err(Error::Invalid(format!("barrier {name:?} is for nobody")));
+            return Err(Error::Invalid(format!("barrier {name:?} needs a count of at least 1")));
         }
         Ok(DoubleBarrier { session: session.clone(), name: name.to_owned(), count })
     }
 
-    /// Waits until all have come; [`Error::Full`] if as many have before.
+    /// Waits until all processes have entered. Fails with [`Error::Full`] if they already have.
     pub async fn enter(&self) -> Result<Inside> {
         let (waiters, ready) = (format!("{}/waiters", self.name), format!("{}/ready", self.name));
-        if self.come(&waiters).await?.len() >= self.count {
+        if self.arrivals(&waiters).await?.len() >= self.count {
             return Err(Error::Full(self.count));
         }
         let entry = Entry::unique(&self.session, &waiters).await?;
         let number = entry.token().number;
-        let come = self.come(&waiters).await?;
-        let position = come.iter().position(|revision| *revision == number).ok_or(Error::Lost)?;
+        let arrivals = self.arrivals(&waiters).await?;
+        let position =
+            arrivals.iter().position(|revision| *revision == number).ok_or(Error::Lost)?;
         if position >= self.count {
             entry.leave().await?;
             return Err(Error::Full(self.count));
         }
         let since = if position + 1 == self.count {
             let open = || write_held(&entry, Txn::new().put(&ready, ""));
-            while_alive(&self.session, open).await?.revision
+            retry_while_alive(&self.session, open).await?.revision
         } else {
             let client = self.session.client();
-            while_alive(&self.session, || written(client, &ready, number)).await?
+            retry_while_alive(&self.session, || wait_for_put(client, &ready, number)).await?
         };
         Ok(Inside { entry, waiters, ready, since })
     }
 
-    /// When each of those that are there came, in their order.
-    async fn come(&self, waiters: &str) -> Result<Vec<i64>> {
+    /// Returns the create revisions of the processes at the barrier, oldest first.
+    async fn arrivals(&self, waiters: &str) -> Result<Vec<i64>> {
         let all = pb::RangeRequest { keys_only: true, ..oldest(waiters.as_bytes()) };
         let response = self.session.client().range(&all).await?;
         Ok(response.kvs.iter().map(|kv| kv.create_revision).collect())
     }
 }
 
-/// Waits until a key is written after a revision, and returns when it was.
-async fn written(client: &Client, key: &str, after: i64) -> Result<i64> {
+/// Waits until `key` is written after revision `after`, and returns the revision of that write.
+async fn wait_for_put(client: &Client, key: &str, after: i64) -> Result<i64> {
     loop {
         let (there, now) = client.first(one(key)).await?;
         if let Some(there) = there.filter(|kv| kv.mod_revision > after) {
@@ -100,12 +101,12 @@ async fn written(client: &Client, key: &str, after: i64) -> Result<i64> {
 }
 
 impl Inside {
-    /// Waits until all that were let in want to leave.
+    /// Waits until all processes of this round are leaving.
     pub async fn leave(self) -> Result<()> {
         let session = self.entry.session().clone();
         self.entry.leave().await?;
         let (client, waiters) = (session.client(), self.waiters.as_bytes());
-        while_alive(&session, || gone(client, waiters, Some(self.since))).await?;
+        retry_while_alive(&session, || wait_until_empty(client, waiters, Some(self.since))).await?;
         let last = Txn::new().when(Condition::none_under(waiters)).delete(&self.ready);
         client.txn_idempotent(last).await.map(drop)
     }

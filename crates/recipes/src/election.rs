@@ -1,4 +1,4 @@
-//! Elects one leader among several candidates, and lets others follow who leads.
+//! Elects one leader among several candidates, and lets other processes observe the leader.
 //!
 //! *Contract.* `client/v3/concurrency/election.go` of etcd v3.7: the keys are the same, and the
 //! value of a candidate's key is what it proclaims.
@@ -13,47 +13,47 @@ use crate::session::Session;
 use crate::txn::{Committed, Txn, oldest, one, under};
 use crate::watch::{Changes, Update, is_deletion};
 
-/// An election that this session may stand for.
+/// An election in which a session can be a candidate.
 #[derive(Clone)]
 pub struct Election {
     session: Session,
     prefix: String,
 }
 
-/// This session leads, until this is dropped or the session ends.
-#[must_use = "another one leads when this is dropped"]
+/// Proof of leadership. The leader resigns when this is dropped or its session ends.
+#[must_use = "the leader resigns when this is dropped"]
 pub struct Leadership(Entry);
 
-/// Who leads.
+/// The leader of an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
-    /// What it proclaimed last.
+    /// The value that the leader proclaimed most recently.
     pub value: Bytes,
-    /// The proof of its leadership; a later leader's number is greater.
+    /// The leader's fencing token. Each later leader has a greater token number.
     pub token: Token,
 }
 
 impl Election {
-    /// The election of this name.
+    /// Creates a handle for the election with this name.
     pub fn new(session: &Session, name: &str) -> Election {
         Election { session: session.clone(), prefix: format!("{name}/") }
     }
 
-    /// Stands for election, and waits until this session leads.
+    /// Becomes a candidate, and waits until this session is the leader.
     pub async fn campaign(&self, value: impl AsRef<[u8]>) -> Result<Leadership> {
         let prefix = self.prefix.as_bytes();
         let entry = Entry::of_session(&self.session, prefix, value.as_ref()).await?;
-        entry.turn(prefix).await?;
+        entry.wait_for_turn(prefix).await?;
         Ok(Leadership(entry))
     }
 
-    /// Who leads now.
+    /// Returns the current leader, if there is one.
     pub async fn leader(&self) -> Result<Option<Leader>> {
         let (first, _) = self.session.client().first(oldest(self.prefix.as_bytes())).await?;
         Ok(first.map(leader))
     }
 
-    /// Follows who leads in the election of this name; no session is needed for that.
+    /// Observes the leader of the election with this name. This needs no session.
     pub fn observe(client: &Client, name: &str) -> Observer {
         let prefix = format!("{name}/").into_bytes();
         Observer { client: client.clone(), prefix, last_leader: None, changes: None }
@@ -66,18 +66,18 @@ impl Leadership {
         self.0.set(value.as_ref()).await
     }
 
-    /// Proof for others that this session leads.
+    /// A fencing token that proves this leadership to other systems.
     pub fn token(&self) -> Token {
         self.0.token()
     }
 
-    /// Performs a transaction if this session still leads, as
-    /// [`Locked::write`](crate::Locked::write) does.
+    /// Executes a transaction only if this session is still the leader. See
+    /// [`Locked::write`](crate::Locked::write).
     pub async fn write(&self, txn: Txn) -> Result<Committed> {
         write_held(&self.0, txn).await
     }
 
-    /// Resigns, and waits until that is done.
+    /// Resigns, and waits until the cluster has confirmed the resignation.
     pub async fn resign(self) -> Result<()> {
         self.0.leave().await
     }
@@ -87,11 +87,11 @@ fn leader(kv: proto::mvccpb::KeyValue) -> Leader {
     Leader { value: kv.value, token: Token { key: kv.key, number: kv.create_revision } }
 }
 
-/// Follows who leads.
+/// Reports each change of the leader of an election.
 pub struct Observer {
     client: Client,
     prefix: Vec<u8>,
-    /// The leader that was returned last, so that none is returned twice.
+    /// The most recently returned leader, remembered to avoid reporting it twice.
     last_leader: Option<Leader>,
     changes: Option<Changes>,
 }
@@ -99,8 +99,8 @@ pub struct Observer {
 impl Observer {
     /// Waits for the next leader, or the next value that it proclaims.
     ///
-    /// Each leader's last value is returned; earlier ones may be missing if the connection was lost
-    /// for long. It may be dropped while it waits, and called again after an error.
+    /// The last value of each leader is returned; earlier values may be skipped after a long
+    /// disconnection. This is cancel-safe, and can be called again after an error.
     pub async fn next(&mut self) -> Result<Leader> {
         loop {
             let Some(changes) = &mut self.changes else {
@@ -121,7 +121,8 @@ impl Observer {
                 self.changes = None;
                 continue;
             };
-            // A first leader, and the next one after a resignation, are read anew.
+            // Only a new value of the same leader comes from the event. Otherwise read the keys
+            // again.
             let last = events.into_iter().next_back();
             match (last, &self.last_leader) {
                 (Some(event), Some(last_leader)) if !is_deletion(&event) => {

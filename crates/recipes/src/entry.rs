@@ -1,13 +1,13 @@
-//! A key that exists while it is held, and the queue that such keys make.
+//! Keys that a session owns, and the wait queue that locks and elections build from such keys.
 //!
 //! ```text
-//!  NAME/694d5e5b63a74f31   first in the line (lowest create revision): its turn
-//!  NAME/694d5e5b63a74f35   waits for the deletion of the key before it, and only of that
-//!  NAME/694d5e5b63a74f38   waits for ...35
+//!  NAME/694d5e5b63a74f31   has the lowest create revision, so it holds the lock
+//!  NAME/694d5e5b63a74f35   waits only for the deletion of ...31
+//!  NAME/694d5e5b63a74f38   waits only for the deletion of ...35
 //! ```
 //!
-//! *Invariants.* An entry that is dropped, also by a task that gives up waiting, leaves the queue
-//! at once and not only when its lease ends. What deletes it cannot delete a later one of its name.
+//! *Invariants.* Dropping an entry, for example by cancelling a wait, deletes its key at once
+//! instead of when the lease expires. That deletion never removes a later key with the same name.
 //!
 //! *Contract.* `client/v3/concurrency/key.go` of etcd v3.7.
 
@@ -21,48 +21,48 @@ use tokio::time::sleep;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::limits;
-use crate::session::{Name, Session, to_its_end};
+use crate::session::{Name, Session, run_to_completion};
 use crate::txn::{Condition, Txn, bytes, one, under};
 use crate::watch::{Changes, Update, is_deletion};
 
-/// A key of this session.
+/// A key that is attached to a session's lease, and deleted when this value is dropped.
 pub(crate) struct Entry {
     session: Session,
     key: Bytes,
-    /// When it was created.
+    /// The create revision of the key.
     revision: i64,
-    /// Freed when the key is gone.
+    /// The session-local reservation of the key, which is released after the key is deleted.
     name: Option<Name>,
-    /// Whether the session had it already, with a value of then.
-    is_old: bool,
-    is_gone: bool,
+    /// Whether the key already existed under this lease, and so still has its earlier value.
+    existed: bool,
+    is_deleted: bool,
 }
 
-/// Proof of what is held: a number that grows with each holder, and a condition for transactions.
+/// A fencing token: proof of holding a lock, a leadership or a queue element.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
-    /// The key whose presence means that it is held.
+    /// The key that exists for as long as the resource is held.
     pub key: Bytes,
-    /// When that key was created. Later holders have greater ones: a store that remembers the
-    /// greatest it has seen can refuse former holders.
+    /// The create revision of the key. Later holders have greater numbers, so a store that
+    /// remembers the greatest number it has seen can reject former holders.
     pub number: i64,
 }
 
 impl Token {
-    /// The condition that this is still held, for transactions.
+    /// A transaction condition that is true while the resource is still held.
     pub fn holds(&self) -> Condition {
         Condition::created_at(&self.key, self.number)
     }
 }
 
-/// A number for unique names, in the order of time.
-pub(crate) fn moment() -> u128 {
+/// The current time in nanoseconds, used to build unique names that sort by time.
+pub(crate) fn now_nanos() -> u128 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_nanos()
 }
 
 impl Entry {
-    /// Creates the key of this session under a prefix. One that it has already, from a process
-    /// before this one, stays; `value` is written in any case.
+    /// Creates this session's key under `prefix`. If an earlier process with the same lease left
+    /// that key behind, it keeps its place in the queue and receives the new `value`.
     pub(crate) async fn of_session(
         session: &Session,
         prefix: &[u8],
@@ -71,79 +71,80 @@ impl Entry {
         let key = [prefix, format!("{:x}", session.lease()).as_bytes()].concat();
         let name = session.name(&key).await?;
         let entry = Entry::create(name, value, Txn::new()).await?;
-        let entry = entry.ok_or_else(|| foreign(&key))?;
-        if entry.is_old {
+        let entry = entry.ok_or_else(|| foreign_key_error(&key))?;
+        if entry.existed {
             entry.set(value).await?;
         }
         Ok(entry)
     }
 
-    /// The same without a value, or `None` if another task of this session has it.
+    /// Like `of_session` with an empty value, but returns `None` if another task uses the key.
     pub(crate) async fn try_of_session(session: &Session, prefix: &[u8]) -> Result<Option<Entry>> {
         let key = [prefix, format!("{:x}", session.lease()).as_bytes()].concat();
         let Some(name) = session.try_name(&key) else { return Ok(None) };
         let entry = Entry::create(name, b"", Txn::new()).await?;
-        entry.ok_or_else(|| foreign(&key)).map(Some)
+        entry.ok_or_else(|| foreign_key_error(&key)).map(Some)
     }
 
-    /// Creates a new key under `prefix` and `/`.
+    /// Creates a key with a new, unique name under `prefix/`.
     pub(crate) async fn unique(session: &Session, prefix: &str) -> Result<Entry> {
         loop {
-            let key = format!("{prefix}/{}", moment());
+            let key = format!("{prefix}/{}", now_nanos());
             let Some(name) = session.try_name(key.as_bytes()) else { continue };
-            // Another process may have drawn the same nanosecond.
+            // Retry if another process used the same timestamp.
             if let Some(entry) = Entry::create(name, b"", Txn::new()).await? {
                 return Ok(entry);
             }
         }
     }
 
-    /// Creates a key together with other writes, unless their conditions fail or another session
-    /// has it.
+    /// Creates a key atomically with the writes in `with`. Returns `None` if a condition of `with`
+    /// fails or another session owns the key.
     pub(crate) async fn create(name: Name, value: &[u8], with: Txn) -> Result<Option<Entry>> {
         let (session, key) = (name.session().clone(), bytes(name.key()));
         let txn = with
             .when(Condition::absent(&key))
             .put_leased(&key, value, session.lease())
             .otherwise(one(&key));
-        // Brought to its end, so that there is always an `Entry` that deletes it.
-        to_its_end(async move {
-            let mut done = while_alive(&session, || session.write(txn.clone())).await?;
+        // Finish even if the caller is cancelled, so that a created key always has an `Entry`.
+        run_to_completion(async move {
+            let mut done = retry_while_alive(&session, || session.write(txn.clone())).await?;
             let revision = if done.succeeded {
                 done.revision
             } else {
-                // No other task of this session uses the name: it is left from an attempt whose
-                // response was lost, or from a process before this one.
+                // The key is reserved for this task, so a key with our lease is left over from an
+                // attempt whose response was lost, or from an earlier process.
                 let there = done.found.drain(..).flatten().next();
                 match there.filter(|kv| kv.lease == session.lease()) {
                     Some(own) => own.create_revision,
                     None => return Ok(None),
                 }
             };
-            let (name, is_old) = (Some(name), !done.succeeded);
-            Ok(Some(Entry { session, key, revision, name, is_old, is_gone: false }))
+            let (name, existed) = (Some(name), !done.succeeded);
+            Ok(Some(Entry { session, key, revision, name, existed, is_deleted: false }))
         })
         .await
     }
 
-    /// Writes a key, and takes it over from other sessions.
+    /// Writes a key under this session's lease, even if another session owns the key.
     pub(crate) async fn replace(session: &Session, key: &str, value: &[u8]) -> Result<Entry> {
         let name = session.name(key.as_bytes()).await?;
         let (session, key) = (session.clone(), bytes(key));
         let txn = Txn::new().put_leased(&key, value, session.lease());
-        to_its_end(async move {
-            while_alive(&session, || session.write(txn.clone())).await?;
-            let (there, _) = while_alive(&session, || session.client().first(one(&key))).await?;
+        run_to_completion(async move {
+            retry_while_alive(&session, || session.write(txn.clone())).await?;
+            let (there, _) =
+                retry_while_alive(&session, || session.client().first(one(&key))).await?;
             let there = there.filter(|kv| kv.lease == session.lease()).ok_or(Error::Lost)?;
             let (revision, name) = (there.create_revision, Some(name));
-            Ok(Entry { session, key, revision, name, is_old: false, is_gone: false })
+            Ok(Entry { session, key, revision, name, existed: false, is_deleted: false })
         })
         .await
     }
 
-    /// The key was deleted by a write of this session.
+    /// Drops the entry without deleting its key, which a transaction has already deleted.
     pub(crate) fn forget(mut self) {
-        self.is_gone = true;
+        self.is_deleted = true;
     }
 
     pub(crate) fn token(&self) -> Token {
@@ -154,7 +155,7 @@ impl Entry {
         &self.session
     }
 
-    /// Writes another value; [`Error::Lost`] if the key is gone.
+    /// Updates the value of the key. Fails with [`Error::Lost`] if the key has been deleted.
     pub(crate) async fn set(&self, value: &[u8]) -> Result<()> {
         let txn = Txn::new().when(self.token().holds());
         let txn = txn.put_leased(&self.key, value, self.session.lease());
@@ -162,53 +163,55 @@ impl Entry {
         if done.succeeded { Ok(()) } else { Err(Error::Lost) }
     }
 
-    /// Waits until no key under `prefix` is older than this one, and makes sure that this one is
-    /// still there.
-    pub(crate) async fn turn(&self, prefix: &[u8]) -> Result<()> {
+    /// Waits until no older key exists under `prefix`, then checks that this key still exists.
+    pub(crate) async fn wait_for_turn(&self, prefix: &[u8]) -> Result<()> {
         let client = self.session.client();
-        // The position in the queue lasts as long as the session.
-        while_alive(&self.session, || gone(client, prefix, Some(self.revision - 1))).await?;
+        // Retry through outages: the place in the queue is valid for as long as the session is.
+        retry_while_alive(&self.session, || {
+            wait_until_empty(client, prefix, Some(self.revision - 1))
+        })
+        .await?;
         let (there, _) = client.first(one(&self.key)).await?;
         let is_there = there.is_some_and(|kv| kv.create_revision == self.revision);
         if is_there { Ok(()) } else { Err(Error::Lost) }
     }
 
-    /// Deletes the key, also if the caller does not wait for it.
+    /// Deletes the key. The deletion completes even if the caller is cancelled.
     pub(crate) async fn leave(mut self) -> Result<()> {
-        self.is_gone = true;
+        self.is_deleted = true;
         let (session, token, name) = (self.session.clone(), self.token(), self.name.take());
-        to_its_end(delete(session, token, name)).await
+        run_to_completion(delete(session, token, name)).await
     }
 }
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        if self.is_gone {
+        if self.is_deleted {
             return;
         }
-        // Without a runtime it goes with its lease.
+        // Without a runtime, the key is deleted when its lease expires.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(delete(self.session.clone(), self.token(), self.name.take()));
         }
     }
 }
 
-fn foreign(key: &[u8]) -> Error {
+fn foreign_key_error(key: &[u8]) -> Error {
     let key = String::from_utf8_lossy(key);
-    Error::Invalid(format!("key {key:?} was not written by this session, whose name it bears"))
+    Error::Invalid(format!("key {key:?} is named after this session, but has another lease"))
 }
 
-/// Deletes a key, until the lease has done it. `name` is free afterwards.
+/// Deletes a key, retrying until the session ends, and then releases the reservation `name`.
 async fn delete(session: Session, token: Token, name: Option<Name>) -> Result<()> {
     let txn = Txn::new().when(token.holds()).delete(&token.key);
     let delete = || session.client().txn_idempotent(txn.clone());
-    let done = while_alive(&session, delete).await.map(drop);
+    let done = retry_while_alive(&session, delete).await.map(drop);
     drop(name);
     done
 }
 
-/// Tries again while the cluster is away, for as long as the session lives.
-pub(crate) async fn while_alive<T, R>(session: &Session, work: impl Fn() -> R) -> Result<T>
+/// Retries `work` while the cluster is unavailable, until the session ends.
+pub(crate) async fn retry_while_alive<T, R>(session: &Session, work: impl Fn() -> R) -> Result<T>
 where
     R: Future<Output = Result<T>>,
 {
@@ -223,8 +226,12 @@ where
     session.unless_lost(done).await
 }
 
-/// Waits until there is no key under a prefix, or none that is as old as `created_max`.
-pub(crate) async fn gone(client: &Client, prefix: &[u8], created_max: Option<i64>) -> Result<()> {
+/// Waits until `prefix` has no keys. With `created_max`, keys created later are ignored.
+pub(crate) async fn wait_until_empty(
+    client: &Client,
+    prefix: &[u8],
+    created_max: Option<i64>,
+) -> Result<()> {
     loop {
         let newest = pb::RangeRequest {
             sort_order: SortOrder::Descend as i32,
@@ -233,13 +240,13 @@ pub(crate) async fn gone(client: &Client, prefix: &[u8], created_max: Option<i64
             ..under(prefix)
         };
         let (Some(before), revision) = client.first(newest).await? else { return Ok(()) };
-        deleted(client, &before.key, revision + 1).await?;
+        wait_for_deletion(client, &before.key, revision + 1).await?;
     }
 }
 
-/// Waits until a key is deleted at this revision or later; false if its history is compacted
-/// meanwhile, so that the key must be read.
-pub(crate) async fn deleted(client: &Client, key: &[u8], from: i64) -> Result<bool> {
+/// Waits until `key` is deleted at revision `from` or later. Returns false if compaction has
+/// removed that history, in which case the caller must read the key again.
+pub(crate) async fn wait_for_deletion(client: &Client, key: &[u8], from: i64) -> Result<bool> {
     let mut changes = Changes::new(client, one(key), from);
     loop {
         match changes.next().await? {

@@ -1,60 +1,54 @@
-//! The errors, by who must act.
+//! The errors of all recipes.
 
+use rpc::status::{ETCD_PREFIX, LEARNER, OUTDATED_TOKEN};
 use tonic::{Code, ConnectError, Status};
 
-/// The result of everything here.
+/// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why something was not done.
+/// The reason why an operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// An argument is wrong; the text names it.
+    /// An argument or a stored value is invalid; the message says which.
     #[error("{0}")]
     Invalid(String),
-    /// The session's lease has ended, or could not be renewed in time: others may have what it
-    /// held.
-    #[error("the session is over: its lease was not renewed in time, or was revoked")]
+    /// The session's lease expired, was revoked, or could not be renewed in time. Other processes
+    /// may now hold the session's locks.
+    #[error("the session has ended: its lease expired or was revoked; open a new session")]
     Lost,
-    /// No member responded within the client's patience. Nothing was written.
-    #[error("the cluster does not answer: {0}")]
+    /// No member responded before the client's retry timeout expired. Nothing was written.
+    #[error("the cluster is unavailable: {0}")]
     Unavailable(String),
-    /// No response came, and the write may have been done or not.
-    #[error("no answer came, and the write may have been done or not: {0}")]
+    /// No response arrived, so the write may or may not have been applied.
+    #[error("the write got no response, so it may or may not have been applied: {0}")]
     Unclear(String),
-    /// The cluster refuses, with its own text: a permission is missing, or there is no space.
+    /// The cluster rejected the request, for example for a missing permission or a full database.
     #[error("{0}")]
     Refused(String),
-    /// Others changed what a transaction had read, each time it was run.
-    #[error("others changed the same keys each time, {0} times")]
+    /// Every attempt of a transaction conflicted with writes of other clients.
+    #[error("the transaction conflicted with other writes in all {0} attempts")]
     Conflicts(usize),
-    /// A double barrier has all of its processes already.
-    #[error("all {0} places of the barrier are taken")]
+    /// The expected number of processes has already entered the double barrier.
+    #[error("the barrier is full: {0} processes have already entered")]
     Full(usize),
 }
 
-/// What a failed attempt means for the next one.
+/// The classification of a failed attempt, which decides whether the request is retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailureKind {
-    /// The member has decided on the request: another would do the same.
+    /// The member rejected the request, and any other member would do the same.
     Refused,
-    /// It has reached no member.
+    /// The request was certainly not applied, so it is safe to retry.
     Unsent,
-    /// It may have been done.
+    /// The request may or may not have been applied.
     Unclear,
-    /// The token is not valid any more.
+    /// The auth token is no longer valid.
     Outdated,
 }
 
-const LEASE_GONE: &str = "etcdserver: requested lease not found";
-const OUTDATED_TOKEN: [&str; 2] =
-    ["etcdserver: invalid auth token", "etcdserver: revision of auth store is old"];
-/// What is refused before anything is done, and may be accepted a moment later, or by another
-/// member.
-const NOT_NOW: [&str; 3] = [
-    "etcdserver: too many requests",
-    "etcdserver: no leader",
-    "etcdserver: rpc not supported for learner",
-];
+const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
+/// Temporary rejections: the request had no effect, and a later attempt may succeed.
+const TEMPORARY: [&str; 3] = ["etcdserver: too many requests", "etcdserver: no leader", LEARNER];
 
 impl FailureKind {
     pub(crate) fn of(status: &Status) -> FailureKind {
@@ -62,13 +56,13 @@ impl FailureKind {
         if OUTDATED_TOKEN.contains(&text) {
             return FailureKind::Outdated;
         }
-        if NOT_NOW.contains(&text) || never_connected(status) {
+        if TEMPORARY.contains(&text) || never_connected(status) {
             return FailureKind::Unsent;
         }
         match status.code() {
             Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => FailureKind::Unclear,
-            // A connection that broke; errors of members may have these codes, too.
-            Code::Unknown | Code::Internal if !text.starts_with("etcdserver: ") => {
+            // tonic uses these codes for a broken connection; the prefix marks errors of a member.
+            Code::Unknown | Code::Internal if !text.starts_with(ETCD_PREFIX) => {
                 FailureKind::Unclear
             }
             _ => FailureKind::Refused,
@@ -76,7 +70,7 @@ impl FailureKind {
     }
 }
 
-/// Whether there was no connection to send the request on.
+/// Whether the request failed because no connection could be opened.
 fn never_connected(status: &Status) -> bool {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(status);
     while let Some(error) = cause {
@@ -89,9 +83,9 @@ fn never_connected(status: &Status) -> bool {
 }
 
 impl Error {
-    /// The refusal of a member.
+    /// Converts a member's rejection into an error.
     pub(crate) fn refused(status: &Status) -> Error {
-        if status.message() == LEASE_GONE {
+        if status.message() == LEASE_NOT_FOUND {
             return Error::Lost;
         }
         Error::Refused(status.message().to_owned())

@@ -1,4 +1,4 @@
-//! What keys hold, and then each of their changes.
+//! Reads the current values of keys, and then follows their changes.
 
 use proto::etcdserverpb as pb;
 pub use proto::mvccpb::{Event, KeyValue};
@@ -8,27 +8,26 @@ use crate::error::Result;
 use crate::txn::{one, under};
 use crate::watch::{Changes, Update, is_deletion};
 
-/// Follows one key, or all that begin alike.
+/// Follows one key, or all keys with a prefix.
 ///
-/// It begins with what is there. Then come the changes, each once and in order, also after a lost
-/// connection. If the changes since the last ones are gone from the cluster's history, it returns
-/// again what is there.
+/// The first update is the current state. Changes follow, each once and in order, even across
+/// reconnects. If compaction has removed unseen changes, the full state is returned again.
 pub struct Follower {
     client: Client,
     range: pb::RangeRequest,
     changes: Option<Changes>,
 }
 
-/// An update for a follower.
+/// An update from a [`Follower`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum News {
-    /// All keys with their values: any other key is gone.
+    /// The complete current state. A key that is not listed does not exist.
     State(Vec<KeyValue>),
-    /// Changes, in order.
+    /// The changes since the previous update, in order.
     Changes(Vec<Event>),
 }
 
-/// The value that an event leaves; `None` if it deletes the key.
+/// Returns the key and value that an event wrote, or `None` for a deletion.
 pub fn value_of(event: &Event) -> Option<&KeyValue> {
     if is_deletion(event) { None } else { event.kv.as_ref() }
 }
@@ -39,14 +38,14 @@ impl Follower {
         Follower { client: client.clone(), range: one(key), changes: None }
     }
 
-    /// Follows all keys that begin so.
+    /// Follows all keys with this prefix.
     pub fn prefix(client: &Client, prefix: impl AsRef<[u8]>) -> Follower {
         Follower { client: client.clone(), range: under(prefix.as_ref()), changes: None }
     }
 
-    /// Waits for what comes next.
+    /// Waits for the next update.
     ///
-    /// It may be dropped while it waits, and called again after an error: nothing is missed.
+    /// This is cancel-safe, and can be called again after an error without missing a change.
     pub async fn next(&mut self) -> Result<News> {
         loop {
             let Some(changes) = &mut self.changes else {

@@ -1,25 +1,26 @@
-//! Coordinates applications over etcd or Quorate: what articles about etcd teach, done with care.
+//! Distributed locks, elections, queues and other coordination recipes for etcd and Quorate.
 //!
-//! | for | there is |
+//! | need | recipe |
 //! |---|---|
-//! | one at a time | [`Lock`], [`RwLock`] |
-//! | one leader | [`Election`] |
-//! | work for any free consumer | [`Queue`], [`PriorityQueue`] |
-//! | waiting for each other | [`Barrier`], [`DoubleBarrier`] |
-//! | several keys at once | [`stm`], [`Counter`] |
-//! | instances of a service | [`discovery`] |
-//! | what has changed | [`Config`], [`Topic`], [`Follower`] |
+//! | mutual exclusion | [`Lock`], [`RwLock`] |
+//! | leader election | [`Election`] |
+//! | distributing work to consumers | [`Queue`], [`PriorityQueue`] |
+//! | waiting for other processes | [`Barrier`], [`DoubleBarrier`] |
+//! | atomic read-modify-write | [`stm`], [`Counter`] |
+//! | service discovery | [`discovery`] |
+//! | change notifications | [`Config`], [`Topic`], [`Follower`] |
 //!
-//! *Invariants.* Keys and values are those of the Go client's packages `concurrency`,
-//! `experimental/recipes` and `naming/endpoints`, so that processes in both languages share one
-//! lock, queue or service. What a [`Session`] writes is done exactly once, or refused because the
-//! session is over. Everything that waits can be dropped, and leaves nothing behind.
+//! *Invariants.* Keys and values match the Go client's packages `concurrency`,
+//! `experimental/recipes` and `naming/endpoints`, so Rust and Go processes can share a lock, queue
+//! or service. A write through a [`Session`] is applied exactly once, or rejected because the
+//! session has ended. Every waiting future can be dropped without leaving keys behind.
 //!
-//! *Absent.* A client for all of etcd's API: `Client::over` shares a channel with one.
+//! *Absent.* A client for the whole etcd API. `Client::over` can share a channel with such a
+//! client.
 //!
 //! *Contract.* `client/v3/{concurrency,experimental/recipes,naming}` of etcd v3.7.
 
-/// The code on the page for applications is compiled as they would.
+/// Compiles the code examples in `docs/recipes.md` as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/recipes.md")]
 struct Page;

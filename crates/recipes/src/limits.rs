@@ -1,49 +1,46 @@
-//! How long, how often and how much at most.
+//! Timeouts, retry intervals and size limits of the recipes.
 
 use std::time::Duration;
 
-/// How long a request is repeated while the cluster does not answer, unless the client has another
-/// limit.
+/// The default time for which a request is retried while the cluster does not respond.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// How long one attempt at a request may take before another member is tried.
+/// The timeout of one attempt of a request, after which another member is tried.
 pub const ATTEMPT_MAX: Duration = Duration::from_secs(5);
-/// Between two attempts.
+/// The pause between two attempts of a request.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long a connection may take to stand.
+/// The timeout for opening a connection.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// The interval of HTTP/2 pings on a connection with requests under way: etcd closes those that
-/// ping more often than every five seconds.
+/// The HTTP/2 ping interval. etcd closes connections that ping more often than every 5 seconds.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// How long the response to a ping may take.
+/// The timeout for the acknowledgement of an HTTP/2 ping.
 pub(crate) const PING_MAX: Duration = Duration::from_secs(5);
-/// The longest message that is taken.
+/// The maximum size of a response message.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// The shortest life that a lease may be asked for: below it a busy second ends sessions.
+/// The minimum TTL of a session. With less, a short load spike would expire the lease.
 pub const TTL_MIN: Duration = Duration::from_secs(1);
-/// A lease is renewed so many times within its life.
+/// How many times a lease is renewed within one TTL.
 pub(crate) const RENEWALS: u32 = 3;
-/// While there is no response to a renewal, it is sent again so many times before the next one is
-/// due.
+/// How many times an unanswered renewal is sent within one renewal interval.
 pub(crate) const HEDGES: u32 = 4;
 
-/// How many writes of one session are under way at once; others wait.
+/// The maximum number of concurrent writes of one session. Further writes wait.
 pub const WRITES_MAX: usize = 64;
-/// How often a transaction is run again because others have changed what it had read.
+/// The maximum number of attempts of a transaction that keeps conflicting with other writes.
 pub const CONFLICTS_MAX: usize = 10_000;
-/// How much longer it may wait before each attempt, so that two do not conflict again.
+/// Each conflict raises the upper bound of the random backoff by this amount.
 pub(crate) const CONFLICT_PAUSE: Duration = Duration::from_millis(5);
-/// The longest that it waits.
+/// The maximum backoff after a conflict.
 pub(crate) const CONFLICT_PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// How many taken elements are searched for those whose consumer died.
+/// The maximum number of taken queue elements that are checked for a dead consumer.
 pub(crate) const TAKEN_MAX: i64 = 1000;
-/// Among how many of the first elements consumers choose at most after conflicts.
+/// After conflicts, a consumer picks at random among at most this many of the first elements.
 pub const NEIGHBOURS_MAX: usize = 16;
 
-/// How many changes of a service wait for its balanced channel.
+/// The capacity of the queue of endpoint changes that feeds a load-balanced channel.
 pub(crate) const ENDPOINTS_WAITING_MAX: usize = 64;
 
-/// The pause of a background task after a refusal.
+/// How long a background task waits after an error before it retries.
 pub(crate) const REFUSED_PAUSE: Duration = Duration::from_secs(1);

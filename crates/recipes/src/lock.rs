@@ -1,7 +1,7 @@
-//! A lock that one session has at a time, in the order of their requests.
+//! A distributed mutex that sessions acquire in the order of their requests.
 //!
-//! *Contract.* `client/v3/concurrency/mutex.go` of etcd v3.7: the keys are the same. Where Go's
-//! mutex lets two goroutines of one session in at once, tasks of one session take turns here.
+//! *Contract.* `client/v3/concurrency/mutex.go` of etcd v3.7: the keys are the same. Go's mutex
+//! admits two goroutines of one session at once; here the tasks of one session take turns.
 
 use crate::entry::{Entry, Token};
 use crate::error::{Error, Result};
@@ -15,23 +15,23 @@ pub struct Lock {
     prefix: String,
 }
 
-/// The lock is held, until this is dropped or the session ends.
+/// A guard that holds the lock until it is dropped or the session ends.
 ///
-/// A process that is frozen does not see its session end. So what must not happen without the lock
-/// goes through [`write`](Locked::write), or carries the [`token`](Locked::token)'s number.
-#[must_use = "the lock is free again when this is dropped"]
+/// A paused process does not notice that its session has expired. Protect critical writes by
+/// sending them through [`write`](Locked::write), or by passing on the [`token`](Locked::token).
+#[must_use = "the lock is released when this is dropped"]
 pub struct Locked(Entry);
 
 impl Lock {
-    /// The lock of this name.
+    /// Creates a handle for the lock with this name.
     pub fn new(session: &Session, name: &str) -> Lock {
         Lock { session: session.clone(), prefix: format!("{name}/") }
     }
 
-    /// Waits for the lock.
+    /// Waits until the lock is acquired.
     pub async fn lock(&self) -> Result<Locked> {
         let entry = Entry::of_session(&self.session, self.prefix.as_bytes(), b"").await?;
-        entry.turn(self.prefix.as_bytes()).await?;
+        entry.wait_for_turn(self.prefix.as_bytes()).await?;
         Ok(Locked(entry))
     }
 
@@ -51,26 +51,26 @@ impl Lock {
 }
 
 impl Locked {
-    /// Proof for others that the lock is held.
+    /// A fencing token that proves to other systems that the lock is held.
     pub fn token(&self) -> Token {
         self.0.token()
     }
 
-    /// Performs a transaction if the lock is still held when the cluster performs it.
+    /// Executes a transaction, provided that the lock is still held when the cluster applies it.
     ///
-    /// [`Error::Lost`] means that it is not, and that nothing was written. Where the transaction's
-    /// own conditions fail, [`Committed::succeeded`] is false.
+    /// [`Error::Lost`] means that the lock was lost and nothing was written. If a condition of the
+    /// transaction itself fails, [`Committed::succeeded`] is false.
     pub async fn write(&self, txn: Txn) -> Result<Committed> {
         write_held(&self.0, txn).await
     }
 
-    /// Releases the lock, and waits until that is done.
+    /// Releases the lock, and waits until the cluster has confirmed the release.
     pub async fn unlock(self) -> Result<()> {
         self.0.leave().await
     }
 }
 
-/// Writes under the condition that an entry is there.
+/// Executes `txn` only if the entry's key still exists, and fails with [`Error::Lost`] otherwise.
 pub(crate) async fn write_held(entry: &Entry, txn: Txn) -> Result<Committed> {
     let token = entry.token();
     let done = entry.session().write(txn.when(token.holds())).await?;

@@ -1,15 +1,15 @@
-//! Writes that are done exactly once, even if responses are lost.
+//! Applies a write exactly once, even if responses are lost, by recording it in a receipt key.
 //!
 //! ```text
-//!  if      __recipes/LEASE/BEGUN/3 was changed last at the revision I know
-//!  then    { the transaction; if its conditions hold, put that key with my lease }
-//!  else    read it: an attempt before this one was performed, at that revision
+//!  if      __recipes/LEASE/BEGUN/3 still has the mod revision that the session remembers
+//!  then    { the transaction; if its conditions hold, put the receipt under the session's lease }
+//!  else    read the receipt: an earlier attempt was applied at its mod revision
 //! ```
 //!
-//! *Invariants.* A receipt is used by one write at a time, so that only this write's attempts can
-//! have changed it; and by one process, also where another one goes on with its lease. It hangs on
-//! the lease: the cluster refuses the writes of a session that is over, also if its process does
-//! not know yet.
+//! *Invariants.* A receipt is used by one write at a time, so only attempts of that write can have
+//! changed it. It also belongs to one process, even if another process adopts the lease. The
+//! receipt is attached to the lease, so the cluster rejects writes of an expired session even
+//! before the process notices the expiry.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -19,20 +19,20 @@ use proto::etcdserverpb::response_op::Response;
 use tokio::sync::Semaphore;
 
 use crate::client::Repeat;
-use crate::entry::moment;
+use crate::entry::now_nanos;
 use crate::error::{Error, Result};
 use crate::limits;
-use crate::session::{Session, to_its_end};
+use crate::session::{Session, run_to_completion};
 use crate::txn::{Committed, Condition, Txn, one};
 
-/// The prefix of all receipts.
+/// The key prefix of all receipts.
 const PREFIX: &str = "__recipes/";
-/// The value of a receipt for nothing.
+/// The receipt value that records that a transaction was not applied.
 const VOID: &str = "void";
 
-/// The receipts of a session that no write uses.
+/// The pool of a session's receipt keys that no write is currently using.
 pub(crate) struct Receipts {
-    /// When this process began with the lease, for names of its own.
+    /// When this process opened the session. This makes its receipt keys unique.
     begun: u128,
     writes: Semaphore,
     free: Mutex<Free>,
@@ -41,20 +41,20 @@ pub(crate) struct Receipts {
 #[derive(Default)]
 struct Free {
     receipts: Vec<Receipt>,
-    /// How many there are, used or not.
+    /// The number of receipts created so far, including those in use.
     made: usize,
 }
 
 struct Receipt {
     key: String,
-    /// When it was changed last; 0: it is not there yet.
+    /// The mod revision of the receipt key, or 0 if the key does not exist yet.
     revision: i64,
 }
 
 impl Default for Receipts {
     fn default() -> Receipts {
         let writes = Semaphore::new(limits::WRITES_MAX);
-        Receipts { begun: moment(), writes, free: Mutex::default() }
+        Receipts { begun: now_nanos(), writes, free: Mutex::default() }
     }
 }
 
@@ -73,12 +73,11 @@ impl Receipts {
 }
 
 impl Session {
-    /// Performs a transaction exactly once, also if a response is lost, and only while the session
-    /// lives: the cluster decides both. Once begun it is brought to its end, even if the caller
-    /// does not wait for it.
+    /// Executes a transaction exactly once, even if a response is lost, and only while the session
+    /// is valid. The cluster enforces both. The write completes even if the caller is cancelled.
     pub async fn write(&self, txn: Txn) -> Result<Committed> {
         let session = self.clone();
-        to_its_end(async move {
+        run_to_completion(async move {
             let permit = session.receipts().writes.acquire().await;
             if permit.is_err() || !session.is_alive() {
                 return Err(Error::Lost);
@@ -98,7 +97,7 @@ impl Session {
 }
 
 fn unclear() -> Error {
-    Error::Unclear("the session has ended before an answer came".to_owned())
+    Error::Unclear("the session ended before the response arrived".to_owned())
 }
 
 async fn attempt(session: &Session, receipt: &mut Receipt, txn: Txn) -> Result<Committed> {
@@ -119,12 +118,12 @@ async fn attempt(session: &Session, receipt: &mut Receipt, txn: Txn) -> Result<C
             Committed::new(pb::TxnResponse { header, ..inner })
         }
         Some(Response::ResponseRange(range)) => {
-            // The receipt went with the lease, and with it the proof.
+            // The receipt was deleted with the lease, so an earlier attempt cannot be verified.
             let gone = || if is_repeated { unclear() } else { Error::Lost };
             let kv = range.kvs.into_iter().next().ok_or_else(gone)?;
             Committed { succeeded: true, revision: kv.mod_revision, found: Vec::new() }
         }
-        _ => return Err(Error::Refused("an answer does not fit the transaction".to_owned())),
+        _ => return Err(Error::Refused("the response does not match the transaction".to_owned())),
     };
     if done.succeeded {
         receipt.revision = done.revision;
@@ -134,8 +133,8 @@ async fn attempt(session: &Session, receipt: &mut Receipt, txn: Txn) -> Result<C
     Ok(done)
 }
 
-/// Makes sure that what was refused stays so: an attempt whose response was lost may still be on
-/// its way, and find its conditions met later. It must find the receipt changed.
+/// Makes a failed transaction final. An earlier attempt may still be in flight and could find its
+/// conditions true later, so this changes the receipt to make that attempt fail.
 async fn settle(session: &Session, receipt: &mut Receipt, refused: Committed) -> Result<Committed> {
     let key = receipt.key.as_str();
     let void = Txn::new()
@@ -152,6 +151,6 @@ async fn settle(session: &Session, receipt: &mut Receipt, refused: Committed) ->
     if there.value == VOID {
         return Ok(refused);
     }
-    // That attempt has arrived in between.
+    // The delayed attempt was applied in the meantime.
     Ok(Committed { succeeded: true, revision: there.mod_revision, found: Vec::new() })
 }

@@ -1,20 +1,20 @@
-//! Queues that many put work into, and many take it out of.
+//! Work queues with many producers and many consumers.
 //!
-//! *Contract.* `client/v3/experimental/recipes/{queue,priority_queue,key}.go` of etcd v3.7: what
-//! waits lies under the same keys. There an element is lost with the consumer that has taken it;
-//! here it is taken in two steps, which [`Element`] has.
+//! *Contract.* `client/v3/experimental/recipes/{queue,priority_queue,key}.go` of etcd v3.7: waiting
+//! elements have the same keys. In Go, an element is lost if its consumer crashes. Here a consumer
+//! first takes an [`Element`] and later marks it as done.
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use crate::consumer::{Consumer, Element, Order};
-use crate::entry::moment;
+use crate::entry::now_nanos;
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::session::Session;
 use crate::txn::{Condition, Txn, under};
 
-/// A queue: first in, first out.
+/// A first-in, first-out queue.
 #[derive(Clone)]
 pub struct Queue {
     session: Session,
@@ -22,7 +22,7 @@ pub struct Queue {
     consumer: Consumer,
 }
 
-/// A queue in which the lowest number is first, and among equal ones the oldest.
+/// A queue that returns the lowest priority number first, and equal priorities oldest first.
 #[derive(Clone)]
 pub struct PriorityQueue {
     session: Session,
@@ -31,25 +31,25 @@ pub struct PriorityQueue {
 }
 
 impl Queue {
-    /// The queue of this name.
+    /// Creates a handle for the queue with this name.
     pub fn new(session: &Session, name: &str) -> Queue {
         let consumer = Consumer::new(session, name, Order::Age);
         Queue { session: session.clone(), name: name.to_owned(), consumer }
     }
 
-    /// Puts an element behind all others, exactly once.
+    /// Appends an element to the queue, exactly once.
     pub async fn put(&self, value: impl AsRef<[u8]>) -> Result<()> {
         loop {
-            let key = format!("{}/{}", self.name, moment());
+            let key = format!("{}/{}", self.name, now_nanos());
             let txn = Txn::new().when(Condition::absent(&key)).put(&key, &value);
-            // Another process may have drawn the same nanosecond.
+            // Retry if another process used the same timestamp.
             if self.session.write(txn).await?.succeeded {
                 return Ok(());
             }
         }
     }
 
-    /// Waits for an element, and takes the first.
+    /// Takes the first element, waiting while the queue is empty.
     pub async fn take(&self) -> Result<Element> {
         self.consumer.take().await
     }
@@ -61,16 +61,16 @@ impl Queue {
 }
 
 impl PriorityQueue {
-    /// The queue of this name.
+    /// Creates a handle for the queue with this name.
     pub fn new(session: &Session, name: &str) -> PriorityQueue {
         let consumer = Consumer::new(session, name, Order::Key);
         PriorityQueue { session: session.clone(), name: name.to_owned(), consumer }
     }
 
-    /// Puts an element behind those with the same priority or a lower number, exactly once.
+    /// Adds an element exactly once. It goes behind all elements with an equal or lower `priority`.
     pub async fn put(&self, value: impl AsRef<[u8]>, priority: u16) -> Result<()> {
         let prefix = format!("{}/{priority:05}", self.name);
-        // Changed by every put, so that two do not take the same number.
+        // Every put writes this key, so that concurrent puts cannot get the same sequence number.
         let last_put = format!("__{prefix}");
         for _ in 0..limits::CONFLICTS_MAX {
             let last = pb::RangeRequest {
@@ -92,7 +92,7 @@ impl PriorityQueue {
         Err(Error::Conflicts(limits::CONFLICTS_MAX))
     }
 
-    /// Waits for an element, and takes the first.
+    /// Takes the first element, waiting while the queue is empty.
     pub async fn take(&self) -> Result<Element> {
         self.consumer.take().await
     }
@@ -107,5 +107,7 @@ fn next_number(key: &[u8]) -> Result<u64> {
     let key = String::from_utf8_lossy(key);
     let number = key.rsplit('/').next().and_then(|number| number.parse::<u64>().ok());
     let next = number.and_then(|number| number.checked_add(1));
-    next.ok_or_else(|| Error::Invalid(format!("key {key:?} is not an element of a queue")))
+    next.ok_or_else(|| {
+        Error::Invalid(format!("key {key:?} is in a priority queue, but has no sequence number"))
+    })
 }

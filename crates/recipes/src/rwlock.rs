@@ -1,4 +1,4 @@
-//! A lock that many may have for reading, or one for writing.
+//! A distributed lock that admits either many readers or one writer.
 //!
 //! *Contract.* `client/v3/experimental/recipes/rwmutex.go` of etcd v3.7: the keys are the same.
 
@@ -16,55 +16,55 @@ pub struct RwLock {
     name: String,
 }
 
-/// The lock is held for reading, until this is dropped or the session ends.
-#[must_use = "the lock is free again when this is dropped"]
+/// A guard that holds a read lock until it is dropped or the session ends.
+#[must_use = "the lock is released when this is dropped"]
 pub struct Reading(Entry);
 
-/// The lock is held for writing, until this is dropped or the session ends.
-#[must_use = "the lock is free again when this is dropped"]
+/// A guard that holds the write lock until it is dropped or the session ends.
+#[must_use = "the lock is released when this is dropped"]
 pub struct Writing(Entry);
 
 impl RwLock {
-    /// The lock of this name.
+    /// Creates a handle for the lock with this name.
     pub fn new(session: &Session, name: &str) -> RwLock {
         RwLock { session: session.clone(), name: name.to_owned() }
     }
 
-    /// Waits until no earlier request writes.
+    /// Acquires a read lock, waiting for all earlier writers.
     pub async fn read(&self) -> Result<Reading> {
         let entry = Entry::unique(&self.session, &format!("{}/read", self.name)).await?;
-        entry.turn(format!("{}/write", self.name).as_bytes()).await?;
+        entry.wait_for_turn(format!("{}/write", self.name).as_bytes()).await?;
         Ok(Reading(entry))
     }
 
-    /// Waits until no earlier request reads or writes.
+    /// Acquires the write lock, waiting for all earlier readers and writers.
     pub async fn write(&self) -> Result<Writing> {
         let entry = Entry::unique(&self.session, &format!("{}/write", self.name)).await?;
-        entry.turn(format!("{}/", self.name).as_bytes()).await?;
+        entry.wait_for_turn(format!("{}/", self.name).as_bytes()).await?;
         Ok(Writing(entry))
     }
 }
 
 impl Reading {
-    /// Releases the lock, and waits until that is done.
+    /// Releases the lock, and waits until the cluster has confirmed the release.
     pub async fn unlock(self) -> Result<()> {
         self.0.leave().await
     }
 }
 
 impl Writing {
-    /// Proof for others that the lock is held.
+    /// A fencing token that proves to other systems that the lock is held.
     pub fn token(&self) -> Token {
         self.0.token()
     }
 
-    /// Performs a transaction if the lock is still held, as [`Locked::write`](crate::Locked::write)
-    /// does.
+    /// Executes a transaction only if the lock is still held. See
+    /// [`Locked::write`](crate::Locked::write).
     pub async fn write(&self, txn: Txn) -> Result<Committed> {
         write_held(&self.0, txn).await
     }
 
-    /// Releases the lock, and waits until that is done.
+    /// Releases the lock, and waits until the cluster has confirmed the release.
     pub async fn unlock(self) -> Result<()> {
         self.0.leave().await
     }

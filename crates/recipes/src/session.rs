@@ -1,14 +1,14 @@
-//! A lease that is kept alive, and the keys that belong to it.
+//! A session: a lease that is renewed in the background, and the keys attached to it.
 //!
 //! ```text
-//!  renewed ─────► renewed ─────► no response ─ ─► until: the session is over
-//!  |<---- time to live ---->|    (the cluster counts from a later moment, and so ends later)
+//!  renewed ─────► renewed ─────► no response ─ ─► until: the session expires
+//!  |<---- time to live ---->|    (the cluster's timer starts later, so it expires later)
 //! ```
 //!
-//! *Invariants.* A session is over for its owner before it is for the cluster, as long as the
-//! owner's clock runs. A process that was frozen finds it over when it looks, and not before: what
-//! it writes in between is refused by the cluster, if it goes through [`Session::write`] or under
-//! the condition of a [`Token`](crate::Token). A session that is over stays so.
+//! *Invariants.* A session expires for its owner before its lease expires in the cluster, provided
+//! that the owner's clock keeps running. A paused process notices the expiry only after it resumes.
+//! The cluster still rejects its writes if they go through [`Session::write`] or are conditional on
+//! a [`Token`](crate::Token). An expired session never becomes valid again.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,8 +24,8 @@ use crate::error::{Error, Result};
 use crate::limits;
 use crate::once::Receipts;
 
-/// A process as the cluster sees it: what it holds is free when it ends, or is silent for longer
-/// than the time to live. Clones are one session; the last one to go ends it.
+/// Represents a live process in the cluster. Its locks and keys are released when it is closed or
+/// its TTL expires. Clones share one session, and dropping the last clone closes it.
 #[derive(Clone)]
 pub struct Session(Arc<Inner>);
 
@@ -39,36 +39,37 @@ struct Inner {
     receipts: Receipts,
 }
 
-/// The state of the lease.
+/// The state of the session's lease, as the renewal task knows it.
 #[derive(Debug, Clone, Copy)]
 struct LeaseState {
-    /// The lease lives at least until then.
+    /// The lease is valid at least until this time.
     until: Instant,
     is_over: bool,
 }
 
-/// A name that this session uses once at a time: two tasks with one session take turns.
+/// A session-local reservation of a key, so that tasks sharing a session use the key in turn.
 pub(crate) struct Name {
     session: Session,
     name: Vec<u8>,
 }
 
 impl Session {
-    /// Begins a session that lives for so long without its process; the cluster counts in seconds.
+    /// Opens a session that expires `ttl` after its last renewal. `ttl` is rounded up to seconds.
     pub async fn open(client: &Client, ttl: Duration) -> Result<Session> {
         if ttl < limits::TTL_MIN {
-            let text = format!("time to live {ttl:?}: it must be at least {:?}", limits::TTL_MIN);
+            let text =
+                format!("session TTL {ttl:?} is too short; the minimum is {:?}", limits::TTL_MIN);
             return Err(Error::Invalid(text));
         }
         let begun = Instant::now();
         let ttl = i64::try_from(ttl.as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
-        // A lease whose response is lost expires by itself.
+        // Retrying is safe: a lease whose grant response was lost simply expires.
         let granted = client.call(&rpc::lease::LEASE_GRANT, &request, Repeat::Write).await?.body;
         Ok(Session::start(client, granted.id, begun + seconds(granted.ttl)))
     }
 
-    /// Goes on with a lease that is there, as a process does that was started again in time.
+    /// Takes over an existing lease, for example after a restart of the process within the TTL.
     pub async fn adopt(client: &Client, lease: i64) -> Result<Session> {
         let begun = Instant::now();
         let ttl = renew(client, lease).await?;
@@ -93,7 +94,7 @@ impl Session {
         }))
     }
 
-    /// The lease, for keys that shall go with the session.
+    /// The ID of the lease. Keys attached to it are deleted when the session ends.
     pub fn lease(&self) -> i64 {
         self.0.lease
     }
@@ -103,26 +104,26 @@ impl Session {
         &self.0.client
     }
 
-    /// Whether the session lives, as far as its own clock can tell.
+    /// Whether the session is still valid according to the local clock.
     pub fn is_alive(&self) -> bool {
         let state = *self.0.state.borrow();
         !state.is_over && Instant::now() < state.until
     }
 
-    /// Waits until the session is over.
+    /// Waits until the session has expired or has been closed.
     pub async fn lost(&self) {
         let mut state = self.0.state.clone();
-        // The task that renews the lease ends early only with its runtime.
+        // This fails only when the runtime shuts down and drops the renewal task.
         let _ = state.wait_for(|state| state.is_over).await;
     }
 
-    /// Ends the session: what it holds is free at once.
+    /// Revokes the lease, which immediately releases all locks and keys of the session.
     pub async fn close(self) {
         self.0.closing.notify_one();
         self.lost().await;
     }
 
-    /// Runs `work`, unless the session ends before it is done.
+    /// Runs `work`, but cancels it and returns [`Error::Lost`] if the session ends first.
     pub async fn unless_lost<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         tokio::select! {
             done = work => done,
@@ -134,7 +135,7 @@ impl Session {
         &self.0.receipts
     }
 
-    /// Waits until no other task of this session uses the name.
+    /// Reserves a key, waiting while another task of this session has reserved it.
     pub(crate) async fn name(&self, name: &[u8]) -> Result<Name> {
         loop {
             let freed = self.0.freed.notified();
@@ -173,14 +174,14 @@ impl Drop for Name {
     }
 }
 
-/// Runs `work` to its end, also if the caller does not wait any more.
-pub(crate) async fn to_its_end<T: Send + 'static>(
+/// Runs `work` in its own task, so that it completes even if the caller is cancelled.
+pub(crate) async fn run_to_completion<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> T {
     match tokio::spawn(work).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime shuts down, and the caller with it.
+        // The runtime is shutting down and will drop the caller too.
         Err(_) => std::future::pending().await,
     }
 }
@@ -205,7 +206,7 @@ async fn keep_alive(
             () = close.notified() => true,
         };
         if is_closed {
-            // Without a response until then, it has expired by itself.
+            // If no response arrives by the deadline, the lease expires by itself.
             let _ = timeout_at(until, revoke(&client, lease)).await;
             break;
         }
@@ -220,8 +221,8 @@ async fn keep_alive(
     state.send_modify(|state| state.is_over = true);
 }
 
-/// Renews a lease before it ends; `None` if it has ended. A frozen member does not respond, so that
-/// the request is sent to others meanwhile, and the first response counts.
+/// Renews a lease and returns its new TTL, or `None` if it has expired. A hung member never
+/// responds, so the request is repeated in parallel and the first response wins.
 async fn renew_until(client: &Client, lease: i64, end: Instant, between: Duration) -> Option<i64> {
     let mut attempts = JoinSet::new();
     while Instant::now() < end {
@@ -243,7 +244,7 @@ async fn revoke(client: &Client, lease: i64) -> Result<()> {
     client.call(&rpc::lease::LEASE_REVOKE, &request, Repeat::Write).await.map(drop)
 }
 
-/// Renews a lease once; 0 if there is none.
+/// Renews a lease once and returns its new TTL, which is 0 if the lease does not exist.
 async fn renew(client: &Client, lease: i64) -> Result<i64> {
     let request = pb::LeaseKeepAliveRequest { id: lease };
     let method = &rpc::lease::LEASE_KEEP_ALIVE;

@@ -1,4 +1,4 @@
-//! Reads and writes of several keys, isolated from other clients.
+//! Software transactional memory: reads and writes several keys, isolated from other clients.
 //!
 //! ```text
 //! stm::run(&session, Isolation::SerializableSnapshot, |tx| async move {
@@ -8,11 +8,11 @@
 //! })
 //! ```
 //!
-//! Writes are buffered until the end, and done if what was read has not changed. If not, all is run
-//! again: so it must do nothing but read and write through `tx`.
+//! Writes are buffered, and committed only if the keys that were read have not changed. Otherwise
+//! the closure runs again, so it must have no side effects other than through `tx`.
 //!
-//! *Contract.* `client/v3/concurrency/stm.go` of etcd v3.7. Where that reads at an old revision
-//! from any member, and fails if it has been compacted meanwhile, this one begins again.
+//! *Contract.* `client/v3/concurrency/stm.go` of etcd v3.7. Go's version reads old revisions from
+//! any member and fails after a compaction; this version restarts the transaction instead.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,35 +24,35 @@ use proto::mvccpb::KeyValue;
 use tokio::time::sleep;
 
 use crate::client::Client;
-use crate::entry::moment;
+use crate::entry::now_nanos;
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::session::Session;
 use crate::txn::{Condition, Txn, bytes, one};
 
-/// What others may do meanwhile.
+/// The isolation level of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
-    /// Nothing that shows: all reads are of one revision, and neither they nor the keys that are
-    /// written have changed since.
+    /// All reads see one revision. The commit fails if a key that was read or written has changed
+    /// since that revision.
     SerializableSnapshot,
-    /// All reads are of one revision, and have not changed since. What is only written may have.
+    /// All reads see one revision. The commit fails only if a key that was read has changed.
     Serializable,
-    /// A key that is read twice is the same, and no key that was read has changed since.
+    /// Reading a key twice gives the same value. The commit fails if a read key has changed.
     RepeatableReads,
-    /// Everything. Reads see committed values, and all writes are done at once.
+    /// Reads see committed values and the writes are atomic, but conflicts are not detected.
     ReadCommitted,
 }
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
-/// One attempt: what it reads and writes. Clones are the same attempt.
+/// The reads and buffered writes of one attempt of a transaction. Clones share them.
 #[derive(Clone)]
 pub struct Transaction {
     client: Client,
     isolation: Isolation,
     reads: Arc<tokio::sync::Mutex<Reads>>,
-    /// `None` deletes.
+    /// The buffered writes. A value of `None` is a deletion.
     writes: Arc<Mutex<BTreeMap<Bytes, Option<Bytes>>>>,
 }
 
@@ -61,17 +61,17 @@ type Found = BTreeMap<Bytes, Option<KeyValue>>;
 #[derive(Default)]
 struct Reads {
     found: Found,
-    /// Of the first read.
+    /// The store revision of the first read.
     revision: Option<i64>,
-    /// What the attempt before this one had read, as it was when that failed.
+    /// The keys that the previous attempt read, with their values when its commit failed.
     known: Found,
     known_at: i64,
-    /// The first read is so long ago that no other can be of its revision.
-    is_too_late: bool,
+    /// The revision of the first read has been compacted, so the attempt must restart.
+    is_compacted: bool,
 }
 
-/// Runs a function until what it writes fits what it has read. A failure of the function ends it,
-/// and nothing is written.
+/// Runs `work` and commits its writes, retrying after conflicts. If `work` returns an error,
+/// nothing is written and the error is returned.
 pub async fn run<T, E, R>(
     session: &Session,
     isolation: Isolation,
@@ -95,7 +95,7 @@ where
                 None => return Ok(value),
                 Some(now) => now,
             },
-            Err(_) if tx.reads.lock().await.is_too_late => (Found::new(), 0),
+            Err(_) if tx.reads.lock().await.is_compacted => (Found::new(), 0),
             Err(error) => return Err(error),
         };
         pause(attempt).await;
@@ -103,15 +103,15 @@ where
     Err(Error::Conflicts(limits::CONFLICTS_MAX).into())
 }
 
-/// Waits after a conflict, the longer the more there were.
+/// Sleeps for a random time whose upper bound grows with the number of conflicts.
 async fn pause(attempt: usize) {
     let often = u32::try_from(attempt).unwrap_or(u32::MAX);
     let longest = limits::CONFLICT_PAUSE_MAX.min(limits::CONFLICT_PAUSE.saturating_mul(often));
-    sleep(longest.mul_f64((moment() % 1000) as f64 / 1000.0)).await;
+    sleep(longest.mul_f64((now_nanos() % 1000) as f64 / 1000.0)).await;
 }
 
 impl Transaction {
-    /// Reads a key; what this transaction has written itself, if it has.
+    /// Reads a key. If this transaction has written the key, returns that value.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         let key = bytes(key);
         if let Some(written) = self.writes().get(&key) {
@@ -120,12 +120,12 @@ impl Transaction {
         Ok(self.read(key).await?.map(|kv| kv.value))
     }
 
-    /// When a key was changed last; 0: it is not there.
+    /// Returns the mod revision of a key, or 0 if the key does not exist.
     pub async fn revision(&self, key: impl AsRef<[u8]>) -> Result<i64> {
         Ok(self.read(bytes(key)).await?.map_or(0, |kv| kv.mod_revision))
     }
 
-    /// Reads keys together that will be asked for one after the other.
+    /// Prefetches several keys in one request, so that later calls of `get` need no round trip.
     pub async fn fetch(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<()> {
         let keys: Vec<Bytes> = keys.into_iter().map(bytes).collect();
         let mut reads = self.reads.lock().await;
@@ -136,18 +136,18 @@ impl Transaction {
         }
         let ranges = missing.iter().map(|key| Request::RequestRange(self.range(&reads, key)));
         let response = self.client.read(ranges.fold(Txn::new(), Txn::then)).await;
-        let response = response.inspect_err(|error| reads.judge(error))?;
+        let response = response.inspect_err(|error| reads.note_compaction(error))?;
         reads.revision.get_or_insert(response.revision);
         reads.found.extend(missing.into_iter().zip(firsts(response.found)));
         Ok(())
     }
 
-    /// Writes a key at the end.
+    /// Buffers a write, which is applied when the transaction commits.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.writes().insert(bytes(key), Some(bytes(value)));
     }
 
-    /// Deletes a key at the end.
+    /// Buffers a deletion, which is applied when the transaction commits.
     pub fn delete(&self, key: impl AsRef<[u8]>) {
         self.writes().insert(bytes(key), None);
     }
@@ -161,7 +161,7 @@ impl Transaction {
         if let Some(read) = reads.found.get(&key) {
             return Ok(read.clone());
         }
-        // One revision for all, or any that is not older than the last failure.
+        // Reuse a value from the failed attempt, unless that would mix revisions in a snapshot.
         let fits = !self.is_one_revision() || reads.revision.is_none_or(|at| at == reads.known_at);
         if let Some(known) = reads.known.remove(&key).filter(|_| fits) {
             let at = reads.known_at;
@@ -170,7 +170,7 @@ impl Transaction {
             return Ok(known);
         }
         let response = self.client.first(self.range(&reads, &key)).await;
-        let (found, now) = response.inspect_err(|error| reads.judge(error))?;
+        let (found, now) = response.inspect_err(|error| reads.note_compaction(error))?;
         reads.revision.get_or_insert(now);
         reads.found.insert(key, found.clone());
         Ok(found)
@@ -186,8 +186,8 @@ impl Transaction {
         pb::RangeRequest { revision, serializable: !is_one_revision, ..one(key) }
     }
 
-    /// Writes, unless there is a conflict; then returns the current values of what was read, and
-    /// their revision.
+    /// Commits the writes. On a conflict, returns the current values of the keys that were read,
+    /// and the revision of those values.
     async fn commit(&self, session: &Session) -> Result<Option<(Found, i64)>> {
         let mut reads = self.reads.lock().await;
         let writes = self.writes().clone();
@@ -222,13 +222,13 @@ impl Transaction {
     }
 }
 
-/// The one key of each read, if it exists.
+/// Extracts the result of each single-key read.
 fn firsts(found: Vec<Vec<KeyValue>>) -> impl Iterator<Item = Option<KeyValue>> {
     found.into_iter().map(|kvs| kvs.into_iter().next())
 }
 
 impl Reads {
-    fn judge(&mut self, error: &Error) {
-        self.is_too_late |= matches!(error, Error::Refused(text) if text == COMPACTED);
+    fn note_compaction(&mut self, error: &Error) {
+        self.is_compacted |= matches!(error, Error::Refused(text) if text == COMPACTED);
     }
 }

@@ -1,7 +1,7 @@
-//! Messages to all subscribers.
+//! Publish and subscribe: delivers each message to all subscribers.
 //!
-//! A topic is one key, and a message is what is written there: etcd sends watchers every value, in
-//! order, and has those of the past until they are compacted.
+//! A topic is one key, and publishing a message writes that key. etcd sends every value to watchers
+//! in order, and keeps old values until they are compacted.
 
 use std::collections::VecDeque;
 
@@ -26,37 +26,37 @@ pub struct Subscriber {
     client: Client,
     key: String,
     changes: Changes,
-    /// Received together, and not returned yet.
+    /// Messages that arrived in one batch and have not been returned yet.
     received: VecDeque<Received>,
 }
 
-/// What a subscriber receives.
+/// A message, or a notice that messages were missed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Received {
-    /// A message, and its number: those of later ones are greater.
+    /// A message and its sequence number. Later messages have greater numbers.
     Message(Bytes, i64),
-    /// The connection was lost for so long that messages are gone; the next is the last of them.
+    /// Messages were compacted during a long disconnection. The newest message follows.
     Missed,
 }
 
 impl Topic {
-    /// The topic of this name.
+    /// Creates a handle for the topic with this name.
     pub fn new(session: &Session, name: &str) -> Topic {
         Topic { session: session.clone(), key: name.to_owned() }
     }
 
-    /// Sends a message to all subscribers, exactly once; returns its number.
+    /// Sends a message to all subscribers exactly once, and returns its sequence number.
     pub async fn publish(&self, message: impl AsRef<[u8]>) -> Result<i64> {
         Ok(self.session.write(Txn::new().put(&self.key, message)).await?.revision)
     }
 
-    /// Subscribes: all messages that are published after this has returned are received.
+    /// Subscribes to all messages that are published after this call returns.
     pub async fn subscribe(client: &Client, name: &str) -> Result<Subscriber> {
         let (_, now) = client.first(one(name)).await?;
         Ok(Topic::subscribe_after(client, name, now))
     }
 
-    /// Subscribes to what follows the message of this number, for a process that was started again.
+    /// Subscribes to the messages after sequence number `number`, to resume after a restart.
     pub fn subscribe_after(client: &Client, name: &str, number: i64) -> Subscriber {
         Subscriber {
             client: client.clone(),
@@ -68,8 +68,7 @@ impl Topic {
 }
 
 impl Subscriber {
-    /// Waits for the next message. It may be dropped while it waits, and called again after an
-    /// error.
+    /// Waits for the next message. This is cancel-safe, and can be called again after an error.
     pub async fn next(&mut self) -> Result<Received> {
         loop {
             if let Some(received) = self.received.pop_front() {

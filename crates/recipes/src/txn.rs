@@ -1,4 +1,4 @@
-//! Transactions, and the conditions under which they are performed.
+//! Builders for transactions and their conditions.
 
 use base::key::prefix_end;
 use bytes::Bytes;
@@ -9,23 +9,23 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::mvccpb::KeyValue;
 
-/// Writes that are done together or not at all, if all conditions hold.
+/// A set of writes that is applied atomically if all of its conditions hold.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Txn(pub(crate) pb::TxnRequest);
 
-/// What must hold for a transaction to be performed.
+/// A condition that must hold for a transaction to be applied.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Condition(pub(crate) pb::Compare);
 
 /// The result of a transaction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Committed {
-    /// Whether the conditions held, and the writes were done.
+    /// Whether the conditions held and the writes were applied.
     pub succeeded: bool,
-    /// The revision of the store after it.
+    /// The store revision after the transaction.
     pub revision: i64,
-    /// What its reads found, in their order. Empty where the response was lost and only the fact
-    /// that it had been performed is known.
+    /// The results of the transaction's reads, in order. Empty if the response was lost and only a
+    /// receipt shows that the transaction was applied.
     pub(crate) found: Vec<Vec<KeyValue>>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn bytes(text: impl AsRef<[u8]>) -> Bytes {
 }
 
 impl Txn {
-    /// One without conditions and writes.
+    /// Creates a transaction without conditions or writes.
     pub fn new() -> Txn {
         Txn::default()
     }
@@ -52,7 +52,8 @@ impl Txn {
         self.put_leased(key, value, 0)
     }
 
-    /// Writes a value that goes with a lease ([`Session::lease`](crate::Session::lease)).
+    /// Writes a value and attaches it to a lease, such as
+    /// [`Session::lease`](crate::Session::lease).
     #[must_use]
     pub fn put_leased(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: i64) -> Txn {
         let (key, value) = (bytes(key), bytes(value));
@@ -71,7 +72,7 @@ impl Txn {
         self
     }
 
-    /// Reads if the conditions do not hold.
+    /// Adds a read that is executed if the conditions do not hold.
     pub(crate) fn otherwise(mut self, request: pb::RangeRequest) -> Txn {
         let request = Some(Request::RequestRange(request));
         self.0.failure.push(pb::RequestOp { request });
@@ -90,36 +91,36 @@ impl Condition {
         })
     }
 
-    /// There is no such key.
+    /// Holds if the key does not exist.
     pub fn absent(key: impl AsRef<[u8]>) -> Condition {
         Condition::created_at(key, 0)
     }
 
-    /// The key was created at this revision, and has not been deleted since.
+    /// Holds if the key was created at this revision and has not been deleted since.
     pub fn created_at(key: impl AsRef<[u8]>, revision: i64) -> Condition {
         let value = TargetUnion::CreateRevision(revision);
         Condition::new(bytes(key), CompareTarget::Create, CompareResult::Equal, value)
     }
 
-    /// The key was changed at this revision last; 0: there is no such key.
+    /// Holds if the key was last changed at this revision. Revision 0 requires a missing key.
     pub fn changed_at(key: impl AsRef<[u8]>, revision: i64) -> Condition {
         let value = TargetUnion::ModRevision(revision);
         Condition::new(bytes(key), CompareTarget::Mod, CompareResult::Equal, value)
     }
 
-    /// The key was not changed at this revision or later.
+    /// Holds if the key was last changed before this revision.
     pub fn unchanged_since(key: impl AsRef<[u8]>, revision: i64) -> Condition {
         let value = TargetUnion::ModRevision(revision);
         Condition::new(bytes(key), CompareTarget::Mod, CompareResult::Less, value)
     }
 
-    /// The key has this value.
+    /// Holds if the key has this value.
     pub fn is(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Condition {
         let value = TargetUnion::Value(bytes(value));
         Condition::new(bytes(key), CompareTarget::Value, CompareResult::Equal, value)
     }
 
-    /// No key begins so.
+    /// Holds if no key has this prefix.
     pub(crate) fn none_under(prefix: &[u8]) -> Condition {
         let mut condition = Condition::absent(prefix);
         condition.0.range_end = prefix_end(prefix).into();
@@ -142,12 +143,12 @@ impl Committed {
     }
 }
 
-/// A request for one key.
+/// Builds a range request for one key.
 pub(crate) fn one(key: impl AsRef<[u8]>) -> pb::RangeRequest {
     pb::RangeRequest { key: bytes(key), ..Default::default() }
 }
 
-/// A request for all keys with a prefix.
+/// Builds a range request for all keys with a prefix.
 pub(crate) fn under(prefix: &[u8]) -> pb::RangeRequest {
     pb::RangeRequest {
         key: bytes(prefix),
@@ -156,7 +157,7 @@ pub(crate) fn under(prefix: &[u8]) -> pb::RangeRequest {
     }
 }
 
-/// The same, the one that was created first before the others.
+/// Builds a range request for all keys with a prefix, sorted by create revision.
 pub(crate) fn oldest(prefix: &[u8]) -> pb::RangeRequest {
     pb::RangeRequest {
         sort_order: SortOrder::Ascend as i32,

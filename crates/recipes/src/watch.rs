@@ -1,12 +1,11 @@
-//! The changes of a range of keys, each once and in order, over as many connections as that takes.
+//! Watches a key range across reconnects, and returns each change once and in order.
 //!
-//! *Invariants.* A stream that breaks is opened again at the revision after the last one that was
-//! returned completely, so that nothing is missed or repeated. Where the history was compacted
-//! meanwhile, that is returned instead: the caller must read again ([`Follower`](crate::Follower)
-//! does).
+//! *Invariants.* A broken stream is reopened at the revision after the last one that was returned,
+//! so no event is missed or repeated. If that revision has been compacted, the watch reports this,
+//! and the caller must read the keys again, as [`Follower`](crate::Follower) does.
 //!
-//! *Absent.* Tasks and queues: a caller polls for the next changes, and HTTP/2's flow control holds
-//! the stream back while it does not.
+//! *Absent.* Background tasks and queues. The caller polls for changes, and HTTP/2 flow control
+//! pauses the stream in between.
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -20,20 +19,20 @@ use crate::client::Client;
 use crate::error::{Error, FailureKind, Result};
 use crate::limits;
 
-/// An update of a watcher.
+/// The next result of a watch.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Update {
-    /// Changes of complete revisions, in order.
+    /// The events of one or more complete revisions, in order.
     Events(Vec<Event>),
-    /// Changes since the last ones are gone from the history.
+    /// Compaction has removed changes that the watch had not returned yet.
     Compacted,
 }
 
-/// A watcher of the keys that a range names.
+/// A watch on a key range that reconnects automatically.
 pub(crate) struct Changes {
     client: Client,
     range: pb::RangeRequest,
-    /// The first revision that was not returned.
+    /// The first revision whose events have not been returned yet.
     next: i64,
     stream: Option<Responses<pb::WatchResponse>>,
 }
@@ -43,20 +42,19 @@ pub(crate) fn is_deletion(event: &Event) -> bool {
 }
 
 impl Changes {
-    /// Watches from a revision on, inclusive.
+    /// Watches `range`, starting with the events of revision `next`.
     pub(crate) fn new(client: &Client, range: pb::RangeRequest, next: i64) -> Changes {
         Changes { client: client.clone(), range, next, stream: None }
     }
 
-    /// Waits for the next changes. After [`Error::Unavailable`] it may be called again, and goes on
-    /// where it was; it may be dropped while it waits.
+    /// Waits for the next changes. This is cancel-safe, and a call after [`Error::Unavailable`]
+    /// resumes at the same revision.
     pub(crate) async fn next(&mut self) -> Result<Update> {
-        let until = Instant::now() + self.client.patience();
-        let mut until = Some(until);
+        let mut until = Some(Instant::now() + self.client.patience());
         loop {
             let status = match self.receive().await {
                 Ok(Some(update)) => return Ok(update),
-                // Connected: there may be no changes for any time.
+                // The stream works, so restart the retry timeout: a quiet watch is not an error.
                 Ok(None) => {
                     until = None;
                     continue;
@@ -76,7 +74,7 @@ impl Changes {
         }
     }
 
-    /// Takes one response from the stream; `None` if it has nothing for the caller.
+    /// Reads one response from the stream. Returns `None` if the response has no events.
     async fn receive(&mut self) -> std::result::Result<Option<Update>, Status> {
         let stream = match &mut self.stream {
             Some(stream) => stream,
@@ -86,7 +84,7 @@ impl Changes {
             }
         };
         let Some(response) = stream.message().await? else {
-            return Err(Status::unavailable("the stream of changes has ended"));
+            return Err(Status::unavailable("the member closed the watch stream"));
         };
         if response.canceled {
             self.stream = None;
@@ -100,7 +98,7 @@ impl Changes {
             return Ok(Some(Update::Events(response.events)));
         }
         if !response.created {
-            // Nothing has happened up to here, so that history before it may go.
+            // A progress notification: resume after it, so that compaction up to here is harmless.
             let now = response.header.map_or(0, |header| header.revision);
             self.next = self.next.max(now + 1);
         }
@@ -116,7 +114,7 @@ impl Changes {
             ..Default::default()
         };
         let first = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // The watch lasts as long as its requests do.
+        // Keep the request stream open for as long as the watch runs.
         let requests = tokio_stream::once(first).chain(tokio_stream::pending());
         let rpc = self.client.authorized().await.map_err(|error| match error {
             Error::Refused(text) => Status::permission_denied(text),
@@ -125,14 +123,14 @@ impl Changes {
         let opened = rpc.streaming(&rpc::watch::WATCH, requests);
         match timeout(limits::ATTEMPT_MAX, opened).await {
             Ok(opened) => opened,
-            Err(_) => Err(Status::deadline_exceeded("a member did not open the stream in time")),
+            Err(_) => Err(Status::deadline_exceeded("opening the watch stream timed out")),
         }
     }
 }
 
-/// Why a member ended a watch: it may be cut off from the others, or the user may not see this.
+/// Classifies why a member cancelled a watch: a missing permission, or a temporary failure.
 fn cancelled(reason: &str) -> Status {
-    // The reason is an error as gRPC for Go prints it.
+    // The reason has grpc-go's format, `rpc error: code = ... desc = TEXT`.
     let text = reason.rsplit(" desc = ").next().unwrap_or(reason).to_owned();
     match text.as_str() {
         "etcdserver: permission denied" | "etcdserver: user name is empty" => {

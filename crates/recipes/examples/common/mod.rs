@@ -1,4 +1,4 @@
-//! What all examples need: a cluster, words from the command line, lines from the terminal.
+//! Helpers for all examples: argument parsing, connecting, and reading lines from stdin.
 #![allow(dead_code, reason = "not every example needs everything")]
 
 use std::ops::RangeInclusive;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use recipes::{Client, Result, Session};
 use tokio::sync::mpsc;
 
-/// How long the locks of an example outlive its process.
+/// The session TTL: how long an example's locks remain after its process is killed.
 pub(crate) const TTL: Duration = Duration::from_secs(20);
 
-/// Reads the command line: so many words, and where the cluster is.
+/// Parses the command line, and returns a client and the `count` positional arguments.
 pub(crate) fn arguments(
     usage: &str,
     count: RangeInclusive<usize>,
@@ -43,7 +43,7 @@ pub(crate) fn arguments(
     Ok((client, words))
 }
 
-/// The same, with a session.
+/// Like [`arguments`], but also opens a session.
 pub(crate) async fn session(
     usage: &str,
     count: RangeInclusive<usize>,
@@ -52,15 +52,15 @@ pub(crate) async fn session(
     Ok((Session::open(&client, TTL).await?, words))
 }
 
-/// A number on the command line.
+/// Parses a numeric argument.
 pub(crate) fn number<T: std::str::FromStr>(word: &str) -> Result<T> {
-    word.parse().map_err(|_| recipes::Error::Invalid(format!("{word:?} is not such a number")))
+    word.parse().map_err(|_| recipes::Error::Invalid(format!("{word:?} is not a valid number")))
 }
 
-/// Lines that are typed, until the input ends.
+/// Returns the lines of stdin as a channel, which closes at the end of the input.
 pub(crate) fn lines() -> mpsc::Receiver<String> {
     let (send, receive) = mpsc::channel(1);
-    // A thread of its own does not keep the process from ending.
+    // Unlike a blocking tokio task, a detached thread does not keep the process from exiting.
     std::thread::spawn(move || {
         for line in std::io::stdin().lines().map_while(std::result::Result::ok) {
             if send.blocking_send(line).is_err() {
@@ -71,7 +71,7 @@ pub(crate) fn lines() -> mpsc::Receiver<String> {
     receive
 }
 
-/// Ends the process: a failure is one line.
+/// Prints the error, if there is one, and returns the exit code.
 pub(crate) fn end(done: Result<()>) -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,

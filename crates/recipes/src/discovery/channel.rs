@@ -1,4 +1,4 @@
-//! A gRPC channel that spreads calls over a service's instances, and follows them.
+//! A gRPC channel that balances calls over the registered instances of a service.
 
 use tokio::sync::mpsc::Sender;
 use tokio::time::sleep;
@@ -10,14 +10,14 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::limits;
 
-/// A channel for clients that tonic generates: each call goes to one of the instances, by
-/// chance. While there is none, calls wait.
+/// Returns a channel for tonic clients that sends each call to a random instance of `service`.
+/// Calls wait while the service has no instances.
 pub async fn channel(client: &Client, service: &str) -> Result<Channel> {
     let plain = |instance: &Instance| Endpoint::from_shared(format!("http://{}", instance.address));
     channel_with(client, service, move |instance| plain(instance).ok()).await
 }
 
-/// The same, for connections of another kind: with TLS, or to some of the instances alone.
+/// Like [`channel`], but `endpoint` configures each connection (for TLS) or skips the instance.
 pub async fn channel_with(
     client: &Client,
     service: &str,
@@ -29,7 +29,7 @@ pub async fn channel_with(
     let first = watcher.next().await?.clone();
     tokio::spawn(async move {
         let mut now = first;
-        // It ends with the channel.
+        // The task exits when the channel is dropped.
         while send_changes(&sender, &endpoint, &known, &now).await.is_some() {
             known = now;
             now = loop {
@@ -39,7 +39,7 @@ pub async fn channel_with(
                 };
                 match update {
                     Ok(now) => break now,
-                    // Calls go on to those that were there last.
+                    // Keep using the last known instances, and retry later.
                     Err(_) => sleep(limits::REFUSED_PAUSE).await,
                 }
             };
@@ -48,7 +48,7 @@ pub async fn channel_with(
     Ok(channel)
 }
 
-/// Sends the balancer what has changed; `None` when there is no channel any more.
+/// Sends the changed instances to the load balancer. Returns `None` if the channel was dropped.
 async fn send_changes(
     sender: &Sender<Change<String, Endpoint>>,
     endpoint: &(impl Fn(&Instance) -> Option<Endpoint> + Sync),

@@ -1,14 +1,14 @@
-//! The instances of a service, and their addresses.
+//! Service discovery: registers the instances of a service and watches their addresses.
 //!
 //! ```text
 //!  SERVICE/10.0.0.7:8080    {"Op":0,"Addr":"10.0.0.7:8080","Metadata":null}
 //! ```
 //!
-//! *Invariants.* An instance's key has the lease of its session, so that it is gone within the time
-//! to live after its process has died.
+//! *Invariants.* The key of an instance is attached to its session's lease, so it disappears within
+//! one TTL after the process dies.
 //!
-//! *Contract.* `client/v3/naming/endpoints` of etcd v3.7: keys and JSON are the same, so that
-//! gRPC clients in Go find these instances with its resolver, and the other way round.
+//! *Contract.* `client/v3/naming/endpoints` of etcd v3.7: keys and JSON are the same, so Go's gRPC
+//! resolver finds these instances, and this module finds instances registered from Go.
 
 mod channel;
 
@@ -27,26 +27,26 @@ use crate::session::Session;
 /// One process that offers a service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Instance {
-    /// Always 0, for an instance that is there.
+    /// The operation code in Go's format. Always 0, which means "add".
     #[serde(rename = "Op", default)]
     op: u8,
-    /// Where it listens, as `host:port`.
+    /// The address that the instance listens on, as `host:port`.
     #[serde(rename = "Addr", default)]
     pub address: String,
-    /// Further data for its clients.
+    /// Arbitrary application data for clients of the service.
     #[serde(rename = "Metadata", default)]
     pub metadata: serde_json::Value,
 }
 
-/// An instance is known, until this is dropped or the session ends.
-#[must_use = "the instance is unknown when this is dropped"]
+/// A guard that keeps an instance registered until it is dropped or the session ends.
+#[must_use = "the instance is unregistered when this is dropped"]
 pub struct Registration(Entry);
 
 /// The instances of a service, by their keys.
 pub type Instances = BTreeMap<String, Instance>;
 
 impl Instance {
-    /// An instance at this address.
+    /// Creates an instance with this address and no metadata.
     pub fn new(address: &str) -> Instance {
         Instance { op: 0, address: address.to_owned(), metadata: serde_json::Value::Null }
     }
@@ -57,8 +57,7 @@ impl Instance {
     }
 }
 
-/// Makes an instance known under `SERVICE/ADDRESS`. One that a process before this one has left
-/// there is replaced.
+/// Registers an instance under the key `SERVICE/ADDRESS`, replacing any earlier registration.
 pub async fn register(
     session: &Session,
     service: &str,
@@ -73,27 +72,27 @@ pub async fn register(
 }
 
 impl Registration {
-    /// Makes the instance unknown, and waits until that is done.
+    /// Unregisters the instance, and waits until the cluster has confirmed the removal.
     pub async fn withdraw(self) -> Result<()> {
         self.0.leave().await
     }
 }
 
-/// Follows the instances of a service.
+/// Watches the instances of a service.
 pub struct Watcher {
     follower: Follower,
     instances: Instances,
 }
 
 impl Watcher {
-    /// Follows the service of this name.
+    /// Watches the service with this name.
     pub fn new(client: &Client, service: &str) -> Watcher {
         let follower = Follower::prefix(client, format!("{service}/"));
         Watcher { follower, instances: Instances::new() }
     }
 
-    /// All instances: at first as they are, then after each change. What is no instance is left
-    /// out. It may be dropped while it waits, and called again after an error.
+    /// Returns all instances: immediately on the first call, then after each change. Keys with
+    /// invalid values are skipped. This is cancel-safe, and can be called again after an error.
     pub async fn next(&mut self) -> Result<&Instances> {
         match self.follower.next().await? {
             News::State(kvs) => self.instances = kvs.iter().filter_map(Instance::parse).collect(),
