@@ -13,12 +13,12 @@ import (
 	"quorate/compat/harness"
 )
 
-// listenNotify opens the socket that systemd would.
+// listenNotify opens a notification socket like the one that systemd provides.
 func listenNotify(address string) (*net.UnixConn, error) {
 	return net.ListenUnixgram("unixgram", &net.UnixAddr{Name: address, Net: "unixgram"})
 }
 
-// binaryOf is the program of a product.
+// binaryOf returns the path of the etcd or Quorate binary.
 func binaryOf(t *testing.T, kind harness.Kind) string {
 	t.Helper()
 	tools, err := harness.LoadTools()
@@ -31,7 +31,7 @@ func binaryOf(t *testing.T, kind harness.Kind) string {
 	return tools.Etcd
 }
 
-// bySRV sets the members of a cluster up to find each other by SRV records of a DNS server.
+// bySRV configures the members of a cluster to find each other through the SRV records of a test DNS server.
 func bySRV(t *testing.T, c *harness.Cluster, dns *dnsServer, flags ...string) []dnsmessage.SRVResource {
 	t.Helper()
 	var records []dnsmessage.SRVResource
@@ -49,12 +49,12 @@ func bySRV(t *testing.T, c *harness.Cluster, dns *dnsServer, flags ...string) []
 func portOf(url string) int {
 	var port int
 	if _, err := fmt.Sscanf(url[strings.LastIndexByte(url, ':'):], ":%d", &port); err != nil {
-		panic(err) // the harness makes these URLs
+		panic(err) // the harness generates only valid URLs
 	}
 	return port
 }
 
-// TestBootstrapSRV has members of both products find each other by SRV records.
+// TestBootstrapSRV forms a mixed cluster of etcd and Quorate members through SRV records.
 func TestBootstrapSRV(t *testing.T) {
 	t.Parallel()
 	t.Run("errors", srvErrors)
@@ -72,7 +72,7 @@ func TestBootstrapSRV(t *testing.T) {
 		dns.tcpOnly = true
 		c := harness.NewCluster(t, false, []harness.Kind{harness.Ours, harness.Ours, harness.Real})
 		dns.set("_etcd-server-blue._tcp.members.test.", bySRV(t, c, dns, "--discovery-srv-name=blue")...)
-		// Without the name, these would be taken.
+		// A decoy record, which members would use if they ignored --discovery-srv-name.
 		dns.set("_etcd-server._tcp.members.test.", srvRecord("other"+hostsOf, 1))
 		c.Start(c.Members...)
 		checkCluster(t, c)
@@ -87,7 +87,7 @@ func TestBootstrapSRV(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// Records come when every member has looked in vain, for two services.
+		// Publish the records only after every member has failed to find both services.
 		for deadline := time.Now().Add(harness.StartTimeout); dns.times() < 6; time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("%d questions", dns.times())
@@ -104,8 +104,8 @@ func TestBootstrapSRV(t *testing.T) {
 	})
 }
 
-// srvErrors compares why records lead to no cluster. Ours looks again before it tells, so that all
-// cases wait at once.
+// srvErrors compares the errors for SRV records that yield no cluster. Quorate retries before it fails, so the cases
+// run in parallel.
 func srvErrors(t *testing.T) {
 	t.Parallel()
 	var cases sync.WaitGroup
@@ -136,7 +136,7 @@ func srvErrors(t *testing.T) {
 					"--listen-peer-urls=" + m.PeerURL(), "--initial-advertise-peer-urls=" + one.advertise,
 					"--discovery-srv=members.test",
 				}
-				// Ours has the system look for addresses, which does not tell whom it asks.
+				// Quorate uses the system resolver for addresses, whose errors do not name the DNS server.
 				return strings.ReplaceAll(startError(t, m), "nobody.test on "+dns.address+":53", "nobody.test")
 			})
 			if out[0] != out[1] {

@@ -26,7 +26,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// v2Servers are the products behind discovery URLs.
+// v2Servers lists the implementations that act as the v2 discovery service.
 var v2Servers = []harness.Kind{harness.Real34, harness.Ours}
 
 // launchV2 starts a server with etcd's v2 API.
@@ -35,7 +35,7 @@ func launchV2(t *testing.T, kind harness.Kind) *harness.Member {
 	return harness.Launch(t, kind, "--enable-v2")
 }
 
-// v2Ask sends a form to a key, and returns the answer's body.
+// v2Ask sends a form to the URL of a v2 key, and returns the response body.
 func v2Ask(t *testing.T, method, url string, form url.Values) string {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(form.Encode()))
@@ -55,7 +55,7 @@ func v2Ask(t *testing.T, method, url string, form url.Values) string {
 	return string(body)
 }
 
-// resetToken makes a token as it was: these keys and no others.
+// resetToken resets a discovery directory so that it contains exactly these keys.
 func resetToken(t *testing.T, url string, keys map[string]string) {
 	t.Helper()
 	v2Ask(t, http.MethodDelete, url+"?recursive=true", nil)
@@ -68,7 +68,7 @@ func resetToken(t *testing.T, url string, keys map[string]string) {
 
 func formOf(value string) url.Values { return url.Values{"value": {value}} }
 
-// byURL are the flags of a member that finds the others by a URL.
+// byURL configures a member to find the other members through a discovery URL.
 func byURL(m *harness.Member, url string, more ...string) {
 	m.Bare, m.Flags = true, append([]string{
 		"--name=" + m.Name, "--data-dir=" + m.Dir,
@@ -78,7 +78,8 @@ func byURL(m *harness.Member, url string, more ...string) {
 	}, more...)
 }
 
-// clusterByURL has three members of ours that find each other by a URL of such a server, and that URL.
+// clusterByURL starts a discovery service of this kind, and returns three Quorate members that use it, and their
+// discovery URL.
 func clusterByURL(t *testing.T, kind harness.Kind) (*harness.Cluster, string) {
 	t.Helper()
 	service := launchV2(t, kind)
@@ -91,13 +92,13 @@ func clusterByURL(t *testing.T, kind harness.Kind) (*harness.Cluster, string) {
 	return c, token
 }
 
-// memberIDOf is the id of a founding member with one URL, which is its key behind the URL.
+// memberIDOf computes the ID of a founding member with one peer URL. The ID is also its key in the discovery directory.
 func memberIDOf(peerURL, token string) string {
 	digest := sha1.Sum([]byte(peerURL + token))
 	return fmt.Sprintf("%x", binary.BigEndian.Uint64(digest[:]))
 }
 
-// idsOf are the ids of a cluster and its members, by name.
+// idsOf formats the cluster ID and each member's name and ID.
 func idsOf(t *testing.T, m *harness.Member) string {
 	t.Helper()
 	client := m.Client()
@@ -114,8 +115,8 @@ func idsOf(t *testing.T, m *harness.Member) string {
 	return joinLines(lines)
 }
 
-// TestDiscoveryURL founds a cluster of etcd 3.4 and one of ours on the same ports by one URL: all ids
-// are the same, and so is what each member asks the service.
+// TestDiscoveryURL forms an etcd 3.4 cluster and a Quorate cluster with the same ports and discovery URL. Their IDs and
+// their requests to the discovery service must be equal.
 func TestDiscoveryURL(t *testing.T) {
 	t.Parallel()
 	for _, kind := range v2Servers {
@@ -136,7 +137,7 @@ func TestDiscoveryURL(t *testing.T) {
 						if err := os.RemoveAll(m.Dir); err != nil {
 							t.Fatal(err)
 						}
-						// Each waits for the one before to be there, so that they come in one order.
+						// Start each member after the previous member has registered, so that the order is fixed.
 						if err := m.Spawn(); err != nil {
 							t.Fatal(err)
 						}
@@ -167,7 +168,7 @@ func TestDiscoveryURL(t *testing.T) {
 	}
 }
 
-// recorder stands before a server and notes what is asked.
+// recorder is a reverse proxy that records the requests to a server.
 type recorder struct {
 	url string
 
@@ -209,8 +210,8 @@ func (r *recorder) forget() {
 
 var waitIndex = regexp.MustCompile(`waitIndex=\d+`)
 
-// said is what was asked; indexes of the service grow from run to run. Several members ask in any
-// order, and as often as they hear of each other.
+// said returns the recorded requests without the service's indexes, which differ between runs. With several members,
+// the order and the number of repeats vary too, so inOrder can be turned off.
 func (r *recorder) said(inOrder bool) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -242,8 +243,8 @@ func (r *recorder) waitFor(t *testing.T, parts ...string) {
 	}
 }
 
-// discoveryLines are the lines of a start from the first word on discovery on, but for those of the
-// database that etcd makes before and for our last one, which is returned apart.
+// discoveryLines returns the log lines from the start of discovery on, without etcd's lines about its database. The
+// error of the final "discovery failed" line is returned separately.
 func discoveryLines(m *harness.Member) (lines, last string) {
 	var told []string
 	isBegun := false
@@ -272,8 +273,8 @@ func discoveryLines(m *harness.Member) (lines, last string) {
 	return joinLines(told), last
 }
 
-// TestDiscoveryURLErrors compares what a start says that ends at its discovery URL. Ours says in one
-// more line what to do, and names the URL.
+// TestDiscoveryURLErrors compares the logs of starts that fail during URL discovery. Quorate's final line must also
+// name the URL and a remedy.
 func TestDiscoveryURLErrors(t *testing.T) {
 	t.Parallel()
 	for _, kind := range v2Servers {
@@ -286,7 +287,7 @@ func TestDiscoveryURLErrors(t *testing.T) {
 		}))
 		t.Cleanup(odd.Close)
 		tokens := service.ClientURL() + "/v2/keys/discovery/"
-		v2Ask(t, http.MethodPut, tokens+"other", formOf("")) // so that the directory is there for all
+		v2Ask(t, http.MethodPut, tokens+"other", formOf("")) // creates the parent directory for all cases
 		for name, one := range map[string]struct {
 			keys   map[string]string
 			url    string
@@ -297,14 +298,14 @@ func TestDiscoveryURLErrors(t *testing.T) {
 			"size-negative": {keys: map[string]string{"_config/size": "-1"}, advice: `"-1"`},
 			"full": {keys: map[string]string{"_config/size": "1", "1": "other=http://127.0.0.1:1"},
 				advice: "--discovery-fallback=proxy"},
-			"other-url-bad":  {keys: map[string]string{"_config/size": "2", "1": "other=nonsense"}, advice: "no member"},
+			"other-url-bad":  {keys: map[string]string{"_config/size": "2", "1": "other=nonsense"}, advice: "invalid member entry"},
 			"duplicate-name": {keys: map[string]string{"_config/size": "2", "1": "m1=http://127.0.0.1:1"}, advice: "--name"},
 			"duplicate-id":   {keys: map[string]string{"_config/size": "3", "OWN": "old=http://127.0.0.1:1"}, advice: "data directory"},
-			"not-etcd":       {url: odd.URL + "/token", advice: "mistyped"},
+			"not-etcd":       {url: odd.URL + "/token", advice: "check the URL"},
 			"empty-answer":   {url: odd.URL + "/empty", advice: odd.URL},
-			"no-path":        {url: service.ClientURL(), advice: "mistyped"},
-			"no-host":        {url: "http://[::1", advice: "no discovery URL"},
-			"no-scheme":      {url: service.Endpoint() + "/v2/keys/a", advice: "no discovery URL"},
+			"no-path":        {url: service.ClientURL(), advice: "check the URL"},
+			"no-host":        {url: "http://[::1", advice: "invalid discovery URL"},
+			"no-scheme":      {url: service.Endpoint() + "/v2/keys/a", advice: "invalid discovery URL"},
 		} {
 			t.Run(kind.String()+" "+name, func(t *testing.T) {
 				t.Parallel()
@@ -355,9 +356,8 @@ func TestDiscoveryURLErrors(t *testing.T) {
 	}
 }
 
-// TestDiscoveryURLInterrupted stops a member that waits for others. Started again it goes on: while the
-// cluster is not complete, and when the others have begun without it. With its directory lost after
-// that, it is refused.
+// TestDiscoveryURLInterrupted stops a member that is waiting for the others. After a restart it must continue, whether
+// or not the others have started without it. If it later loses its data directory, it must be rejected.
 func TestDiscoveryURLInterrupted(t *testing.T) {
 	t.Parallel()
 	for _, kind := range v2Servers {
@@ -387,8 +387,8 @@ func TestDiscoveryURLInterrupted(t *testing.T) {
 	}
 }
 
-// TestDiscoveryURLRetries has the service come late, by way of an HTTP proxy, and go away while a member
-// waits for another one.
+// TestDiscoveryURLRetries reaches the discovery service through an HTTP proxy. The service starts late, and goes down
+// while a member is waiting for another member.
 func TestDiscoveryURLRetries(t *testing.T) {
 	t.Parallel()
 	for _, kind := range v2Servers {
@@ -431,7 +431,7 @@ func TestDiscoveryURLRetries(t *testing.T) {
 	}
 }
 
-// TestDiscoveryURLLostAnswer has the service add a member, and the answer get lost.
+// TestDiscoveryURLLostAnswer drops the response to a successful registration.
 func TestDiscoveryURLLostAnswer(t *testing.T) {
 	t.Parallel()
 	for _, kind := range v2Servers {
@@ -465,7 +465,7 @@ func TestDiscoveryURLLostAnswer(t *testing.T) {
 	}
 }
 
-// TestDiscoveryURLElsewhere has the URL be one with TLS, whose answers send members on to the service.
+// TestDiscoveryURLElsewhere uses an HTTPS discovery URL that redirects members to the real service.
 func TestDiscoveryURLElsewhere(t *testing.T) {
 	t.Parallel()
 	for _, kind := range v2Servers {
@@ -510,7 +510,7 @@ func TestDiscoveryURLElsewhere(t *testing.T) {
 	}
 }
 
-// TestDiscoveryURLNew founds a URL as the public service did.
+// TestDiscoveryURLNew creates a discovery URL in the same way as the public discovery service did.
 func TestDiscoveryURLNew(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, "--enable-v2")

@@ -1,16 +1,15 @@
-//! How a member without a log is bootstrapped: it founds a cluster, or joins one that runs.
+//! Decides how a member without a WAL starts: it founds a new cluster or joins a running one.
 //!
 //! ```text
 //!  new:      --initial-cluster ─► checked ─► do others know this member as started? ─► Found
 //!  existing: --initial-cluster ─► GET /members of the others ─► same URLs, their ids ─► Join
-//!                                 GET /version, /downgrade/enabled ─► may we join?
+//!                                 GET /version, /downgrade/enabled ─► compatible?
 //! ```
 //!
-//! *Invariants.* Nothing is written here. The flags and the running cluster must agree, or the
-//! member does not start.
+//! *Invariants.* This module writes nothing. The member does not start unless its flags agree with
+//! the running cluster.
 //!
-//! *Absent.* Who the others are where `--initial-cluster` does not name them: `registry`, `url` and
-//! `srv`.
+//! *Absent.* Finding members that `--initial-cluster` does not list; see `registry`, `url`, `srv`.
 //!
 //! *Contract.* `server/etcdserver/bootstrap.go`, `cluster_util.go` and
 //! `membership.ValidateClusterAndAssignIDs` of etcd v3.7.
@@ -30,20 +29,20 @@ use worker::bootstrap::{Identity, InitialMember, member_id};
 use crate::peers::{self, Address};
 use crate::{Joined, NotJoined, old_peers};
 
-/// How long a founding member waits for others to report whether it was started before.
+/// The timeout for asking other members whether this founding member has started before.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How a member is bootstrapped.
+/// The outcome of bootstrapping a member.
 #[derive(Debug)]
 pub struct Bootstrapped {
-    /// What the member is started with.
+    /// Whether the member founds a cluster, joins one, or resumes from its WAL.
     pub beginning: Beginning,
-    /// The founding members, or those of the cluster that it joins.
+    /// The founding members, or the members of the cluster that is being joined.
     pub known: Vec<Address>,
 }
 
-/// Decides how a member is bootstrapped, and asks other members where that matters. With a log
-/// there is nothing to ask: it has the member's identity.
+/// Decides how a member starts, asking other members where necessary. A member that has a WAL
+/// (`is_initialized`) asks nobody, because the WAL holds its identity.
 pub async fn bootstrap(
     config: &Config,
     client: &Client,
@@ -53,8 +52,8 @@ pub async fn bootstrap(
     if is_initialized {
         let beginning = match config.initial_cluster_state {
             ClusterState::Existing => Beginning::Resume,
-            // A log that was not completely written is completed by the flags. A discovery service
-            // is not asked again: with one such a log is refused.
+            // If the first start left an incomplete WAL, the flags complete it. A discovery service
+            // is not asked again, so with discovery such a WAL is rejected.
             ClusterState::New => found(config, &parsed.unwrap_or_default()),
         };
         return Ok(Bootstrapped { beginning, known: Vec::new() });
@@ -97,7 +96,7 @@ fn found(config: &Config, cluster: &InitialCluster) -> Beginning {
     Beginning::Found { members: members.collect(), token }
 }
 
-/// The other members before the log has them: they connect to this one from the start.
+/// Returns the founders' IDs and peer URLs, which are needed before the log contains them.
 fn founders(config: &Config, cluster: &InitialCluster) -> Vec<Address> {
     let members = cluster.members().map(|(_, urls)| {
         let urls: Vec<String> = urls.iter().map(Url::to_string).collect();
@@ -111,8 +110,9 @@ fn other_founders(config: &Config, cluster: &InitialCluster) -> Vec<Address> {
     named.filter(|((name, _), _)| *name != config.name).map(|(_, address)| address).collect()
 }
 
-/// A founding member that its cluster knows as started has lost its directory: starting again would
-/// break the promises of its lost log. Returns whether some member knows it as not started.
+/// Fails if another member has seen this member start before. It has then lost its data, and a
+/// fresh start would break its earlier votes and acknowledgements. Returns whether any member
+/// confirms that this member has not started.
 async fn refuse_second_start(
     config: &Config,
     client: &Client,
@@ -134,8 +134,8 @@ async fn refuse_second_start(
     Ok(is_confirmed)
 }
 
-/// A founding member whose cluster may have started without it: only the others know whether it
-/// took part and has lost its directory since, or was stopped before.
+/// Fails unless another member confirms that this already registered member never started. Only the
+/// others can tell an interrupted first start from a lost data directory.
 async fn refuse_unconfirmed_start(
     config: &Config,
     client: &Client,
@@ -146,8 +146,8 @@ async fn refuse_unconfirmed_start(
     }
     Err(format!(
         "failed to join discovery cluster (discovery: found duplicate id): this member has \
-         registered at {} before, and no other member can be asked whether it has begun: start it \
-         when another one runs, or found the cluster anew by a new URL",
+         already registered at {}, and no other member is reachable to confirm that it never \
+         started; start it while another member runs, or use a new discovery URL",
         config.discovery_url
     ))
 }
@@ -162,7 +162,7 @@ async fn join(
     let mut refused = "cannot fetch cluster info from peer urls: could not retrieve cluster \
                        information from the given URLs"
         .to_owned();
-    // A member that lags may not know of this one yet; another one will.
+    // Try every response, because a lagging member may not know the new member yet.
     for cluster in clusters.iter().filter(|cluster| !cluster.members.is_empty()) {
         let ids = match assign_ids(local, cluster) {
             Ok(ids) => ids,
@@ -195,9 +195,8 @@ async fn join(
     Err(refused)
 }
 
-/// The cluster has client URLs only of members that have been started. One that lost its data may
-/// have acknowledged entries that others rely on; the leader's messages then make it panic, as with
-/// etcd.
+/// Warns if this member has started before, which its published client URLs show. It may have lost
+/// entries that it had acknowledged, and then panics on the leader's messages, as etcd does.
 fn warn_of_former(cluster: &Cluster, own: MemberId) {
     let own = cluster.members.iter().find(|member| member.id == own);
     let Some(own) = own.filter(|own| !own.client_urls.is_empty()) else { return };
@@ -210,7 +209,7 @@ fn warn_of_former(cluster: &Cluster, own: MemberId) {
     .emit();
 }
 
-/// Finds the id of each member that the operator names by its peer URLs.
+/// Maps each name in `--initial-cluster` to the ID of the running member with the same peer URLs.
 fn assign_ids<'a>(
     local: &'a InitialCluster,
     cluster: &Cluster,
@@ -238,17 +237,16 @@ fn assign_ids<'a>(
     Ok(ids)
 }
 
-/// Whether the others are no quorum without this member. They could not report then whether the
-/// cluster is being downgraded, which takes a linearizable read; etcd asks all the same, and the
-/// second member of a cluster waits for seven seconds.
+/// Whether the other members lack a quorum without this member. They then cannot report a
+/// downgrade, which takes a linearizable read. etcd asks anyway, and waits for seven seconds.
 fn lack_quorum(members: &[client::Member], own: MemberId) -> bool {
     let voters = members.iter().filter(|member| !member.is_learner).count();
     let others = members.iter().filter(|member| !member.is_learner && member.id != own).count();
     others < voters / 2 + 1
 }
 
-/// The versions of a cluster that this server may join: while it is being downgraded, only the next
-/// minor version, which then becomes ours.
+/// The range of cluster versions that this server may join. During a downgrade, that is only the
+/// next higher minor version, from which the cluster is moving down to this server's version.
 fn version_range(is_downgrading: bool) -> (Version, Version) {
     let own = Version::new(Version::ETCD.major, Version::ETCD.minor, 0);
     if is_downgrading {
@@ -258,8 +256,7 @@ fn version_range(is_downgrading: bool) -> (Version, Version) {
     (Version::MIN_CLUSTER, own)
 }
 
-/// Whether this server may take part: some member reports a version of the cluster, and none
-/// reports one that is out of range.
+/// Whether at least one member reports a cluster version, and all reported versions are in range.
 fn is_in_range(versions: &[(MemberId, Option<Versions>)], (min, max): (Version, Version)) -> bool {
     let mut is_known = false;
     for (id, reported) in versions {
@@ -292,7 +289,7 @@ fn is_in_range(versions: &[(MemberId, Option<Versions>)], (min, max): (Version, 
     is_known
 }
 
-/// A cluster as etcd prints it.
+/// Formats a cluster as etcd does in its error messages.
 fn show_cluster(cluster: &Cluster) -> String {
     let show = |member: &client::Member| {
         format!(
@@ -345,7 +342,7 @@ mod tests {
         let ids = assign_ids(&local, &cluster).expect("all are found");
         let expected = [("a", MemberId(3)), ("b", MemberId(7)), ("c", MemberId(5))];
         assert_eq!(ids.into_iter().collect::<Vec<_>>(), expected);
-        // As in etcd, `localhost` is itself alone.
+        // As in etcd, `localhost` does not match `127.0.0.1`.
         cluster.members[0].peer_urls = vec!["http://localhost:2".to_owned()];
         let refused = assign_ids(&local, &cluster).expect_err("nobody has this URL");
         let end = "(resolved urls: \"http://localhost:2\" != \"http://127.0.0.1:3\")";

@@ -1,10 +1,10 @@
-//! A client of etcd's v2 API, as far as discovery uses it.
+//! A minimal client for etcd's v2 keys API, used for discovery URLs.
 //!
-//! *Invariants.* A request ends within [`TIMEOUT`], a watch within [`WATCH_MAX`]; a response is
-//! read up to [`RESPONSE_BYTES_MAX`].
+//! *Invariants.* A request ends within [`TIMEOUT`] and a watch within [`WATCH_MAX`]. At most
+//! [`RESPONSE_BYTES_MAX`] bytes of a response are read.
 //!
-//! *Contract.* `client/keys.go` and `client/client.go` of etcd v3.4: paths, parameters, and the
-//! words of errors.
+//! *Contract.* `client/keys.go` and `client/client.go` of etcd v3.4: paths, parameters and error
+//! messages.
 
 use std::time::Duration;
 
@@ -17,37 +17,36 @@ use serde::Deserialize;
 
 use crate::upstream::{self, Protocol, Timeouts, Upstream};
 
-/// How long a response may take, and how long connecting may take.
+/// The timeouts for a whole request and for opening a connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a watch waits before it is renewed, in case the server is gone without closing the
-/// connection.
+/// A watch is reopened after this time, in case the server died without closing the connection.
 const WATCH_MAX: Duration = Duration::from_secs(360);
 
-/// Bytes of a response: a thousand members with several URLs each have less.
+/// The maximum size of a response. It is enough for a thousand members with several URLs each.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// Redirects that are followed.
+/// The maximum number of redirects that one request follows.
 const REDIRECTS_MAX: usize = 10;
 
 const FORM: HeaderValue = HeaderValue::from_static("application/x-www-form-urlencoded");
 
-/// The code of a key that exists already.
+/// The v2 error code for a key that already exists.
 pub(crate) const EXISTS: u64 = 105;
-/// The code of a key that does not exist.
+/// The v2 error code for a key that does not exist.
 pub(crate) const NOT_FOUND: u64 = 100;
-/// The code of events that are no longer in the history.
+/// The v2 error code for a watch index that is no longer in the event history.
 pub(crate) const CLEARED: u64 = 401;
 
-/// Why there is no key.
+/// The reason why a v2 request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// No response: it may be tried again.
+    /// The server did not respond, or cannot serve now. The request may be retried.
     Unavailable(String),
-    /// The API refuses: its code, and the full text of etcd's client.
+    /// The request was rejected, with the v2 error code and the message of etcd's client.
     Refused { code: u64, text: String },
-    /// The response is not one of the API.
+    /// The response is not a valid v2 API response.
     NotTheApi,
     /// The response has no body.
     Empty,
@@ -55,7 +54,7 @@ pub(crate) enum Failure {
     Address(String),
 }
 
-/// A key, or a directory of them.
+/// A key or a directory in the v2 API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub(crate) struct Node {
@@ -69,7 +68,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// The last part of its key.
+    /// The last path segment of the node's key.
     pub(crate) fn name(&self) -> &str {
         self.key.rsplit('/').next().unwrap_or_default()
     }
@@ -91,11 +90,11 @@ struct Refusal {
     index: u64,
 }
 
-/// The keys below one URL.
+/// A client for the keys below one discovery URL.
 pub(crate) struct Keys {
     dialer: Dialer,
     server: Upstream<Full<Bytes>>,
-    /// As in the URL, with its escapes.
+    /// The path of the discovery URL, still percent-encoded.
     path: String,
 }
 
@@ -105,33 +104,33 @@ impl Keys {
         Ok(Self { server: connect(&dialer, server), dialer, path })
     }
 
-    /// The server, without the path.
+    /// The URL of the server, without a path.
     pub(crate) fn server(&self) -> String {
         self.server.url().to_string()
     }
 
-    /// The path of a key below the URL, or of the URL itself.
+    /// The full path of the key `below`. An empty `below` means the discovery URL itself.
     pub(crate) fn path(&self, below: &str) -> String {
-        let joined = super::registry::joined(&[&self.path, below]);
+        let joined = super::registry::join_path(&[&self.path, below]);
         let is_open = below.is_empty() && self.path.ends_with('/') && joined != "/";
         if is_open { joined + "/" } else { joined }
     }
 
-    /// A key, and the index of the server at that time.
+    /// Reads a key, and returns it together with the server's current index.
     pub(crate) async fn get(&self, below: &str) -> Result<(Node, u64), Failure> {
         let target = format!("{}?quorum=false&recursive=false&sorted=false", self.path(below));
         self.ask(Method::GET, target, String::new(), TIMEOUT).await
     }
 
-    /// Creates a key.
+    /// Creates a key, and fails if it already exists.
     pub(crate) async fn create(&self, below: &str, value: &str) -> Result<Node, Failure> {
         let target = format!("{}?prevExist=false", self.path(below));
         let body = format!("value={}", base::url::encode_query(value.as_bytes()));
         Ok(self.ask(Method::PUT, target, body, TIMEOUT).await?.0)
     }
 
-    /// The first change from this index on; `None` when the server ended the request before one
-    /// came.
+    /// Waits for the first change at index `from` or later. Returns `None` if the server ends the
+    /// request first.
     pub(crate) async fn watch(
         &self,
         below: &str,
@@ -142,7 +141,7 @@ impl Keys {
         let target = format!("{path}?recursive={recursive}&wait=true&waitIndex={from}");
         match self.ask(Method::GET, target, String::new(), WATCH_MAX).await {
             Ok((node, _)) => Ok(Some(node)),
-            // A server that stops, or a proxy with a shorter timeout, ends the response.
+            // The body is empty if the server stops, or if a proxy times out first.
             Err(Failure::Empty) => Ok(None),
             Err(failure) => Err(failure),
         }
@@ -194,10 +193,9 @@ impl Keys {
                 target = path_and_query(location);
                 continue;
             }
-            let body = Limited::new(body, RESPONSE_BYTES_MAX)
-                .collect()
-                .await
-                .map_err(|error| Failure::Unavailable(format!("the answer broke off: {error}")))?;
+            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| {
+                Failure::Unavailable(format!("cannot read the response body: {error}"))
+            })?;
             let index = head.headers.get("x-etcd-index").and_then(|index| index.to_str().ok());
             let index = index.and_then(|index| index.parse().ok()).unwrap_or(0);
             let node = read(head.status, &body.to_bytes(), &server.url().to_string())?;
@@ -212,7 +210,7 @@ fn connect(dialer: &Dialer, url: Url) -> Upstream<Full<Bytes>> {
     Upstream::new(dialer.clone(), url, timeouts, Protocol::Http1)
 }
 
-/// A refusal of the client itself, without a code.
+/// An error that the client itself detects, and that therefore has no v2 error code.
 fn refused(text: &str) -> Failure {
     Failure::Refused { code: 0, text: text.to_owned() }
 }
@@ -221,7 +219,7 @@ fn unreadable(url: &str) -> Failure {
     Failure::Address(format!("parse {url:?}: invalid URI"))
 }
 
-/// The server and the path of a URL.
+/// Splits a URL into the server's URL and the path.
 fn split_url(url: &str) -> Result<(Url, String), Failure> {
     let parts = Parts::read(url).map_err(Failure::Address)?;
     let (scheme, port) = match parts.scheme.as_str() {
@@ -239,7 +237,7 @@ fn split_url(url: &str) -> Result<(Url, String), Failure> {
     Ok((server, target.split('?').next().unwrap_or_default().to_owned()))
 }
 
-/// The path and the query of a URL.
+/// Extracts the path and the query from a URL.
 fn path_and_query(url: &str) -> String {
     let url = url.split('#').next().unwrap_or_default();
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
@@ -249,7 +247,7 @@ fn path_and_query(url: &str) -> String {
     }
 }
 
-/// The node or the error of a response.
+/// Parses a v2 response into the node or the error that it carries.
 fn read(status: StatusCode, body: &[u8], server: &str) -> Result<Node, Failure> {
     match status {
         StatusCode::OK | StatusCode::CREATED if body.is_empty() => Err(Failure::Empty),

@@ -1,23 +1,22 @@
-//! Finds the founding members where `--initial-cluster` does not name them.
+//! Finds the founding members of a cluster when `--initial-cluster` does not list them.
 //!
 //! ```text
 //!  prepare: --discovery-srv       ─► srv ─► SRV records ─► initial cluster
-//!           --discovery-endpoints ─► own URLs are the cluster until join
+//!           --discovery-endpoints ─► this member alone, until `join`
 //!           --discovery           ─► the same
 //!  join:                             registry ─► service (gRPC) ─► initial cluster
 //!                                    url      ─► keys (HTTP)    ─► the same
 //! ```
 //!
-//! *Invariants.* 1. A member with a log is never looked up: its log has its identity. 2. Every wait
-//! is logged.
+//! *Invariants.* 1. A member that has a WAL skips discovery, because the WAL holds its identity. 2.
+//! Every wait is logged.
 //!
-//! *Absent.* What follows from the cluster: `bootstrap`.
+//! *Absent.* Deciding whether to found or join the discovered cluster, which `bootstrap` does.
 //!
 //! *Contract.* `PeerURLsMapAndToken` in `server/embed/config.go` of etcd v3.7, and of v3.4 for
 //! `--discovery`.
 
 pub mod bootstrap;
-mod connector;
 mod keys;
 pub mod old_peers;
 pub mod peers;
@@ -34,14 +33,12 @@ use net::Url;
 use net::dns::{Resolver, Settings};
 use telemetry::log;
 
-pub use connector::Connector;
-
-/// Why there is no cluster to found.
+/// The reason why this member could not found or join a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NotJoined {
-    /// The cluster of a discovery URL is full.
+    /// The cluster at the discovery URL already has all of its members.
     Full(String),
-    /// Anything else.
+    /// Any other error, with the message for the operator.
     Failed(String),
 }
 
@@ -51,17 +48,17 @@ impl From<String> for NotJoined {
     }
 }
 
-/// A cluster to found.
+/// The result of a successful discovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
-    /// Its members.
+    /// The founding members of the cluster.
     pub cluster: InitialCluster,
-    /// This member had registered at the service before, and the others may have started.
+    /// Whether this member had registered before, so that the others may already be running.
     pub is_late: bool,
 }
 
-/// The complete cluster of which this member, `own`, knows only itself; without a discovery service
-/// `own` is complete.
+/// Registers this member (`own`) with the discovery service, and waits for the full cluster.
+/// Without a discovery service, returns `own` unchanged.
 pub async fn join(config: &Config, own: InitialCluster) -> Result<Joined, NotJoined> {
     if config.discovery_url.is_empty() {
         return Ok(Joined { cluster: registry::join(config, own).await?, is_late: false });
@@ -80,14 +77,14 @@ pub async fn join(config: &Config, own: InitialCluster) -> Result<Joined, NotJoi
     Ok(Joined { cluster, is_late })
 }
 
-/// The members that a discovery URL names, for a proxy.
+/// Waits for the full cluster at the discovery URL without registering, as a proxy does.
 pub async fn members(config: &Config) -> Result<InitialCluster, String> {
     let found = url::members(config).await;
     found.map_err(|error| format!("{error}: {}", error.advice(&config.discovery_url)))
 }
 
-/// Sets the initial cluster from the DNS, or to this member alone until the discovery service has
-/// reported the others.
+/// Sets the initial cluster from DNS SRV records. With a discovery service, sets it to this member
+/// alone; [`join`] finds the other members later.
 pub async fn prepare(
     config: &mut Config,
     is_initialized: bool,
@@ -106,7 +103,7 @@ pub async fn prepare(
     }
     if config.discovers() {
         config.initial_cluster = own_cluster(&config.name, &config.initial_advertise_peer_urls);
-        // For etcd the URL is the token, letter by letter.
+        // etcd uses the exact text of the discovery URL as the cluster token.
         let is_by_url = !config.discovery_url.is_empty();
         let token = if is_by_url { &config.discovery_url } else { &config.discovery.token };
         config.initial_cluster_token.clone_from(token);
@@ -121,8 +118,7 @@ pub async fn prepare(
     Ok(())
 }
 
-/// Where members are found by SRV records and no CA is configured, their certificates must name the
-/// domain.
+/// Requires peer certificates to name the SRV domain, if peers use TLS and no CA is configured.
 pub fn expect_domain(config: &mut Config, are_secure: bool) {
     let is_alone = config.peer_tls.trusted_ca_file.is_empty() && !config.discovery_srv.is_empty();
     if are_secure && is_alone {
@@ -133,7 +129,13 @@ pub fn expect_domain(config: &mut Config, are_secure: bool) {
     }
 }
 
-/// This member alone, as `--initial-cluster` would name it.
+/// The ID that this member gets as a founding member.
+fn own_id(config: &Config) -> base::MemberId {
+    let urls: Vec<_> = config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
+    worker::bootstrap::member_id(&urls, &config.initial_cluster_token)
+}
+
+/// Formats this member alone in the syntax of `--initial-cluster`.
 fn own_cluster(name: &str, urls: &[Url]) -> String {
     urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
 }

@@ -1,13 +1,13 @@
 //! Keeps a member out of a cluster that has members of etcd 3.4 or older.
 //!
-//! A member publishes its name with a request that etcd has known since 3.5. An older etcd crashes
+//! A member publishes its name with a request type that etcd added in 3.5. An older etcd crashes
 //! when it applies that entry, and again at every restart. A member that is down may come back as
-//! such an etcd, so silence does not count as consent.
+//! such an etcd, so a member that does not respond is not assumed to be new enough.
 //!
-//! *Invariants.* Nothing is written here, and the caller has not changed its directory yet.
+//! *Invariants.* This module writes nothing, and runs before the data directory is changed.
 //!
-//! *Absent.* Whether a directory belongs to such a cluster (`worker::old_members`). An older etcd
-//! that appears later: the transport exchanges no messages with it ([`Version::OLDEST_PEER`]).
+//! *Absent.* Detecting a data directory of such a cluster (`worker::old_members`). Old members that
+//! appear later: the transport exchanges no messages with them ([`Version::OLDEST_PEER`]).
 
 use std::time::{Duration, Instant};
 
@@ -21,26 +21,26 @@ use crate::peers::{self, Address};
 /// How long a member may take to report its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause between two rounds of requests.
+/// The pause between two rounds of version requests.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a start waits for members that are down.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The procedures that work, for the operator.
+/// The advice that error messages give to the operator.
 const REMEDY: &str = "upgrade all members to etcd 3.5 first, or stop all members and then start \
                       Quorate on each of them";
 
-/// What each of the other members has reported; `None` if it did not respond.
+/// The versions that each other member has reported, or `None` if it did not respond.
 type Reports = [(MemberId, Option<Versions>)];
 
-/// Waits until it is certain that none of the other members is too old. For a member whose
-/// directory belongs to a cluster with a version before 3.5.
+/// Waits until no other member can be too old. Call this if the data directory belongs to a cluster
+/// with a version before 3.5.
 pub async fn confirm(client: &Client, others: &[Address]) -> Result<(), String> {
     let deadline = Instant::now() + WAIT_MAX;
     let mut logged = String::new();
     loop {
-        let reports = peers::versions_quietly(client, others, VERSION_TIMEOUT).await;
+        let reports = peers::ask_versions(client, others, VERSION_TIMEOUT, false).await;
         refuse_old(&reports)?;
         let Some(silent) = unconfirmed(&reports) else { return Ok(()) };
         if Instant::now() >= deadline {
@@ -61,13 +61,13 @@ pub async fn confirm(client: &Client, others: &[Address]) -> Result<(), String> 
 
 /// Refuses to found a cluster with members that are too old.
 pub(crate) async fn check_founding(client: &Client, others: &[Address]) -> Result<(), String> {
-    refuse_old(&peers::versions_quietly(client, others, VERSION_TIMEOUT).await)
+    refuse_old(&peers::ask_versions(client, others, VERSION_TIMEOUT, false).await)
 }
 
 /// Refuses to join a cluster that has, or may have, a member that is too old.
 pub(crate) fn check_joining(reports: &Reports) -> Result<(), String> {
     refuse_old(reports)?;
-    // Every release reports the lowest version while a founding member has never started.
+    // Ignore the minimum version: every release reports it until all founders have started.
     let is_old = |version: Version| {
         Version::MIN_CLUSTER.is_older_than(version) && version.is_older_than(Version::OLDEST_PEER)
     };
@@ -92,7 +92,7 @@ fn refuse_old(reports: &Reports) -> Result<(), String> {
     Ok(())
 }
 
-/// The ids of the members that may be too old; `None` if there are none.
+/// Lists the IDs of the members that may be too old, or returns `None` if there are none.
 fn unconfirmed(reports: &Reports) -> Option<String> {
     let mut silent = Vec::new();
     for (id, versions) in reports {
@@ -105,9 +105,9 @@ fn unconfirmed(reports: &Reports) -> Option<String> {
     (!silent.is_empty()).then(|| silent.join(", "))
 }
 
-/// Whether this response alone shows that the cluster has left the old releases behind: its version
-/// is new enough, or a Quorate member runs in it and so has passed this check. A member that still
-/// waits reports no cluster version.
+/// Whether one response proves that the cluster has no old members: the cluster version is new
+/// enough, or a Quorate member has passed this check. A member that is still waiting for the check
+/// reports no cluster version.
 fn excludes_old_members(versions: &Versions) -> bool {
     let cluster = versions.cluster.parse::<Version>();
     cluster
@@ -126,7 +126,7 @@ fn silence(members: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Reports of members 1, 2, ...: `SERVER/CLUSTER`, with `q` in front for Quorate, or `down`.
+    /// Parses test reports for members 1, 2, ...: `SERVER/CLUSTER` (prefix `q`: Quorate) or `down`.
     fn reports(texts: &[&str]) -> Vec<(MemberId, Option<Versions>)> {
         let read = |text: &&str| {
             let (server, cluster) = text.trim_start_matches('q').split_once('/')?;

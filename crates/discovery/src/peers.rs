@@ -1,9 +1,9 @@
-//! Asks other members who they are: the cluster, their versions, whether a downgrade is under way.
+//! Queries other members for their member list, their versions, and the downgrade status.
 //!
-//! *Invariants.* Every request ends within the time it is given; members are asked side by side,
-//! the addresses of one member one after the other.
+//! *Invariants.* Every request has a timeout. Member lists and versions are requested from all
+//! members in parallel; for versions, one member's addresses are tried in order.
 //!
-//! *Absent.* What follows from the responses: `bootstrap` and the node decide.
+//! *Absent.* Acting on the responses, which `bootstrap` and the node do.
 //!
 //! *Contract.* `server/etcdserver/cluster_util.go` of etcd v3.7.
 
@@ -16,11 +16,10 @@ use peer::client::{ClientError, Cluster, Versions};
 use telemetry::log;
 use tokio::task::JoinSet;
 
-/// A member and where others reach it.
+/// A member's ID and peer URLs.
 pub type Address = (MemberId, Vec<String>);
 
-/// The responses to `GET /members` of these addresses, in the order in which they come in.
-/// `logs_failures` also logs those that fail.
+/// Sends `GET /members` to all `urls`, and returns the responses in order of arrival.
 pub async fn clusters(
     client: &Client,
     urls: &[Url],
@@ -35,7 +34,7 @@ pub async fn clusters(
     clusters
 }
 
-/// The first response to `GET /members` that names some.
+/// Sends `GET /members` to all `urls`, and returns the first response that lists any members.
 pub async fn first_cluster(
     client: &Client,
     urls: &[Url],
@@ -51,7 +50,7 @@ pub async fn first_cluster(
     None
 }
 
-/// An address, and its response.
+/// A peer URL and its response to `GET /members`.
 type Queried = (Url, Result<Cluster, ClientError>);
 
 fn ask_members(client: &Client, urls: &[Url], within: Duration) -> JoinSet<Queried> {
@@ -78,14 +77,14 @@ async fn next_cluster(asked: &mut JoinSet<Queried>, logs_failures: bool) -> Opti
                 let address = format!("{url}/members");
                 log::warn(msg).field("address", &address).text("error", &error).emit();
             }
-            // A panic was logged by its hook.
+            // Skip the failure. If the task panicked, the panic hook has already logged that.
             Ok(_) | Err(_) => {}
         }
     }
     None
 }
 
-/// The version that each of these members reports; `None` for those that do not respond.
+/// Asks each member for its versions. A member that does not respond gets `None`.
 pub async fn versions(
     client: &Client,
     members: &[Address],
@@ -94,16 +93,8 @@ pub async fn versions(
     ask_versions(client, members, within, true).await
 }
 
-/// The same without log lines, for members that are expected to be down.
-pub(crate) async fn versions_quietly(
-    client: &Client,
-    members: &[Address],
-    within: Duration,
-) -> Vec<(MemberId, Option<Versions>)> {
-    ask_versions(client, members, within, false).await
-}
-
-async fn ask_versions(
+/// Like [`versions`], but can suppress the log lines for members that are expected to be down.
+pub(crate) async fn ask_versions(
     client: &Client,
     members: &[Address],
     within: Duration,
@@ -126,7 +117,7 @@ async fn version(
     within: Duration,
     logs_failures: bool,
 ) -> Option<Versions> {
-    let mut last = "it has no address".to_owned();
+    let mut last = "the member has no valid peer URL".to_owned();
     for url in readable(urls) {
         match client.version(&url, within).await {
             Ok(versions) => return Some(versions),
@@ -143,11 +134,10 @@ async fn version(
     None
 }
 
-/// Whether a downgrade is under way, by the first of these members that responds; each of them asks
-/// the leader.
+/// Whether a downgrade is in progress, according to the first member that responds.
 pub async fn downgrade_enabled(client: &Client, members: &[Address], within: Duration) -> bool {
     for (id, urls) in members {
-        let mut last = "it has no address".to_owned();
+        let mut last = "the member has no valid peer URL".to_owned();
         for url in readable(urls) {
             match client.downgrade_enabled(&url, within).await {
                 Ok(is_enabled) => return is_enabled,
@@ -162,7 +152,7 @@ pub async fn downgrade_enabled(client: &Client, members: &[Address], within: Dur
     false
 }
 
-/// The addresses that can be dialed; the cluster may have others, which are skipped.
+/// Parses a member's peer URLs, and skips those that are invalid.
 pub fn readable(urls: &[String]) -> impl Iterator<Item = Url> + '_ {
     urls.iter().filter_map(|url| Url::parse(url).ok())
 }

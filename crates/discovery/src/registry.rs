@@ -1,15 +1,15 @@
-//! Joins a cluster through etcd's v3 discovery service: any etcd that holds the cluster's size and
-//! to which each member adds itself.
+//! Forms a cluster through etcd's v3 discovery service: an etcd cluster that stores the expected
+//! cluster size, and in which each member registers itself.
 //!
 //! ```text
 //!  /_etcd/registry/TOKEN/_config/size       N
 //!  /_etcd/registry/TOKEN/members/ID         NAME=URL[,NAME=URL]
 //!
-//!  size ─► members: is it full? ─► add itself ─► once more ─► watch until there are N
+//!  size ─► members: is it full? ─► register ─► check again ─► watch until there are N
 //! ```
 //!
-//! *Invariants.* 1. The first N by their revision of creation are the cluster, on every member. 2.
-//! Adding itself twice changes nothing: a start that was interrupted is begun again.
+//! *Invariants.* 1. Every member takes the first N registrations, by create revision, as the
+//! cluster. 2. Registering is idempotent, so an interrupted start can be repeated.
 //!
 //! *Contract.* `server/etcdserver/api/v3discovery/discovery.go` of etcd v3.7.
 
@@ -21,22 +21,18 @@ use config::{Config, InitialCluster};
 use proto::mvccpb::KeyValue;
 use telemetry::log;
 use thiserror::Error;
-use worker::bootstrap::member_id;
 
 use super::service::{Failure, Service};
 
 const PREFIX: &str = "_etcd/registry";
 
-/// Members that a cluster may have, far above any real one.
+/// The largest cluster size that discovery accepts. Real clusters are far smaller.
 pub(crate) const MEMBERS_MAX: usize = 1_000;
 
-/// Attempts without a response, which is etcd's bound: the operator ends the wait, not the member.
-const RETRIES_MAX: u32 = u32::MAX;
-
-/// Pauses double up to two to the power of this many seconds.
+/// The backoff doubles up to 2 to the power of this value, in seconds.
 const DOUBLINGS_MAX: u32 = 8;
 
-/// Why there is no cluster.
+/// The reason why v3 discovery failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 enum RegistryError {
     #[error("discovery: size key not found")]
@@ -49,33 +45,28 @@ enum RegistryError {
     InvalidUrl,
     #[error("discovery: found duplicate name")]
     DuplicateName,
-    #[error("discovery: too many retries")]
-    TooManyRetries,
-    /// The service refuses this member.
+    /// The discovery service rejected the login, or the connection settings are invalid.
     #[error("{0}")]
     Refused(String),
 }
 
-/// A member that has added itself.
+/// A member that has registered with the discovery service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Registered {
     created: i64,
     key: String,
-    /// In the form of `--initial-cluster`.
+    /// The member's name and peer URLs, in the syntax of `--initial-cluster`.
     urls: String,
 }
 
-/// The complete cluster of which this member, `own`, knows only itself; without a discovery service
-/// `own` is complete.
+/// Registers this member (`own`) and waits for the full cluster. Without `--discovery-endpoints`,
+/// returns `own` unchanged.
 pub(crate) async fn join(config: &Config, own: InitialCluster) -> Result<InitialCluster, String> {
     if config.discovery.endpoints.is_empty() {
         return Ok(own);
     }
     log::info("Bootstrapping cluster using v3 discovery.").emit();
-    let urls: Vec<String> =
-        config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect();
-    let id = member_id(&urls, &config.initial_cluster_token);
-    let mut registry = Registry::new(config, id);
+    let mut registry = Registry::new(config, crate::own_id(config));
     let cluster = match registry.join(own.to_string()).await {
         Ok(cluster) => cluster,
         Err(error) => {
@@ -102,7 +93,7 @@ pub(crate) async fn join(config: &Config, own: InitialCluster) -> Result<Initial
     Ok(cluster)
 }
 
-/// The fields of every line about the service.
+/// Adds the token and endpoint fields that every log line about v3 discovery carries.
 fn line(line: log::Line, config: &Config) -> log::Line {
     line.field("discovery-token", &config.discovery.token)
         .field("discovery-endpoints", &config.discovery.endpoints.join(","))
@@ -117,7 +108,7 @@ struct Registry<'a> {
     retries: u32,
 }
 
-/// What the service knows at some revision.
+/// The expected cluster size and the registered members, as of `revision`.
 struct State {
     size: usize,
     members: Vec<Registered>,
@@ -127,11 +118,11 @@ struct State {
 impl<'a> Registry<'a> {
     fn new(config: &'a Config, own: MemberId) -> Self {
         let token = &config.discovery.token;
-        let members_prefix = joined(&[PREFIX, token, "members"]);
+        let members_prefix = join_path(&[PREFIX, token, "members"]);
         Self {
             config,
             service: Service::new(&config.discovery),
-            size_key: joined(&[PREFIX, token, "_config/size"]),
+            size_key: join_path(&[PREFIX, token, "_config/size"]),
             own_key: format!("{members_prefix}/{own}"),
             members_prefix,
             retries: 0,
@@ -144,15 +135,15 @@ impl<'a> Registry<'a> {
         let mut state = self.check().await?;
         while state.members.len() < state.size {
             let Err(error) = self.wait(&mut state).await else { break };
-            // A watch that fails at once would fail again at once.
+            // Back off, so that a watch that fails immediately does not cause a busy loop.
             self.pause("waiting for other nodes", error).await?;
-            // Changes that the watch missed are read again.
+            // Reread the members, to pick up registrations that the broken watch missed.
             state = self.check().await?;
         }
         cluster_of(&state)
     }
 
-    /// The state, unless the cluster is full without this member.
+    /// Reads the registrations, with retries. Fails if the cluster is full without this member.
     async fn check(&mut self) -> Result<State, RegistryError> {
         loop {
             let error = match self.state().await {
@@ -165,41 +156,32 @@ impl<'a> Registry<'a> {
                     }
                     return Ok(state);
                 }
-                Err(Unknown::Final(error)) => return Err(error),
-                Err(Unknown::Failure(error)) => error,
+                Err(ReadError::Final(error)) => return Err(error),
+                Err(ReadError::Failure(error)) => error,
             };
             self.pause("cluster status check", error).await?;
         }
     }
 
-    async fn state(&mut self) -> Result<State, Unknown> {
-        let size = match self.service.get(&self.size_key).await {
-            Ok(size) => size.ok_or(RegistryError::SizeNotFound)?,
-            Err(error) => {
-                self.line(log::warn("failed to get cluster size from discovery service"))
-                    .field("clusterSizeKey", &self.size_key)
-                    .text("error", &error)
-                    .emit();
-                return Err(Unknown::Failure(error));
-            }
-        };
-        let size = read_size(&size).ok_or(RegistryError::BadSize)?;
-        match self.service.list(&self.members_prefix, MEMBERS_MAX).await {
-            Ok((keys, revision)) => {
-                let mut state = State { size, members: Vec::new(), revision };
-                for key in keys {
-                    self.add(&mut state, &key);
-                }
-                Ok(state)
-            }
-            Err(error) => {
-                self.line(log::warn("failed to get cluster members from discovery service"))
-                    .field("membersKeyPrefix", &self.members_prefix)
-                    .text("error", &error)
-                    .emit();
-                Err(Unknown::Failure(error))
-            }
-        }
+    async fn state(&mut self) -> Result<State, ReadError> {
+        let size = self.service.get(&self.size_key).await.inspect_err(|error| {
+            self.line(log::warn("failed to get cluster size from discovery service"))
+                .field("clusterSizeKey", &self.size_key)
+                .text("error", error)
+                .emit();
+        })?;
+        let size = read_size(&size.ok_or(RegistryError::SizeNotFound)?);
+        let size = size.ok_or(RegistryError::BadSize)?;
+        let listed = self.service.list(&self.members_prefix, MEMBERS_MAX).await;
+        let (keys, revision) = listed.inspect_err(|error| {
+            self.line(log::warn("failed to get cluster members from discovery service"))
+                .field("membersKeyPrefix", &self.members_prefix)
+                .text("error", error)
+                .emit();
+        })?;
+        let mut state = State { size, members: Vec::new(), revision };
+        keys.iter().for_each(|key| self.add(&mut state, key));
+        Ok(state)
     }
 
     async fn register(&mut self, urls: &str) -> Result<(), RegistryError> {
@@ -220,7 +202,7 @@ impl<'a> Registry<'a> {
         }
     }
 
-    /// Adds members as they register, until all have; fails when the watch does.
+    /// Watches for registrations until the cluster is complete. Fails if the watch breaks.
     async fn wait(&mut self, state: &mut State) -> Result<(), Failure> {
         let counts = |line: log::Line, state: &State| {
             line.field("clusterSize", &state.size)
@@ -228,27 +210,19 @@ impl<'a> Registry<'a> {
                 .emit();
         };
         counts(self.line(log::info("waiting for peers from discovery service")), state);
-        let watched = self.service.watch(&self.members_prefix, state.revision + 1).await;
-        let mut watch = match watched {
-            Ok(watch) => watch,
-            Err(error) => {
-                self.line(log::warn("failed to watch the discovery service"))
-                    .text("error", &error)
-                    .emit();
-                return Err(error);
+        let watched: Result<(), Failure> = async {
+            let mut watch = self.service.watch(&self.members_prefix, state.revision + 1).await?;
+            while state.members.len() < state.size {
+                watch.next().await?.iter().for_each(|key| self.add(state, key));
             }
-        };
-        while state.members.len() < state.size {
-            match watch.next().await {
-                Ok(keys) => keys.iter().for_each(|key| self.add(state, key)),
-                Err(error) => {
-                    self.line(log::warn("failed to watch the discovery service"))
-                        .text("error", &error)
-                        .emit();
-                    return Err(error);
-                }
-            }
+            Ok(())
         }
+        .await;
+        watched.inspect_err(|error| {
+            self.line(log::warn("failed to watch the discovery service"))
+                .text("error", error)
+                .emit();
+        })?;
         counts(self.line(log::info("found all needed peers from discovery service")), state);
         Ok(())
     }
@@ -276,15 +250,12 @@ impl<'a> Registry<'a> {
         self.line(line).field("memberKey", &name).field("memberInfo", &urls).emit();
     }
 
-    /// Waits before the next attempt.
+    /// Fails if `error` is permanent, and otherwise sleeps. There is no retry limit.
     async fn pause(&mut self, reason: &str, error: Failure) -> Result<(), RegistryError> {
         if let Failure::Refused(text) = error {
             return Err(RegistryError::Refused(text));
         }
-        if self.retries == RETRIES_MAX {
-            return Err(RegistryError::TooManyRetries);
-        }
-        self.retries += 1;
+        self.retries = self.retries.saturating_add(1);
         let pause = pause_after(self.retries);
         self.line(log::warn("retry connecting to discovery service"))
             .field("reason", reason)
@@ -299,19 +270,16 @@ impl<'a> Registry<'a> {
     }
 }
 
-/// Why the state is not known.
-enum Unknown {
-    Final(RegistryError),
-    Failure(Failure),
+/// The reason why the registrations could not be read: a permanent error or a failed request.
+#[derive(Debug, Error)]
+enum ReadError {
+    #[error(transparent)]
+    Final(#[from] RegistryError),
+    #[error(transparent)]
+    Failure(#[from] Failure),
 }
 
-impl From<RegistryError> for Unknown {
-    fn from(error: RegistryError) -> Self {
-        Self::Final(error)
-    }
-}
-
-/// The pause before an attempt, by how many there were.
+/// The exponential backoff after this many failed attempts.
 pub(crate) fn pause_after(attempts: u32) -> Duration {
     Duration::from_secs(1 << attempts.min(DOUBLINGS_MAX))
 }
@@ -321,20 +289,20 @@ fn read_size(text: &[u8]) -> Option<usize> {
     (1..=MEMBERS_MAX).contains(&size).then_some(size)
 }
 
-/// The first members that fill the cluster.
+/// Builds the initial cluster from the first `state.size` registered members.
 fn cluster_of(state: &State) -> Result<InitialCluster, RegistryError> {
     let first = state.members.iter().take(state.size);
     let urls: Vec<&str> = first.map(|member| member.urls.as_str()).collect();
     let cluster = InitialCluster::parse(&urls.join(",")).map_err(|_| RegistryError::InvalidUrl)?;
-    // Two members of one name would be read as one member with both URLs.
+    // The parser merges two members with the same name, so detect that by counting.
     if cluster.count() < urls.len() {
         return Err(RegistryError::DuplicateName);
     }
     Ok(cluster)
 }
 
-/// A key of these parts, without what a path does not need, as Go joins paths.
-pub(crate) fn joined(parts: &[&str]) -> String {
+/// Joins key segments like Go's `path.Join`, resolving `.`, `..` and repeated slashes.
+pub(crate) fn join_path(parts: &[&str]) -> String {
     let mut path: Vec<&str> = Vec::new();
     for word in parts.iter().flat_map(|part| part.split('/')) {
         match word {
@@ -375,12 +343,12 @@ mod tests {
         let registry = registry(&config);
         assert_eq!(registry.size_key, "/_etcd/registry/t/_config/size");
         assert_eq!(registry.own_key, "/_etcd/registry/t/members/a");
-        assert_eq!(joined(&[PREFIX, "a//b/./c/", "members"]), "/_etcd/registry/a/b/c/members");
-        assert_eq!(joined(&[PREFIX, "..", "members"]), "/_etcd/members");
+        assert_eq!(join_path(&[PREFIX, "a//b/./c/", "members"]), "/_etcd/registry/a/b/c/members");
+        assert_eq!(join_path(&[PREFIX, "..", "members"]), "/_etcd/members");
     }
 
     #[test]
-    fn the_first_to_come_are_the_cluster() {
+    fn the_first_registered_members_form_the_cluster() {
         let config = config();
         let registry = registry(&config);
         let mut state = State { size: 2, members: Vec::new(), revision: 1 };
@@ -399,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_cannot_be_is_refused() {
+    fn an_invalid_cluster_is_rejected() {
         let config = config();
         let registry = registry(&config);
         for (second, error) in [

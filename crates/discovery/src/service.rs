@@ -1,61 +1,42 @@
-//! A client of the etcd that serves as discovery service: connects to one of its members, logs in
-//! where a user is given, and goes to the next member after a failure.
+//! A client for the etcd cluster that acts as the v3 discovery service. It uses one endpoint at a
+//! time, logs in if a user is configured, and moves to the next endpoint after a failure.
 //!
-//! *Invariants.* A request ends within `--discovery-dial-timeout` and
-//! `--discovery-request-timeout`; a watch ends when pings are not acknowledged.
+//! *Invariants.* Requests are limited by `--discovery-dial-timeout` and
+//! `--discovery-request-timeout`. A watch ends when the server stops acknowledging pings.
 //!
-//! *Contract.* `client/v3` of etcd v3.7, as far as discovery uses it.
-
-use std::fmt;
-use std::time::Duration;
+//! *Contract.* The parts of `client/v3` of etcd v3.7 that discovery uses.
 
 use base::key::prefix_end;
 use bytes::Bytes;
 use config::Discovery;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
-use rpc::Responses;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
-use tonic::metadata::MetadataValue;
-use tonic::transport::Endpoint;
+use rpc::{Connection, Credentials, Login, Responses, Target, TlsOptions};
+use tokio::time::timeout;
+use tokio_stream::StreamExt as _;
+use tonic::{Code, Status};
 
-use super::connector::Connector;
-use crate::upstream;
-
-/// The interval of pings is raised to this, as gRPC for Go does.
-const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
-
-/// The service's error when authentication is disabled.
-const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
-
-/// Why a request failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Failure {
-    /// It may succeed later.
+/// The reason why a request to the discovery service failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Failure {
+    /// A temporary error: the request may succeed later.
+    #[error("{0}")]
     Unavailable(String),
-    /// The user or the password is wrong: a retry would fail, too.
+    /// A permanent error, such as a wrong password or an invalid endpoint.
+    #[error("{0}")]
     Refused(String),
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Unavailable(text) | Self::Refused(text)) = self;
-        f.write_str(text)
-    }
 }
 
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
-        Self::Unavailable(text(&status))
+        Self::Unavailable(rpc::status::client_text(status.code().into(), status.message()))
     }
 }
 
-/// The service; its connection is reused by the next request.
+/// A client for the discovery service. It reuses its connection until a request fails.
 pub(crate) struct Service {
     settings: Discovery,
-    /// The endpoint to connect to next.
+    /// The index of the endpoint for the next connection, modulo the number of endpoints.
     next: usize,
     client: Option<rpc::Client>,
 }
@@ -65,7 +46,7 @@ impl Service {
         Self { settings: settings.clone(), next: 0, client: None }
     }
 
-    /// The value of a key.
+    /// Returns the value of a key, or `None` if the key does not exist.
     pub(crate) async fn get(&mut self, key: &str) -> Result<Option<Bytes>, Failure> {
         let request =
             pb::RangeRequest { key: key.to_owned().into(), ..pb::RangeRequest::default() };
@@ -73,7 +54,7 @@ impl Service {
         Ok(response.kvs.into_iter().next().map(|found| found.value))
     }
 
-    /// The keys that begin so, the oldest first, and the revision they are of.
+    /// Returns up to `max` keys with a prefix, oldest first, and the revision of the read.
     pub(crate) async fn list(
         &mut self,
         prefix: &str,
@@ -96,7 +77,6 @@ impl Service {
         self.timed(client.unary(&rpc::kv::RANGE, &request)).await
     }
 
-    /// Sets a key.
     pub(crate) async fn put(&mut self, key: &str, value: &str) -> Result<(), Failure> {
         let request = pb::PutRequest {
             key: key.to_owned().into(),
@@ -108,7 +88,7 @@ impl Service {
         Ok(())
     }
 
-    /// Watches the keys that begin so, from this revision on.
+    /// Watches the keys with a prefix, starting at revision `from`.
     pub(crate) async fn watch(&mut self, prefix: &str, from: i64) -> Result<Watch, Failure> {
         let create = pb::WatchCreateRequest {
             key: prefix.to_owned().into(),
@@ -120,20 +100,20 @@ impl Service {
             request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)),
         };
         let client = self.client().await?;
-        // The request stream must stay open as long as the watch.
-        let (requests, queue) = mpsc::channel(1);
-        let full = |_| Failure::Unavailable("the watch is closed".to_owned());
-        requests.send(request).await.map_err(full)?;
-        let opened = client.streaming(&rpc::watch::WATCH, ReceiverStream::new(queue));
-        Ok(Watch { _requests: requests, responses: self.timed(opened).await? })
+        // The request stream must stay open for as long as the watch runs.
+        let requests = tokio_stream::once(request).chain(tokio_stream::pending());
+        let responses = self.timed(client.streaming(&rpc::watch::WATCH, requests)).await?;
+        // A later request means that the watch has failed, so it should use a new connection.
+        self.client = None;
+        Ok(Watch(responses))
     }
 
-    /// Applies the timeout to a request; after a failure the next one goes to the next endpoint.
+    /// Runs a request with the request timeout. After a failure, the next endpoint is used.
     async fn timed<T>(
         &mut self,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Failure> {
-        let response = match tokio::time::timeout(self.settings.request_timeout, call).await {
+        let response = match timeout(self.settings.request_timeout, call).await {
             Ok(response) => response.map_err(Failure::from),
             Err(_) => Err(deadline()),
         };
@@ -143,7 +123,7 @@ impl Service {
         response
     }
 
-    /// A connection to the first endpoint that takes one.
+    /// Returns the current connection, or connects to the first endpoint that accepts.
     async fn client(&mut self) -> Result<rpc::Client, Failure> {
         if let Some(client) = &self.client {
             return Ok(client.clone());
@@ -165,17 +145,15 @@ impl Service {
     }
 }
 
-/// A watch of the members that register.
-pub(crate) struct Watch {
-    _requests: mpsc::Sender<pb::WatchRequest>,
-    responses: Responses<pb::WatchResponse>,
-}
+/// A watch on the registrations of members.
+pub(crate) struct Watch(Responses<pb::WatchResponse>);
 
 impl Watch {
-    /// The next changes.
+    /// Waits for the next changed keys.
     pub(crate) async fn next(&mut self) -> Result<Vec<KeyValue>, Failure> {
-        let ended = || Failure::Unavailable("the watch has ended".to_owned());
-        let response = self.responses.message().await?.ok_or_else(ended)?;
+        let ended =
+            || Failure::Unavailable("the discovery service closed the watch stream".to_owned());
+        let response = self.0.message().await?.ok_or_else(ended)?;
         if response.canceled {
             let reason = &response.cancel_reason;
             return Err(Failure::Unavailable(format!("the watch was cancelled: {reason}")));
@@ -184,42 +162,36 @@ impl Watch {
     }
 }
 
+/// Connects to one endpoint and logs in.
 async fn connect(settings: &Discovery, endpoint: &str) -> Result<rpc::Client, Failure> {
-    let unavailable = |error: tonic::transport::Error| {
-        Failure::Unavailable(format!("{endpoint}: {}", upstream::root(&error)))
+    let tls = TlsOptions {
+        cert: settings.cert.clone(),
+        key: settings.key.clone(),
+        cacert: settings.cacert.clone(),
+        server_name: String::new(),
+        insecure_transport: settings.insecure_transport,
+        insecure_skip_tls_verify: settings.insecure_skip_tls_verify,
     };
-    let connector = Connector::to(settings, endpoint)?;
-    let target = Endpoint::from_shared(target(endpoint))
-        .map_err(|error| Failure::Unavailable(format!("{endpoint}: {error}")))?
-        .connect_timeout(settings.dial_timeout)
-        .http2_keep_alive_interval(settings.keepalive_time.max(PING_INTERVAL_MIN))
-        .keep_alive_timeout(settings.keepalive_timeout)
-        .tcp_nodelay(true);
-    let dialed = target.connect_with_connector(connector);
-    let dialed = tokio::time::timeout(settings.dial_timeout, dialed).await;
-    let channel = dialed.map_err(|_| deadline())?.map_err(unavailable)?;
-    let client = rpc::Client::new(channel);
-    let Some((name, password)) = credentials(settings) else { return Ok(client) };
-    let request = pb::AuthenticateRequest { name, password };
-    let response = client.unary(&rpc::auth::AUTHENTICATE, &request);
-    let response = tokio::time::timeout(settings.request_timeout, response).await;
-    match response.map_err(|_| deadline())? {
-        Ok(response) => {
-            let token = MetadataValue::try_from(response.token)
-                .map_err(|_| Failure::Refused("the token cannot be sent".to_owned()))?;
-            Ok(client.with_metadata("token", token))
-        }
-        Err(status) if status.message() == AUTH_NOT_ENABLED => Ok(client),
-        // An error of the service itself, not of the connection.
-        Err(status) if status.code() == tonic::Code::InvalidArgument => {
-            Err(Failure::Refused(text(&status)))
+    let target = Target::parse(endpoint, &tls, &process::tls::report())
+        .map_err(|error| Failure::Refused(error.to_string()))?;
+    let options = rpc::http2(Some(settings.keepalive_time), settings.keepalive_timeout);
+    let (connection, _) = Connection::open(&target, &options, settings.dial_timeout)
+        .await
+        .map_err(|error| Failure::Unavailable(format!("{endpoint}: {error}")))?;
+    let client = connection.into_client();
+    let Some((user, password)) = credentials(settings) else { return Ok(client) };
+    let login = Login::new(Credentials::Password { user, password });
+    match timeout(settings.request_timeout, login.refresh(&client)).await.map_err(|_| deadline())? {
+        Ok(()) => Ok(login.authorize(client)),
+        // Members use this code for a wrong user name or password.
+        Err(status) if status.code() == Code::InvalidArgument => {
+            Err(Failure::Refused(Failure::from(status).to_string()))
         }
         Err(status) => Err(status.into()),
     }
 }
 
-/// User and password, where both are given; `USER:PASSWORD` is taken apart, as the flag's help in
-/// etcd promises.
+/// Returns the user and password if both are set. `--discovery-user` may be `USER:PASSWORD`.
 fn credentials(settings: &Discovery) -> Option<(String, String)> {
     let (user, password) = match settings.user.split_once(':') {
         Some((user, password)) if settings.password.is_empty() => (user, password),
@@ -229,28 +201,8 @@ fn credentials(settings: &Discovery) -> Option<(String, String)> {
     is_complete.then(|| (user.to_owned(), password.to_owned()))
 }
 
-/// The address of an endpoint in tonic's form.
-fn target(endpoint: &str) -> String {
-    if endpoint.starts_with("unix") {
-        // The connector has the path of the socket.
-        "http://localhost".to_owned()
-    } else if endpoint.contains("://") {
-        endpoint.to_owned()
-    } else {
-        format!("http://{endpoint}")
-    }
-}
-
 fn deadline() -> Failure {
     Failure::Unavailable("context deadline exceeded".to_owned())
-}
-
-/// A status as the Go client words it.
-fn text(status: &Status) -> String {
-    if status.message().starts_with("etcdserver: ") {
-        return status.message().to_owned();
-    }
-    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
 #[cfg(test)]
@@ -258,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_may_stand_beside_the_user() {
+    fn the_user_flag_may_include_the_password() {
         let given = |user: &str, password: &str| {
             let (user, password) = (user.to_owned(), password.to_owned());
             credentials(&Discovery { user, password, ..Discovery::default() })

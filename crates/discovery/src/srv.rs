@@ -1,12 +1,12 @@
-//! Finds the initial cluster by SRV records.
+//! Builds the initial cluster from DNS SRV records.
 //!
 //! ```text
 //!  _etcd-server-ssl[-NAME]._tcp.DOMAIN ─► https ┐  a record whose address is one of our own
 //!  _etcd-server[-NAME]._tcp.DOMAIN     ─► http  ┴─► is this member; the others are 0, 1, …
 //! ```
 //!
-//! Records may appear shortly after the members start, as in an orchestrated deployment. etcd ends
-//! at the first failure; here the lookup is repeated, [`Retries::attempts`] times.
+//! In orchestrated deployments, records may appear shortly after the members start. etcd exits
+//! after the first failed lookup; Quorate tries up to [`Retries::attempts`] times.
 //!
 //! *Contract.* `client/pkg/srv/srv.go` of etcd v3.7.
 
@@ -18,10 +18,10 @@ use net::dns::{Resolver, Srv};
 use net::{Scheme, Url};
 use telemetry::log;
 
-/// How long the addresses of one name may take to be found.
+/// The timeout for resolving one host name.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often the records are looked up, and the pauses between, which double.
+/// The number of SRV lookups, and the bounds of the exponential backoff between them.
 #[derive(Debug, Clone)]
 pub(crate) struct Retries {
     pub attempts: u32,
@@ -30,7 +30,7 @@ pub(crate) struct Retries {
 }
 
 impl Default for Retries {
-    /// Eleven seconds of pauses; systemd gives a start a minute and a half.
+    /// The pauses add up to 11 seconds, well within systemd's 90-second start timeout.
     fn default() -> Self {
         Self { attempts: 5, first_pause: Duration::from_secs(1), pause_max: Duration::from_secs(4) }
     }
@@ -38,13 +38,13 @@ impl Default for Retries {
 
 /// The result of one lookup.
 struct Lookup {
-    /// `--initial-cluster`, or why there is none.
+    /// The cluster in the syntax of `--initial-cluster`, or the error message.
     cluster: Result<String, String>,
-    /// Errors that may be temporary: the cluster may lack a member.
+    /// Errors that may be temporary, and because of which the cluster may be incomplete.
     temporary: Vec<String>,
 }
 
-/// The cluster that the records name, in the form of `--initial-cluster`.
+/// Looks up the cluster, with retries, and returns it in the syntax of `--initial-cluster`.
 pub(crate) async fn find(
     config: &Config,
     resolver: &Resolver,
@@ -59,7 +59,8 @@ pub(crate) async fn find(
             Err(reason) => reason.clone(),
         };
         if attempt >= retries.attempts {
-            // A record of a member that is gone must not stop the others for ever.
+            // Accept the last result, so that a stale record cannot block the other members
+            // forever.
             return lookup.cluster;
         }
         log::warn("the SRV records do not name the whole cluster; looking again")
@@ -71,7 +72,7 @@ pub(crate) async fn find(
         tokio::time::sleep(pause).await;
         pause = (2 * pause).min(retries.pause_max);
     }
-    Err("no attempt was made".to_owned())
+    Err("no SRV lookup was attempted".to_owned())
 }
 
 async fn lookup(config: &Config, resolver: &Resolver) -> Lookup {
@@ -112,7 +113,7 @@ async fn lookup(config: &Config, resolver: &Resolver) -> Lookup {
     }
     let cluster = nodes.join(",");
     let cluster = match InitialCluster::parse(&cluster) {
-        // A proxy is none of the members.
+        // A proxy is not a member, so it needs no record of its own.
         Ok(_) if config.proxy.mode != ProxyMode::Off => Ok(cluster),
         Ok(read) if read.members().any(|(name, _)| name == config.name) => Ok(cluster),
         Ok(_) => Err(format!("cannot find local etcd member {:?} in SRV records", config.name)),
@@ -121,7 +122,7 @@ async fn lookup(config: &Config, resolver: &Resolver) -> Lookup {
     Lookup { cluster, temporary }
 }
 
-/// `NAME=URL` for each record of one service.
+/// Returns `NAME=URL` for each SRV record of one service.
 async fn nodes_of(
     config: &Config,
     resolver: &Resolver,
@@ -131,7 +132,7 @@ async fn nodes_of(
 ) -> Result<Vec<String>, String> {
     let mut own = Vec::new();
     for url in &config.initial_advertise_peer_urls {
-        let port = url.port().parse().map_err(|_| format!("{url}: the port is none"))?;
+        let port = url.port().parse().map_err(|_| format!("invalid port in peer URL {url}"))?;
         own.push((address(url.host(), port).await?, url));
     }
     let wrap = |reason: &str| format!("error querying DNS SRV records for _{service} {reason}");
@@ -187,12 +188,12 @@ fn mismatch(node: &str, service: &str, url: &Url) -> String {
     )
 }
 
-/// The address of a host; IPv4 before IPv6, as in a listener.
+/// Resolves a host to one address, preferring IPv4 as a listener does.
 async fn address(host: &str, port: u16) -> Result<SocketAddr, String> {
     if let Ok(ip) = host.parse() {
         return Ok(SocketAddr::new(ip, port));
     }
-    // The fully qualified name first: a search list must not find another host.
+    // Try the fully qualified name first, so that the DNS search list cannot select another host.
     let mut reason = "no such host".to_owned();
     for name in [format!("{host}."), host.to_owned()] {
         match tokio::time::timeout(ADDRESS_TIMEOUT, tokio::net::lookup_host((name, port))).await {

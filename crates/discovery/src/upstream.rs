@@ -1,12 +1,10 @@
-//! Another server that this process sends HTTP requests to, over pooled connections.
+//! An HTTP client for one server, with a connection pool.
 //!
-//! *Invariants.* 1. A request that has reached the server is not sent a second time from here. 2.
-//! No more than `IDLE_MAX` connections wait for a next request, and none for longer than
-//! `IDLE_TIMEOUT`.
+//! *Invariants.* 1. This module never resends a request that has reached the server. 2. At most
+//! `IDLE_MAX` connections are idle, each for at most `IDLE_TIMEOUT`.
 //!
-//! *Absent.* Requests of member to member: `peer` has connections of its own for them.
+//! *Absent.* Requests between members, for which crate `peer` has its own connections.
 
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -24,42 +22,41 @@ use net::{Dialer, Stream, Url, connect};
 use peer::WriteDeadline;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep, timeout};
-use tonic::codegen::Service;
+use tonic::codegen::{BoxFuture, Service};
 
-/// Connections to one server that wait for their next request.
+/// The maximum number of idle connections to one server.
 const IDLE_MAX: usize = 128;
 
-/// How long they wait.
+/// An idle connection is closed after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Bytes of the head of a response.
+/// The maximum size of the status line and headers of a response.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
-/// Stands for no limit.
+/// A timeout that is long enough to act as "no timeout".
 const NO_LIMIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// The interval of pings on an HTTP/2 connection with open streams, and how long an acknowledgement
-/// may take.
+/// The ping interval and the ping timeout on HTTP/2 connections that have open streams.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Bytes that a server may send on HTTP/2 before they are read.
+/// The HTTP/2 flow-control window of one response.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// The largest possible, so that streams that are not read cannot stop the others.
+/// The flow-control window of a connection. It is maximal so that an unread stream blocks no other.
 const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 
-/// Timeouts of a server; `None` is without limit.
+/// The timeouts for connections to a server. `None` disables a timeout.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Timeouts {
-    /// To connect.
+    /// The timeout for opening a connection.
     pub dial: Option<Duration>,
-    /// To accept what is written to it.
+    /// How long a write may block because the server does not read.
     pub write: Option<Duration>,
-    /// To send anything.
+    /// How long a read may wait for data from the server.
     pub read: Option<Duration>,
 }
 
-/// The protocol of its connections.
+/// The HTTP version that is used with a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     /// HTTP/1.1.
@@ -68,11 +65,11 @@ pub enum Protocol {
     Http2,
 }
 
-/// One server.
+/// An HTTP client for one server, with a connection pool.
 #[derive(Debug)]
 pub struct Upstream<B> {
     url: Url,
-    /// The credentials for a proxy on the way.
+    /// The `Proxy-Authorization` header, if requests go through an HTTP proxy that needs it.
     authorization: Option<HeaderValue>,
     client: Client<Connector, B>,
 }
@@ -82,9 +79,9 @@ where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    /// The server at `url`.
+    /// Creates a client for the server at `url`. Connections are opened on demand.
     pub fn new(dialer: Dialer, url: Url, timeouts: Timeouts, protocol: Protocol) -> Self {
-        // HTTP/2 is carried through a proxy, never passed on by it.
+        // HTTP/2 always tunnels through a proxy; only HTTP/1 requests are forwarded by one.
         let forwarder = dialer.forwarder(&url).filter(|_| protocol == Protocol::Http1);
         let authorization = forwarder
             .as_ref()
@@ -106,12 +103,12 @@ where
         Self { url, authorization, client }
     }
 
-    /// Its address.
+    /// The URL of the server.
     pub fn url(&self) -> &Url {
         &self.url
     }
 
-    /// Sends a request whose URI needs no more than a path and a query.
+    /// Sends a request to the server. Only the path and query of the request's URI are used.
     pub async fn send(&self, mut request: Request<B>) -> Result<Response<Incoming>, Error> {
         *request.uri_mut() = self.target(request.uri().path_and_query().cloned());
         if let Some(authorization) = &self.authorization {
@@ -128,25 +125,18 @@ where
         parts.scheme = scheme.parse().ok();
         parts.authority = authority.parse().ok();
         parts.path_and_query = Some(path.unwrap_or_else(|| PathAndQuery::from_static("/")));
-        // An invalid authority fails when it is dialled.
+        // An invalid host falls back to the default URI, and sending the request then fails.
         Uri::from_parts(parts).unwrap_or_default()
     }
 }
 
-/// The root cause of an error: the errors above it only wrap it.
-pub fn root<'a>(
-    error: &'a (dyn std::error::Error + 'static),
-) -> &'a (dyn std::error::Error + 'static) {
-    error.source().map_or(error, root)
-}
-
-/// Why there is no response.
+/// Describes why a request failed, using Go's wording for I/O errors.
 pub fn reason(error: &Error) -> String {
-    let root = root(error);
+    let root = rpc::root_cause(error);
     root.downcast_ref().map_or_else(|| root.to_string(), base::go::error_text)
 }
 
-/// Connects to the server, whatever the URI of the request.
+/// A hyper connector that always dials the configured server and ignores the request's URI.
 #[derive(Debug, Clone)]
 struct Connector {
     dialer: Dialer,
@@ -159,7 +149,7 @@ struct Connector {
 impl Service<Uri> for Connector {
     type Response = TokioIo<UpstreamStream>;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+    type Future = BoxFuture<Self::Response, io::Error>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
@@ -184,12 +174,12 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// A connection that knows whether its requests must name the full URL.
+/// A connection with read and write timeouts, which tells hyper whether it leads to a proxy.
 struct UpstreamStream {
     stream: WriteDeadline<Stream>,
-    /// How long the server may be silent.
+    /// The read timeout, if there is one.
     read: Option<Duration>,
-    /// Runs while the server is silent.
+    /// The timer for the read timeout, which runs while a read is pending.
     waiting: Option<Pin<Box<Sleep>>>,
     is_forwarded: bool,
 }

@@ -1,18 +1,18 @@
-//! Joins a cluster through a discovery URL: a directory of etcd's v2 API that holds the cluster's
-//! size, and to which each member adds itself. etcd had this up to 3.5.
+//! Forms a cluster through a discovery URL: a v2 directory that stores the expected cluster size,
+//! and in which each member registers itself. etcd supported this up to version 3.5.
 //!
 //! ```text
 //!  URL/_config/size       N
 //!  URL/ID                 NAME=URL[,NAME=URL]
 //!
-//!  size ─► members: is it full? ─► add itself ─► once more ─► watch until there are N
+//!  size ─► members: is it full? ─► register ─► check again ─► watch until there are N
 //! ```
 //!
-//! *Invariants.* 1. The first N by their index of creation are the cluster, on every member,
-//! Quorate or etcd. 2. A member that is registered already continues only where its cluster cannot
-//! have started; otherwise `bootstrap` asks the others.
+//! *Invariants.* 1. Every member, Quorate or etcd, takes the first N registrations, by created
+//! index, as the cluster. 2. An already registered member continues only if its cluster cannot have
+//! started yet. Otherwise `bootstrap` asks the other members first.
 //!
-//! *Absent.* What is done where the cluster is full: `bootstrap`.
+//! *Absent.* The fallback to proxy mode when the cluster is full.
 //!
 //! *Contract.* `etcdserver/api/v2discovery/discovery.go` of etcd v3.4: the requests, the log lines
 //! and the pauses.
@@ -25,7 +25,6 @@ use net::{Dialer, Proxies};
 use process::tls;
 use telemetry::log;
 use thiserror::Error;
-use worker::bootstrap::member_id;
 
 use super::keys::{CLEARED, EXISTS, Failure, Keys, NOT_FOUND, Node};
 use super::registry::{MEMBERS_MAX, pause_after};
@@ -35,10 +34,10 @@ const SIZE: &str = "_config/size";
 /// The pause after a watch that ended without an event.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// What is not a member in the directory.
+/// The name of the one entry in the discovery directory that is not a member.
 const CONFIG: &str = "_config";
 
-/// Why there is no cluster.
+/// The reason why discovery through a URL failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum UrlError {
     #[error("{0}")]
@@ -55,79 +54,78 @@ pub(crate) enum UrlError {
     InvalidUrl,
     #[error("discovery: bad discovery endpoint")]
     NotTheApi,
-    /// The URL itself, or the proxy on the way.
+    /// The discovery URL is invalid.
     #[error("{0}")]
     Address(String),
-    /// Any other error of the service.
+    /// Any other error, such as a rejection by the discovery service or an invalid proxy address.
     #[error("{0}")]
     Refused(String),
 }
 
 impl UrlError {
-    /// What an operator can do about it.
+    /// Explains the error to the operator, and says how to fix it.
     pub(crate) fn advice(&self, url: &str) -> String {
         let base = url.trim_end_matches('/');
         match self {
             Self::NoSize(_) => format!(
-                "{url} has no size yet: say how many members found the cluster, as with: curl -X \
-                 PUT {base}/{SIZE} -d value=3"
+                "{url} has no cluster size yet; set the number of founding members, for example: \
+                 curl -X PUT {base}/{SIZE} -d value=3"
             ),
             Self::BadSize(found) => format!(
                 "{base}/{SIZE} must be the number of founding members, from 1 to {MEMBERS_MAX}, \
-                 and is {found:?}"
+                 but is {found:?}"
             ),
             Self::Full => format!(
-                "as many members as {url} is for have registered: add this one to their cluster \
-                 with `member add`, let it pass requests on to them with \
-                 --discovery-fallback=proxy, or found another cluster by a new URL"
+                "all expected members have already registered at {url}; add this member with \
+                 `member add`, run it as a proxy with --discovery-fallback=proxy, or create \
+                 another cluster with a new discovery URL"
             ),
             Self::DuplicateId => format!(
-                "a member with these peer URLs has registered at {url} before: start it with its \
-                 data directory, or found the cluster anew by a new URL"
+                "a member with these peer URLs has already registered at {url}; start it with its \
+                 data directory, or create a new cluster with a new discovery URL"
             ),
             Self::DuplicateName => format!(
-                "two members have registered at {url} with one name: give each its own --name, \
-                 and found the cluster by a new URL"
+                "two members have registered at {url} with the same name; give each its own \
+                 --name, and start again with a new discovery URL"
             ),
             Self::InvalidUrl => {
-                format!("{url} holds something that is no member: found the cluster by a new URL")
+                format!("{url} contains an invalid member entry; use a new discovery URL")
             }
             Self::NotTheApi => format!(
-                "what answers at {url} is no key of etcd's v2 API: the URL is mistyped, or that \
-                 etcd runs without --enable-v2"
+                "{url} does not respond like etcd's v2 keys API; check the URL, and check that \
+                 the server runs with --enable-v2"
             ),
             Self::Address(_) => {
-                format!("{url:?} is no discovery URL like http://HOST:2379/v2/keys/TOKEN")
+                format!("invalid discovery URL {url:?}; expected http://HOST:2379/v2/keys/TOKEN")
             }
-            Self::Refused(_) => format!("so says {url}"),
+            Self::Refused(_) => format!("the discovery URL is {url}"),
         }
     }
 }
 
-/// The cluster of a discovery URL.
+/// The cluster that was found at a discovery URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Found {
     pub cluster: InitialCluster,
-    /// This member had registered before, and the others may have started without it.
+    /// Whether this member had registered before, so that the others may already be running.
     pub is_late: bool,
 }
 
-/// The complete cluster of which this member, `own`, knows only itself.
+/// Registers this member (`own`) at the discovery URL, and waits for the full cluster.
 pub(crate) async fn join(config: &Config, own: &InitialCluster) -> Result<Found, UrlError> {
-    let joined = register(config, own).await;
-    let Err(error) = &joined else { return joined };
-    log_refused(config, error);
-    joined
+    let id = crate::own_id(config).to_string();
+    let joined = async { Directory::new(config, id)?.join(&own.to_string()).await };
+    joined.await.inspect_err(|error| log_refused(config, error))
 }
 
-/// The cluster of the URL, for a proxy, which is no member.
+/// Waits for the full cluster at the discovery URL without registering, as a proxy does.
 pub(crate) async fn members(config: &Config) -> Result<InitialCluster, UrlError> {
     let mut directory = Directory::new(config, String::new())?;
     let state = directory.read().await?;
     if state.is_full() { cluster_of(&state) } else { directory.complete(state).await }
 }
 
-/// Logs the lines of etcd for a start that ends here.
+/// Logs the same lines as etcd does when discovery fails.
 fn log_refused(config: &Config, error: &UrlError) {
     let url = &config.discovery_url;
     let reason = wrapped(error);
@@ -167,28 +165,21 @@ fn log_refused(config: &Config, error: &UrlError) {
     log::warn("do not reuse discovery token; generate a new one to bootstrap a cluster").emit();
 }
 
-/// The error as etcd wraps it.
+/// Formats the error with the prefix that etcd adds.
 pub(crate) fn wrapped(error: &UrlError) -> String {
     format!("failed to join discovery cluster ({error})")
 }
 
-async fn register(config: &Config, own: &InitialCluster) -> Result<Found, UrlError> {
-    let urls: Vec<String> =
-        config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect();
-    let id = member_id(&urls, &config.initial_cluster_token).to_string();
-    Directory::new(config, id)?.join(&own.to_string()).await
-}
-
-/// What the directory holds at some index.
+/// The content of the discovery directory at one index.
 struct State {
     size: usize,
-    /// By their index of creation.
+    /// The registered members, sorted by created index.
     members: Vec<Node>,
     index: u64,
 }
 
 impl State {
-    /// The first members, of whom there may be too few.
+    /// The first `size` registered members, or all of them while the cluster is incomplete.
     fn first(&self) -> &[Node] {
         &self.members[..self.members.len().min(self.size)]
     }
@@ -200,7 +191,7 @@ impl State {
 
 struct Directory {
     keys: Keys,
-    /// This member's id, which is its key; a proxy has none.
+    /// This member's ID, which is also the name of its key. Empty for a proxy.
     own: String,
     retries: u32,
 }
@@ -224,12 +215,12 @@ impl Directory {
     }
 
     async fn join(&mut self, urls: &str) -> Result<Found, UrlError> {
-        // Whether a request without a response may have added this member.
+        // Whether an unanswered request of this process may have registered the member.
         let mut has_tried = false;
         let is_late = loop {
             let state = self.check().await?;
             match state.members.iter().find(|member| member.name() == self.own) {
-                // An earlier start was interrupted, or a response was lost.
+                // Already registered: an earlier start was interrupted, or a response was lost.
                 Some(member) if member.value == urls => break state.is_full() && !has_tried,
                 Some(_) => return Err(UrlError::DuplicateId),
                 None => {}
@@ -248,21 +239,21 @@ impl Directory {
         Ok(Found { cluster: self.complete(state).await?, is_late })
     }
 
-    /// The state, unless the cluster is full without this member.
+    /// Reads the directory. Fails if the cluster is full without this member.
     async fn check(&mut self) -> Result<State, UrlError> {
         let state = self.read().await?;
         let is_in = state.first().iter().any(|member| member.name() == self.own);
         if state.is_full() && !is_in { Err(UrlError::Full) } else { Ok(state) }
     }
 
-    /// The same for a waiting process, member or proxy.
+    /// Rereads the directory while waiting for the cluster, and logs the members.
     async fn refresh(&mut self) -> Result<State, UrlError> {
         let state = if self.own.is_empty() { self.read().await? } else { self.check().await? };
         self.log_members(&state);
         Ok(state)
     }
 
-    /// The state; retried until the service responds.
+    /// Reads the cluster size and the members, retrying until the service responds.
     async fn read(&mut self) -> Result<State, UrlError> {
         loop {
             let (path, failure) = match self.keys.get(SIZE).await {
@@ -293,7 +284,7 @@ impl Directory {
 
     async fn register(&self, urls: &str) -> Result<(), Failure> {
         let created = self.keys.create(&self.own, urls).await?.created;
-        // Another member of the service may lag behind the one that added this member.
+        // Wait until the key is visible: the server that answers reads may lag behind the write.
         self.keys.watch(&self.own, false, created).await?;
         Ok(())
     }
@@ -344,13 +335,13 @@ impl Directory {
         self.line(log::info(msg)).field(field, member.name()).emit();
     }
 
-    /// A request failed: it is retried after a pause.
+    /// Logs a failed request, and sleeps before it is retried.
     async fn retry_after_loss(&mut self, reason: &str, step: &str) {
         self.line(log::warn("lost the discovery server")).field("error", reason).emit();
         self.pause(step).await;
     }
 
-    /// Waits before the next attempt: without end, as the operator decides when to give up.
+    /// Sleeps before the next attempt. There is no retry limit: the operator decides when to stop.
     async fn pause(&mut self, reason: &str) {
         self.retries = self.retries.saturating_add(1);
         let pause = pause_after(self.retries);
@@ -391,7 +382,7 @@ fn state(size: usize, directory: Node, index: u64) -> State {
     State { size, members, index }
 }
 
-/// Adds the member of an event, unless it is known or was deleted.
+/// Adds the member from a watch event, unless it is a duplicate or the event is a deletion.
 fn add(members: &mut Vec<Node>, node: &Node) -> bool {
     let is_new = !node.value.is_empty() && members.iter().all(|known| known.key != node.key);
     if is_new {
@@ -416,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_to_come_are_the_cluster() {
+    fn the_first_registered_members_form_the_cluster() {
         let nodes = vec![
             node("9", 7, "c=http://127.0.0.1:3"),
             node(CONFIG, 1, ""),
@@ -433,13 +424,13 @@ mod tests {
     fn an_event_adds_a_member_once() {
         let mut members = vec![node("7", 3, "a=http://127.0.0.1:1")];
         assert!(!add(&mut members, &node("7", 3, "a=http://127.0.0.1:1")));
-        assert!(!add(&mut members, &node("8", 5, "")), "it is gone");
+        assert!(!add(&mut members, &node("8", 5, "")), "the event is a deletion");
         assert!(add(&mut members, &node("9", 6, "b=http://127.0.0.1:2")));
         assert_eq!(members.len(), 2);
     }
 
     #[test]
-    fn a_cluster_that_cannot_be_is_refused() {
+    fn an_invalid_cluster_is_rejected() {
         for (second, error) in [
             ("a=http://127.0.0.1:2", UrlError::DuplicateName),
             ("b=nonsense", UrlError::InvalidUrl),

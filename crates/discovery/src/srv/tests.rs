@@ -1,4 +1,4 @@
-//! Clusters from the records of a DNS server in the test.
+//! Tests SRV discovery against a mock DNS server.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use super::*;
 
 const DOMAIN: &str = "example.com";
 
-/// The records of a zone: a service, a host, a port.
+/// The SRV records of a zone, each as service, host and port.
 type Zone = Vec<(&'static str, &'static str, u16)>;
 
-/// A DNS server: its records depend on how often it was asked for HTTP members.
+/// Starts a mock DNS server. `zone` receives the number of lookups that have completed so far.
 async fn server(zone: impl Fn(usize) -> Zone + Send + 'static) -> SocketAddr {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = socket.local_addr().expect("an address");
@@ -36,7 +36,7 @@ async fn server(zone: impl Fn(usize) -> Zone + Send + 'static) -> SocketAddr {
     address
 }
 
-/// The first label of the name that is asked for, and where the question ends.
+/// Returns the first label of the queried name, and the offset at which the question ends.
 fn service_of(asked: &[u8]) -> (String, usize) {
     let mut at = 12;
     while asked[at] != 0 {
@@ -58,7 +58,7 @@ fn response(asked: &[u8], records: &[(&str, &str, u16)]) -> Vec<u8> {
             target.extend(label.as_bytes());
         }
         target.push(0);
-        // The name is the question's, the kind SRV, the class IN, the time to live 60 s.
+        // A pointer to the question's name, type SRV, class IN, and a TTL of 60 seconds.
         response.extend([0xc0, 12, 0, 33, 0, 1, 0, 0, 0, 60]);
         response.extend((6 + target.len() as u16).to_be_bytes());
         response.extend([0, 0, 0, 0]);
@@ -92,7 +92,7 @@ async fn found(config: Config, zone: Zone) -> Result<String, String> {
 }
 
 #[tokio::test]
-async fn the_record_with_the_own_address_has_the_own_name() {
+async fn the_record_with_the_local_address_gets_the_local_name() {
     let zone = vec![
         ("_etcd-server", "127.0.0.3", 1),
         ("_etcd-server", "127.0.0.1", 1),
@@ -108,7 +108,7 @@ async fn the_record_with_the_own_address_has_the_own_name() {
 }
 
 #[tokio::test]
-async fn both_services_count_and_bear_the_name() {
+async fn both_services_are_queried_with_the_name_suffix() {
     let zone = vec![
         ("_etcd-server-ssl-a", "127.0.0.1", 1),
         ("_etcd-server-a", "127.0.0.2", 1),
@@ -119,7 +119,7 @@ async fn both_services_count_and_bear_the_name() {
 }
 
 #[tokio::test]
-async fn the_own_record_under_the_other_scheme_is_not_taken() {
+async fn a_local_record_with_the_wrong_scheme_is_skipped() {
     let zone = vec![("_etcd-server", "127.0.0.1", 1)];
     let refused = found(config("m", "https://127.0.0.1:1", ""), zone).await.expect_err("refused");
     let (_, http) = refused.split_once('\n').expect("one line for each service");
@@ -143,12 +143,12 @@ async fn a_domain_without_records_is_refused_in_etcds_words() {
 }
 
 #[tokio::test]
-async fn records_that_come_late_are_waited_for_and_not_for_ever() {
+async fn late_records_are_retried_a_limited_number_of_times() {
     let zone = |look| match look {
         0 => Vec::new(),
-        // One's own is not there yet.
+        // This member's own record does not exist yet.
         1 => vec![("_etcd-server", "127.0.0.1", 1)],
-        // The other's address is not there yet. The system's resolver asks nobody for such a name.
+        // The other member's host does not resolve yet. An invalid name fails without a DNS query.
         2 => vec![("_etcd-server", "127.0.0.2", 1), ("_etcd-server", "-no-host", 1)],
         _ => vec![("_etcd-server", "127.0.0.2", 1), ("_etcd-server", "127.0.0.1", 1)],
     };
