@@ -23,7 +23,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// dial returns a plain gRPC connection to the proxy. Unlike etcd's client, it repeats no call.
+// dial returns a plain gRPC connection to the proxy. Unlike etcd's client, it never retries a call.
 func (p *proxy) dial(options ...grpc.DialOption) *grpc.ClientConn {
 	p.t.Helper()
 	options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -36,14 +36,14 @@ func (p *proxy) dial(options ...grpc.DialOption) *grpc.ClientConn {
 	return conn
 }
 
-// proxyContext bounds a test of the proxy, so that a call that hangs fails it.
+// proxyContext returns a context with a timeout, so that a hanging call fails the test.
 func proxyContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// succeeds returns a function that fails the test if the call whose results it gets has failed.
+// succeeds returns a function that takes a call's results and fails the test if the call returned an error.
 func succeeds(t *testing.T) func(any, error) {
 	return func(_ any, err error) {
 		t.Helper()
@@ -66,7 +66,7 @@ func openProxyWatch(t *testing.T, ctx context.Context, conn *grpc.ClientConn) pr
 	return proxyWatch{t, stream}
 }
 
-// request asks for a watcher, and does not wait for the response.
+// request sends a watch create request without waiting for the response.
 func (w proxyWatch) request(create *pb.WatchCreateRequest) {
 	w.t.Helper()
 	succeeds(w.t)(nil, w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}))
@@ -85,7 +85,7 @@ func (w proxyWatch) next() *pb.WatchResponse {
 	return response
 }
 
-// create adds a watcher of a key, from now on.
+// create adds a watcher for future changes of a key.
 func (w proxyWatch) create(key string) proxyWatch {
 	w.t.Helper()
 	w.request(&pb.WatchCreateRequest{Key: b(key)})
@@ -95,7 +95,7 @@ func (w proxyWatch) create(key string) proxyWatch {
 	return w
 }
 
-// expect fails the test unless the next response is one event of this key.
+// expect fails the test unless the next response has exactly one event, for this key.
 func (w proxyWatch) expect(key string) {
 	w.t.Helper()
 	if response := w.next(); len(response.Events) != 1 || string(response.Events[0].Kv.Key) != key {
@@ -117,8 +117,8 @@ func memberBehind(t *testing.T, ctx context.Context, c *harness.Cluster, conn *g
 	return nil
 }
 
-// TestGrpcProxyLearner has a learner as the endpoint that follows each voter. When the voter in use fails, the proxy
-// passes over the learner, and no client sees its refusal.
+// TestGrpcProxyLearner lists a learner after each voter in the endpoints. When the current voter fails, the proxy must
+// skip the learner without any client seeing the learner's error.
 func TestGrpcProxyLearner(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, mix("QQQ").kinds(), "--strict-reconfig-check=false")
@@ -141,8 +141,8 @@ func TestGrpcProxyLearner(t *testing.T) {
 	watch.expect("k")
 }
 
-// repairingMember acts as a member that starts a repair on demand: from then on it refuses calls as a learner does,
-// and its open streams stay silent. A real repair is over too soon for a test.
+// repairingMember is a mock member that can be switched into repair. It then rejects calls as a learner does, and its
+// open streams go silent. A real repair finishes too quickly to test.
 type repairingMember struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
@@ -185,8 +185,8 @@ func (m *repairingMember) Watch(stream pb.Watch_WatchServer) error {
 	}
 }
 
-// TestGrpcProxyMemberUnderRepair has the proxy learn of a second member by auto-sync, and move a watch there when the
-// first one starts a repair. The endpoints that auto-sync adds and removes are logged.
+// TestGrpcProxyMemberUnderRepair checks that the proxy discovers a second member by auto-sync, logs the changed
+// endpoints, and moves a watch to that member when the first member starts a repair.
 func TestGrpcProxyMemberUnderRepair(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours)
@@ -215,8 +215,8 @@ func TestGrpcProxyMemberUnderRepair(t *testing.T) {
 	p.until(fmt.Sprintf(`"auto-sync removed an endpoint","endpoint":%q`, address))
 }
 
-// TestGrpcProxyStreamsMove cuts the member in use off from the others, while its connections to the proxy stay open.
-// Watches and renewals continue at another member, and calls that only the client can repeat end.
+// TestGrpcProxyStreamsMove partitions the current member from its peers but not from the proxy. Watches and lease
+// renewals must continue on another member, and calls that only the client can retry must fail.
 func TestGrpcProxyStreamsMove(t *testing.T) {
 	t.Parallel()
 	for _, namespace := range []string{"", "ns/"} {
@@ -227,7 +227,7 @@ func TestGrpcProxyStreamsMove(t *testing.T) {
 			ctx, conn, must := proxyContext(t), p.dial(), succeeds(t)
 			kv, leases, locks := pb.NewKVClient(conn), pb.NewLeaseClient(conn), lockpb.NewLockClient(conn)
 			used := memberBehind(t, ctx, c, conn)
-			// The others keep their leader, so the proxy has to move only once.
+			// Move leadership away first, so that the proxy has to fail over only once.
 			c.MoveLeader(c.Others(used)[0])
 			for id := range int64(2) {
 				must(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id + 1, TTL: 600}))

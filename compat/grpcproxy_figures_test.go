@@ -13,8 +13,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestGrpcProxyFigures measures what a call costs etcd's proxy and ours, in turns before one member of
-// etcd. COMPAT_PROXY_CALLS is how many calls a turn has; by default so few that the figures mean nothing.
+// TestGrpcProxyFigures measures the cost of a call through etcd's proxy and ours, alternating in front of one etcd
+// member. COMPAT_PROXY_CALLS sets the calls per round; the default is too small for meaningful figures.
 func TestGrpcProxyFigures(t *testing.T) {
 	calls, err := strconv.Atoi(os.Getenv("COMPAT_PROXY_CALLS"))
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// enableProxyUsers enables authentication with root, and with ann and bob, who may use the keys that begin with a.
-// Each password is the user's name.
+// enableProxyUsers enables authentication and adds root, ann and bob. Ann and bob may access keys with the prefix "a".
+// Each password equals the user's name.
 func enableProxyUsers(t *testing.T, ctx context.Context, m *harness.Member) {
 	t.Helper()
 	client, must := m.Client(), succeeds(t)
@@ -35,7 +35,7 @@ func enableProxyUsers(t *testing.T, ctx context.Context, m *harness.Member) {
 	must(client.AuthEnable(ctx))
 }
 
-// loggedIn returns a context with a new token of a user.
+// loggedIn logs in as a user and returns a context that carries the new token.
 func loggedIn(t *testing.T, ctx context.Context, conn *grpc.ClientConn, user string) context.Context {
 	t.Helper()
 	response, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: user, Password: user})
@@ -43,7 +43,8 @@ func loggedIn(t *testing.T, ctx context.Context, conn *grpc.ClientConn, user str
 	return metadata.AppendToOutgoingContext(ctx, "token", response.Token)
 }
 
-// TestGrpcProxyStreamLimit has far more watches, tokens and observers than a connection to the member has streams.
+// TestGrpcProxyStreamLimit opens far more watches, with many tokens, and observers than one connection to the member
+// has streams.
 func TestGrpcProxyStreamLimit(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
@@ -59,7 +60,7 @@ func TestGrpcProxyStreamLimit(t *testing.T) {
 			for n := range watchers {
 				watches = append(watches, openProxyWatch(t, ctx, conn).create(fmt.Sprint("k", n)))
 			}
-			// Two streams carry the watchers, and the proxy has one of its own.
+			// Expect two streams for the watchers and one for the proxy's leader check.
 			if streams := metricOf(t, m.ClientURL()+"/metrics", "etcd_debugging_mvcc_watch_stream_total"); streams > 3 {
 				t.Errorf("%d watchers take %v streams", watchers, streams)
 			}
@@ -91,7 +92,8 @@ func TestGrpcProxyStreamLimit(t *testing.T) {
 	}
 }
 
-// TestGrpcProxyHealthWithUsers has both health checks pass while authentication is enabled, and fail without the member.
+// TestGrpcProxyHealthWithUsers checks that both health checks pass with authentication enabled, and fail when the
+// member is down.
 func TestGrpcProxyHealthWithUsers(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
@@ -115,8 +117,8 @@ func TestGrpcProxyHealthWithUsers(t *testing.T) {
 	}
 }
 
-// TestGrpcProxyWatchPermissions has two users watch the same key. A watch outlives its token, and ends only for the
-// user who loses the permission.
+// TestGrpcProxyWatchPermissions lets two users watch the same key. A watch must survive the expiry of its token, and
+// end only for the user who loses the permission.
 func TestGrpcProxyWatchPermissions(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, cheap...)
@@ -127,7 +129,7 @@ func TestGrpcProxyWatchPermissions(t *testing.T) {
 	ann := openProxyWatch(t, loggedIn(t, ctx, conn, "ann"), conn).create("a")
 	bob := openProxyWatch(t, loggedIn(t, ctx, conn, "bob"), conn).create("a")
 
-	// A refusal leaves the other watchers on the stream to the member alone.
+	// A rejected watcher must not disturb the other watchers on the same stream to the member.
 	ann.request(&pb.WatchCreateRequest{Key: b("z")})
 	if response := ann.next(); !response.Created || !strings.Contains(response.CancelReason, "permission denied") {
 		t.Errorf("ann's watcher of z gets %v", response)
@@ -146,7 +148,7 @@ func TestGrpcProxyWatchPermissions(t *testing.T) {
 	}
 }
 
-// TestGrpcProxyNamespace checks the methods with keys that etcdctl does not call, and one that the proxy does not know.
+// TestGrpcProxyNamespace checks the namespace on methods that etcdctl never calls, and on an unknown method.
 func TestGrpcProxyNamespace(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours)
@@ -167,7 +169,7 @@ func TestGrpcProxyNamespace(t *testing.T) {
 		return keys
 	}
 	must(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 600}))
-	// These have the same names as the keys in the namespace.
+	// These keys have the same names as the namespaced keys, but lie outside the namespace.
 	must(direct.Put(ctx, "e/1", "outside", clientv3.WithLease(1)))
 	must(direct.Put(ctx, "l/1", "outside"))
 
@@ -206,7 +208,7 @@ func TestGrpcProxyNamespace(t *testing.T) {
 	must(elections.Resign(ctx, &electionpb.ResignRequest{Leader: won.Leader}))
 	equal("the keys that remain", stored(), "[e/1=outside l/1=outside]")
 
-	// Without the member, only the proxy itself can give this status.
+	// With the member down, this status can only come from the proxy itself.
 	m.Kill()
 	err = conn.Invoke(ctx, "/etcdserverpb.KV/Future", &pb.RangeRequest{Key: b("e/1")}, &pb.RangeResponse{})
 	if status.Code(err) != codes.Unimplemented {
@@ -214,8 +216,8 @@ func TestGrpcProxyNamespace(t *testing.T) {
 	}
 }
 
-// TestGrpcProxyProgressAfterHistory requests progress just before it creates a watcher with history. A notification
-// that follows the creation must not overtake that history.
+// TestGrpcProxyProgressAfterHistory requests progress just before creating a watcher at an old revision. A progress
+// notification that arrives after the creation must not overtake that watcher's old events.
 func TestGrpcProxyProgressAfterHistory(t *testing.T) {
 	t.Parallel()
 	const rounds, writes = 20, 5
@@ -242,7 +244,8 @@ func TestGrpcProxyProgressAfterHistory(t *testing.T) {
 	}
 }
 
-// TestGrpcProxyCreateWithBacklog has a client that does not read. Its further watchers start when it asks for them.
+// TestGrpcProxyCreateWithBacklog checks that new watchers start immediately even if their client has a backlog of
+// unread events.
 func TestGrpcProxyCreateWithBacklog(t *testing.T) {
 	t.Parallel()
 	const writes, added = 40, 3
@@ -256,7 +259,7 @@ func TestGrpcProxyCreateWithBacklog(t *testing.T) {
 		succeeds(t)(kv.Put(ctx, &pb.PutRequest{Key: b("big"), Value: make([]byte, 100_000)}))
 		quick.expect("big")
 	}
-	// The proxy has one watcher of its own, and each of the clients has one now.
+	// Expect one watcher for the proxy's leader check, and one for each client.
 	eventually(t, "the slow client has a backlog", func() bool { return watchersOf(t, m) == 3 })
 	for n := range added {
 		watch.request(&pb.WatchCreateRequest{Key: b(fmt.Sprint("k", n))})
@@ -271,8 +274,8 @@ func TestGrpcProxyCreateWithBacklog(t *testing.T) {
 	}
 }
 
-// TestGrpcProxyFragments has two watchers of one stream whose responses the member splits. Nothing may come between
-// the fragments of a response, because etcd's client would drop it.
+// TestGrpcProxyFragments runs two watchers with fragmented responses on one stream. No other response may arrive
+// between the fragments of a response, because etcd's client would drop it.
 func TestGrpcProxyFragments(t *testing.T) {
 	t.Parallel()
 	const keys = 8

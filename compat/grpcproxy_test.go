@@ -29,7 +29,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// proxy is a gRPC proxy under way.
+// proxy is a running gRPC proxy process.
 type proxy struct {
 	t       testing.TB
 	address string
@@ -37,7 +37,7 @@ type proxy struct {
 	cmd     *exec.Cmd
 }
 
-// startProxy starts `grpc-proxy` of a product in front of endpoints.
+// startProxy starts `grpc-proxy` from the given binary in front of the endpoints.
 func startProxy(t testing.TB, bin string, endpoints []string, flags ...string) *proxy {
 	t.Helper()
 	p := &proxy{t: t, address: host(harness.FreePort()), log: filepath.Join(t.TempDir(), "proxy.log")}
@@ -67,7 +67,7 @@ func startProxy(t testing.TB, bin string, endpoints []string, flags ...string) *
 	return p
 }
 
-// until waits for a text in the proxy's log.
+// until waits until the proxy's log contains a text.
 func (p *proxy) until(what string) {
 	p.t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
@@ -81,7 +81,7 @@ func (p *proxy) until(what string) {
 	}
 }
 
-// TestGrpcProxyWords compares help and refusals of `etcd grpc-proxy` and ours.
+// TestGrpcProxyWords compares the flags and startup errors of `etcd grpc-proxy` with ours.
 func TestGrpcProxyWords(t *testing.T) {
 	t.Parallel()
 	bins := gatewayBins(t)
@@ -104,21 +104,21 @@ func TestGrpcProxyWords(t *testing.T) {
 	}
 }
 
-// notByProxy are the cases that a proxy changes, or that take long and ask for what members alone decide.
+// notByProxy lists the cases to skip: a proxy changes their result, or they are slow and test only the member.
 var notByProxy = map[string]bool{
-	"wire/larger than the limit":                                     true, // of 4 MiB it says itself that it is too long
+	"wire/larger than the limit":                                     true, // the proxy rejects 4 MiB itself
 	"compact/thousands of revisions":                                 true,
 	"watch/catching up in batches of 1000 revisions":                 true,
 	"watch history/a response has 1000 revisions of what is watched": true,
 	"watch history/filtered revisions count":                         true,
 }
 
-// TestGrpcProxyCases runs the cases that clients of a member notice once more: real etcd answers its
-// clients itself, and in front of ours is the proxy.
+// TestGrpcProxyCases reruns the client comparison cases. Clients talk directly to etcd, and to Quorate through the
+// proxy.
 func TestGrpcProxyCases(t *testing.T) {
 	t.Parallel()
 	p := launchPair(t)
-	// The member's own list of members, and its own word on what is too long.
+	// Let the member itself answer MemberList and reject oversized requests.
 	flags := []string{"--advertise-client-url=", "--max-send-bytes=16777216"}
 	p[harness.Ours].Door = startProxy(t, gatewayBins(t)[1], []string{p[harness.Ours].Endpoint()}, flags...).address
 	for _, one := range harness.Draw(t, len(cases)/3, cases...) {
@@ -129,8 +129,8 @@ func TestGrpcProxyCases(t *testing.T) {
 	}
 }
 
-// lostAndDoubled judges what a watcher of keys with numbers as values was told: all of them, in order, once.
-func lostAndDoubled(values []int64, last int64) error {
+// checkSequence checks that a watcher received every numbered value exactly once and in order.
+func checkSequence(values []int64, last int64) error {
 	for i, value := range values {
 		if value != int64(i) {
 			return fmt.Errorf("event %d has the number %d", i, value)
@@ -142,14 +142,14 @@ func lostAndDoubled(values []int64, last int64) error {
 	return nil
 }
 
-// TestGrpcProxyManyWatches has 5,000 clients' watches of the same keys cost the member one.
+// TestGrpcProxyManyWatches checks that 5,000 watches of the same keys become a single watch at the member.
 func TestGrpcProxyManyWatches(t *testing.T) {
 	t.Parallel()
 	const streams, each = 50, 100
 	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
 		m := harness.Launch(t, kind, cheap...)
 		p := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()})
-		// The proxy itself watches whether there is a leader.
+		// The proxy's leader check accounts for one watcher.
 		const before = 1
 		for deadline := time.Now().Add(30 * time.Second); watchersOf(t, m) != before; time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(deadline) {
@@ -206,13 +206,13 @@ func TestGrpcProxyManyWatches(t *testing.T) {
 	}
 }
 
-// watchersOf is how many watchers a member has, by its metrics.
+// watchersOf reads the number of watchers from a member's metrics.
 func watchersOf(t *testing.T, m *harness.Member) int {
 	t.Helper()
 	return int(metricOf(t, m.ClientURL()+"/metrics", "etcd_debugging_mvcc_watcher_total"))
 }
 
-// metricOf is the value of a metric without labels.
+// metricOf returns the value of a metric that has no labels.
 func metricOf(t *testing.T, url, name string) float64 {
 	t.Helper()
 	answer, err := http.Get(url)
@@ -237,8 +237,8 @@ func metricOf(t *testing.T, url, name string) float64 {
 	return 0
 }
 
-// TestGrpcProxyKilledMembers kills and restarts the members behind the proxy under load. Watchers through it, among
-// them one that reads slowly and some that come late and want history, are told every event once and in order.
+// TestGrpcProxyKilledMembers kills and restarts the members behind the proxy under load. Every watcher must receive
+// each event once and in order, including a slow reader and late watchers that start at old revisions.
 func TestGrpcProxyKilledMembers(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, mix("QEQ").kinds())
@@ -267,7 +267,7 @@ func TestGrpcProxyKilledMembers(t *testing.T) {
 					return
 				}
 				for _, event := range response.Events {
-					// Long values fill the buffers of whoever reads slowly.
+					// The values are padded so that they fill the buffers of a slow reader.
 					number, _, _ := strings.Cut(string(event.Kv.Value), " ")
 					value, err := strconv.ParseInt(number, 10, 64)
 					if err != nil {
@@ -283,7 +283,7 @@ func TestGrpcProxyKilledMembers(t *testing.T) {
 					time.Sleep(20 * time.Millisecond)
 				}
 			}
-			if err := lostAndDoubled(values, last); err != nil {
+			if err := checkSequence(values, last); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
 		}()
@@ -303,7 +303,7 @@ func TestGrpcProxyKilledMembers(t *testing.T) {
 			c.Start(c.Members[n/500])
 			watch(fmt.Sprint("history from ", n), false, clientv3.WithRev(first))
 		}
-		// The value says how often a write that nobody knows the end of was made: once.
+		// Retry conditionally, so that a write with an unknown outcome is applied exactly once.
 		for {
 			q, done := context.WithTimeout(ctx, 10*time.Second)
 			answer, err := client.Txn(q).If(clientv3.Compare(clientv3.Version("n"), "=", n)).Then(clientv3.OpPut("n", fmt.Sprint(n, " ", filler))).Commit()
@@ -323,11 +323,11 @@ func TestGrpcProxyKilledMembers(t *testing.T) {
 	p.until("asking another member")
 }
 
-// hexIDs are ids of leases and members, which each cluster chooses for itself.
+// hexIDs matches lease and member IDs, which differ between clusters.
 var hexIDs = regexp.MustCompile(`\b[0-9a-f]{9,20}\b`)
 
-// TestGrpcProxyLines has the real etcdctl say the same lines through etcd's proxy and ours, before members of both
-// products, with a namespace and without.
+// TestGrpcProxyLines runs the same etcdctl commands through etcd's proxy and ours and compares the output. It covers
+// both etcd and Quorate members, with and without a namespace.
 func TestGrpcProxyLines(t *testing.T) {
 	t.Parallel()
 	bins := gatewayBins(t)
@@ -352,7 +352,7 @@ func TestGrpcProxyLines(t *testing.T) {
 				for _, line := range lines {
 					patience := 30 * time.Second
 					if strings.HasPrefix(line, "elect") {
-						patience = time.Second // it never ends
+						patience = time.Second // this command never exits
 					}
 					ctx, cancel := context.WithTimeout(t.Context(), patience)
 					cmd := exec.CommandContext(ctx, etcdctl, append([]string{"--endpoints=" + p.address}, strings.Fields(line)...)...)
@@ -360,7 +360,7 @@ func TestGrpcProxyLines(t *testing.T) {
 					var stderr strings.Builder
 					stdout := &begun{then: func() {
 						if strings.HasPrefix(line, "watch") {
-							time.AfterFunc(time.Second, cancel) // nor does this, but all that it prints comes at once
+							time.AfterFunc(time.Second, cancel) // this never exits either, but prints everything at once
 						}
 					}}
 					cmd.Stdout, cmd.Stderr = stdout, &stderr
@@ -388,7 +388,7 @@ func TestGrpcProxyLines(t *testing.T) {
 	}
 }
 
-// begun calls a function when the first output comes.
+// begun is a writer that collects output and calls a function on the first write.
 type begun struct {
 	text strings.Builder
 	then func()
@@ -401,10 +401,10 @@ func (b *begun) Write(p []byte) (int, error) {
 	return b.text.Write(p)
 }
 
-// tookTimes are how long something took.
+// tookTimes matches the durations in etcdctl's output.
 var tookTimes = regexp.MustCompile(`took = [0-9.µm]+s`)
 
-// TestGrpcProxyUsers has two users with their own tokens: neither is told by cache or watch what the other may read.
+// TestGrpcProxyUsers checks that neither the cache nor a merged watch leaks one user's keys to another user.
 func TestGrpcProxyUsers(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
@@ -474,7 +474,7 @@ func TestGrpcProxyUsers(t *testing.T) {
 	}
 }
 
-// TestGrpcProxyTLS has TLS with certificates on both sides of the proxy, of which one is replaced while it runs.
+// TestGrpcProxyTLS uses mutual TLS on both sides of the proxy, and replaces a certificate while the proxy runs.
 func TestGrpcProxyTLS(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -507,7 +507,7 @@ func TestGrpcProxyTLS(t *testing.T) {
 			t.Errorf("%s: the watch tells %v, %v", kind, answer, answer.Err())
 		}
 		if conn, err := tls.Dial("tcp", p.address, &tls.Config{RootCAs: roots}); err == nil {
-			// With TLS 1.3 the refusal comes with the first byte.
+			// With TLS 1.3, the client sees the rejection only on its first read.
 			conn.SetDeadline(time.Now().Add(10 * time.Second))
 			if _, err := conn.Read(make([]byte, 1)); err == nil {
 				t.Errorf("%s: a client without a certificate is served", kind)
@@ -541,7 +541,7 @@ func TestGrpcProxyTLS(t *testing.T) {
 	}
 }
 
-// TestGrpcProxySilentMember stops the process of a member, whose connections stay open: the next one is asked.
+// TestGrpcProxySilentMember suspends a member, whose connections stay open, and expects a failover to the next member.
 func TestGrpcProxySilentMember(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, mix("QQQ").kinds())
@@ -586,7 +586,7 @@ func TestGrpcProxySilentMember(t *testing.T) {
 	p.until("the member does not answer")
 }
 
-// TestProxiesBySRV has both proxies find members by the SRV records of a domain.
+// TestProxiesBySRV checks that the gRPC proxy and the gateway find members through DNS SRV records.
 func TestProxiesBySRV(t *testing.T) {
 	t.Parallel()
 	dns := startDNS(t)
@@ -625,8 +625,8 @@ func TestProxiesBySRV(t *testing.T) {
 	}
 }
 
-// TestGrpcProxySlowClient has a client that does not read while others are told of 30 MB of changes. It holds them up
-// in nothing, gets a watch of its own at the member, and is told everything once it reads.
+// TestGrpcProxySlowClient sends 30 MB of events while one client does not read. That client must not delay the others,
+// must get its own watch at the member, and must receive every event once it reads.
 func TestGrpcProxySlowClient(t *testing.T) {
 	t.Parallel()
 	const writes = 3000
@@ -635,7 +635,7 @@ func TestGrpcProxySlowClient(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	watch := func() pb.Watch_WatchClient {
-		// A thousand revisions come in one message.
+		// Raise the size limit, because one message carries up to a thousand revisions.
 		long := grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31 - 1))
 		conn, err := grpc.NewClient("passthrough:///"+p.address, grpc.WithTransportCredentials(insecure.NewCredentials()), long)
 		if err != nil {
@@ -666,7 +666,7 @@ func TestGrpcProxySlowClient(t *testing.T) {
 				values = append(values, event.Kv.Version-1)
 			}
 		}
-		return lostAndDoubled(values, writes-1)
+		return checkSequence(values, writes-1)
 	}
 	slow, quick := watch(), watch()
 	done := make(chan error, 1)
@@ -682,7 +682,7 @@ func TestGrpcProxySlowClient(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Errorf("the quick client: %v", err)
 	}
-	const alone = 3 // one of the proxy itself, the group's, and that of the slow client
+	const alone = 3 // the watches of the leader check, the group and the slow client
 	if now := watchersOf(t, m); now != alone {
 		t.Errorf("the member has %d watchers, not %d", now, alone)
 	}
@@ -696,8 +696,8 @@ func TestGrpcProxySlowClient(t *testing.T) {
 	}
 }
 
-// TestGrpcProxyCache reads from the cache, and never what is older than a write through the proxy, or than what was
-// told of the same key before.
+// TestGrpcProxyCache checks that reads hit the cache, but are never older than a write through the proxy or an earlier
+// response for the same key.
 func TestGrpcProxyCache(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, cheap...)
@@ -739,7 +739,7 @@ func TestGrpcProxyCache(t *testing.T) {
 		read("a linearizable read", 2*n+1)
 		read("after that was told", 2*n+1, serializable)
 	}
-	if hits() < 50 { // a pause of a second between two reads is no hit
+	if hits() < 50 { // allow for misses, because entries expire after a second
 		t.Errorf("%v of 300 reads came from the cache", hits())
 	}
 	put(direct, 1000)
@@ -752,7 +752,7 @@ func TestGrpcProxyCache(t *testing.T) {
 	}
 }
 
-// TestGrpcProxyLeaderLost has a watch that wants a leader end when there is none, and others stay.
+// TestGrpcProxyLeaderLost checks that losing the leader ends the watches that require a leader, and no others.
 func TestGrpcProxyLeaderLost(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, mix("QEQ").kinds())

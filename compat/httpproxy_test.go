@@ -25,8 +25,7 @@ import (
 // proxyKinds are the products whose HTTP proxies are compared.
 var proxyKinds = []harness.Kind{harness.Real34, harness.Ours}
 
-// fakeMember is a member as a proxy sees it: a peer port that names client URLs, and a client port that
-// answers as a test wants.
+// fakeMember starts a mock peer port whose member list reports the given client URLs.
 func fakeMember(t *testing.T, clients ...string) (peerURL string) {
 	t.Helper()
 	peer := httptest.NewUnstartedServer(nil)
@@ -48,7 +47,7 @@ func fakeClients(t *testing.T, answer http.HandlerFunc) string {
 	return server.URL
 }
 
-// startHTTPProxy starts a proxy of a product, and waits until it listens.
+// startHTTPProxy starts the HTTP proxy of etcd or Quorate, and waits until it listens.
 func startHTTPProxy(t *testing.T, kind harness.Kind, flags ...string) *harness.Member {
 	t.Helper()
 	m := harness.NewMember(kind, t.TempDir())
@@ -64,7 +63,7 @@ func startHTTPProxy(t *testing.T, kind harness.Kind, flags ...string) *harness.M
 	return m
 }
 
-// bothProxies starts a proxy of each product before one peer URL.
+// bothProxies starts etcd's proxy and ours, both pointing at the same peer URL.
 func bothProxies(t *testing.T, peerURL string, flags ...string) [2]*harness.Member {
 	t.Helper()
 	var proxies [2]*harness.Member
@@ -74,8 +73,8 @@ func bothProxies(t *testing.T, peerURL string, flags ...string) [2]*harness.Memb
 	return proxies
 }
 
-// exchange sends raw lines on a connection of its own, and returns the answer: headers sorted and each
-// value once, as etcd's proxy repeats what a member has said already.
+// exchange sends a raw HTTP request on a new connection and returns the response. Headers are sorted and deduplicated,
+// because etcd's proxy repeats headers that the member has already set.
 func exchange(t *testing.T, address, head, body string) string {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
@@ -151,12 +150,12 @@ func TestHTTPProxyAnswers(t *testing.T) {
 		} {
 			var out [2]string
 			for i, proxy := range proxies {
-				// Each has keys of its own, which the other does not change.
+				// Give each proxy separate keys, so that they do not affect each other.
 				own := strings.Replace(one[0], "/v2/keys/", fmt.Sprintf("/v2/keys/p%d/", i), 1)
 				said := growing.ReplaceAllString(exchange(t, proxy.Endpoint(), own, one[1]), "${1}N")
 				said = regexp.MustCompile(`(/a/|"revision":")\d+`).ReplaceAllString(said, "${1}N")
 				if strings.Contains(own, "wait=") {
-					// etcd's proxy collects what it has, ours sends it on: the length is not known then.
+					// etcd's proxy buffers the response, but ours streams it and so sends no Content-Length.
 					said = regexp.MustCompile(`200 .*|Content-Length: .*\n`).ReplaceAllString(said, "")
 				}
 				out[i] = strings.ReplaceAll(said, fmt.Sprintf("/p%d/", i), "/")
@@ -167,7 +166,7 @@ func TestHTTPProxyAnswers(t *testing.T) {
 		}
 		var counts [2]string
 		for i, proxy := range proxies {
-			// Ours counts methods that nobody knows as one.
+			// Our proxy counts all unknown HTTP methods under the label "other".
 			lines := splitLines(strings.ReplaceAll(proxyCounts(t, proxy), `"FOO"`, `"other"`))
 			slices.Sort(lines)
 			counts[i] = joinLines(lines)
@@ -178,7 +177,7 @@ func TestHTTPProxyAnswers(t *testing.T) {
 	}
 }
 
-// proxyCounts are the counters of a proxy, without the times.
+// proxyCounts returns a proxy's counter metrics, without the durations.
 func proxyCounts(t *testing.T, proxy *harness.Member) string {
 	t.Helper()
 	var lines []string
@@ -190,7 +189,7 @@ func proxyCounts(t *testing.T, proxy *harness.Member) string {
 	return joinLines(lines)
 }
 
-// TestHTTPProxyHeaders compares what reaches a member, and what of its answer comes back.
+// TestHTTPProxyHeaders compares the headers that each proxy forwards to a member and returns to the client.
 func TestHTTPProxyHeaders(t *testing.T) {
 	t.Parallel()
 	clients := fakeClients(t, func(w http.ResponseWriter, r *http.Request) {
@@ -223,7 +222,7 @@ func TestHTTPProxyHeaders(t *testing.T) {
 	}
 }
 
-// TestHTTPProxyFailures compares the answers while no member is known, none answers and one of two does.
+// TestHTTPProxyFailures compares responses when no member is known, when none responds, and when one of two responds.
 func TestHTTPProxyFailures(t *testing.T) {
 	t.Parallel()
 	dead := "http://" + host(harness.FreePort())
@@ -259,7 +258,7 @@ func TestHTTPProxyFailures(t *testing.T) {
 	}
 }
 
-// TestHTTPProxyReadOnly compares what a read-only proxy refuses.
+// TestHTTPProxyReadOnly compares which requests a read-only proxy rejects.
 func TestHTTPProxyReadOnly(t *testing.T) {
 	t.Parallel()
 	clients := fakeClients(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "here") })
@@ -275,8 +274,8 @@ func TestHTTPProxyReadOnly(t *testing.T) {
 	}
 }
 
-// TestHTTPProxyStreams has answers in pieces pass at once, a body larger than the proxy's memory go
-// through it, and a write that may have reached a member go to no other.
+// TestHTTPProxyStreams checks that chunked responses are forwarded immediately, that a huge body is not buffered, and
+// that a write that may have reached a member is not sent to another member.
 func TestHTTPProxyStreams(t *testing.T) {
 	t.Parallel()
 	const big = 300 << 20
@@ -287,7 +286,7 @@ func TestHTTPProxyStreams(t *testing.T) {
 		case "/pieces":
 			fmt.Fprintln(w, "one")
 			_ = http.NewResponseController(w).Flush()
-			<-seen // it is there before the second one is made
+			<-seen // the client must get the first chunk before the second is written
 			fmt.Fprintln(w, "two")
 		case "/big":
 			n, err := io.Copy(io.Discard, r.Body)
@@ -334,7 +333,8 @@ type endless struct{}
 
 func (endless) Read(p []byte) (int, error) { return len(p), nil }
 
-// TestHTTPProxyItself has a member advertise the proxy's own address, and one beside it that is a member.
+// TestHTTPProxyItself checks that the proxy skips a member that advertises the proxy's own address, and uses the real
+// member.
 func TestHTTPProxyItself(t *testing.T) {
 	t.Parallel()
 	good := fakeClients(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "here") })
@@ -358,8 +358,8 @@ func TestHTTPProxyItself(t *testing.T) {
 	}
 }
 
-// TestHTTPProxyGRPC has clients of today use a cluster of etcd 3.7 through our proxy: writes, a watch and
-// a lock's session go on when the member behind it is killed.
+// TestHTTPProxyGRPC runs v3 clients through our HTTP proxy against etcd 3.7. Writes, a watch and a lock's session must
+// survive when the member in use is killed.
 func TestHTTPProxyGRPC(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Real, harness.Real, harness.Ours})
@@ -388,7 +388,7 @@ func TestHTTPProxyGRPC(t *testing.T) {
 	}
 	put := func(value string) {
 		t.Helper()
-		// What was under way when a member went is asked again.
+		// Retry, because a request that is in flight fails when its member is killed.
 		for deadline := time.Now().Add(harness.StartTimeout); ; time.Sleep(50 * time.Millisecond) {
 			_, err := client.Put(t.Context(), "k"+value, value)
 			if err == nil {
@@ -431,9 +431,8 @@ func TestHTTPProxyGRPC(t *testing.T) {
 	}
 }
 
-// TestHTTPProxyFallback has three members of ours found a cluster by a URL; the fourth becomes a proxy, and
-// is one after a restart, whatever its flags say then. So does a directory that etcd 3.4 does not start on
-// any more.
+// TestHTTPProxyFallback forms a cluster of three through a discovery URL. A fourth process must fall back to proxy
+// mode, and remain a proxy after a restart with other flags, even on a directory that etcd 3.4 would reject.
 func TestHTTPProxyFallback(t *testing.T) {
 	t.Parallel()
 	for _, kind := range v2Servers {
@@ -464,7 +463,7 @@ func TestHTTPProxyFallback(t *testing.T) {
 					file, err := os.ReadFile(filepath.Join(fourth.Dir, "proxy", "cluster"))
 					lines = append(lines, fmt.Sprintf("%s %v", file, err))
 					fourth.Kill()
-					fourth.Kind = harness.Ours // etcd 3.4 would find both directories
+					fourth.Kind = harness.Ours // etcd 3.4 rejects a directory with both member and proxy data
 				}
 				if _, err := os.Stat(filepath.Join(fourth.Dir, "member", "wal")); err == nil {
 					t.Error("the proxy has a log")
@@ -478,7 +477,7 @@ func TestHTTPProxyFallback(t *testing.T) {
 	}
 }
 
-// TestHTTPProxyCrowd has many clients use one proxy at once.
+// TestHTTPProxyCrowd sends requests from many concurrent clients through one proxy.
 func TestHTTPProxyCrowd(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours)
@@ -515,7 +514,7 @@ func TestHTTPProxyCrowd(t *testing.T) {
 	}
 }
 
-// TestHTTPProxyTLS has certificates asked for on both sides of both proxies, and at the peer port.
+// TestHTTPProxyTLS requires client certificates on both sides of each proxy, and on the peer port.
 func TestHTTPProxyTLS(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -538,10 +537,10 @@ func TestHTTPProxyTLS(t *testing.T) {
 		proxy := startHTTPProxy(t, kind, append(slices.Clone(files), "--initial-cluster="+member.Initial,
 			"--listen-client-urls="+local("https", port))...)
 		for _, caller := range []string{"good", ""} {
-			// Ours speaks HTTP/2 with who wants it.
+			// Ignore the protocol version: our proxy uses HTTP/2 if the client offers it.
 			_, said, _ := strings.Cut(fetchTLS(local("https", port)+"/version", s.config(caller)), " ")
-			// With TLS 1.3 a refusal comes when the client has begun to speak.
-			// Go's client has many texts for that, depending on how far it got.
+			// With TLS 1.3, the rejection arrives after the client has started sending, and Go's error text depends on
+			// the timing.
 			if caller == "" && strings.HasPrefix(said, "answer: ") && !strings.Contains(said, "Timeout") {
 				said = "answer: refused"
 			}

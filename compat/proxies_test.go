@@ -14,7 +14,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// peerProxy is a proxy that alone knows the names under `.members.test`: they are this machine.
+// peerProxy is an HTTP proxy that resolves names under `.members.test` to localhost. Nothing else can resolve them.
 type peerProxy struct {
 	*httptest.Server
 	tunnels, requests atomic.Int64
@@ -60,8 +60,8 @@ func newPeerProxy(t *testing.T) *peerProxy {
 	return p
 }
 
-// TestPeerProxies runs clusters whose members find each other through a proxy alone, which the
-// environment names: plain requests are passed on by it, TLS goes through it.
+// TestPeerProxies runs clusters whose members can reach each other only through the proxy in their environment. The
+// proxy forwards plain requests and tunnels TLS.
 func TestPeerProxies(t *testing.T) {
 	t.Parallel()
 	for _, m := range []mix{"QQQ", "QEQ"} {

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/tls"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -18,15 +20,18 @@ import (
 	"quorate/compat/harness"
 )
 
-// gatewayBins are etcd's binary and ours.
+// gatewayBins returns the paths of the etcd and Quorate binaries.
 func gatewayBins(t *testing.T) [2]string {
 	t.Helper()
 	tools := ownTools(t)
 	return [2]string{filepath.Join(filepath.Dir(tools.Etcdctl), "etcd"), tools.Ours}
 }
 
-// compareWords runs two programs with the same words, and compares how they end and what they say beside
-// their log.
+// gatewayTLSFlags matches the help lines for the flags that only our gateway has.
+var gatewayTLSFlags = regexp.MustCompile(`(?m)^flags: *--(cert-file|key-file|client-trusted-ca-file) string\n`)
+
+// compareWords runs two binaries with the same arguments, and compares their exit status and output. It ignores log
+// lines and the descriptions in help texts.
 func compareWords(t *testing.T, bins [2]string, words ...string) {
 	t.Helper()
 	var said [2]string
@@ -39,20 +44,23 @@ func compareWords(t *testing.T, bins [2]string, words ...string) {
 		cmd.Stdout, cmd.Stderr = &stdout, &stderr
 		_ = cmd.Run()
 		cancel()
-		lines := []string{cmd.ProcessState.String(), stdout.String()}
+		logless := ""
 		for part := range strings.Lines(stderr.String()) {
-			if !strings.HasPrefix(part, "{") { // log lines have times and places
-				lines = append(lines, part)
+			if !strings.HasPrefix(part, "{") { // skip log lines, which contain timestamps
+				logless += part
 			}
 		}
-		said[i] = strings.Join(lines, "\n")
+		said[i] = strings.Join([]string{cmd.ProcessState.String(), withoutProse(stdout.String()), withoutProse(logless)}, "\n")
+		if words[0] == "gateway" {
+			said[i] = gatewayTLSFlags.ReplaceAllString(said[i], "")
+		}
 	}
 	if said[0] != said[1] {
 		t.Errorf("%s\n%s", strings.Join(words, " "), sideBySide(said[0], said[1]))
 	}
 }
 
-// TestTCPGatewayWords compares help and refusals of `etcd gateway` and ours.
+// TestTCPGatewayWords compares the flags and startup errors of `etcd gateway` with ours.
 func TestTCPGatewayWords(t *testing.T) {
 	t.Parallel()
 	bins := gatewayBins(t)
@@ -66,8 +74,8 @@ func TestTCPGatewayWords(t *testing.T) {
 	}
 }
 
-// TestTCPGateway puts each gateway in front of two members of one cluster and a place where nobody is. One
-// member is killed: clients go on.
+// TestTCPGateway runs each gateway in front of two members and one unused port. Clients must keep working when a member
+// is killed.
 func TestTCPGateway(t *testing.T) {
 	t.Parallel()
 	for i, bin := range gatewayBins(t) {
@@ -107,7 +115,7 @@ func TestTCPGateway(t *testing.T) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 			defer cancel()
-			// What was under way when a member went is asked again.
+			// Retry, because a put that is in flight fails when its member is killed.
 			for ; ; time.Sleep(50 * time.Millisecond) {
 				if _, err := client.Put(ctx, "k", fmt.Sprint(n)); err == nil {
 					return
@@ -129,7 +137,8 @@ func TestTCPGateway(t *testing.T) {
 	}
 }
 
-// TestTCPGatewayTLS has the gateway end TLS, which etcd's cannot: clients with a certificate reach members without TLS.
+// TestTCPGatewayTLS terminates TLS at the gateway, which etcd cannot do. Only clients with a certificate may reach the
+// plain member.
 func TestTCPGatewayTLS(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -158,5 +167,18 @@ func TestTCPGatewayTLS(t *testing.T) {
 	}
 	if err := put(&tls.Config{RootCAs: roots}); err == nil {
 		t.Error("a client without a certificate is served")
+	}
+	// A watch has no deadline, so ctl keeps running until it has printed the hint for http:// on a TLS port.
+	ctl := exec.CommandContext(proxyContext(t), gatewayBins(t)[1], "ctl", "--endpoints=http://"+address, "--dial-timeout=1ms", "watch", "k")
+	ctl.Env = harness.CleanEnv()
+	stderr, err := ctl.StderrPipe()
+	s.must(err)
+	s.must(ctl.Start())
+	t.Cleanup(func() { _ = ctl.Process.Kill(); _ = ctl.Wait() })
+	lines := bufio.NewScanner(stderr)
+	for lines.Scan() && !strings.HasPrefix(lines.Text(), "Hint: ") {
+	}
+	if !strings.Contains(lines.Text(), "https://") {
+		t.Errorf("ctl does not suggest https:// for a TLS port: %q", lines.Text())
 	}
 }

@@ -1,6 +1,6 @@
-//! `quorate gateway`: the command line of the proxy that passes on connections.
+//! The command line of `quorate gateway`, the proxy that forwards TCP connections.
 //!
-//! *Absent.* The proxy itself, which is in `proxies`.
+//! *Absent.* The implementation of the proxy, which is in crate `proxies`.
 //!
 //! *Contract.* `server/etcdmain/gateway.go` of etcd v3.7.
 
@@ -8,65 +8,54 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use cli::command::Command;
-use cli::flag::{Flag, HIDDEN, Kind};
+use cli::flag::{Flag, Kind};
 use proxies::tcpproxy::{Settings, Tls};
 
 use crate::proxy;
 
 pub(crate) static GATEWAY: Command = Command {
     name: "gateway",
-    short: "gateway related command",
+    short: "Forward TCP connections from one fixed address to the members",
     commands: &[&START],
     ..Command::EMPTY
 };
 
 static START: Command = Command {
     name: "start",
-    short: "start the gateway",
+    short: "Start the TCP gateway",
+    long: "Start a gateway that forwards each client connection to a reachable member.\n\
+           Clients then need only one address, even when the members change.",
+    example: "# Offer a cluster of three members at 127.0.0.1:23790\n\
+              {tool} gateway start --endpoints m1:2379,m2:2379,m3:2379\n\
+              # Terminate TLS at the gateway\n\
+              {tool} gateway start --endpoints m1:2379 --cert-file gw.pem --key-file gw-key.pem",
     flags: &[
-        Flag::text("listen-addr", "127.0.0.1:23790", "listen address"),
-        Flag::text("discovery-srv", "", "DNS domain used to bootstrap initial cluster"),
-        Flag::text("discovery-srv-name", "", "service name to query when using DNS discovery"),
-        Flag::bool("insecure-discovery", "accept insecure SRV records"),
-        Flag::text(
-            "trusted-ca-file",
-            "",
-            "path to the client server TLS CA file for verifying the discovered endpoints when \
-             discovery-srv is provided.",
-        ),
-        Flag::new(
-            "endpoints",
-            Kind::Words,
-            "127.0.0.1:2379",
-            "comma separated etcd cluster endpoints",
-        ),
-        Flag::new(
-            "retry-delay",
-            Kind::Duration,
-            "1m0s",
-            "duration of delay before retrying failed endpoints",
-        ),
-        // Not etcd's: its gateway leaves TLS to the members.
-        Flag::text("cert-file", "", HIDDEN),
-        Flag::text("key-file", "", HIDDEN),
-        Flag::text("client-trusted-ca-file", "", HIDDEN),
+        proxy::LISTEN_ADDR,
+        proxy::ENDPOINTS,
+        proxy::SRV,
+        proxy::SRV_NAME,
+        proxy::SRV_INSECURE,
+        Flag::new("retry-delay", Kind::Duration, "1m0s", "How often failed endpoints are probed"),
+        Flag::text("trusted-ca-file", "", "Has no effect; accepted for compatibility with etcd"),
+        // etcd's gateway lacks these flags, because it always leaves TLS to the members.
+        Flag::text("cert-file", "", "Certificate for terminating TLS; members get plain traffic"),
+        Flag::text("key-file", "", "Private key for --cert-file"),
+        Flag::text("client-trusted-ca-file", "", "Require client certificates signed by this CA"),
     ],
-    // The caller of `read` runs it.
+    // `main` starts the proxy with the settings that `read` returns.
     run: Some(|_| Box::pin(async { Ok(()) })),
     ..Command::EMPTY
 };
 
-/// Reads a line that begins with `gateway`. Where there is nothing to start, everything has been
-/// printed, and the process ends with the code.
+/// Parses the arguments. After printing help or a usage error, returns the exit code instead.
 pub(crate) fn read(args: impl Iterator<Item = OsString>) -> Result<Settings, ExitCode> {
-    let values = proxy::call(args)?.values;
+    let call = proxy::call(args)?;
+    let values = &call.values;
     let text = |name: &str| values.text(name).to_owned();
     Ok(Settings {
         listen_addr: text("listen-addr"),
         endpoints: values.words("endpoints").to_vec(),
-        discovery_srv: text("discovery-srv"),
-        discovery_srv_name: text("discovery-srv-name"),
-        insecure_discovery: values.bool("insecure-discovery"),
+        discovery: proxy::domain(&call),
         retry_delay: values.duration("retry-delay"),
         tls: Tls {
             cert_file: text("cert-file"),
@@ -83,7 +72,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_read_and_has_defaults() {
+    fn help_shows_the_tls_flags() {
+        let help = cli::help::help(&[&GATEWAY, &START]);
+        for flag in ["--cert-file string", "--key-file string", "--client-trusted-ca-file string"] {
+            assert!(help.contains(flag), "{help}");
+        }
+    }
+
+    #[test]
+    fn flags_are_parsed_and_have_defaults() {
         let read = |line: &str| read(line.split(' ').map(Into::into));
         let start = read("gateway start --endpoints=http://a:1,b:2 --retry-delay 5s").unwrap();
         assert_eq!(start.endpoints, ["http://a:1", "b:2"]);

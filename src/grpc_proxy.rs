@@ -1,6 +1,6 @@
-//! `quorate grpc-proxy`: the command line of the proxy that responds for members.
+//! The command line of `quorate grpc-proxy`, the proxy that caches reads and merges watches.
 //!
-//! *Absent.* The proxy itself, which is in `proxies`.
+//! *Absent.* The implementation of the proxy, which is in crate `proxies`.
 //!
 //! *Contract.* `server/etcdmain/grpc_proxy.go` of etcd v3.7.
 
@@ -9,201 +9,92 @@ use std::process::ExitCode;
 
 use cli::command::Command;
 use cli::flag::{Flag, Kind};
-use proxies::grpcproxy::{ClientTls, MemberTls, Settings};
+use proxies::grpcproxy::{ClientTls, Settings, TlsOptions};
 
 use crate::proxy;
 
 pub(crate) static GRPC_PROXY: Command = Command {
     name: "grpc-proxy",
-    short: "grpc-proxy related command",
+    short: "Reduce the load on a cluster by merging watches and caching reads",
     commands: &[&START],
     ..Command::EMPTY
 };
 
 static START: Command = Command {
     name: "start",
-    short: "start the grpc proxy",
+    short: "Start the gRPC proxy",
+    long: "Start a proxy that serves the v3 API on behalf of a cluster. It merges identical\n\
+           watches and lease renewals, caches serializable reads, and fails over between members.",
+    example: "# Serve clients at 127.0.0.1:23790\n\
+              {tool} grpc-proxy start --endpoints m1:2379,m2:2379,m3:2379\n\
+              # Confine all clients to the keys under team-a/\n\
+              {tool} grpc-proxy start --endpoints m1:2379 --namespace team-a/\n\
+              # Use TLS towards the members\n\
+              {tool} grpc-proxy start --endpoints https://m1:2379 --cacert ca.pem",
     flags: &[
-        Flag::text("listen-addr", "127.0.0.1:23790", "listen address"),
-        Flag::text(
-            "discovery-srv",
-            "",
-            "domain name to query for SRV records describing cluster endpoints",
-        ),
-        Flag::text("discovery-srv-name", "", "service name to query when using DNS discovery"),
-        Flag::text(
-            "metrics-addr",
-            "",
-            "listen for endpoint /metrics requests on an additional interface",
-        ),
-        Flag::bool("insecure-discovery", "accept insecure SRV records"),
-        Flag::new(
-            "endpoints",
-            Kind::Words,
-            "127.0.0.1:2379",
-            "comma separated etcd cluster endpoints",
-        ),
-        Flag::new(
-            "endpoints-auto-sync-interval",
-            Kind::Duration,
-            "0",
-            "etcd endpoints auto sync interval (disabled by default)",
-        ),
-        Flag::new(
-            "dial-keepalive-time",
-            Kind::Duration,
-            "0",
-            "keepalive time for client(grpc-proxy) connections (default 0, disable).",
-        ),
-        Flag::new(
-            "dial-keepalive-timeout",
-            Kind::Duration,
-            "20s",
-            "keepalive timeout for client(grpc-proxy) connections (default 20s).",
-        ),
-        Flag::bool(
-            "permit-without-stream",
-            "Enable client(grpc-proxy) to send keepalive pings even with no active RPCs.",
-        ),
-        Flag::text(
-            "advertise-client-url",
-            "127.0.0.1:23790",
-            "advertise address to register (must be reachable by client)",
-        ),
-        Flag::text(
-            "resolver-prefix",
-            "",
-            "prefix to use for registering proxy (must be shared with other grpc-proxy members)",
-        ),
-        Flag::int("resolver-ttl", "specify TTL, in seconds, when registering proxy endpoints"),
-        Flag::text("namespace", "", "string to prefix to all keys for namespacing requests"),
-        Flag::bool(
-            "enable-pprof",
-            "Enable runtime profiling data via HTTP server. Address is at client URL + \
-             \"/debug/pprof/\"",
-        ),
-        Flag::text("data-dir", "default.proxy", "Data directory for persistent data"),
-        Flag::new(
-            "max-send-bytes",
-            Kind::Int,
-            "1572864",
-            "message send limits in bytes (default value is 1.5 MiB)",
-        ),
-        Flag::new(
-            "max-recv-bytes",
-            Kind::Int,
-            "2147483647",
-            "message receive limits in bytes (default value is math.MaxInt32)",
-        ),
-        Flag::new(
-            "grpc-keepalive-min-time",
-            Kind::Duration,
-            "5s",
-            "Minimum interval duration that a client should wait before pinging proxy.",
-        ),
-        Flag::new(
-            "grpc-keepalive-interval",
-            Kind::Duration,
-            "2h0m0s",
-            "Frequency duration of server-to-client ping to check if a connection is alive (0 to \
-             disable).",
-        ),
-        Flag::new(
-            "grpc-keepalive-timeout",
-            Kind::Duration,
-            "20s",
-            "Additional duration of wait before closing a non-responsive connection (0 to \
-             disable).",
-        ),
-        Flag::text(
-            "cert",
-            "",
-            "identify secure connections with etcd servers using this TLS certificate file",
-        ),
-        Flag::text(
-            "key",
-            "",
-            "identify secure connections with etcd servers using this TLS key file",
-        ),
-        Flag::text(
-            "cacert",
-            "",
-            "verify certificates of TLS-enabled secure etcd servers using this CA bundle",
-        ),
-        Flag::bool(
-            "insecure-skip-tls-verify",
-            "skip authentication of etcd server TLS certificates (CAUTION: this option should be \
-             enabled only for testing purposes)",
-        ),
-        Flag::text(
-            "cert-file",
-            "",
-            "identify secure connections to the proxy using this TLS certificate file",
-        ),
-        Flag::text(
-            "key-file",
-            "",
-            "identify secure connections to the proxy using this TLS key file",
-        ),
-        Flag::text(
-            "trusted-ca-file",
-            "",
-            "verify certificates of TLS-enabled secure proxy using this CA bundle",
-        ),
-        Flag::new(
-            "listen-cipher-suites",
-            Kind::Words,
-            "",
-            "Comma-separated list of supported TLS cipher suites between client/proxy (empty will \
-             be auto-populated by Go).",
-        ),
-        Flag::bool("auto-tls", "proxy TLS using generated certificates"),
-        Flag::text("client-crl-file", "", "proxy client certificate revocation list file."),
+        proxy::LISTEN_ADDR,
+        proxy::ENDPOINTS,
+        proxy::SRV,
+        proxy::SRV_NAME,
+        proxy::SRV_INSECURE,
+        Flag::text("metrics-addr", "", "URL of an extra port for metrics and health checks"),
+        duration("endpoints-auto-sync-interval", "0", "How often to refresh --endpoints (0: off)"),
+        duration("dial-keepalive-time", "0", "How often to ping members; at least 10s (0: off)"),
+        duration("dial-keepalive-timeout", "20s", "How long a member may take to answer a ping"),
+        Flag::bool("permit-without-stream", "Ping members even while no call is in progress"),
+        Flag::text("advertise-client-url", "127.0.0.1:23790", "Address to report in member lists"),
+        Flag::text("resolver-prefix", "", "Key prefix under which a group of proxies registers"),
+        Flag::int("resolver-ttl", "Seconds until the registration of a stopped proxy expires"),
+        Flag::text("namespace", "", "Key prefix that confines all clients of this proxy"),
+        Flag::bool("enable-pprof", "Serve profiles at /debug/pprof/ on the client port"),
+        Flag::text("data-dir", "default.proxy", "Directory for the certificate of --auto-tls"),
+        Flag::new("max-send-bytes", Kind::Int, "1572864", "Largest request to send to a member"),
+        Flag::new("max-recv-bytes", Kind::Int, "2147483647", "Largest response to accept"),
+        duration("grpc-keepalive-min-time", "5s", "Disconnect clients that ping more often"),
+        duration("grpc-keepalive-interval", "2h0m0s", "How often to ping idle clients (0: off)"),
+        duration("grpc-keepalive-timeout", "20s", "How long a client may take to answer a ping"),
+        Flag::text("cert", "", "Client certificate for members; it must have no common name"),
+        Flag::text("key", "", "Private key for --cert"),
+        Flag::text("cacert", "", "CA bundle that verifies the certificates of members"),
+        Flag::bool("insecure-skip-tls-verify", "Trust any member certificate (unsafe; for tests)"),
+        Flag::text("cert-file", "", "Server certificate that the proxy presents to clients"),
+        Flag::text("key-file", "", "Private key for --cert-file"),
+        Flag::text("trusted-ca-file", "", "Require client certificates signed by this CA"),
+        Flag::new("listen-cipher-suites", Kind::Words, "", "TLS 1.2 ciphers that clients may use"),
+        Flag::bool("auto-tls", "Serve TLS with a generated, self-signed certificate"),
+        Flag::text("client-crl-file", "", "Reject the client certificates that this CRL revokes"),
         Flag::new(
             "self-signed-cert-validity",
             Kind::Uint,
             "1",
-            "The validity period of the proxy certificates, unit is year",
+            "Lifetime in years of the --auto-tls certificate",
         ),
-        Flag::text(
-            "tls-min-version",
-            "TLS1.2",
-            "Minimum TLS version supported by grpc proxy. Possible values: TLS1.2, TLS1.3.",
-        ),
-        Flag::text(
-            "tls-max-version",
-            "",
-            "Maximum TLS version supported by grpc proxy. Possible values: TLS1.2, TLS1.3 (empty \
-             defers to Go).",
-        ),
-        Flag::bool(
-            "experimental-serializable-ordering",
-            "Ensure serializable reads have monotonically increasing store revisions across \
-             endpoints.",
-        ),
-        Flag::text(
-            "experimental-leasing-prefix",
-            "",
-            "leasing metadata prefix for disconnected linearized reads.",
-        ),
-        Flag::bool("experimental-enable-grpc-logging", "logging all grpc requests and responses"),
-        Flag::bool("debug", "Enable debug-level logging for grpc-proxy."),
+        Flag::text("tls-min-version", "TLS1.2", "Oldest TLS version for clients: TLS1.2 or TLS1.3"),
+        Flag::text("tls-max-version", "", "Newest TLS version for clients: TLS1.2 or TLS1.3"),
+        Flag::bool("experimental-serializable-ordering", "Has no effect: reads are always ordered"),
+        Flag::text("experimental-leasing-prefix", "", "Has no effect: leasing is not supported"),
+        Flag::bool("experimental-enable-grpc-logging", "Log each call's method, status and time"),
+        Flag::bool("debug", "Include debug messages in the log"),
         Flag::new(
             "max-concurrent-streams",
             Kind::Uint32,
             "4294967295",
-            "Maximum concurrent streams that each client can open at a time.",
+            "Limit on simultaneous calls on one client connection",
         ),
     ],
-    // The caller of `read` runs it.
+    // `main` starts the proxy with the settings that `read` returns.
     run: Some(|_| Box::pin(async { Ok(()) })),
     ..Command::EMPTY
 };
 
-/// Reads a line that begins with `grpc-proxy`. Where there is nothing to start, everything has been
-/// printed, and the process ends with the code.
+const fn duration(name: &'static str, default: &'static str, usage: &'static str) -> Flag {
+    Flag::new(name, Kind::Duration, default, usage)
+}
+
+/// Parses the arguments. After printing help or a usage error, returns the exit code instead.
 pub(crate) fn read(args: impl Iterator<Item = OsString>) -> Result<Settings, ExitCode> {
-    let values = proxy::call(args)?.values;
+    let call = proxy::call(args)?;
+    let values = &call.values;
     let text = |name: &str| values.text(name).to_owned();
     let words = |name: &str| values.words(name).to_vec();
     Ok(Settings {
@@ -211,20 +102,19 @@ pub(crate) fn read(args: impl Iterator<Item = OsString>) -> Result<Settings, Exi
         metrics_addr: text("metrics-addr"),
         endpoints: words("endpoints"),
         endpoints_auto_sync_interval: values.duration("endpoints-auto-sync-interval"),
-        discovery_srv: text("discovery-srv"),
-        discovery_srv_name: text("discovery-srv-name"),
-        insecure_discovery: values.bool("insecure-discovery"),
+        discovery: proxy::domain(&call),
         data_dir: text("data-dir"),
         dial_keepalive_time: values.duration("dial-keepalive-time"),
         dial_keepalive_timeout: values.duration("dial-keepalive-timeout"),
         permit_without_stream: values.bool("permit-without-stream"),
         max_send_bytes: values.int("max-send-bytes"),
         max_recv_bytes: values.int("max-recv-bytes"),
-        member_tls: MemberTls {
+        member_tls: TlsOptions {
             cert: text("cert"),
             key: text("key"),
             cacert: text("cacert"),
-            trusts_any_server: values.bool("insecure-skip-tls-verify"),
+            insecure_skip_tls_verify: values.bool("insecure-skip-tls-verify"),
+            ..TlsOptions::default()
         },
         client_tls: ClientTls {
             cert_file: text("cert-file"),
@@ -258,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_read_and_has_defaults() {
+    fn flags_are_parsed_and_have_defaults() {
         let read = |line: &str| read(line.split(' ').map(Into::into));
         let settings = read("grpc-proxy start --endpoints=a:1,b:2 --max-send-bytes 9").unwrap();
         assert_eq!(settings.endpoints, ["a:1", "b:2"]);

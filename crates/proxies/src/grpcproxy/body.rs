@@ -1,4 +1,4 @@
-//! The body of a response: of the proxy itself, of a member, or a stream that is served here.
+//! The body of a response that the proxy sends to a client.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -7,21 +7,18 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
 
-use super::connection::ResponseBody;
+use super::member::ResponseBody;
 use super::responses::lost;
 use super::sender::Queue;
 
-/// A response body.
 pub(super) enum Body {
-    /// Of the proxy itself.
+    /// A complete response that the proxy has built itself.
     Own(grpc::Body),
-    /// Of a member.
-    Member(ResponseBody),
-    /// Of a member, after its beginning was read.
-    Resumed(Bytes, ResponseBody),
-    /// Of a stream that is served here.
+    /// A member's response: the bytes that the proxy has already read, and the unread rest.
+    Member(Option<Bytes>, ResponseBody),
+    /// A stream of messages that a task of the proxy produces.
     Queue(Queue),
-    /// Complete.
+    /// The body has been sent completely.
     Ended,
 }
 
@@ -40,21 +37,15 @@ impl http_body::Body for Body {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = self.get_mut();
-        if let Self::Resumed(..) = this
-            && let Self::Resumed(first, rest) = std::mem::replace(this, Self::Ended)
-        {
-            *this = Self::Member(rest);
-            return Poll::Ready(Some(Ok(Frame::data(first))));
-        }
         match this {
             Self::Own(body) => Pin::new(body).poll_frame(context),
             Self::Queue(queue) => queue.poll_frame(context).map(|frame| frame.map(Ok)),
-            Self::Member(body) => {
+            Self::Member(first @ Some(_), _) => Poll::Ready(first.take().map(Frame::data).map(Ok)),
+            Self::Member(None, body) => {
                 let frame = std::task::ready!(Pin::new(body).poll_frame(context));
                 Poll::Ready(frame.map(|frame| {
                     Ok(frame.unwrap_or_else(|error| {
-                        // The connection to the member is lost: the client gets the status of
-                        // gRPC's own library.
+                        // The connection to the member broke. Report it as grpc-go would.
                         *this = Self::Ended;
                         let mut trailers = HeaderMap::with_capacity(2);
                         lost(&error).put(&mut trailers);
@@ -62,15 +53,15 @@ impl http_body::Body for Body {
                     }))
                 }))
             }
-            Self::Resumed(..) | Self::Ended => Poll::Ready(None),
+            Self::Ended => Poll::Ready(None),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Own(body) => body.is_end_stream(),
-            Self::Member(body) => body.is_end_stream(),
-            Self::Resumed(..) | Self::Queue(_) => false,
+            Self::Member(first, body) => first.is_none() && body.is_end_stream(),
+            Self::Queue(_) => false,
             Self::Ended => true,
         }
     }

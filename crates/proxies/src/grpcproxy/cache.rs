@@ -1,13 +1,13 @@
 //! Caches responses to serializable reads.
 //!
 //! *Invariants.*
-//! 1. An entry is served for [`AGE_MAX`] at most: by then writes through other endpoints are
-//!    visible, and so is authentication that was enabled there.
-//! 2. An entry is not older than any response before it, and is removed as soon as the proxy has
-//!    sent something newer of the same range, or a change of one of its keys.
-//! 3. At most [`ENTRIES_MAX`] entries and [`BYTES_MAX`] bytes are cached.
+//! 1. An entry is served for at most [`AGE_MAX`]. After that, clients see writes and changes of
+//!    authentication that bypassed this proxy.
+//! 2. An entry is never older than an earlier response. It is removed as soon as the proxy sends a
+//!    newer response for the same range, or a change of one of its keys.
+//! 3. The cache holds at most [`ENTRIES_MAX`] entries and [`BYTES_MAX`] bytes.
 //!
-//! *Absent.* Linearizable reads, and callers with credentials: members decide those.
+//! *Absent.* Linearizable reads and reads with credentials, which always go to a member.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -15,23 +15,23 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// How long an entry may be served.
+/// The TTL of a cache entry.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
-/// Entries of the cache, as in etcd.
+/// The maximum number of cache entries, the same as in etcd.
 const ENTRIES_MAX: usize = 2_048;
 
-/// Bytes of all entries.
+/// The maximum total size of the cached responses.
 const BYTES_MAX: usize = 64 << 20;
 
-/// Bytes of one entry.
+/// The maximum size of one cached response.
 pub(super) const ENTRY_BYTES_MAX: usize = 1 << 20;
 
-/// The keys of a read or a write, as requests have them.
+/// The key range of a read or a write, in the encoding of etcd's requests.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Range {
     pub key: Bytes,
-    /// Empty for the key alone; a zero byte for all keys from it on.
+    /// The exclusive end. Empty means the single key; a zero byte means no upper bound.
     pub end: Bytes,
 }
 
@@ -44,14 +44,14 @@ impl Range {
         }
     }
 
-    /// Whether a key may be in both.
+    /// Whether the two ranges have a key in common.
     fn overlaps(&self, other: &Self) -> bool {
         !self.is_before(&other.key) && !other.is_before(&self.key)
     }
 }
 
 struct Entry {
-    /// The encoded request; several requests may be for one range.
+    /// The encoded request. Different requests for the same range have separate entries.
     request: Bytes,
     framed: Bytes,
     revision: i64,
@@ -61,7 +61,7 @@ struct Entry {
 #[derive(Default)]
 struct Inner {
     entries: HashMap<Range, Vec<Entry>>,
-    /// When each range got an entry, the oldest first; it may have been removed since.
+    /// The insertion time and range of each entry, oldest first. May list removed entries.
     order: VecDeque<(Instant, Range)>,
     count: usize,
     bytes: usize,
@@ -69,12 +69,12 @@ struct Inner {
     newest: i64,
 }
 
-/// The cache of one proxy.
+/// The response cache, shared by all client connections.
 #[derive(Default)]
 pub(super) struct Cache(Mutex<Inner>);
 
 impl Inner {
-    /// Retains the entries of one range that may stay.
+    /// Removes the entries of `range` for which `is_valid` returns false.
     fn retain(&mut self, range: &Range, is_valid: impl Fn(&Entry) -> bool) {
         let Some(entries) = self.entries.get_mut(range) else { return };
         let (count, bytes) = (&mut self.count, &mut self.bytes);
@@ -91,7 +91,7 @@ impl Inner {
         }
     }
 
-    /// Evicts what is too old, and the oldest while the cache is too large.
+    /// Evicts expired entries, and then the oldest entries until the cache is within its limits.
     fn trim(&mut self, now: Instant) {
         while let Some((asked, _)) = self.order.front() {
             let is_full = self.order.len() > ENTRIES_MAX || self.bytes > BYTES_MAX;
@@ -106,7 +106,7 @@ impl Inner {
 }
 
 impl Cache {
-    /// The response to a request for a range, if it is cached and fresh.
+    /// Returns the cached response to a request, unless it has expired.
     pub(super) fn get(&self, range: &Range, request: &Bytes, now: Instant) -> Option<Bytes> {
         let inner = self.0.lock();
         let entry = inner.entries.get(range)?.iter().find(|entry| entry.request == *request)?;
@@ -119,14 +119,14 @@ impl Cache {
         self.0.lock().newest
     }
 
-    /// Notes that a client gets a range as of a revision.
+    /// Records that a client received `range` at `revision`, and evicts older entries for it.
     pub(super) fn sent(&self, range: &Range, revision: i64) {
         let mut inner = self.0.lock();
         inner.newest = inner.newest.max(revision);
         inner.retain(range, |entry| entry.revision >= revision);
     }
 
-    /// Caches a response, unless something newer was sent already.
+    /// Caches a response, unless a client has already received a newer revision.
     pub(super) fn insert(
         &self,
         range: &Range,
@@ -148,7 +148,7 @@ impl Cache {
         inner.trim(asked);
     }
 
-    /// Notes that keys have changed; `None` where it is not known at which revision, or whether.
+    /// Evicts entries that a write made stale. `revision` is `None` if its outcome is unknown.
     pub(super) fn changed(&self, ranges: &[Range], revision: Option<i64>) {
         let mut inner = self.0.lock();
         inner.newest = inner.newest.max(revision.unwrap_or_default());
@@ -160,18 +160,17 @@ impl Cache {
         }
     }
 
-    /// Removes all entries: keys have changed, and it is not known which.
+    /// Removes all entries, for use when unknown keys may have changed.
     pub(super) fn clear(&self) {
         let mut inner = self.0.lock();
         *inner = Inner { newest: inner.newest, ..Inner::default() };
     }
 
-    /// The same, and starts over with this revision: the cluster was restored from an older state.
+    /// Removes all entries and lowers the newest revision, after a restore from a backup.
     pub(super) fn reset(&self, revision: i64) {
         *self.0.lock() = Inner { newest: revision, ..Inner::default() };
     }
 
-    /// The number of entries.
     pub(super) fn len(&self) -> usize {
         self.0.lock().count
     }
@@ -216,9 +215,9 @@ mod tests {
         assert_eq!(cache.get(&all, &"another question".into(), now), None);
         assert_eq!(cache.get(&all, &"asked".into(), now + AGE_MAX), None);
         cache.sent(&one, 6);
-        assert!(!is_cached(&one) && is_cached(&all), "only of the same range");
+        assert!(!is_cached(&one) && is_cached(&all), "only the same range is evicted");
         cache.changed(&[range("b", "")], Some(5));
-        assert!(is_cached(&all), "it contains that change");
+        assert!(is_cached(&all), "the entry already includes the change");
         cache.changed(&[range("b", "")], Some(7));
         assert!(!is_cached(&all) && is_cached(&other));
         insert(&cache, &all, 6, now);

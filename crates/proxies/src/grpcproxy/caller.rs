@@ -1,13 +1,13 @@
-//! The credentials of a caller, as members check them.
+//! Identifies the caller of a request by the credentials in its headers.
 
 use http::{HeaderMap, HeaderValue};
 
 use super::upstream;
 
-/// The headers that carry them.
+/// The names of the request headers that carry credentials.
 const NAMES: [&str; 2] = ["token", "authorization"];
 
-/// The values of those headers. Calls that are equal in this may be one.
+/// A caller's credentials. Only calls with equal credentials may be merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Caller([Option<HeaderValue>; 2]);
 
@@ -16,12 +16,12 @@ impl Caller {
         Self(NAMES.map(|name| headers.get(name).cloned()))
     }
 
-    /// Whether there are credentials: members decide then what the caller may read.
+    /// Whether the caller sent credentials, in which case a member must authorize each read.
     pub(super) fn has_credentials(&self) -> bool {
         self.0.iter().any(Option::is_some)
     }
 
-    /// The headers of a call with these credentials.
+    /// Builds the headers for a call to a member on behalf of this caller.
     pub(super) fn headers(&self) -> HeaderMap {
         let mut headers = upstream::headers();
         for (name, value) in NAMES.into_iter().zip(&self.0) {

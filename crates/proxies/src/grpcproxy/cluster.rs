@@ -1,4 +1,4 @@
-//! The member list for clients, which names proxies; and the members behind them.
+//! Serves the member list, which lists proxies instead of members, and refreshes the endpoints.
 //!
 //! ```text
 //!  --resolver-prefix: register (a key with a lease) ─► read and watched by all ─► MemberList
@@ -31,25 +31,25 @@ use super::settings::Settings;
 use super::watch::follow;
 use super::{Proxy, forward, upstream};
 
-/// The pause before another attempt to register, or to read who has.
+/// The pause before retrying to register this proxy or to read the registered proxies.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Renewals of a registration in its time to live.
+/// How many times the registration lease is renewed within one TTL.
 const RENEWALS: u32 = 3;
 
-/// How long the cluster may take to send its member list, as for etcd's client.
+/// The timeout for fetching the cluster's member list, the same as in etcd's client.
 const SYNC_MAX: Duration = Duration::from_secs(5);
 
-/// Proxies in the member list.
+/// The maximum number of registered proxies that the member list reports.
 const PROXIES_MAX: usize = 10_000;
 
-/// The value of a proxy's key.
+/// The JSON value of a proxy's registration key.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Update {
     op: u8,
     addr: String,
-    /// JSON in a string.
+    /// A JSON document with the proxy's host name, encoded as a string.
     #[serde(default)]
     metadata: String,
 }
@@ -71,10 +71,10 @@ struct Meta {
     name: String,
 }
 
-/// The proxies that have registered, by their keys.
+/// The registered proxies, indexed by their registration keys.
 pub(super) type Registered = BTreeMap<Bytes, pb::Member>;
 
-/// Serves the member list: the proxies, where this one is advertised.
+/// Serves `MemberList`. With an advertised address, it lists the proxies instead of the members.
 pub(super) async fn list(
     proxy: &Proxy,
     mut headers: HeaderMap,
@@ -103,7 +103,7 @@ fn host_name() -> String {
     name.trim_end().to_owned()
 }
 
-/// Starts what the flags ask for: to register, to follow who has, to follow the cluster's list.
+/// Starts the background tasks for `--resolver-prefix` and `--endpoints-auto-sync-interval`.
 pub(super) fn start(proxy: &Arc<Proxy>, settings: &Settings) {
     if !settings.resolver_prefix.is_empty() {
         let (prefix, ttl) = (settings.resolver_prefix.clone(), settings.resolver_ttl);
@@ -136,7 +136,7 @@ async fn stay_registered(proxy: Arc<Proxy>, prefix: String, ttl: i64) {
     }
 }
 
-/// Writes the key of this proxy, and returns its lease.
+/// Writes this proxy's registration key, and returns the ID of the key's lease.
 async fn register(proxy: &Proxy, prefix: &str, ttl: i64) -> Result<i64, Status> {
     let (upstream, headers) = (&proxy.upstream, upstream::headers());
     let grant = pb::LeaseGrantRequest { ttl, id: 0 };
@@ -154,7 +154,7 @@ async fn register(proxy: &Proxy, prefix: &str, ttl: i64) -> Result<i64, Status> 
     Ok(granted.id)
 }
 
-/// Renews a lease until that fails for as long as it lives.
+/// Keeps renewing a lease. Returns when it has expired, or renewals have failed for a whole TTL.
 async fn renew(proxy: &Proxy, lease: i64, ttl: i64) {
     let lifetime = Duration::from_secs(u64::try_from(ttl).unwrap_or_default());
     let (headers, request) = (upstream::headers(), pb::LeaseKeepAliveRequest { id: lease });
@@ -162,7 +162,7 @@ async fn renew(proxy: &Proxy, lease: i64, ttl: i64) {
     while renewed.elapsed() < lifetime {
         sleep(lifetime / RENEWALS).await;
         let asked = Instant::now();
-        // A stream of one request has one response.
+        // `LeaseKeepAlive` is a streaming method, but one request gets exactly one response.
         let response = proxy.upstream.ask(Method::LeaseKeepAlive, &headers, &request, true);
         match timeout(lifetime, response).await {
             Ok(Ok(pb::LeaseKeepAliveResponse { ttl: 1.., .. })) => renewed = asked,
@@ -172,7 +172,7 @@ async fn renew(proxy: &Proxy, lease: i64, ttl: i64) {
     }
 }
 
-/// Follows the keys of all registered proxies.
+/// Watches the registration keys and keeps `Proxy::registered` up to date.
 async fn follow_registered(proxy: Arc<Proxy>, prefix: String) {
     loop {
         if let Err(status) = read_registered(&proxy, &prefix).await {
@@ -212,7 +212,7 @@ async fn read_registered(proxy: &Arc<Proxy>, prefix: &str) -> Result<(), Status>
     Ok(())
 }
 
-/// The member list's entry for the key of a proxy.
+/// Parses a registration key into an entry of the member list.
 fn entry(row: &KeyValue) -> Option<(Bytes, pb::Member)> {
     let update: Update = serde_json::from_slice(&row.value).ok()?;
     let name =
@@ -239,11 +239,11 @@ async fn sync_endpoints(proxy: &Proxy) -> Result<(), String> {
     let members = response.members.into_iter();
     let voters = members.filter(|member| !member.name.is_empty() && !member.is_learner);
     let urls: Vec<_> = voters.flat_map(|member| member.client_ur_ls).collect();
-    // While no member has published its client URLs, those of the flags are used.
+    // Keep the current endpoints until some member has published its client URLs.
     if urls.is_empty() {
         return Ok(());
     }
-    let changes = proxy.upstream.set_endpoints(&urls)?;
+    let changes = proxy.upstream.set_endpoints(&urls).map_err(|error| error.to_string())?;
     for endpoint in &changes.added {
         log::info("auto-sync added an endpoint").field("endpoint", endpoint).emit();
     }

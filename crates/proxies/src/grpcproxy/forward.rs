@@ -1,4 +1,4 @@
-//! Forwards calls: unchanged, or with their keys in a namespace.
+//! Forwards calls to a member, either unchanged or with the namespace applied to their keys.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use grpc::method::{Kind, Method};
@@ -13,32 +13,41 @@ use super::namespace::{Namespace, NamespacedRequest, NamespacedResponse};
 use super::responses::{Responses, decode};
 use super::{Proxy, sender, upstream};
 
-/// Bytes of a client's message: the default of gRPC's library, as in etcd's proxy.
+/// The maximum size of a client's message. etcd's proxy uses the same gRPC default.
 const RECEIVED_BYTES_MAX: usize = 4 << 20;
 
-/// Forwards a call that has one request without decoding it.
+/// Forwards a call with a single request message, without decoding the message.
 pub(super) async fn passthrough(
     proxy: &Proxy,
     method: Method,
     mut headers: HeaderMap,
     body: Source,
 ) -> Result<Response<Body>, Status> {
-    // The request is read first, so that it can be sent again if a learner refuses it.
-    let mut messages = messages(&mut headers, body)?;
-    let message = match method.info().kind {
-        Kind::Unary => messages.only().await?,
-        Kind::ServerStream | Kind::BidiStream => messages.only_of_stream().await?,
-    };
+    // Buffer the request, so that it can be resent if a learner rejects it.
+    let message = only_message(method, &mut headers, body).await?;
     let responses = proxy.upstream.ask_framed(method, &headers, framed(&message), false).await?;
-    if upstream::is_endless(method) {
-        // Relayed in whole messages, so that a move of the proxy does not cut one in two.
+    if upstream::is_long_lived(method) {
+        // Relay whole messages, so that a failover never cuts a message in half.
         return Ok(relay(responses, Ok));
     }
     let (_, rest) = responses.into_rest();
-    Ok(grpc::success(grpc::Body::Empty, Encoding::Identity).map(|_| Body::Member(rest)))
+    Ok(grpc::success(grpc::Body::Empty, Encoding::Identity).map(|_| Body::Member(None, rest)))
 }
 
-/// The messages of a client, whose headers are from now on those of a call without compression.
+/// Reads the single request message of a unary or server-streaming call.
+async fn only_message(
+    method: Method,
+    headers: &mut HeaderMap,
+    body: Source,
+) -> Result<Bytes, Status> {
+    let mut messages = messages(headers, body)?;
+    match method.info().kind {
+        Kind::Unary => messages.only().await,
+        Kind::ServerStream | Kind::BidiStream => messages.only_of_stream().await,
+    }
+}
+
+/// Returns a reader for the client's messages, and adapts `headers` for an uncompressed call.
 pub(super) fn messages(headers: &mut HeaderMap, body: Source) -> Result<Messages, Status> {
     let encoding = Encoding::of(headers.remove("grpc-encoding").as_ref())?;
     for name in [header::HOST.as_str(), "grpc-accept-encoding", "content-length"] {
@@ -47,7 +56,7 @@ pub(super) fn messages(headers: &mut HeaderMap, body: Source) -> Result<Messages
     Ok(Messages::new(body, encoding, RECEIVED_BYTES_MAX))
 }
 
-/// A message with its prefix again.
+/// Adds the gRPC length prefix to a message.
 pub(super) fn framed(message: &Bytes) -> Bytes {
     let mut framed = BytesMut::with_capacity(PREFIX + message.len());
     wire::put_prefix(&mut framed, 0, message.len());
@@ -55,23 +64,23 @@ pub(super) fn framed(message: &Bytes) -> Bytes {
     framed.freeze()
 }
 
-/// A response with one message.
+/// Builds a successful response that carries one framed message.
 pub(super) fn unary_response(framed: Bytes) -> Response<Body> {
     grpc::success(grpc::Body::Message(framed), Encoding::Identity).map(Body::Own)
 }
 
-/// How the messages of a method enter the namespace and leave it. Functions, so that what waits for
-/// members is compiled once and not once a method.
+/// Applies the namespace to the messages of one method. Function pointers keep the async forwarding
+/// code from being compiled once per method.
 #[derive(Clone, Copy)]
 pub(super) struct Translation {
-    /// A client's message as a framed request for the member.
+    /// Turns a client's message into a framed request with the namespace prefix.
     enter: fn(&Bytes, &Namespace) -> Result<Bytes, Status>,
-    /// A member's framed response as one for the client.
+    /// Removes the namespace prefix from a member's framed response.
     leave: fn(&Bytes, &Namespace) -> Result<Bytes, Status>,
 }
 
 impl Translation {
-    /// For these requests and responses.
+    /// The translation for request type `Q` and response type `A`.
     pub(super) const fn of<Q, A>() -> Self
     where
         Q: Shaped + NamespacedRequest,
@@ -88,7 +97,7 @@ impl Translation {
     }
 }
 
-/// A member's framed response without the namespace.
+/// Removes the namespace prefix from a member's framed response.
 pub(super) fn leave<A: Message + Default + NamespacedResponse>(
     framed: &Bytes,
     namespace: &Namespace,
@@ -98,7 +107,7 @@ pub(super) fn leave<A: Message + Default + NamespacedResponse>(
     Ok(wire::frame(&response))
 }
 
-/// Forwards a unary call, in the namespace.
+/// Forwards a call, applying the namespace to the request and each response.
 pub(super) async fn namespaced(
     proxy: &Proxy,
     method: Method,
@@ -109,63 +118,43 @@ pub(super) async fn namespaced(
     if proxy.namespace.is_none() {
         return passthrough(proxy, method, headers, body).await;
     }
-    let message = messages(&mut headers, body)?.only().await?;
+    let message = only_message(method, &mut headers, body).await?;
     let asked = (translation.enter)(&message, &proxy.namespace)?;
     let responses = proxy.upstream.ask_framed(method, &headers, asked, false).await?;
-    let response = responses.only().await?;
-    Ok(unary_response((translation.leave)(&response, &proxy.namespace)?))
-}
-
-/// The same for a call with a stream of responses.
-pub(super) async fn namespaced_stream(
-    proxy: &Proxy,
-    method: Method,
-    mut headers: HeaderMap,
-    body: Source,
-    translation: Translation,
-) -> Result<Response<Body>, Status> {
-    if proxy.namespace.is_none() {
-        return passthrough(proxy, method, headers, body).await;
+    if method.info().kind == Kind::Unary {
+        return Ok(unary_response((translation.leave)(
+            &responses.only().await?,
+            &proxy.namespace,
+        )?));
     }
-    let message = messages(&mut headers, body)?.only_of_stream().await?;
-    let asked = (translation.enter)(&message, &proxy.namespace)?;
-    let responses = proxy.upstream.ask_framed(method, &headers, asked, false).await?;
     let namespace = proxy.namespace.clone();
     Ok(relay(responses, move |framed| (translation.leave)(&framed, &namespace)))
 }
 
-/// A response that passes on a member's messages, each after `translate`.
+/// Builds a response that relays a member's messages, passing each through `translate`.
 fn relay(
     mut responses: Responses,
-    translate: impl Fn(Bytes) -> Result<Bytes, Status> + Send + 'static,
+    translate: impl Fn(Bytes) -> Result<Bytes, Status> + Send + Sync + 'static,
 ) -> Response<Body> {
     let (sender, queue) = sender::queue();
     net::contain::spawn(async move {
-        let ended = loop {
-            let next = tokio::select! {
-                next = responses.next() => next,
-                () = sender.closed() => return,
-            };
-            let response = match next {
-                Ok(Some(framed)) => translate(framed),
-                Ok(None) => break Ok(()),
-                Err(status) => break Err(status),
-            };
-            match response {
-                Ok(response) => {
-                    if sender.send(response.into()).await.is_err() {
-                        return;
-                    }
+        let relayed = async {
+            while let Some(framed) = responses.next().await? {
+                if sender.send(translate(framed)?.into()).await.is_err() {
+                    break;
                 }
-                Err(status) => break Err(status),
             }
+            Ok(())
         };
-        sender.end(ended);
+        tokio::select! {
+            ended = relayed => sender.end(ended),
+            () = sender.closed() => {}
+        }
     });
     stream(queue)
 }
 
-/// A response with a stream of messages.
+/// Builds a response that streams the messages of `queue`.
 pub(super) fn stream(queue: sender::Queue) -> Response<Body> {
     grpc::success(grpc::Body::Empty, Encoding::Identity).map(|_| Body::Queue(queue))
 }

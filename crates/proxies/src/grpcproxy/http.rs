@@ -1,4 +1,4 @@
-//! Plain HTTP on the proxy's ports: metrics and health of a member and of the proxy itself.
+//! Serves plain HTTP on the proxy's ports: metrics and health checks of a member and the proxy.
 //!
 //! *Contract.* `health.go` and `metrics.go` of `server/proxy/grpcproxy` of etcd v3.7.
 
@@ -19,16 +19,16 @@ use tokio::sync::mpsc;
 use super::Proxy;
 use super::upstream::{self, Upstream};
 
-/// How long a read may take before the cluster counts as unhealthy.
+/// The timeout of the read in a health check.
 const READ_MAX: Duration = Duration::from_secs(1);
 
-/// The same for a watch through the proxy.
+/// The timeout for creating the watch in `/proxy/health`.
 const WATCH_MAX: Duration = Duration::from_secs(3);
 
-/// How long a member may take to send its metrics.
+/// The timeout for fetching a member's metrics.
 const METRICS_MAX: Duration = Duration::from_secs(30);
 
-/// Bytes of a member's metrics.
+/// The maximum size of a member's metrics page.
 const METRICS_BYTES_MAX: usize = 64 << 20;
 
 /// The key that health checks read.
@@ -38,7 +38,7 @@ const METRICS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4
 const PROXY_METRICS: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
 
-/// Serves one HTTP request. Profiles are served on the clients' port alone.
+/// Serves one HTTP request. Profiles are available only on the client port.
 pub(super) async fn serve(
     proxy: Arc<Proxy>,
     request: Request<Source>,
@@ -82,7 +82,7 @@ fn show_health(proxy: &Proxy, probed: Result<(), String>) -> Response<grpc::Body
     response::error(StatusCode::SERVICE_UNAVAILABLE, &output)
 }
 
-/// Whether a read succeeds, or is refused for its caller while there is a leader.
+/// Checks health with a read. A rejection of the caller counts as healthy if there is a leader.
 async fn read(proxy: &Proxy, upstream: &Upstream) -> Result<(), String> {
     let request = RangeRequest { key: Bytes::from_static(KEY), ..RangeRequest::default() };
     let headers = upstream::headers();
@@ -90,33 +90,25 @@ async fn read(proxy: &Proxy, upstream: &Upstream) -> Result<(), String> {
     let reason = match tokio::time::timeout(READ_MAX, asked).await {
         Err(_) => "context deadline exceeded".to_owned(),
         Ok(Ok(_)) => return Ok(()),
-        // A member may check credentials before it asks the leader, so the refusal alone does not
-        // show that there is one.
-        Ok(Err(status)) if is_about_caller(&status) => match *proxy.has_leader.borrow() {
+        // A member may check credentials before it contacts the leader, so a rejection alone does
+        // not prove that a leader exists.
+        Ok(Err(status)) if rejects_caller(&status) => match *proxy.has_leader.borrow() {
             true => return Ok(()),
-            false => reworded(&Rejected::NoLeader.into()),
+            false => Rejected::NoLeader.status().1.into_owned(),
         },
-        Ok(Err(status)) => reworded(&status),
+        Ok(Err(status)) => rpc::status::client_text(status.code.number(), &status.message),
     };
     Err(format!("GET ERROR:{reason}"))
 }
 
-/// Whether a member refuses the proxy's own read because of authentication or a rate limit.
-fn is_about_caller(status: &Status) -> bool {
+/// Whether a member rejected a request because of authentication or a rate limit.
+fn rejects_caller(status: &Status) -> bool {
     status.code == Code::PermissionDenied
         || *status == Rejected::UserEmpty.into()
         || *status == Rejected::TooManyRequests.into()
 }
 
-/// A status as Go's client prints it: etcd's own errors are their texts.
-fn reworded(status: &Status) -> String {
-    match status.message.starts_with("etcdserver: ") {
-        true => status.message.to_string(),
-        false => format!("rpc error: code = {:?} desc = {}", status.code, status.message),
-    }
-}
-
-/// Whether reads and watches succeed through the advertised address.
+/// Checks that a read and a watch succeed through the proxy's advertised address.
 async fn probe(proxy: &Proxy) -> Result<(), String> {
     let Some(own) = &proxy.own else { return Err("no connection to proxy".to_owned()) };
     read(proxy, own).await?;
@@ -125,7 +117,8 @@ async fn probe(proxy: &Proxy) -> Result<(), String> {
     let created = async {
         let (sender, messages) = mpsc::channel(1);
         sender.send(wire::frame(&request)).await.ok()?;
-        let responses = own.converse(method::Method::Watch, &upstream::headers(), messages).await;
+        let responses =
+            own.open_stream(method::Method::Watch, &upstream::headers(), messages).await;
         responses.ok()?.next().await.ok()?
     };
     match tokio::time::timeout(WATCH_MAX, created).await {
@@ -134,7 +127,7 @@ async fn probe(proxy: &Proxy) -> Result<(), String> {
     }
 }
 
-/// All bytes of a response, up to a bound.
+/// Reads a whole response body, and fails if it exceeds `bytes_max`.
 pub(super) async fn collect_body(
     body: impl http_body::Body<Error = hyper::Error>,
     bytes_max: usize,

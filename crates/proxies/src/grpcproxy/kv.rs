@@ -1,8 +1,8 @@
-//! Reads and writes of keys: the cache between them, and the namespace around them.
+//! Serves reads and writes of keys, applying the namespace and keeping the cache consistent.
 //!
-//! *Invariants.* 1. A serializable read is never served by a member that is behind what this proxy
-//! had sent when the read came; it becomes linearizable then. 2. Whether or not a write succeeds,
-//! no cached response from before it is served after it.
+//! *Invariants.* 1. A serializable read never returns an older revision than the proxy had sent
+//! before the read arrived. If the member lags, the read is repeated as a linearizable one. 2.
+//! After a write, successful or not, no older cached response for its keys is served.
 
 use std::time::Instant;
 
@@ -26,7 +26,7 @@ use super::forward::{self, framed, messages, unary_response};
 use super::namespace::{Namespace, NamespacedRequest, NamespacedResponse};
 use super::responses::{decode, revision};
 
-/// Serves a read.
+/// Serves a `Range` request, from the cache if possible.
 pub(super) async fn range(
     proxy: &Proxy,
     mut headers: HeaderMap,
@@ -35,9 +35,9 @@ pub(super) async fn range(
     let message = messages(&mut headers, body)?.only().await?;
     let mut request: RangeRequest = wire::decode(&message)?;
     let range = Range { key: request.key.clone(), end: request.range_end.clone() };
-    let is_shared = request.serializable && !Caller::of(&headers).has_credentials();
+    let is_cacheable = request.serializable && !Caller::of(&headers).has_credentials();
     let started = Instant::now();
-    if is_shared {
+    if is_cacheable {
         if let Some(cached) = proxy.cache.get(&range, &message, started) {
             proxy.counts.cache_hits.increment();
             return Ok(unary_response(cached));
@@ -54,13 +54,14 @@ pub(super) async fn range(
         read = self::read(proxy, &headers, wire::frame(&request)).await?;
     }
     if !request.serializable && read.revision < known {
-        // A linearizable read went back in revisions: the cluster was restored from a backup.
+        // A linearizable read returned an older revision, so the cluster was restored from a
+        // backup.
         proxy.cache.reset(read.revision);
     }
     proxy.cache.sent(&range, read.revision);
     match read.content {
         Content::Complete(response) => {
-            if is_shared {
+            if is_cacheable {
                 proxy.cache.insert(&range, message, response.clone(), read.revision, started);
             }
             Ok(unary_response(response))
@@ -79,7 +80,7 @@ struct Read {
 
 enum Content {
     Complete(Bytes),
-    /// Too long to be buffered: it is forwarded as it arrives.
+    /// A response that is too large to buffer, and is forwarded as it arrives.
     Streamed(Body),
 }
 
@@ -90,7 +91,10 @@ async fn read(proxy: &Proxy, headers: &HeaderMap, framed_request: Bytes) -> Resu
         if !responses.is_short(ENTRY_BYTES_MAX).await? {
             let (held, rest) = responses.into_rest();
             let revision = revision(&held);
-            return Ok(Read { revision, content: Content::Streamed(Body::Resumed(held, rest)) });
+            return Ok(Read {
+                revision,
+                content: Content::Streamed(Body::Member(Some(held), rest)),
+            });
         }
         let response = responses.only().await?;
         return Ok(Read { revision: revision(&response), content: Content::Complete(response) });
@@ -103,7 +107,7 @@ async fn read(proxy: &Proxy, headers: &HeaderMap, framed_request: Bytes) -> Resu
 
 /// A request that may change keys.
 pub(super) trait Write {
-    /// Adds the keys that it may change.
+    /// Appends the key ranges that the request may change.
     fn touch(&self, ranges: &mut Vec<Range>);
 }
 
@@ -132,38 +136,37 @@ impl Write for TxnRequest {
     }
 }
 
-/// Keys that may have changed, until it is known at which revision: also when the client no longer
-/// waits.
-struct Changing<'a> {
+/// Invalidates the cache entries of a write when dropped, even if the call failed or was cancelled.
+struct InvalidateOnDrop<'a> {
     cache: &'a Cache,
     ranges: Vec<Range>,
     revision: Option<i64>,
 }
 
-impl Drop for Changing<'_> {
+impl Drop for InvalidateOnDrop<'_> {
     fn drop(&mut self) {
         self.cache.changed(&self.ranges, self.revision);
     }
 }
 
-/// A write before it is sent.
+/// A decoded write that is ready to be forwarded.
 struct Prepared {
-    /// The keys that it may change.
+    /// The key ranges that the write may change.
     ranges: Vec<Range>,
-    /// The request for the member.
+    /// The framed request, with the namespace applied.
     framed: Bytes,
 }
 
-/// What a write consists of, by its kind.
+/// The functions that decode one type of write request and translate its response.
 #[derive(Clone, Copy)]
 pub(super) struct WriteKind {
     prepare: fn(&Bytes, &Namespace) -> Result<Prepared, Status>,
-    /// The framed response without the namespace.
+    /// Removes the namespace prefix from the framed response.
     leave: fn(&Bytes, &Namespace) -> Result<Bytes, Status>,
 }
 
 impl WriteKind {
-    /// With these requests and responses.
+    /// The functions for request type `Q` and response type `A`.
     pub(super) const fn of<Q, A>() -> Self
     where
         Q: Shaped + NamespacedRequest + Write,
@@ -187,7 +190,7 @@ fn prepare<Q: Shaped + NamespacedRequest + Write>(
     Ok(Prepared { ranges, framed: wire::frame(&request) })
 }
 
-/// Serves a write, or a transaction, which may only read.
+/// Serves a `Put`, a `DeleteRange` or a `Txn`, including a read-only `Txn`.
 pub(super) async fn write(
     proxy: &Proxy,
     method: Method,
@@ -200,10 +203,10 @@ pub(super) async fn write(
         wire::check_depth(&message)?;
     }
     let Prepared { ranges, framed } = (kind.prepare)(&message, &proxy.namespace)?;
-    let mut changing = Changing { cache: &proxy.cache, ranges, revision: None };
+    let mut invalidation = InvalidateOnDrop { cache: &proxy.cache, ranges, revision: None };
     let responses = proxy.upstream.ask_framed(method, &headers, framed, false).await?;
     let mut framed_response = responses.only().await?;
-    changing.revision = Some(revision(&framed_response));
+    invalidation.revision = Some(revision(&framed_response));
     if !proxy.namespace.is_none() {
         framed_response = (kind.leave)(&framed_response, &proxy.namespace)?;
     }

@@ -1,14 +1,14 @@
-//! Checks that the current member responds, votes and knows a leader. Clients may ask that their
-//! streams end when no member does.
+//! Checks that the current member responds, is a voter and knows a leader, and fails over if not.
+//! Streams with the `hasleader` header end when no member knows a leader.
 //!
 //! ```text
-//!  a stream at a member that ends without a leader ─► ended so: the next member is used
-//!  a periodic probe ─► no response, or a learner's ──►─┘   └─ none is good: the leader is lost
+//!  the monitoring watch ends with "no leader" ───┬─► fail over to the next member
+//!  a probe times out, or a learner rejects it ───┘     └─ all members fail: the leader is lost
 //! ```
 //!
-//! Calls that have an end of their own, such as a write or the wait for a lock, stay at a member
-//! that was left: after an election it serves again, and ending them would cost a client its place
-//! in a queue. They are ended if that member still does not serve while another one does.
+//! Finite calls, such as a write or a wait for a lock, stay on their member after a failover. That
+//! member usually recovers after an election, and ending the call would cost the client its place
+//! in a queue. Such calls are ended only if their member stays down while another one works.
 //!
 //! *Contract.* `leader.go` of `server/proxy/grpcproxy` of etcd v3.7, which checks one member.
 
@@ -27,32 +27,31 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::member::Member;
-use super::request_body::RequestBody;
 use super::responses::{self, Responses};
 use super::upstream::Current;
-use super::{Proxy, upstream};
+use super::{Proxy, request_body, upstream};
 
-/// The header of a stream that is to end when there is no leader.
+/// The request header that asks for a stream to end when the cluster has no leader.
 const WANTS_LEADER: &str = "hasleader";
 
-/// The watched key and revision: there are never events.
+/// The key of the monitoring watch. Its start revision is never reached, so it has no events.
 const KEY: &[u8] = b"__lostleader";
 const REVISION: i64 = i64::MAX - 2;
 
-/// The pause between attempts.
+/// The pause before the monitoring watch is reopened.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The interval of probes, and their timeout: a machine that is gone closes no connection.
+/// The interval and timeout of probes. They detect a dead machine, which closes no connections.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often members that were left are checked, and how long they get to learn of a new leader.
+/// How often former members are checked, and how long they have to learn of a new leader.
 const FORMER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The reason for leaving a member that does not respond.
+/// The logged reason for a failover from a member that does not respond.
 const UNRESPONSIVE: &str = "the member does not answer";
 
-/// Follows whether there is a leader, as long as the proxy runs.
+/// Monitors the current member forever, fails over when necessary, and updates `has_leader`.
 pub(super) async fn follow(proxy: Arc<Proxy>) {
     let mut refusals = 0;
     loop {
@@ -83,7 +82,7 @@ pub(super) async fn follow(proxy: Arc<Proxy>) {
     }
 }
 
-/// Ends the calls at members that were left and do not serve, as long as the proxy runs.
+/// Periodically aborts the calls that are stuck on former members that are still out of service.
 pub(super) async fn end_stranded_calls(proxy: Arc<Proxy>) {
     loop {
         sleep(FORMER_INTERVAL).await;
@@ -98,7 +97,7 @@ pub(super) async fn end_stranded_calls(proxy: Arc<Proxy>) {
             let is_current = Arc::ptr_eq(&member, &proxy.upstream.current().member);
             if is_out_of_service(&status) && member.has_calls() && !is_current {
                 log::warn("ending the calls at a member that was left")
-                    .field("endpoint", &member.endpoint)
+                    .field("endpoint", &member.target.endpoint)
                     .field("reason", &*status.message)
                     .emit();
                 member.close();
@@ -107,8 +106,8 @@ pub(super) async fn end_stranded_calls(proxy: Arc<Proxy>) {
     }
 }
 
-/// Whether a check shows that a member cannot serve. A broken connection does not: the next check
-/// opens another.
+/// Whether a failed check shows that a member cannot serve. A broken connection is no proof,
+/// because the next check reconnects.
 fn is_out_of_service(status: &Status) -> bool {
     upstream::is_learner(status) || status.code == Code::Unavailable && !upstream::is_lost(status)
 }
@@ -132,7 +131,7 @@ async fn monitor(proxy: &Proxy, current: &Current, mut responses: Responses) -> 
     }
 }
 
-/// A stream whose first response has come; it lasts as long as the request stream is open.
+/// Opens the monitoring watch and waits for its first response. Dropping the sender closes it.
 async fn open(proxy: &Proxy, member: &Member) -> Result<(mpsc::Sender<Bytes>, Responses), Status> {
     let create = WatchCreateRequest {
         key: Bytes::from_static(KEY),
@@ -141,24 +140,24 @@ async fn open(proxy: &Proxy, member: &Member) -> Result<(mpsc::Sender<Bytes>, Re
     };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let (requests, messages) = mpsc::channel(1);
-    // The queue is empty.
+    // This cannot fail, because the channel is new and has room for one message.
     let _sent = requests.try_send(wire::frame(&request));
     let mut headers = upstream::headers();
     headers.insert(WANTS_LEADER, HeaderValue::from_static("true"));
     let opened = async {
-        let body = RequestBody::Stream(messages);
+        let body = request_body::stream(messages);
         let mut responses = proxy.upstream.call_at(member, Method::Watch, &headers, body).await?;
-        // The stream stays open also where the proxy itself may not watch.
+        // If the proxy lacks permission to watch, the member still keeps the stream open.
         responses.next().await?;
         Ok((requests, responses))
     };
     timeout(PROBE_TIMEOUT, opened).await.unwrap_or_else(|_| Err(unresponsive()))
 }
 
-/// Sends an empty transaction. Fails if the member does not respond, or refuses it as a learner
-/// does: a member that starts a repair keeps its streams open, but applies nothing.
+/// Sends an empty transaction, and fails on a timeout or a learner's rejection. The watch alone
+/// would miss a member under repair, which keeps streams open but applies nothing.
 async fn probe(proxy: &Proxy, member: &Member) -> Result<(), Status> {
-    let body = RequestBody::Unary(Some(wire::frame(&TxnRequest::default())));
+    let body = request_body::unary(wire::frame(&TxnRequest::default()));
     let headers = upstream::headers();
     let asked =
         async { proxy.upstream.call_at(member, Method::Txn, &headers, body).await?.only().await };
@@ -173,8 +172,8 @@ fn unresponsive() -> Status {
     Status::new(Code::Unavailable, UNRESPONSIVE)
 }
 
-/// A future that resolves when the leader is lost, for a client that asked for it; fails at once
-/// where there is none.
+/// For a call with the `hasleader` header, returns a future that resolves when the leader is lost,
+/// or fails if there is no leader now. For other calls, the future never resolves.
 pub(super) fn lost(
     proxy: &Proxy,
     headers: &HeaderMap,
@@ -185,7 +184,7 @@ pub(super) fn lost(
         return Err(Rejected::NoLeader.into());
     }
     Ok(async move {
-        // Its sender lives as long as the proxy.
+        // `wait_for` fails only when the proxy shuts down, which is not a loss of the leader.
         if !wants_leader || has_leader.wait_for(|has_leader| !has_leader).await.is_err() {
             std::future::pending::<()>().await;
         }

@@ -1,5 +1,5 @@
-//! Renewals of leases: those of all clients share one stream to a member, and a lease that several
-//! renew at once is renewed once.
+//! Merges lease renewals. Clients with the same credentials share one stream to a member, and
+//! concurrent renewals of one lease are sent only once.
 //!
 //! ```text
 //!  clients' streams ─► Renewal ─► Keeper: one for each caller ─► a member
@@ -7,9 +7,9 @@
 //!          └──────── sender ◄───────────── response
 //! ```
 //!
-//! *Invariants.* 1. A lease lives as long as clients renew it: nothing is renewed on its own. 2. A
-//! renewal without a response is sent to the next member, [`RESENDS_MAX`] times after failures
-//! and [`MOVES_MAX`] times after the proxy has moved.
+//! *Invariants.* 1. The proxy renews a lease only when a client asks for it. 2. An unanswered
+//! renewal is resent up to [`RESENDS_MAX`] times after errors, and up to [`MOVES_MAX`] times after
+//! failovers.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -33,21 +33,21 @@ use super::responses::{Responses, decode};
 use super::sender::{self, MessageSender, Refused};
 use super::{Proxy, forward, leader, upstream};
 
-/// Renewals that wait for their keeper.
+/// The maximum number of renewals that are queued for one keeper task.
 const RENEWALS_MAX: usize = 1_024;
 
-/// Requests that wait for the connection to a member.
+/// The maximum number of renewal requests that are queued for the stream to a member.
 const REQUESTS_MAX: usize = 64;
 
-/// How often a renewal is sent again, and the pause before.
+/// How many times a renewal is resent after an error, and the pause before each attempt.
 const RESENDS_MAX: u32 = 5;
 const RESEND_PAUSE: Duration = Duration::from_millis(100);
 
-/// How often a renewal follows the proxy to another member. During an election the proxy moves
+/// How many times a renewal is resent after a failover. During an election the proxy fails over
 /// several times a second, and the renewal should outlast that.
 const MOVES_MAX: u32 = 100;
 
-/// How long an idle keeper stays.
+/// A keeper task exits after it has been idle for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// A client's request to renew a lease.
@@ -59,11 +59,11 @@ struct Renewal {
 /// A client that waits for a renewal.
 struct Waiter {
     sender: MessageSender,
-    /// Closed when no renewal of a stream is pending.
+    /// Keeps the client's stream open until all of its pending renewals are answered.
     _open: mpsc::Sender<Infallible>,
 }
 
-/// The keepers of all callers.
+/// The queues of the keeper tasks. Each task forwards the renewals of one set of credentials.
 #[derive(Default)]
 pub(super) struct Keepers(Mutex<HashMap<Caller, mpsc::Sender<Renewal>>>);
 
@@ -88,7 +88,7 @@ pub(super) async fn keep_alive(
     Ok(forward::stream(queue))
 }
 
-/// Hands the requests of a client to the keeper; returns how the stream is to end.
+/// Passes a client's renewal requests to its keeper task, and returns the stream's final status.
 async fn pass_on(
     proxy: &Arc<Proxy>,
     caller: &Caller,
@@ -98,7 +98,7 @@ async fn pass_on(
     let (open, mut waiting) = mpsc::channel(1);
     loop {
         let Some(message) = messages.next().await? else {
-            // Responses may still be pending.
+            // The client has closed its side. Wait until its pending renewals are answered.
             drop(open);
             let _all_sent = waiting.recv().await;
             return Ok(());
@@ -106,14 +106,14 @@ async fn pass_on(
         let LeaseKeepAliveRequest { id } = wire::decode_streamed(&message)?;
         let waiter = Waiter { sender: sender.clone(), _open: open.clone() };
         let mut renewal = Renewal { id, waiter };
-        // A keeper that has just ended is replaced by a new one.
+        // If the keeper task has just exited, this loop starts a new task.
         while let Err(unsent) = keeper(proxy, caller).send(renewal).await {
             renewal = unsent.0;
         }
     }
 }
 
-/// The queue of a caller's keeper, which is started if there is none.
+/// Returns the queue of the caller's keeper task, starting the task if necessary.
 fn keeper(proxy: &Arc<Proxy>, caller: &Caller) -> mpsc::Sender<Renewal> {
     let mut keepers = proxy.keepers.0.lock();
     if let Some(keeper) = keepers.get(caller).filter(|keeper| !keeper.is_closed()) {
@@ -144,12 +144,12 @@ struct Keeper {
     proxy: Arc<Proxy>,
     caller: Caller,
     renewals: mpsc::Receiver<Renewal>,
-    /// The waiters of each lease.
+    /// The clients that wait for a renewal, by lease ID.
     pending: HashMap<i64, Vec<Waiter>>,
     open: Option<Open>,
-    /// Failures since the last response.
+    /// The number of errors since the member last responded.
     resends: u32,
-    /// Moves of the proxy since the last response.
+    /// The number of failovers since the member last responded.
     moves: u32,
 }
 
@@ -158,7 +158,7 @@ impl Keeper {
         loop {
             if self.pending.is_empty() {
                 let Ok(renewal) = timeout(IDLE_MAX, self.renewals.recv()).await else {
-                    // Senders find the queue closed now, and start another keeper.
+                    // Closing the queue makes later renewals start a new keeper task.
                     self.renewals.close();
                     continue;
                 };
@@ -181,7 +181,7 @@ impl Keeper {
                 response = open.responses.next() => match response {
                     Ok(Some(framed)) => self.answered(&framed),
                     Ok(None) => {
-                        let text = "the member has closed the stream";
+                        let text = "the member closed the lease renewal stream";
                         self.failed(Status::new(Code::Unavailable, text)).await;
                     }
                     Err(status) => self.failed(status).await,
@@ -191,27 +191,27 @@ impl Keeper {
         self.proxy.keepers.0.lock().retain(|_, keeper| !keeper.is_closed());
     }
 
-    /// Adds a waiter, and sends the renewal unless one is pending already.
+    /// Adds a waiting client, and sends the renewal unless the lease already has one pending.
     async fn take(&mut self, renewal: Option<Renewal>) {
         let Some(Renewal { id, waiter }) = renewal else { return };
         let waiting = self.pending.entry(id).or_default();
         waiting.push(waiter);
         if let (1, Some(open)) = (waiting.len(), &self.open) {
-            // Where the stream has ended the next response reports it.
+            // If the stream has ended, reading the next response reports the error.
             let _ended = open.requests.send(request(id)).await;
         }
     }
 
-    /// Responds to all waiters of a lease.
+    /// Forwards a member's response to all clients that wait for that lease.
     fn answered(&mut self, framed: &Bytes) {
         (self.resends, self.moves) = (0, 0);
         let Ok(response) = decode::<LeaseKeepAliveResponse>(framed) else { return };
         for Waiter { sender, .. } in self.pending.remove(&response.id).unwrap_or_default() {
             match sender.try_reserve(&framed.clone().into()) {
-                // Where that fails the client is gone.
+                // `put` fails only if the client has disconnected.
                 Ok(permit) => drop(sender.put(framed.clone().into(), permit)),
                 Err(Refused::Full) => {
-                    let text = "answers to renewals are not read";
+                    let text = "the client does not read its lease renewal responses";
                     sender.end(Err(Status::new(Code::ResourceExhausted, text)));
                 }
                 Err(Refused::Disconnected) => {}
@@ -219,7 +219,7 @@ impl Keeper {
         }
     }
 
-    /// Goes to another member, or ends the streams of all waiters with the status.
+    /// Handles a broken stream: retries after a pause, or ends the streams of all waiting clients.
     async fn failed(&mut self, status: Status) {
         self.open = None;
         if upstream::is_moved(&status) {
@@ -243,7 +243,7 @@ impl Keeper {
         let (requests, messages) = mpsc::channel(REQUESTS_MAX);
         let pending: Vec<_> = self.pending.keys().copied().collect();
         let sender = requests.clone();
-        // A member may respond only after it has read a request, and the queue is bounded.
+        // Send from a task: the queue is bounded, and a member may respond only after a request.
         tokio::spawn(async move {
             for id in pending {
                 if sender.send(request(id)).await.is_err() {
@@ -252,7 +252,7 @@ impl Keeper {
             }
         });
         let (upstream, headers) = (&self.proxy.upstream, self.caller.headers());
-        let opened = upstream.converse(Method::LeaseKeepAlive, &headers, messages);
+        let opened = upstream.open_stream(Method::LeaseKeepAlive, &headers, messages);
         let opened = timeout(OPEN_TIMEOUT, opened).await;
         let responses = opened.unwrap_or_else(|_| Err(Rejected::Timeout.into()))?;
         self.open = Some(Open { requests, responses });
@@ -260,7 +260,7 @@ impl Keeper {
     }
 }
 
-/// How long a member may take to open a stream.
+/// The timeout for opening a renewal stream to a member.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn request(id: i64) -> Bytes {

@@ -1,11 +1,10 @@
 //! One member behind the proxy, and the connections to it.
 //!
-//! A member limits the streams of each connection (`--max-concurrent-streams`), and a call beyond
-//! that limit would wait for streams that may never end. So another connection is opened when all
-//! are full.
+//! A member limits the streams per connection (`--max-concurrent-streams`). A call beyond that
+//! limit would wait for streams that may never end, so the proxy opens another connection instead.
 //!
-//! *Invariants.* 1. There are at most [`CONNECTIONS_MAX`] connections, of which calls that wait for
-//! other clients leave [`CONNECTIONS_RESERVED`] to the rest. 2. One connection is opened at a time,
+//! *Invariants.* 1. A member has at most [`CONNECTIONS_MAX`] connections, and long-blocking calls
+//! cannot use the last [`CONNECTIONS_RESERVED`]. 2. Connections are opened one at a time, each
 //! within [`CONNECT_MAX`].
 
 use std::sync::Arc;
@@ -13,51 +12,50 @@ use std::time::Duration;
 
 use base::go::error_text;
 use bytes::Bytes;
-use config::Discovery;
-use discovery::Connector;
-use discovery::upstream::root;
 use grpc::Status;
-use http::uri::{Authority, PathAndQuery, Scheme};
+use grpc::method::Method;
+use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Request, Uri, header};
 use hyper::client::conn::http1;
-use hyper::client::conn::http2::Builder;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use node::requests::Code;
 use parking_lot::Mutex;
+use rpc::{EndpointError, Http2, Target, TlsOptions, root_cause};
 use tokio::time::timeout;
 
-use super::connection::Connection;
 use super::http::collect_body;
-use super::request_body::RequestBody;
+use super::request_body::{self, RequestBody};
 use super::settings::Settings;
 
-/// Connections to one member.
+/// The maximum number of connections to one member.
 pub(super) const CONNECTIONS_MAX: usize = 1_024;
 
-/// Those of them that only calls of [`Priority::High`] may use.
+/// The number of connections per member that only [`Priority::High`] calls may use.
 const CONNECTIONS_RESERVED: usize = 128;
 
-/// How long a connection to a member may take to open: what etcd's proxy gives its client.
+/// The timeout for opening a connection to a member, the same as in etcd's proxy.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// Bytes of one response that a member may send before they are read.
+/// The HTTP/2 flow-control window of one response.
 const STREAM_WINDOW: u32 = 1 << 20;
 
-/// The same for all responses of a connection: so many that a slow client does not block others.
+/// The flow-control window of a connection. It is maximal so that a slow client blocks no other.
 const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 
-/// Bytes of a request that wait for the connection.
+/// The maximum number of bytes of one request that are buffered for sending.
 const SEND_BUFFER: usize = 512 * 1024;
 
-/// The interval of pings is raised to this, as gRPC for Go does.
-const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
+/// A connection to a member.
+pub(super) type Connection = rpc::Connection<RequestBody>;
+/// The body of a member's response.
+pub(super) type ResponseBody = rpc::ResponseBody<RequestBody>;
 
-/// Which connections a call may use.
+/// The priority of a call, which decides whether it may use the reserved connections.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Priority {
-    /// All of them: reads, writes, renewals of leases and the proxy's own checks.
+    /// Reads, writes, lease renewals and health checks. These may use any connection.
     High,
-    /// All but the reserved ones: calls that hold their stream until other clients act.
+    /// Calls that block until other clients act. These may not use the reserved connections.
     Low,
 }
 
@@ -70,7 +68,7 @@ impl Priority {
     }
 }
 
-/// Why there is no connection for a call.
+/// The reason why no connection is available for a call.
 #[derive(Debug)]
 pub(super) enum ConnectError {
     Unreachable(String),
@@ -94,66 +92,43 @@ impl From<ConnectError> for Status {
     }
 }
 
-/// How members are reached; the same for all.
+/// The TLS and HTTP/2 settings for connections to all members.
 pub(super) struct Dialer {
-    builder: Builder<TokioExecutor>,
-    discovery: Discovery,
+    options: Http2,
+    tls: TlsOptions,
 }
 
 impl Dialer {
     pub(super) fn new(settings: &Settings) -> Self {
-        let tls = &settings.member_tls;
-        let discovery = Discovery {
-            cert: tls.cert.clone(),
-            key: tls.key.clone(),
-            cacert: tls.cacert.clone(),
-            insecure_skip_tls_verify: tls.trusts_any_server,
-            insecure_transport: !tls.trusts_any_server,
-            ..Discovery::default()
-        };
-        let mut builder = Builder::new(TokioExecutor::new());
-        builder
-            .timer(TokioTimer::new())
+        let ping_interval = Some(settings.dial_keepalive_time).filter(|time| !time.is_zero());
+        let mut options = rpc::http2(ping_interval, settings.dial_keepalive_timeout);
+        options
+            .keep_alive_while_idle(settings.permit_without_stream)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_send_buf_size(SEND_BUFFER);
-        if !settings.dial_keepalive_time.is_zero() {
-            builder
-                .keep_alive_interval(settings.dial_keepalive_time.max(PING_INTERVAL_MIN))
-                .keep_alive_timeout(settings.dial_keepalive_timeout)
-                .keep_alive_while_idle(settings.permit_without_stream);
-        }
-        Self { builder, discovery }
+        let mut tls = settings.member_tls.clone();
+        // `--insecure-skip-tls-verify` alone is enough to enable TLS.
+        tls.insecure_transport = !tls.insecure_skip_tls_verify;
+        Self { options, tls }
     }
 }
 
-/// One member.
+/// A member and the proxy's open connections to it.
 pub(super) struct Member {
-    pub endpoint: String,
-    connector: Connector,
-    builder: Builder<TokioExecutor>,
-    scheme: Scheme,
-    authority: Authority,
+    pub target: Target,
+    options: Http2,
     connections: Mutex<Vec<Arc<Connection>>>,
-    /// Held while connecting.
+    /// Held while a connection is being opened, so that only one is opened at a time.
     connecting: tokio::sync::Mutex<()>,
 }
 
 impl Member {
-    /// The member at an endpoint, without a connection yet.
-    pub(super) fn new(dialer: &Dialer, endpoint: &str) -> Result<Self, String> {
-        let connector =
-            Connector::to(&dialer.discovery, endpoint).map_err(|error| error.to_string())?;
-        let url = connector.endpoint();
-        let host = if url.scheme().is_unix() { "localhost" } else { url.authority() };
-        let authority = Authority::try_from(host)
-            .map_err(|error| format!("error parsing endpoint {endpoint:?}: {error}"))?;
+    /// Parses an endpoint without connecting to it.
+    pub(super) fn new(dialer: &Dialer, endpoint: &str) -> Result<Self, EndpointError> {
         Ok(Self {
-            endpoint: endpoint.to_owned(),
-            scheme: if connector.is_secure() { Scheme::HTTPS } else { Scheme::HTTP },
-            connector,
-            builder: dialer.builder.clone(),
-            authority,
+            target: Target::parse(endpoint, &dialer.tls, &process::tls::report())?,
+            options: dialer.options.clone(),
             connections: Mutex::default(),
             connecting: tokio::sync::Mutex::new(()),
         })
@@ -161,21 +136,21 @@ impl Member {
 
     /// Whether both endpoints name the same address, as `host:2379` and `http://host:2379` do.
     pub(super) fn has_address_of(&self, other: &Self) -> bool {
-        let (url, other_url) = (self.connector.endpoint(), other.connector.endpoint());
-        self.endpoint == other.endpoint
-            || !url.scheme().is_unix()
-                && !other_url.scheme().is_unix()
-                && (&self.scheme, &self.authority) == (&other.scheme, &other.authority)
+        let (a, b) = (&self.target, &other.target);
+        let is_tcp = |target: &Target| target.url().is_some_and(|url| !url.scheme().is_unix());
+        let is_same =
+            a.is_secure() == b.is_secure() && a.authority().eq_ignore_ascii_case(b.authority());
+        a.endpoint == b.endpoint || is_tcp(a) && is_tcp(b) && is_same
     }
 
-    /// An open connection with a free stream, which is taken until the result is dropped.
+    /// Returns an open connection with a free stream. Holding the result reserves that stream.
     pub(super) fn free_connection(&self, priority: Priority) -> Option<Arc<Connection>> {
         let connections = self.connections.lock();
         let mut allowed = connections.iter().take(priority.connections_max());
         allowed.find(|connection| connection.has_free_stream()).cloned()
     }
 
-    /// A connection with a free stream, which is opened if there is none.
+    /// Returns a connection with a free stream, opening a new connection if necessary.
     pub(super) async fn connect(
         &self,
         priority: Priority,
@@ -191,21 +166,18 @@ impl Member {
         if self.connections.lock().len() >= priority.connections_max() {
             return Err(ConnectError::Full);
         }
-        let opened = timeout(CONNECT_MAX, self.dial()).await;
-        let opened = opened.unwrap_or_else(|_| Err("i/o timeout".to_owned()));
-        let connection = opened.map(Arc::new).map_err(|reason| {
+        let opened = Connection::open(&self.target, &self.options, CONNECT_MAX).await;
+        let (connection, _) = opened.map_err(|error| {
+            let reason = match (&error, self.target.url()) {
+                (rpc::ConnectError::Dial(_), Some(url)) => {
+                    format!("dial tcp {}: connect: {error}", url.authority())
+                }
+                _ => error.to_string(),
+            };
             ConnectError::Unreachable(format!("transport: Error while dialing: {reason}"))
         })?;
         self.connections.lock().push(Arc::clone(&connection));
         Ok(connection)
-    }
-
-    async fn dial(&self) -> Result<Connection, String> {
-        let socket = self.connector.open().await.map_err(|error| {
-            let address = self.connector.endpoint().authority();
-            format!("dial tcp {address}: connect: {}", error_text(&error))
-        })?;
-        Connection::open(self.builder.clone(), socket).await
     }
 
     /// Whether any call is in progress.
@@ -218,7 +190,7 @@ impl Member {
         self.connections.lock().retain(|connection| connection.calls() > 0);
     }
 
-    /// Makes further calls use new connections, because the present ones do not respond.
+    /// Makes later calls open new connections, for use when the existing ones are unresponsive.
     pub(super) fn retire_connections(&self) {
         self.connections.lock().iter().for_each(|connection| connection.retire());
     }
@@ -228,58 +200,48 @@ impl Member {
         self.connections.lock().drain(..).for_each(|connection| connection.close());
     }
 
-    /// The HTTP/2 request for a call.
-    pub(super) fn request(
-        &self,
-        path: &'static str,
-        headers: &HeaderMap,
-        body: RequestBody,
-    ) -> Request<RequestBody> {
-        let mut request = Request::new(body);
-        *request.headers_mut() = headers.clone();
-        *request.method_mut() = http::Method::POST;
-        *request.uri_mut() = self.uri(path);
-        request
-    }
-
-    fn uri(&self, path: &'static str) -> Uri {
-        let mut parts = http::uri::Parts::default();
-        parts.scheme = Some(self.scheme.clone());
-        parts.authority = Some(self.authority.clone());
-        parts.path_and_query = Some(PathAndQuery::from_static(path));
-        // The parts are complete.
-        Uri::from_parts(parts).unwrap_or_default()
-    }
-
-    /// The body of a plain `GET`: by HTTP/1 where the member's port is without TLS.
+    /// Sends an HTTP `GET` and returns the body. Uses HTTP/2 with TLS, and HTTP/1 without.
     pub(super) async fn fetch(
         &self,
         path: &'static str,
         within: Duration,
         bytes_max: usize,
     ) -> Result<Bytes, String> {
-        let mut request = Request::new(RequestBody::Unary(None));
+        let mut request = Request::new(request_body::unary(Bytes::new()));
+        *request.uri_mut() = Uri::from_static(path);
         let fetched = async {
-            if self.connector.is_secure() {
-                *request.uri_mut() = self.uri(path);
+            if self.target.is_secure() {
                 let connection = self.connect(Priority::High).await;
                 let connection = connection.map_err(|error| Status::from(error).message)?;
-                let response = connection.send(request).await.map_err(|error| error.reason)?;
+                let response = connection.send(request).await;
+                let response = response.map_err(|failed| root_cause(&failed.error).to_string())?;
                 return collect_body(response.into_body(), bytes_max).await;
             }
-            *request.uri_mut() = Uri::from_static(path);
-            let host = HeaderValue::from_str(self.authority.as_str());
+            let host = HeaderValue::from_str(self.target.authority());
             request.headers_mut().insert(header::HOST, host.map_err(|e| e.to_string())?);
-            let stream = self.connector.open().await.map_err(|error| error_text(&error))?;
+            let stream = self.target.connect().await.map_err(|error| error_text(&error))?;
             let opened = http1::handshake(TokioIo::new(stream)).await;
             let (mut sender, connection) = opened.map_err(|error| error.to_string())?;
-            // The response reports how the connection ends.
+            // A connection error also fails the response, so the task's result can be ignored.
             tokio::spawn(connection);
             let response = sender.send_request(request).await;
-            let response = response.map_err(|error| root(&error).to_string())?;
+            let response = response.map_err(|error| root_cause(&error).to_string())?;
             collect_body(response.into_body(), bytes_max).await
         };
-        let timed_out = |_| format!("{} takes too long", self.endpoint);
+        let timed_out = |_| format!("the request to {} timed out", self.target.endpoint);
         timeout(within, fetched).await.map_err(timed_out)?
     }
+}
+
+/// Builds the HTTP/2 request for a gRPC call.
+pub(super) fn request(
+    method: Method,
+    headers: &HeaderMap,
+    body: RequestBody,
+) -> Request<RequestBody> {
+    let mut request = Request::new(body);
+    *request.headers_mut() = headers.clone();
+    *request.method_mut() = http::Method::POST;
+    *request.uri_mut() = PathAndQuery::from_static(method.info().path).into();
+    request
 }

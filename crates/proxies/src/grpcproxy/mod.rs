@@ -14,7 +14,6 @@ mod body;
 mod cache;
 mod caller;
 mod cluster;
-mod connection;
 mod forward;
 mod http;
 mod kv;
@@ -37,13 +36,13 @@ use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use net::{Executors, Gate, Listener, Scheme, Url};
+use net::{Listener, Url};
 use parking_lot::Mutex;
-use process::tls::{Endpoint, log_refused};
 use process::{descriptors, notify};
 use telemetry::log;
 
-use crate::tcpproxy::discover::{Domain, endpoints};
+use crate::accept::{Acceptor, listen};
+use crate::tcpproxy::discover::endpoints;
 use cache::Cache;
 use cluster::Registered;
 use lease::Keepers;
@@ -54,27 +53,28 @@ use tls::Secured;
 use upstream::Upstream;
 use watch::Watches;
 
-pub use settings::{ClientTls, MemberTls, Settings};
+pub use rpc::TlsOptions;
+pub use settings::{ClientTls, Settings};
 
-/// Descriptors that are not for connections of clients.
+/// The number of file descriptors that are reserved for purposes other than connections.
 const DESCRIPTORS_RESERVED: usize = 64;
 
-/// Up to an eighth of the other descriptors is kept for further connections to members.
+/// Up to one eighth of the remaining descriptors is reserved for connections to members.
 const MEMBERS_SHARE_DIVISOR: usize = 8;
 
-/// What all connections share.
+/// The state that all client connections share.
 struct Proxy {
     upstream: Upstream,
-    /// A client of this proxy through its advertised address, if it has one.
+    /// A client that connects to this proxy's advertised address, for `/proxy/health`.
     own: Option<Upstream>,
     namespace: Namespace,
     cache: Cache,
     watches: Watches,
     keepers: Keepers,
-    /// The address that clients see in the member list; empty where they see the members.
+    /// The address that member lists report. If it is empty, they report the real members.
     advertised: String,
     registered: Mutex<Registered>,
-    /// False while no member has one.
+    /// False while no member knows a leader.
     has_leader: tokio::sync::watch::Sender<bool>,
     counts: Counts,
     logs_requests: bool,
@@ -103,15 +103,11 @@ pub fn run(settings: &Settings) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Serves clients; returns the line that ends the process.
+/// Serves clients until a fatal error, and returns the message to print before exiting.
 async fn serve(settings: &Settings) -> String {
-    let secured = match tls::prepare(settings) {
-        Ok(secured) => secured,
-        Err(refused) => return refused.report(),
-    };
-    match start(settings, secured).await {
-        Ok(ended) => ended,
-        Err(line) => line,
+    match tls::prepare(settings) {
+        Ok(secured) => start(settings, secured).await.unwrap_or_else(|line| line),
+        Err(refused) => refused.report(),
     }
 }
 
@@ -133,40 +129,38 @@ async fn start(settings: &Settings, secured: Option<Secured>) -> Result<String, 
     notify::ready();
     let available = net::descriptors::available().saturating_sub(DESCRIPTORS_RESERVED);
     let for_members = (available / MEMBERS_SHARE_DIVISOR).min(member::CONNECTIONS_MAX);
-    let gate = Gate::of((available - for_members).max(1));
-    let executors = Executors::start_per_core().map_err(|error| error.to_string())?;
-    let acceptor = Acceptor { service, gate, executors };
-    let clients = acceptor.accept(listener, Port::Clients);
-    let Some(metrics) = metrics else { return Ok(clients.await) };
-    let metrics = acceptor.accept(metrics, Port::Metrics);
+    let acceptor = Acceptor::start(available - for_members)?;
+    let failed = |port: &Listener, error| format!("accept on {}: {error}", port.address());
+    let shared = Arc::clone(&service);
+    let clients = acceptor.run(&listener, move |stream, _, is_tls| async move {
+        shared.serve(stream, !is_tls).await
+    });
+    let Some(metrics) = metrics else { return Ok(failed(&listener, clients.await)) };
+    let serve_metrics = move |stream, _, _| async move { service.serve_metrics(stream).await };
     Ok(tokio::select! {
-        line = clients => line,
-        line = metrics => line,
+        error = clients => failed(&listener, error),
+        error = acceptor.run(&metrics, serve_metrics) => failed(&metrics, error),
     })
 }
 
-/// Finds the members, and makes what is in front of them.
+/// Resolves the members' endpoints and builds the shared state of the proxy.
 async fn connect(settings: &Settings, secured: Option<&Secured>) -> Result<Proxy, String> {
     if !settings.leasing_prefix.is_empty() {
         log::warn("--experimental-leasing-prefix is without effect: members answer reads").emit();
     }
-    let domain = Domain {
-        name: settings.discovery_srv.clone(),
-        service: settings.discovery_srv_name.clone(),
-        is_trusted: settings.insecure_discovery,
-    };
-    let found = endpoints(&domain).await.map_err(|line| line.trim_end().to_owned())?;
+    let found = endpoints(&settings.discovery).await.map_err(|line| line.trim_end().to_owned())?;
     let found = if found.is_empty() { settings.endpoints.clone() } else { found };
-    let upstream = Upstream::new(settings, &found)?;
+    let upstream = Upstream::new(settings, &found).map_err(|error| error.to_string())?;
     tls::check_client(&settings.member_tls)?;
     let advertised = &settings.advertise_client_url;
     let own = (!advertised.is_empty()).then(|| {
         let files = secured.map(|secured| secured.files.clone()).unwrap_or_default();
-        let member_tls = MemberTls {
+        let member_tls = TlsOptions {
             cert: files.cert_file,
             key: files.key_file,
             cacert: files.trusted_ca_file,
-            trusts_any_server: files.trusts_any_server,
+            insecure_skip_tls_verify: files.trusts_any_server,
+            ..TlsOptions::default()
         };
         let settings = Settings { member_tls, ..settings.clone() };
         log::info("create proxy client").field("grpcProxyAdvertiseClientURL", advertised).emit();
@@ -174,7 +168,7 @@ async fn connect(settings: &Settings, secured: Option<&Secured>) -> Result<Proxy
     });
     Ok(Proxy {
         upstream,
-        own: own.transpose()?,
+        own: own.transpose().map_err(|error| error.to_string())?,
         namespace: Namespace::new(&settings.namespace),
         cache: Cache::default(),
         watches: Watches::default(),
@@ -187,20 +181,7 @@ async fn connect(settings: &Settings, secured: Option<&Secured>) -> Result<Proxy
     })
 }
 
-/// Listens on `host:port`, and refuses in the words of Go.
-pub fn listen(address: &str) -> Result<Listener, String> {
-    let Some((_, port)) = address.rsplit_once(':') else {
-        return Err(format!("listen tcp: address {address}: missing port in address"));
-    };
-    if port.parse::<u16>().is_err() {
-        return Err(format!("listen tcp: address {port}: invalid port"));
-    }
-    let url = Url::of_address(Scheme::Http, address);
-    let url = url.ok_or_else(|| format!("listen tcp: address {address}: invalid address"))?;
-    Listener::bind(&url).map_err(|error| error.to_string())
-}
-
-/// The port that has metrics alone, if there is one.
+/// Opens the port of `--metrics-addr`, if that flag is set.
 fn metrics_listener(
     settings: &Settings,
     secured: Option<&Secured>,
@@ -210,7 +191,7 @@ fn metrics_listener(
         return Ok(None);
     }
     let Ok(url) = Url::parse(text) else {
-        // etcd's line has no end: nothing may follow it.
+        // etcd prints this message without a newline, so flush the log first.
         log::flush();
         process::print(&mut io::stderr(), &format!("cannot parse {text:?}"));
         return Err(String::new());
@@ -232,39 +213,4 @@ fn metrics_listener(
     };
     log::info("gRPC proxy listening for metrics").field("address", text).emit();
     Ok(Some(listener))
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Port {
-    Clients,
-    Metrics,
-}
-
-/// Distributes connections over the executors.
-struct Acceptor {
-    service: Arc<Service>,
-    gate: Gate,
-    executors: Executors,
-}
-
-impl Acceptor {
-    /// Accepts connections within the gate's limit; returns the error that ended it.
-    async fn accept(&self, listener: Listener, port: Port) -> String {
-        loop {
-            let permit = self.gate.enter().await;
-            let (accepted, peer) = match listener.accept().await {
-                Ok(accepted) => accepted,
-                Err(error) => return format!("accept on {}: {error}", listener.address()),
-            };
-            let service = Arc::clone(&self.service);
-            self.executors.next().spawn(async move {
-                match accepted.open().await {
-                    Ok((stream, _)) if port == Port::Metrics => service.serve_metrics(stream).await,
-                    Ok((stream, identity)) => service.serve(stream, identity.is_none()).await,
-                    Err(refused) => log_refused(Endpoint::Client, peer, &refused),
-                }
-                drop(permit);
-            });
-        }
-    }
 }

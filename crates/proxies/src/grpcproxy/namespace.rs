@@ -1,9 +1,9 @@
-//! `--namespace`: clients see the keys below a prefix, without it.
+//! Implements `--namespace`: adds a prefix to keys in requests and removes it from responses.
 //!
-//! *Invariants.* No request reaches a key outside the prefix: a key is never empty once the prefix
-//! is in front of it, so those that are empty before are refused here.
+//! *Invariants.* No request reaches a key outside the prefix. Empty keys are rejected here, because
+//! a member would accept them once the prefix is added.
 //!
-//! *Contract.* `client/v3/namespace` of etcd v3.7. One difference: locks and elections are inside,
+//! *Contract.* `client/v3/namespace` of etcd v3.7, except that locks and elections get the prefix
 //! too.
 
 use base::key::prefix_end;
@@ -14,7 +14,7 @@ use proto::etcdserverpb::response_op::Response;
 use proto::mvccpb::KeyValue;
 use proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 
-/// The prefix; empty where there is none.
+/// The key prefix of `--namespace`. An empty prefix means that there is no namespace.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Namespace(Bytes);
 
@@ -23,7 +23,7 @@ impl Namespace {
         Self(Bytes::copy_from_slice(prefix.as_bytes()))
     }
 
-    /// Whether all keys are seen as they are.
+    /// Whether no namespace is configured, so that keys pass through unchanged.
     pub(super) fn is_none(&self) -> bool {
         self.0.is_empty()
     }
@@ -33,7 +33,7 @@ impl Namespace {
         *key = [&self.0[..], key].concat().into();
     }
 
-    /// The same for both ends of an interval; an `end` of one zero byte is open.
+    /// Adds the prefix to both ends of a range. An unbounded range ends where the namespace ends.
     pub(super) fn add_prefixes(&self, key: &mut Bytes, end: &mut Bytes) {
         self.add_prefix(key);
         match &end[..] {
@@ -63,15 +63,15 @@ impl Namespace {
     }
 }
 
-/// A request whose keys are in a namespace.
+/// A request whose keys must be moved into the namespace.
 pub(super) trait NamespacedRequest {
-    /// Puts the prefix in front of them.
+    /// Adds the namespace prefix to all keys of the request.
     fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected>;
 }
 
-/// A response whose keys are in a namespace.
+/// A response whose keys must be moved out of the namespace.
 pub(super) trait NamespacedResponse {
-    /// Takes the prefix off them.
+    /// Removes the namespace prefix from all keys of the response.
     fn leave(&mut self, namespace: &Namespace);
 }
 
@@ -144,7 +144,7 @@ impl NamespacedRequest for election::LeaderRequest {
     }
 }
 
-/// The leader key that clients send back. Without a key the member refuses it.
+/// Adds the prefix to the leader key in an election request. The member rejects a missing key.
 fn enter_leader(leader: &mut Option<election::LeaderKey>, namespace: &Namespace) {
     if let Some(leader) = leader {
         namespace.add_prefix(&mut leader.name);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interval_stays_inside() {
+    fn a_range_stays_inside_the_namespace() {
         let pair = |key: &str, end: &str| (key.as_bytes().to_vec(), end.as_bytes().to_vec());
         assert_eq!(interval("ns/", "a", ""), pair("ns/a", ""));
         assert_eq!(interval("ns/", "a", "b"), pair("ns/a", "ns/b"));
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_enters_at_every_depth() {
+    fn nested_transactions_get_the_prefix() {
         let namespace = Namespace::new("ns/");
         let of = |request| pb::RequestOp { request: Some(request) };
         let put = |key: &str| {

@@ -1,58 +1,30 @@
 //! The body of a call to a member.
 
 use std::convert::Infallible;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http_body::{Frame, SizeHint};
+use http_body::Frame;
+use http_body_util::{Either, Full, StreamBody};
 use tokio::sync::mpsc;
+use tokio_stream::StreamExt as _;
+use tokio_stream::adapters::Map;
+use tokio_stream::wrappers::ReceiverStream;
 
-/// A request body.
-pub(super) enum RequestBody {
-    /// One framed message.
-    Unary(Option<Bytes>),
-    /// Framed messages as they come.
-    Stream(mpsc::Receiver<Bytes>),
+/// A single framed message, or a stream of framed messages.
+pub(super) type RequestBody = Either<Full<Bytes>, StreamBody<Map<ReceiverStream<Bytes>, ToFrame>>>;
+type ToFrame = fn(Bytes) -> Result<Frame<Bytes>, Infallible>;
+
+pub(super) fn unary(framed: Bytes) -> RequestBody {
+    Either::Left(Full::new(framed))
 }
 
-impl RequestBody {
-    /// A copy for another attempt. A stream cannot be copied.
-    pub(super) fn try_clone(&self) -> Option<Self> {
-        match self {
-            Self::Unary(bytes) => Some(Self::Unary(bytes.clone())),
-            Self::Stream(_) => None,
-        }
-    }
+pub(super) fn stream(framed: mpsc::Receiver<Bytes>) -> RequestBody {
+    let to_frame: ToFrame = |bytes| Ok(Frame::data(bytes));
+    Either::Right(StreamBody::new(ReceiverStream::new(framed).map(to_frame)))
 }
 
-impl http_body::Body for RequestBody {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        match self.get_mut() {
-            Self::Unary(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Self::Stream(messages) => {
-                messages.poll_recv(context).map(|bytes| bytes.map(|bytes| Ok(Frame::data(bytes))))
-            }
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Unary(bytes) => bytes.is_none(),
-            Self::Stream(_) => false,
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Unary(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
-            Self::Stream(_) => SizeHint::default(),
-        }
-    }
+/// Copies a body so that its call can be retried. Returns `None` for a stream.
+pub(super) fn try_clone(body: &RequestBody) -> Option<RequestBody> {
+    let Either::Left(message) = body else { return None };
+    Some(Either::Left(message.clone()))
 }

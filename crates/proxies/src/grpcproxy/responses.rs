@@ -1,33 +1,33 @@
-//! The response of a member: its messages, and the status of the call.
+//! Reads a member's gRPC response: its messages and its final status.
 //!
 //! *Contract.* gRPC over HTTP/2: the status is in the trailers, or in the headers of a response
 //! without messages.
 
 use bytes::{Bytes, BytesMut};
-use grpc::{PREFIX, Status, percent};
+use grpc::{PREFIX, Status};
 use http::{HeaderMap, Response};
 use http_body_util::BodyExt as _;
 use node::requests::Code;
 use prost::Message;
 use proto::etcdserverpb::ResponseHeader;
 
-use super::connection::ResponseBody;
+use super::member::ResponseBody;
 use super::upstream::Moved;
 
-/// Bytes at the beginning of a response that have its header.
+/// A `ResponseHeader` fits within this many bytes at the start of a response.
 const HEADER_BYTES: usize = 64;
 
-/// The messages of one call, in order.
+/// A reader for the response messages of one call.
 pub(super) struct Responses {
     body: ResponseBody,
     bytes_max: usize,
     held: BytesMut,
-    /// Set for a stream that ends when the proxy moves to another member.
+    /// The failover signal, for a stream that must end when the proxy changes members.
     moved: Option<Moved>,
 }
 
 impl Responses {
-    /// Reads messages of at most `bytes_max`. Fails with the member's status where it refuses.
+    /// Wraps a response whose messages may have `bytes_max` bytes. Fails if the call was rejected.
     pub(super) fn of(
         response: Response<ResponseBody>,
         bytes_max: usize,
@@ -45,8 +45,7 @@ impl Responses {
         }
     }
 
-    /// The next message with its prefix; `None` after a successful end. May be dropped while it
-    /// waits: nothing that was received is lost.
+    /// Returns the next framed message, or `None` when the call has succeeded. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(message) = self.take()? {
@@ -58,7 +57,7 @@ impl Responses {
         }
     }
 
-    /// Reads the next frame of the body; false after a successful end.
+    /// Buffers the next frame of the body. Returns false when the call has ended successfully.
     async fn receive(&mut self) -> Result<bool, Status> {
         let frame = match &mut self.moved {
             None => self.body.frame().await,
@@ -80,13 +79,13 @@ impl Responses {
         }
     }
 
-    /// Waits until the first message is complete, or known to be longer than so many bytes. True in
-    /// the first case, and where the call has failed.
+    /// Waits for the length prefix of the first message, and returns whether the message has at
+    /// most `bytes_max` bytes.
     pub(super) async fn is_short(&mut self, bytes_max: usize) -> Result<bool, Status> {
         loop {
             if let Some(&[_, a, b, c, d]) = self.held.first_chunk::<PREFIX>() {
                 let length = u32::from_be_bytes([a, b, c, d]) as usize;
-                // Of a long one the beginning is needed: it has the header.
+                // For a large message, also wait for its first bytes, which contain the revision.
                 let needed = PREFIX + length.min(HEADER_BYTES);
                 if length <= bytes_max {
                     return Ok(true);
@@ -101,12 +100,12 @@ impl Responses {
         }
     }
 
-    /// What was received and not consumed, and the rest of the body.
+    /// Returns the buffered bytes and the unread rest of the body.
     pub(super) fn into_rest(self) -> (Bytes, ResponseBody) {
         (self.held.freeze(), self.body)
     }
 
-    /// The message of a call that has one, with its prefix.
+    /// Returns the single framed message of a unary call, after checking the call's status.
     pub(super) async fn only(mut self) -> Result<Bytes, Status> {
         let message = self.next().await?;
         if message.is_some() {
@@ -115,12 +114,12 @@ impl Responses {
         message.ok_or_else(|| Status::new(Code::Internal, "EOF"))
     }
 
-    /// A message that was received completely.
+    /// Takes a complete message from the buffer, if there is one.
     fn take(&mut self) -> Result<Option<Bytes>, Status> {
         let Some(&[flag, a, b, c, d]) = self.held.first_chunk::<PREFIX>() else { return Ok(None) };
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
         if flag != 0 {
-            return Err(Status::new(Code::Internal, "grpc: a compressed answer was not asked for"));
+            return Err(Status::new(Code::Internal, "grpc: unexpected compressed response"));
         }
         if length > self.bytes_max {
             let max = self.bytes_max;
@@ -134,7 +133,7 @@ impl Responses {
     }
 }
 
-/// The revision in the header of a response, of which the beginning is enough; 0 where it has none.
+/// Reads the revision from the first bytes of a framed response. Returns 0 without a header.
 pub(super) fn revision(framed: &[u8]) -> i64 {
     const HEADER: u64 = 1;
     let mut rest = framed.get(PREFIX..).unwrap_or_default();
@@ -146,7 +145,7 @@ pub(super) fn revision(framed: &[u8]) -> i64 {
     }
 }
 
-/// Decodes a message of a member, with its prefix.
+/// Decodes a framed message from a member.
 pub(super) fn decode<M: Message + Default>(framed: &Bytes) -> Result<M, Status> {
     M::decode(framed.slice(PREFIX..)).map_err(|error| {
         let text = format!("grpc: failed to unmarshal the received message: {error}");
@@ -154,7 +153,7 @@ pub(super) fn decode<M: Message + Default>(framed: &Bytes) -> Result<M, Status> 
     })
 }
 
-/// The status of a call, if these headers have it.
+/// Parses the gRPC status from headers or trailers. Returns `None` if they have no status.
 pub(super) fn status(headers: &HeaderMap) -> Option<Result<(), Status>> {
     let number = headers.get("grpc-status")?.to_str().ok()?.parse::<i32>().ok();
     if number == Some(0) {
@@ -162,11 +161,11 @@ pub(super) fn status(headers: &HeaderMap) -> Option<Result<(), Status>> {
     }
     let code = number.and_then(Code::from_number);
     let text = headers.get("grpc-message").map_or(&b""[..], |text| text.as_bytes());
-    let text = String::from_utf8_lossy(&percent::decode(text).0).into_owned();
+    let text = String::from_utf8_lossy(&base::percent::decode(text)).into_owned();
     Some(Err(Status::new(code.unwrap_or(Code::Unknown), text)))
 }
 
-/// The connection to a member ended in the middle of a call.
+/// The status for a call whose connection to the member broke.
 pub(super) fn lost(reason: &(impl ToString + ?Sized)) -> Status {
     let text = format!("error reading from server: {}", reason.to_string());
     Status::new(Code::Unavailable, text)
@@ -190,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_read_as_it_was_written() {
+    fn a_status_survives_encoding_and_parsing() {
         assert_eq!(status(&HeaderMap::new()), None);
         assert_eq!(status(&grpc::ok_trailers()), Some(Ok(())));
         for code in Code::ALL.into_iter().skip(1) {

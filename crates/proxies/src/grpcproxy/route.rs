@@ -1,7 +1,7 @@
-//! How the proxy treats each method, and in particular whether its keys enter the namespace.
+//! Decides how the proxy handles each gRPC method, including whether its keys get the namespace.
 //!
-//! *Invariants.* Every method is listed by name, so a new one does not compile until it is decided
-//! here. A path that is not a known method is refused before it gets here.
+//! *Invariants.* Every method is listed by name, so adding a method fails to compile until it has a
+//! route. Unknown methods are rejected before routing.
 
 use grpc::method::Method;
 use proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
@@ -9,20 +9,19 @@ use proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use super::forward::Translation;
 use super::kv::WriteKind;
 
-/// What serves a method.
+/// The handler for a gRPC method.
 pub(super) enum Route {
     Range,
     Write(WriteKind),
     Rare(Rare),
 }
 
-/// What serves a method that is not called often.
+/// The handler for a method that is called less often than reads and writes.
 pub(super) enum Rare {
     Watch,
     KeepAlive,
     MemberList,
     Namespaced(Translation),
-    NamespacedStream(Translation),
     /// Forwarded without regard to the namespace.
     Unchanged,
 }
@@ -30,7 +29,7 @@ pub(super) enum Rare {
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(super) const fn route(method: Method) -> Route {
     use Method as M;
-    use Rare::{Namespaced, NamespacedStream};
+    use Rare::Namespaced;
     use Translation as T;
     Route::Rare(match method {
         M::Range => return Route::Range,
@@ -42,10 +41,8 @@ pub(super) const fn route(method: Method) -> Route {
         M::Watch => Rare::Watch,
         M::LeaseKeepAlive => Rare::KeepAlive,
         M::MemberList => Rare::MemberList,
-        M::RangeStream => NamespacedStream(T::of::<pb::RangeRequest, pb::RangeStreamResponse>()),
-        M::Observe => {
-            NamespacedStream(T::of::<election::LeaderRequest, election::LeaderResponse>())
-        }
+        M::RangeStream => Namespaced(T::of::<pb::RangeRequest, pb::RangeStreamResponse>()),
+        M::Observe => Namespaced(T::of::<election::LeaderRequest, election::LeaderResponse>()),
         M::LeaseTimeToLive => {
             Namespaced(T::of::<pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse>())
         }
@@ -55,15 +52,15 @@ pub(super) const fn route(method: Method) -> Route {
         M::Proclaim => Namespaced(T::of::<election::ProclaimRequest, election::ProclaimResponse>()),
         M::Leader => Namespaced(T::of::<election::LeaderRequest, election::LeaderResponse>()),
         M::Resign => Namespaced(T::of::<election::ResignRequest, election::ResignResponse>()),
-        // These name no keys.
+        // These methods carry no keys.
         M::LeaseGrant
         | M::LeaseRevoke
         | M::LeaseLeases
         | M::HealthCheck
         | M::HealthList
         | M::HealthWatch => Rare::Unchanged,
-        // These administer the whole cluster, as through etcd's proxy: a snapshot has all keys, and
-        // the permissions of a role name keys as the members store them.
+        // These methods administer the whole cluster and ignore the namespace, as in etcd: a
+        // snapshot contains all keys, and role permissions name keys as the members store them.
         M::Compact
         | M::MemberAdd
         | M::MemberRemove

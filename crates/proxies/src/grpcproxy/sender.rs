@@ -1,12 +1,12 @@
-//! The messages that wait for one client's connection, bounded in bytes.
+//! The bounded queue of messages that wait to be sent on one client's stream.
 //!
 //! ```text
 //!  a producer ─► reserve, or try_reserve ─► MessageSender::put ─► Queue ─► hyper
 //! ```
 //!
-//! *Invariants.* At most [`QUEUE_BYTES_MAX`] wait, or one longer message; every message counts for
-//! [`MESSAGE_COST`] more than it has. Beside them, up to [`SHORT_MESSAGES_MAX`] responses to the
-//! client's own requests wait, so that a backlog of events does not delay the next request.
+//! *Invariants.* The queue holds at most [`QUEUE_BYTES_MAX`] bytes, or one larger message. Each
+//! message is charged [`MESSAGE_COST`] extra. Up to [`SHORT_MESSAGES_MAX`] replies to the client's
+//! own requests have a separate budget, so a backlog of events does not block the next request.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,20 +18,20 @@ use http::HeaderMap;
 use http_body::Frame;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-/// Bytes that may wait for a client that reads slowly.
+/// The maximum number of bytes that are queued for a slow client.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 
-/// Responses to requests that may wait for a client that reads slowly.
+/// The maximum number of replies to requests that are queued for a slow client.
 const SHORT_MESSAGES_MAX: usize = 1_024;
 
-/// The memory that a message takes beside its bytes, about.
+/// The estimated memory overhead of a queued message.
 const MESSAGE_COST: usize = 128;
 
-/// Messages that wait already are sent together up to this many bytes.
+/// Small queued messages are combined into one frame until it reaches this size.
 const GATHERED_BYTES: usize = 64 * 1024;
 
-/// One or more framed messages that are sent without any other in between. The pieces after the
-/// first may be shared by many clients.
+/// One or more framed messages that must be sent with nothing in between. The buffers in `tail` may
+/// be shared by many clients.
 #[derive(Debug, Clone)]
 pub(super) struct Framed {
     pub head: Bytes,
@@ -57,11 +57,11 @@ enum Item {
     End(Result<(), Status>),
 }
 
-/// The client is gone.
+/// The error when the client has disconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Disconnected;
 
-/// Why a message was not taken.
+/// The reason why a message could not be queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refused {
     Full,
@@ -76,15 +76,15 @@ pub(super) struct MessageSender {
     short_capacity: Arc<Semaphore>,
 }
 
-/// The receiving half, which its connection reads.
+/// The receiving half of a client's queue, which the client's connection reads.
 pub(super) struct Queue {
     items: mpsc::UnboundedReceiver<Item>,
-    /// Received, and not yet sent.
+    /// An item that was taken from the channel but did not fit into the previous frame.
     next: Option<Item>,
     tail: VecDeque<Bytes>,
 }
 
-/// An empty queue.
+/// Creates an empty queue and its sender.
 pub(super) fn queue() -> (MessageSender, Queue) {
     let (sender, items) = mpsc::unbounded_channel();
     let capacity = Arc::new(Semaphore::new(QUEUE_BYTES_MAX));
@@ -93,11 +93,11 @@ pub(super) fn queue() -> (MessageSender, Queue) {
     (sender, Queue { items, next: None, tail: VecDeque::new() })
 }
 
-/// The right to queue one message.
+/// Reserved queue capacity for one message.
 pub(super) struct Permit(OwnedSemaphorePermit);
 
 impl MessageSender {
-    /// Reserves capacity for a message, if there is some now.
+    /// Reserves capacity for a message without waiting.
     pub(super) fn try_reserve(&self, message: &Framed) -> Result<Permit, Refused> {
         match Arc::clone(&self.capacity).try_acquire_many_owned(message.cost()) {
             Ok(permit) => Ok(Permit(permit)),
@@ -136,20 +136,20 @@ impl MessageSender {
         self.put(message, permit)
     }
 
-    /// Ends the stream with a status. What is queued later is not sent.
+    /// Ends the stream with a status. Messages that are queued afterwards are discarded.
     pub(super) fn end(&self, ended: Result<(), Status>) {
-        // Fails when the client is gone.
+        // This fails only if the client has already disconnected.
         let _gone = self.items.send(Item::End(ended));
     }
 
-    /// Waits until the client is gone.
+    /// Waits until the client has disconnected.
     pub(super) async fn closed(&self) {
         self.items.closed().await;
     }
 }
 
 impl Queue {
-    /// The next frame for the connection.
+    /// Returns the next frame to send to the client.
     pub(super) fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
         if let Some(piece) = self.tail.pop_front() {
             return Poll::Ready(Some(Frame::data(piece)));

@@ -1,4 +1,4 @@
-//! Serves one connection of a client: HTTP by its path, gRPC by its method.
+//! Serves one client connection, routing HTTP requests by path and gRPC calls by method.
 //!
 //! ```text
 //!  gRPC ─► early (headers) ─► Method ─┬─ kv: cache, namespace
@@ -25,7 +25,7 @@ use super::route::{Rare, Route, route};
 use super::settings::Settings;
 use super::{Proxy, cluster, forward, http as plain, kv, lease, watch};
 
-/// How connections are served; the same for all.
+/// The settings and state that all client connections share.
 pub(super) struct Service {
     proxy: Arc<Proxy>,
     limits: Limits,
@@ -42,14 +42,14 @@ impl Service {
         Self { proxy, limits, has_profiles: settings.enable_pprof }
     }
 
-    /// Serves a connection to its end. `is_plain`: without TLS all of HTTP/2 is gRPC, as in etcd.
+    /// Serves a connection until it closes. Without TLS (`is_plain`), all HTTP/2 counts as gRPC.
     pub(super) async fn serve(&self, stream: Stream, is_plain: bool) {
         let plain = |request| {
             let (proxy, has_profiles) = (Arc::clone(&self.proxy), self.has_profiles);
             async move { plain::serve(proxy, request, has_profiles).await.map(Body::Own) }
         };
         match connection::open(stream).await {
-            // The client is gone, or has sent nothing in time.
+            // The client disconnected, or sent nothing before the timeout.
             Err(_) => {}
             Ok(Opened::Http1(stream)) => http1::serve(stream, plain, pending()).await,
             Ok(Opened::Http2(stream, first)) => {
@@ -74,7 +74,7 @@ impl Service {
         }
     }
 
-    /// Serves a connection to the port for metrics.
+    /// Serves a connection to the `--metrics-addr` port.
     pub(super) async fn serve_metrics(&self, stream: Stream) {
         let limits = Limits { dialect: Dialect::NetHttp, ..self.limits.clone() };
         let service = |request| plain::serve(Arc::clone(&self.proxy), request, false);
@@ -82,7 +82,7 @@ impl Service {
     }
 }
 
-/// The beginning of gRPC's content types.
+/// The common prefix of all gRPC content types.
 const GRPC: &[u8] = b"application/grpc";
 
 /// Serves a gRPC call.
@@ -115,7 +115,7 @@ async fn grpc(proxy: Arc<Proxy>, request: grpc::Request) -> Response<Body> {
             .duration("took", started.elapsed())
             .emit();
     }
-    // Of a stream only its beginning is known here.
+    // A stream is still running at this point, so count it only if it failed to start.
     if method.info().kind == Kind::Unary || code > 0 {
         proxy.counts.calls.handled(method, code, None);
     }
@@ -130,7 +130,7 @@ async fn dispatch(
     headers: HeaderMap,
     body: Source,
 ) -> Result<Response<Body>, Status> {
-    // A future is as large as its largest branch: that of the frequent calls stays small.
+    // Rare calls are boxed, because a future is as large as its largest branch.
     match route(method) {
         Route::Range => kv::range(proxy, headers, body).await,
         Route::Write(kind) => kv::write(proxy, method, headers, body, kind).await,
@@ -138,7 +138,7 @@ async fn dispatch(
     }
 }
 
-/// Serves a call of a kind that is not frequent.
+/// Serves all gRPC methods other than reads and writes of keys.
 fn rare(
     proxy: &Arc<Proxy>,
     method: Method,
@@ -152,9 +152,6 @@ fn rare(
             Rare::KeepAlive => lease::keep_alive(proxy, headers, body).await,
             Rare::MemberList => cluster::list(proxy, headers, body).await,
             Rare::Namespaced(kind) => forward::namespaced(proxy, method, headers, body, kind).await,
-            Rare::NamespacedStream(kind) => {
-                forward::namespaced_stream(proxy, method, headers, body, kind).await
-            }
             Rare::Unchanged => forward::passthrough(proxy, method, headers, body).await,
         };
         if may_change_any_key(method) {
@@ -164,7 +161,7 @@ fn rare(
     })
 }
 
-/// Whether a call that is forwarded without decoding may change keys, or permissions.
+/// Whether a method may change keys or permissions that the proxy cannot identify.
 fn may_change_any_key(method: Method) -> bool {
     use Method as M;
     let is_of_auth = method.info().service == M::Authenticate.info().service;

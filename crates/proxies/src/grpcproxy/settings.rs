@@ -1,113 +1,98 @@
-//! The flags of the proxy, and the checks on them.
+//! The settings of the gRPC proxy, and their validation.
 
 use std::time::Duration;
 
 use net::tls::Version;
 
-/// The settings, named as the flags of etcd's proxy.
+use crate::tcpproxy::Domain;
+
+/// The settings of the gRPC proxy, one field per command-line flag.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
-    /// `--listen-addr`.
+    /// The address that clients connect to (`--listen-addr`).
     pub listen_addr: String,
-    /// `--metrics-addr`.
+    /// The URL of an additional port for metrics and health checks (`--metrics-addr`).
     pub metrics_addr: String,
-    /// `--endpoints`.
+    /// The client endpoints of the members (`--endpoints`).
     pub endpoints: Vec<String>,
-    /// `--endpoints-auto-sync-interval`.
+    /// How often the endpoints are refreshed from the member list; zero disables this.
     pub endpoints_auto_sync_interval: Duration,
-    /// `--discovery-srv`.
-    pub discovery_srv: String,
-    /// `--discovery-srv-name`.
-    pub discovery_srv_name: String,
-    /// `--insecure-discovery`.
-    pub insecure_discovery: bool,
-    /// `--data-dir`.
+    /// The settings for finding the members through SRV records.
+    pub discovery: Domain,
+    /// The directory for generated certificates (`--data-dir`).
     pub data_dir: String,
-    /// `--dial-keepalive-time`.
+    /// The ping interval on connections to members; zero disables pings.
     pub dial_keepalive_time: Duration,
-    /// `--dial-keepalive-timeout`.
+    /// How long a member may take to acknowledge a ping.
     pub dial_keepalive_timeout: Duration,
-    /// `--permit-without-stream`.
+    /// Whether idle connections to members are pinged too.
     pub permit_without_stream: bool,
-    /// `--max-send-bytes`.
+    /// The maximum size of a request to a member (`--max-send-bytes`).
     pub max_send_bytes: i64,
-    /// `--max-recv-bytes`.
+    /// The maximum size of a response from a member (`--max-recv-bytes`).
     pub max_recv_bytes: i64,
-    /// `--cert`, `--key`, `--cacert` and `--insecure-skip-tls-verify`: for connections to members.
-    pub member_tls: MemberTls,
-    /// `--cert-file` and the like: for connections of clients.
+    /// The TLS options for connections to members.
+    pub member_tls: rpc::TlsOptions,
+    /// The TLS options for connections from clients.
     pub client_tls: ClientTls,
-    /// `--advertise-client-url`.
+    /// The address that the proxy reports in member lists (`--advertise-client-url`).
     pub advertise_client_url: String,
-    /// `--resolver-prefix`.
+    /// The key prefix under which proxies register themselves (`--resolver-prefix`).
     pub resolver_prefix: String,
-    /// `--resolver-ttl`.
+    /// The TTL of the proxy's registration in seconds (`--resolver-ttl`).
     pub resolver_ttl: i64,
-    /// `--namespace`.
+    /// The prefix that is added to all keys (`--namespace`).
     pub namespace: String,
-    /// `--enable-pprof`.
+    /// Whether profiles are served at `/debug/pprof/` (`--enable-pprof`).
     pub enable_pprof: bool,
-    /// `--experimental-leasing-prefix`.
+    /// The value of `--experimental-leasing-prefix`, which only causes a warning.
     pub leasing_prefix: String,
-    /// `--experimental-enable-grpc-logging`.
+    /// Whether every call is logged (`--experimental-enable-grpc-logging`).
     pub logs_requests: bool,
-    /// `--debug`.
+    /// Whether the log level is `debug` (`--debug`).
     pub debug: bool,
-    /// `--grpc-keepalive-min-time`.
+    /// The minimum interval at which clients may send pings.
     pub grpc_keepalive_min_time: Duration,
-    /// `--grpc-keepalive-interval`.
+    /// The interval at which the proxy pings idle clients.
     pub grpc_keepalive_interval: Duration,
-    /// `--grpc-keepalive-timeout`.
+    /// How long a client may take to acknowledge a ping.
     pub grpc_keepalive_timeout: Duration,
-    /// `--max-concurrent-streams`.
+    /// The maximum number of concurrent streams per client connection.
     pub max_concurrent_streams: u32,
 }
 
-/// How members are reached.
-#[derive(Debug, Clone, Default)]
-pub struct MemberTls {
-    /// `--cert`.
-    pub cert: String,
-    /// `--key`.
-    pub key: String,
-    /// `--cacert`.
-    pub cacert: String,
-    /// `--insecure-skip-tls-verify`.
-    pub trusts_any_server: bool,
-}
-
-/// How clients reach the proxy.
+/// The TLS options for connections from clients to the proxy.
 #[derive(Debug, Clone, Default)]
 pub struct ClientTls {
-    /// `--cert-file`.
+    /// The path of the proxy's certificate (`--cert-file`).
     pub cert_file: String,
-    /// `--key-file`.
+    /// The path of the proxy's private key (`--key-file`).
     pub key_file: String,
-    /// `--trusted-ca-file`.
+    /// The path of the CA bundle that verifies client certificates (`--trusted-ca-file`).
     pub trusted_ca_file: String,
-    /// `--client-crl-file`.
+    /// The path of the list of revoked client certificates (`--client-crl-file`).
     pub crl_file: String,
-    /// `--auto-tls`.
+    /// Whether the proxy generates a self-signed certificate (`--auto-tls`).
     pub auto_tls: bool,
-    /// `--self-signed-cert-validity`.
+    /// The lifetime of a generated certificate in years (`--self-signed-cert-validity`).
     pub self_signed_cert_validity: u64,
-    /// `--listen-cipher-suites`.
+    /// The cipher suites that clients may use (`--listen-cipher-suites`).
     pub cipher_suites: Vec<String>,
-    /// `--tls-min-version`.
+    /// The oldest TLS version that clients may use (`--tls-min-version`).
     pub min_version: String,
-    /// `--tls-max-version`.
+    /// The newest TLS version that clients may use (`--tls-max-version`).
     pub max_version: String,
 }
 
 impl ClientTls {
-    /// Whether one of the files is given.
+    /// Whether a certificate, key or CA file is configured.
     pub fn names_files(&self) -> bool {
         [&self.cert_file, &self.key_file, &self.trusted_ca_file].iter().any(|file| !file.is_empty())
     }
 }
 
 impl Settings {
-    /// Fails with etcd's message where flags contradict each other.
+    /// Rejects contradictory flags, with the same messages as etcd.
     pub fn check(&self) -> Result<(), String> {
         let (prefix, ttl) = (&self.resolver_prefix, self.resolver_ttl);
         if !prefix.is_empty() && ttl < 1 {
@@ -140,21 +125,21 @@ impl Settings {
         Ok(())
     }
 
-    /// Bytes that a message to a member may have.
+    /// The maximum size of a request to a member.
     pub fn sent_bytes_max(&self) -> usize {
         bound(self.max_send_bytes, SENT_BYTES_DEFAULT)
     }
 
-    /// Bytes that a response of a member may have.
+    /// The maximum size of a response from a member.
     pub fn received_bytes_max(&self) -> usize {
         bound(self.max_recv_bytes, usize::MAX)
     }
 }
 
-/// The default of etcd's client library.
+/// The default request size limit of etcd's Go client.
 const SENT_BYTES_DEFAULT: usize = 2 << 20;
 
-/// A number of bytes; one that is not positive means the client library's default.
+/// Converts a size flag. Zero and negative values select the default.
 fn bound(asked: i64, default: usize) -> usize {
     usize::try_from(asked).ok().filter(|bytes| *bytes > 0).unwrap_or(default)
 }

@@ -1,38 +1,39 @@
-//! TLS of the proxy's own ports.
+//! Sets up TLS on the proxy's listening ports, and checks the certificate it presents to members.
 //!
 //! *Contract.* `startGRPCProxy` in `server/etcdmain/grpc_proxy.go` of etcd v3.7.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use base::calendar::DateTime;
+use base::time::Timestamp;
 use net::tls::{
     Algorithms, HANDSHAKES_MAX, SelfMade, Server, Settings as Files, TlsError, Version,
     check_ciphers, common_name,
 };
 use process::tls;
+use rpc::TlsOptions;
 use telemetry::log;
 
-use super::settings::{ClientTls, MemberTls, Settings};
+use super::settings::{ClientTls, Settings};
 
 /// The protocols that are offered to clients.
 const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
 
-/// TLS of the ports, and the files it is made of.
+/// The TLS server for the proxy's ports, and the certificate files that it uses.
 pub(super) struct Secured {
     pub server: Arc<Server>,
     pub files: Files,
 }
 
-/// Why the proxy does not start.
+/// A TLS error that prevents the proxy from starting. Each variant is printed as etcd prints it.
 pub(super) enum Refused {
-    /// A line as Go's oldest logger writes it.
+    /// Printed after the date and time, like the output of Go's `log` package.
     Dated(String),
-    /// A line of the log.
+    /// Logged as a structured line at level `fatal`.
     Fatal(String),
 }
 
-/// Reads or makes what the flags name; nothing where they ask for no TLS.
+/// Loads or generates the proxy's certificate. Returns `None` if the flags do not enable TLS.
 pub(super) fn prepare(settings: &Settings) -> Result<Option<Secured>, Refused> {
     let flags = &settings.client_tls;
     let report = tls::report();
@@ -69,10 +70,10 @@ pub(super) fn prepare(settings: &Settings) -> Result<Option<Secured>, Refused> {
     Ok(Some(Secured { server, files }))
 }
 
-/// Checks the client certificate for members. One with a common name would make all clients that
-/// one user.
-pub(super) fn check_client(flags: &MemberTls) -> Result<(), String> {
-    let MemberTls { cert, key, cacert, trusts_any_server } = flags;
+/// Rejects a client certificate with a common name, because members would authenticate all clients
+/// of the proxy as that user.
+pub(super) fn check_client(flags: &TlsOptions) -> Result<(), String> {
+    let TlsOptions { cert, key, cacert, insecure_skip_tls_verify: trusts_any_server, .. } = flags;
     if !cert.is_empty() {
         let name = common_name(cert).map_err(|error| error.to_string())?;
         if !name.is_empty() {
@@ -82,7 +83,8 @@ pub(super) fn check_client(flags: &MemberTls) -> Result<(), String> {
     if *trusts_any_server {
         log::warn(
             "--insecure-skip-tls-verify was given, this grpc proxy process skips authentication of \
-             etcd server TLS certificates. This option should be enabled only for testing purposes.",
+             etcd server TLS certificates. This option should be enabled only for testing \
+             purposes.",
         )
         .emit();
     }
@@ -101,7 +103,7 @@ pub(super) fn check_client(flags: &MemberTls) -> Result<(), String> {
 fn algorithms(flags: &ClientTls) -> Result<Algorithms, TlsError> {
     let missing = check_ciphers(&flags.cipher_suites)?;
     if !missing.is_empty() {
-        log::warn("ignoring TLS cipher suites that rustls does not choose by a list")
+        log::warn("ignoring TLS cipher suites that rustls does not support or cannot restrict")
             .field("cipher-suites", &missing)
             .emit();
     }
@@ -110,13 +112,11 @@ fn algorithms(flags: &ClientTls) -> Result<Algorithms, TlsError> {
 }
 
 impl Refused {
-    /// Reports why the process ends: in the log, or by the line that is returned.
+    /// Logs a `Fatal` error, and returns the line to print on stderr, which may be empty.
     pub(super) fn report(self) -> String {
         match self {
             Self::Dated(reason) => {
-                let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-                let now = log::zone::local(now.map_or(0, |now| now.as_secs())).0;
-                let date = DateTime(now).to_string().replace('-', "/").replace('T', " ");
+                let date = log::local_time(Timestamp::now()).strftime("%Y/%m/%d %H:%M:%S");
                 format!("{date} {reason}")
             }
             Self::Fatal(reason) => {

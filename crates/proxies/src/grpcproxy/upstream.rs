@@ -1,19 +1,19 @@
-//! The members behind the proxy, and which of them gets the calls.
+//! Tracks the members behind the proxy, and chooses the member that receives all calls.
 //!
 //! ```text
 //!  call ─► the current member ─► one of its connections ─► response
-//!             ▲      └── unreachable, a learner, or without a leader: the next one, for all
+//!             ▲      └── unreachable, a learner, or without a leader: all calls move on
 //! ```
 //!
-//! One member is used as long as it serves, so that revisions never go backwards while it does. A
-//! member under repair refuses calls as a learner does, and is left in the same way.
+//! The proxy stays with one member for as long as that member works, so that revisions do not go
+//! backwards. A member under repair rejects calls as a learner does, and also causes a failover.
 //!
-//! *Invariants.* 1. A call that was not sent, or that a learner refused, is tried with every
-//! member, [`ROUNDS_MAX`] times at most; any other is only repeated by callers that know it to be
-//! safe. 2. A stream that has no end of its own fails when the proxy moves to another member.
+//! *Invariants.* 1. A call that was not sent, or that a learner rejected, is tried on each member
+//! at most [`ROUNDS_MAX`] times. Other calls are resent only if the caller marks them as safe. 2. A
+//! long-lived stream fails when the proxy moves to another member.
 //!
-//! *Absent.* The meaning of calls. Generated clients: responses are forwarded unchanged, with codes
-//! and fields that this proxy does not know.
+//! *Absent.* Generated clients. Responses are forwarded unchanged, including status codes and
+//! fields that this proxy does not know.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,76 +22,85 @@ use bytes::Bytes;
 use grpc::method::Method;
 use grpc::{Status, wire};
 use http::{HeaderMap, HeaderValue, header};
-use node::requests::{Code, Rejected};
+use node::requests::Code;
 use parking_lot::Mutex;
 use prost::Message;
+use rpc::{EndpointError, Unanswered, root_cause};
 use telemetry::log;
 use tokio::sync::{mpsc, watch};
 
-use super::connection::{Connection, Unanswered};
-use super::member::{ConnectError, Dialer, Member, Priority};
-use super::request_body::RequestBody;
+use super::member::{ConnectError, Connection, Dialer, Member, Priority, request};
+use super::request_body::{self, RequestBody};
 use super::responses::{Responses, decode, lost};
 use super::settings::Settings;
 
-/// The least time between two log lines about a change of members.
-const LINES_PAUSE: Duration = Duration::from_secs(1);
+/// The minimum interval between two log lines about a failover.
+const LOG_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// Attempts with every member for one call.
+/// How many times one call is tried on each member.
 const ROUNDS_MAX: usize = 2;
 
-/// Repetitions of a read whose member was lost.
+/// How many times a read is resent after the connection to its member broke.
 const RESENDS_MAX: usize = 3;
 
-/// Why a stream ends when the proxy moves. Clients retry, because the code is `Unavailable`.
+/// The error message that ends streams at a failover. Its code, `Unavailable`, makes clients retry.
 const MOVED: &str = "grpc-proxy: the proxy has moved to another member";
 
 const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 const TRAILERS: HeaderValue = HeaderValue::from_static("trailers");
 
-/// The member that gets the calls.
+/// The member that currently receives all calls.
 #[derive(Clone)]
 pub(super) struct Current {
     pub member: Arc<Member>,
-    /// How often the proxy had moved before it chose this member.
+    /// The number of failovers before this member was chosen.
     moves: u64,
 }
 
-/// Signals that the proxy has moved on from a member.
+/// A signal that fires when the proxy fails over to another member.
 pub(super) struct Moved {
     current: watch::Receiver<Current>,
     moves: u64,
 }
 
 impl Moved {
-    /// Waits for the move, and returns the status for a stream that it ends.
+    /// Waits for the failover, and returns the status with which to end a stream.
     pub(super) async fn wait(&mut self) -> Status {
         let moves = self.moves;
-        // This fails only when the proxy is gone, which ends the stream as well.
+        // This fails only when the proxy shuts down, which also ends the stream.
         let _is_gone = self.current.wait_for(|current| current.moves != moves).await.is_err();
         Status::new(Code::Unavailable, MOVED)
     }
 }
 
-/// How [`Upstream::set_endpoints`] has changed the endpoints.
+/// The endpoints that [`Upstream::set_endpoints`] added and removed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct EndpointChanges {
     pub added: Vec<String>,
     pub removed: Vec<String>,
 }
 
+/// The reason why a list of endpoints cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EndpointsError {
+    #[error("etcdclient: no available endpoints")]
+    Empty,
+    #[error(transparent)]
+    Invalid(#[from] EndpointError),
+}
+
 struct Members {
-    /// Never empty; the current member is among them.
+    /// The configured members. Never empty, and always includes the current member.
     listed: Vec<Arc<Member>>,
-    /// Members that were left, and may still have calls in progress.
+    /// Members that the proxy used before a failover, and that may still have calls in progress.
     former: Vec<Arc<Member>>,
-    /// When a move was logged last.
+    /// When a failover was last logged.
     last_logged: Option<Instant>,
 }
 
-/// All members.
+/// The members behind the proxy, with failover between them.
 pub(super) struct Upstream {
-    /// Locked while `current` is changed.
+    /// This lock is also held while `current` is changed.
     members: Mutex<Members>,
     current: watch::Sender<Current>,
     dialer: Dialer,
@@ -100,11 +109,11 @@ pub(super) struct Upstream {
 }
 
 impl Upstream {
-    /// Knows these members; connects to none yet.
-    pub(super) fn new(settings: &Settings, endpoints: &[String]) -> Result<Self, String> {
+    /// Creates the member list. Connections are opened later, on demand.
+    pub(super) fn new(settings: &Settings, endpoints: &[String]) -> Result<Self, EndpointsError> {
         let dialer = Dialer::new(settings);
         let listed = members_at(&dialer, endpoints)?;
-        // Proxies that are started together use different members.
+        // Choose by process ID, so that proxies that start together use different members.
         let member = Arc::clone(&listed[std::process::id() as usize % listed.len()]);
         Ok(Self {
             members: Mutex::new(Members { listed, former: Vec::new(), last_logged: None }),
@@ -115,19 +124,22 @@ impl Upstream {
         })
     }
 
-    /// Replaces the members. The proxy moves only if the current one is not among the new ones.
-    pub(super) fn set_endpoints(&self, endpoints: &[String]) -> Result<EndpointChanges, String> {
+    /// Replaces the member list. The proxy fails over only if the current member was removed.
+    pub(super) fn set_endpoints(
+        &self,
+        endpoints: &[String],
+    ) -> Result<EndpointChanges, EndpointsError> {
         let mut listed = members_at(&self.dialer, endpoints)?;
         let mut members = self.members.lock();
         let mut changes = EndpointChanges::default();
         for member in &mut listed {
             match members.listed.iter().find(|known| known.has_address_of(member)) {
                 Some(known) => *member = Arc::clone(known),
-                None => changes.added.push(member.endpoint.clone()),
+                None => changes.added.push(member.target.endpoint.clone()),
             }
         }
         let removed = members.listed.iter().filter(|known| position(&listed, known).is_none());
-        changes.removed = removed.map(|member| member.endpoint.clone()).collect();
+        changes.removed = removed.map(|member| member.target.endpoint.clone()).collect();
         members.listed = listed;
         if position(&members.listed, &self.current().member).is_none() {
             let next = std::process::id() as usize % members.listed.len();
@@ -140,17 +152,17 @@ impl Upstream {
         self.current.borrow().clone()
     }
 
-    /// The signal that the proxy has moved on from a member.
+    /// Returns a signal that fires when the proxy fails over from the member `from`.
     pub(super) fn moved(&self, from: &Current) -> Moved {
         Moved { current: self.current.subscribe(), moves: from.moves }
     }
 
-    /// How many members there are.
+    /// The number of configured members.
     pub(super) fn len(&self) -> usize {
         self.members.lock().listed.len()
     }
 
-    /// Moves to the next member, unless there is no other or the proxy has moved already.
+    /// Fails over to the next member, unless there is no other or a failover already happened.
     pub(super) fn leave(&self, from: &Current, reason: &str) {
         let mut members = self.members.lock();
         let count = members.listed.len();
@@ -162,12 +174,12 @@ impl Upstream {
 
     fn move_to(&self, members: &mut Members, next: usize, reason: &str) {
         let (from, to) = (self.current(), Arc::clone(&members.listed[next]));
-        // While no member can be reached the proxy moves all the time.
-        if members.last_logged.is_none_or(|at| at.elapsed() >= LINES_PAUSE) {
+        // Rate-limit this line: while all members are down, the proxy fails over continuously.
+        if members.last_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL_MIN) {
             members.last_logged = Some(Instant::now());
             log::warn("asking another member")
-                .field("from", &from.member.endpoint)
-                .field("to", &to.endpoint)
+                .field("from", &from.member.target.endpoint)
+                .field("to", &to.target.endpoint)
                 .field("reason", reason)
                 .emit();
         }
@@ -176,7 +188,7 @@ impl Upstream {
         self.current.send_replace(Current { member: to, moves: from.moves + 1 });
     }
 
-    /// The members that were left and still have calls in progress. The others are forgotten.
+    /// Returns the former members that still have calls in progress, and forgets the others.
     pub(super) fn former_members(&self) -> Vec<Arc<Member>> {
         let mut members = self.members.lock();
         members.former.iter().for_each(|member| member.close_idle());
@@ -184,7 +196,7 @@ impl Upstream {
         members.former.clone()
     }
 
-    /// Sends a call to the current member, or to the next that accepts it.
+    /// Sends a call to the current member, failing over while it is safe to resend the call.
     async fn call(
         &self,
         method: Method,
@@ -217,16 +229,16 @@ impl Upstream {
         let priority = priority(method);
         let connection = match current.member.free_connection(priority) {
             Some(connection) => connection,
-            // Boxed, so that the future of every call does not have the size of a handshake.
+            // Boxed, so that the large handshake future does not inflate the future of every call.
             None => match Box::pin(self.connect(current, priority)).await {
                 Ok(connection) => connection,
                 Err(error @ ConnectError::Full) => return Err((error.into(), None)),
                 Err(error) => return Err((error.into(), Some(body))),
             },
         };
-        let copy = body.try_clone();
-        let sent = connection.send(current.member.request(method.info().path, headers, body));
-        let mut moved = is_endless(method).then(|| self.moved(current));
+        let copy = request_body::try_clone(&body);
+        let sent = connection.send(request(method, headers, body));
+        let mut moved = is_long_lived(method).then(|| self.moved(current));
         let response = match &mut moved {
             None => sent.await,
             Some(moved) => tokio::select! {
@@ -234,21 +246,26 @@ impl Upstream {
                 status = moved.wait() => return Err((status, copy)),
             },
         };
-        let response = response.map_err(|Unanswered { reason, unsent }| match unsent {
-            Some(body) => (ConnectError::Unreachable(reason).into(), Some(body)),
-            None => (lost(&reason), None),
+        let response = response.map_err(|Unanswered { error, unsent }| {
+            let reason = root_cause(&error).to_string();
+            match unsent {
+                Some(unsent) => {
+                    (ConnectError::Unreachable(reason).into(), Some(unsent.into_body()))
+                }
+                None => (lost(&reason), None),
+            }
         })?;
         Responses::of(response, self.received_bytes_max, moved).map_err(|status| {
             if !is_learner(&status) {
                 return (status, None);
             }
-            // A learner refuses a call before it has any effect.
+            // A learner rejects a call before it has any effect, so the call can be resent.
             self.leave(current, &status.message);
             (status, copy)
         })
     }
 
-    /// Connects to the current member, and leaves it if it cannot be reached.
+    /// Connects to the current member, and fails over if that member is unreachable.
     async fn connect(
         &self,
         current: &Current,
@@ -265,7 +282,7 @@ impl Upstream {
         connected
     }
 
-    /// Sends a check of the proxy itself to one member, whether or not that is the current one.
+    /// Sends one of the proxy's own health checks to a specific member, without failover.
     pub(super) async fn call_at(
         &self,
         member: &Member,
@@ -274,11 +291,12 @@ impl Upstream {
         body: RequestBody,
     ) -> Result<Responses, Status> {
         let connection = member.connect(Priority::High).await?;
-        let response = connection.send(member.request(method.info().path, headers, body)).await;
-        Responses::of(response.map_err(|error| lost(&error.reason))?, self.received_bytes_max, None)
+        let response = connection.send(request(method, headers, body)).await;
+        let response = response.map_err(|failed| lost(root_cause(&failed.error)))?;
+        Responses::of(response, self.received_bytes_max, None)
     }
 
-    /// Sends one framed message. `is_read`: it may be repeated when a member is lost.
+    /// Sends one framed message. If `is_read` is set, it is resent when the connection breaks.
     pub(super) async fn ask_framed(
         &self,
         method: Method,
@@ -293,14 +311,14 @@ impl Upstream {
         }
         let mut resends = 0;
         loop {
-            match self.call(method, headers, RequestBody::Unary(Some(framed.clone()))).await {
+            match self.call(method, headers, request_body::unary(framed.clone())).await {
                 Err(status) if is_read && is_lost(&status) && resends < RESENDS_MAX => resends += 1,
                 sent => return sent,
             }
         }
     }
 
-    /// Sends a request of the proxy itself.
+    /// Sends a request that the proxy has built itself, and decodes the response.
     pub(super) async fn ask<A: Message + Default>(
         &self,
         method: Method,
@@ -312,20 +330,20 @@ impl Upstream {
         decode(&responses.only().await?)
     }
 
-    /// Opens a stream of framed messages. If a learner refuses it, the caller has to send its
-    /// messages again; the proxy has moved by then.
-    pub(super) async fn converse(
+    /// Opens a bidirectional stream. If a learner rejects it, the proxy fails over, and the caller
+    /// must open a new stream and resend its messages.
+    pub(super) async fn open_stream(
         &self,
         method: Method,
         headers: &HeaderMap,
         messages: mpsc::Receiver<Bytes>,
     ) -> Result<Responses, Status> {
-        self.call(method, headers, RequestBody::Stream(messages)).await
+        self.call(method, headers, request_body::stream(messages)).await
     }
 }
 
-/// The members at these endpoints, each address once.
-fn members_at(dialer: &Dialer, endpoints: &[String]) -> Result<Vec<Arc<Member>>, String> {
+/// Creates the members for these endpoints, skipping duplicate addresses.
+fn members_at(dialer: &Dialer, endpoints: &[String]) -> Result<Vec<Arc<Member>>, EndpointsError> {
     let mut members: Vec<Arc<Member>> = Vec::new();
     for endpoint in endpoints {
         let member = Member::new(dialer, endpoint)?;
@@ -334,7 +352,7 @@ fn members_at(dialer: &Dialer, endpoints: &[String]) -> Result<Vec<Arc<Member>>,
         }
     }
     if members.is_empty() {
-        return Err("etcdclient: no available endpoints".to_owned());
+        return Err(EndpointsError::Empty);
     }
     Ok(members)
 }
@@ -343,9 +361,9 @@ fn position(members: &[Arc<Member>], member: &Arc<Member>) -> Option<usize> {
     members.iter().position(|listed| Arc::ptr_eq(listed, member))
 }
 
-/// Whether a stream lasts until its client ends it. At a member that has lost touch with the
-/// cluster it would stay open and silent.
-pub(super) const fn is_endless(method: Method) -> bool {
+/// Whether a method's stream lasts until the client ends it. On a partitioned member, such a stream
+/// would stay open without ever delivering anything.
+pub(super) const fn is_long_lived(method: Method) -> bool {
     use Method as M;
     matches!(method, M::Watch | M::LeaseKeepAlive | M::Observe | M::HealthWatch)
 }
@@ -358,10 +376,10 @@ const fn priority(method: Method) -> Priority {
     }
 }
 
-/// Whether a call was refused by a learner, or by a member under repair.
+/// Whether a call was rejected by a learner or by a member under repair.
 pub(super) fn is_learner(status: &Status) -> bool {
-    // The code differs between versions of etcd.
-    status.message == Rejected::NotSupportedForLearner.status().1
+    // Compare the message, because the status code differs between etcd versions.
+    status.message == rpc::status::LEARNER
 }
 
 /// Whether a stream ended because the proxy moved to another member.
@@ -374,7 +392,7 @@ pub(super) fn is_lost(status: &Status) -> bool {
     status.code == Code::Unavailable && status.message.starts_with("error reading from server")
 }
 
-/// The headers of a call of the proxy itself.
+/// The base headers for calls that the proxy makes on its own behalf.
 pub(super) fn headers() -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(4);
     headers.insert(header::CONTENT_TYPE, CONTENT_TYPE);

@@ -1,11 +1,11 @@
-//! Finds the members: by the flags at first, then by their own member lists.
+//! Finds the members: first from the flags, and afterwards from the members' own member lists.
 //!
 //! ```text
 //!  DATA/proxy/cluster, or else --initial-cluster, --discovery, --discovery-srv ─► peer URLs
 //!  peer URLs ─► GET /members, the first response ─► client URLs; peer URLs for the next start
 //! ```
 //!
-//! *Invariants.* 1. The file is complete, or the previous one. 2. No URL leads back to this proxy.
+//! *Invariants.* 1. The cluster file is replaced atomically. 2. No URL points back to this proxy.
 //!
 //! *Contract.* `startProxy` in `etcdmain/etcd.go` of etcd v3.4.
 
@@ -26,25 +26,25 @@ use telemetry::log;
 
 use crate::tcpproxy::{is_own, resolve};
 
-/// The stored members for the next start.
+/// The JSON content of `proxy/cluster`, which stores the peer URLs for the next start.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct File {
     #[serde(rename = "PeerURLs", default)]
     peer_urls: Option<Vec<String>>,
 }
 
-/// The members by their peer URLs.
+/// The peer URLs of the members, from which the proxy learns their client URLs.
 pub(super) struct Cluster {
     file: PathBuf,
     peers: Vec<Url>,
-    /// Whether the file has the same members.
+    /// Whether the cluster file already contains the current peer URLs.
     is_stored: bool,
-    /// Whether the last request succeeded.
+    /// Whether the last refresh succeeded. Only the first of consecutive failures is logged.
     is_known: bool,
 }
 
 impl Cluster {
-    /// Finds the members by the stored file, or by the flags.
+    /// Loads the peer URLs from the cluster file, or from the flags if that file does not exist.
     pub(super) async fn find(config: &mut Config) -> Result<Self, String> {
         let file = Path::new(&config.data_dir).join("proxy").join("cluster");
         let stored = match fs::read(&file) {
@@ -62,7 +62,7 @@ impl Cluster {
             }
             Some(stored) => {
                 let peers = stored.map_err(|reason| {
-                    format!("{shown}: {reason}: remove the file, and the flags name the members")
+                    format!("{shown}: {reason}; remove the file to take the members from the flags")
                 })?;
                 if config.discovers() {
                     log::warn(
@@ -83,7 +83,7 @@ impl Cluster {
         Ok(Self { file, peers, is_stored, is_known: true })
     }
 
-    /// The client URLs of the members, from the first of them that responds; `None` when none does.
+    /// Fetches the members' client URLs from any peer. Returns `None` if no peer responds.
     pub(super) async fn ask(&mut self, client: &Client, own: &[SocketAddr]) -> Option<Vec<Url>> {
         let logs_failures = self.is_known;
         let cluster =
@@ -125,23 +125,21 @@ impl Cluster {
     }
 }
 
-/// The peer URLs by the flags.
+/// Returns the peer URLs from `--initial-cluster`, `--discovery` or `--discovery-srv`.
 async fn named(config: &mut Config) -> Result<Vec<Url>, String> {
     let wrap = |reason: String| format!("error setting up initial cluster: {reason}");
     let cluster = if !config.discovery_url.is_empty() {
         discovery::members(config).await?
     } else if config.discovers() {
-        return Err(wrap(
-            "a proxy finds members by --initial-cluster, --discovery or \
-                         --discovery-srv, and not by --discovery-endpoints"
-                .to_owned(),
-        ));
+        let reason = "a proxy cannot use --discovery-endpoints; use --initial-cluster, \
+                      --discovery or --discovery-srv";
+        return Err(wrap(reason.to_owned()));
     } else {
         discovery::prepare(config, false, Path::new("")).await?;
         InitialCluster::parse(&config.initial_cluster).map_err(|error| error.to_string())?
     };
     let peers = cluster.urls_of_others("");
-    if peers.is_empty() { Err(wrap("no members are named".to_owned())) } else { Ok(peers) }
+    if peers.is_empty() { Err(wrap("the flags list no members".to_owned())) } else { Ok(peers) }
 }
 
 fn read(bytes: &[u8]) -> Result<Vec<Url>, String> {
@@ -151,7 +149,7 @@ fn read(bytes: &[u8]) -> Result<Vec<Url>, String> {
     urls.map_err(|error| error.to_string())
 }
 
-/// URLs that can be read, each once, by their text.
+/// Parses URLs, skips invalid ones, and returns the rest sorted and without duplicates.
 fn sorted<'a>(urls: impl Iterator<Item = &'a String>) -> Vec<Url> {
     let mut urls: Vec<Url> = urls.filter_map(|url| Url::parse(url).ok()).collect();
     urls.sort();
@@ -159,7 +157,7 @@ fn sorted<'a>(urls: impl Iterator<Item = &'a String>) -> Vec<Url> {
     urls
 }
 
-/// Writes the file for the next start.
+/// Atomically replaces the cluster file.
 fn store(file: &Path, peers: &[Url]) -> io::Result<()> {
     let urls = peers.iter().map(Url::to_string).collect();
     let text = serde_json::to_string(&File { peer_urls: Some(urls) })?;
@@ -174,7 +172,7 @@ fn store(file: &Path, peers: &[Url]) -> io::Result<()> {
     fs::File::open(directory)?.sync_all()
 }
 
-/// Whether a URL is that of a port of this process.
+/// Whether a URL points to a port on which this proxy listens.
 async fn is_own_url(url: &Url, own: &[SocketAddr]) -> bool {
     let on_port: Vec<IpAddr> = own
         .iter()

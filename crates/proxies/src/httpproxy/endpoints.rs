@@ -1,9 +1,9 @@
-//! The endpoints that requests go to, and their order.
+//! The client URLs that requests are forwarded to, and the order in which they are tried.
 //!
-//! *Invariants.* One that has failed is not used for `--proxy-failure-wait`.
+//! *Invariants.* An endpoint that has failed is not used again for `--proxy-failure-wait`.
 //!
-//! *Contract.* `proxy/httpproxy/director.go` of etcd v3.4: the first one is used until it fails,
-//! and the order is random after each refresh of the members.
+//! *Contract.* `proxy/httpproxy/director.go` of etcd v3.4: the first endpoint is used until it
+//! fails, and the order is shuffled at each refresh of the members.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,18 +16,18 @@ use telemetry::log;
 
 use super::shared_body::SharedBody;
 
-/// How members are reached.
+/// The dialers and timeouts for connections to members.
 pub(super) struct Dialers {
     pub http1: Dialer,
     pub http2: Dialer,
     pub timeouts: Timeouts,
 }
 
-/// A client URL of a member.
+/// A member's client URL, with a connection pool for each HTTP version.
 pub(super) struct Endpoint {
     http1: Upstream<SharedBody>,
     http2: Upstream<SharedBody>,
-    /// Until when it is not used.
+    /// After a failure, the endpoint is skipped until this time.
     failed_until: Mutex<Option<Instant>>,
 }
 
@@ -59,7 +59,7 @@ impl Endpoint {
     }
 }
 
-/// All of them.
+/// The endpoints of all members, in the order in which they are tried.
 pub(super) struct Endpoints {
     dialers: Dialers,
     failure_wait: Duration,
@@ -68,13 +68,12 @@ pub(super) struct Endpoints {
 
 impl Endpoints {
     pub(super) fn new(dialers: Dialers, failure_wait: Duration) -> Self {
-        // The seed differs between processes, so that proxies started together use different
-        // members.
+        // Seed with the process ID, so that proxies that start together use different members.
         let rng = Rng::new(u64::from(std::process::id()));
         Self { dialers, failure_wait, all: Mutex::new((Vec::new(), rng)) }
     }
 
-    /// The endpoints to try, in this order.
+    /// Returns the endpoints that have not failed recently, in the order in which to try them.
     pub(super) fn available(&self) -> Vec<Arc<Endpoint>> {
         self.available_at(Instant::now())
     }
@@ -84,7 +83,7 @@ impl Endpoints {
         all.0.iter().filter(|endpoint| endpoint.is_available(now)).cloned().collect()
     }
 
-    /// Replaces the members. Connections to those that stay remain open.
+    /// Replaces and shuffles the endpoints. Endpoints that remain keep their connections.
     pub(super) fn replace(&self, urls: &[Url]) {
         let mut all = self.all.lock();
         let (known, rng) = &mut *all;
@@ -106,7 +105,7 @@ impl Endpoints {
         }
     }
 
-    /// Marks an endpoint as unavailable for a while.
+    /// Marks an endpoint as unavailable for `--proxy-failure-wait`.
     pub(super) fn failed(&self, endpoint: &Endpoint, reason: &str) {
         let until = Instant::now() + self.failure_wait;
         let is_new = endpoint.failed_until.lock().replace(until).is_none_or(|old| old < until);
@@ -149,7 +148,7 @@ mod tests {
         let left = endpoints.available();
         assert_eq!(left.len(), 1);
         assert_ne!(left[0].url(), first.url());
-        // A refresh of the members does not make it available.
+        // Refreshing the members does not make the failed endpoint available again.
         endpoints.replace(&urls(&[1, 2, 3]));
         assert_eq!(endpoints.available().len(), 2);
         let later = Instant::now() + Duration::from_secs(500);

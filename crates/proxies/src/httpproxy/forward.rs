@@ -1,9 +1,9 @@
-//! Forwards one request to a member, and its response back.
+//! Forwards one request to a member and returns the member's response.
 //!
-//! *Invariants.* 1. A request that may have reached a member goes to no other, unless it only
-//! reads: what writes must not write twice. 2. Bodies pass piece by piece, both ways.
+//! *Invariants.* 1. A write that may have reached a member is never sent to another member, so it
+//! cannot be applied twice. 2. Bodies are streamed in both directions, not buffered.
 //!
-//! *Contract.* `proxy/httpproxy/reverse.go` of etcd v3.4, for HTTP/1. etcd's does not forward gRPC.
+//! *Contract.* `proxy/httpproxy/reverse.go` of etcd v3.4. Unlike etcd, this also forwards gRPC.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -25,12 +25,12 @@ use super::endpoints::{Endpoint, Endpoints};
 use super::headers::{add_client, disown_certificate, drop_single_hop};
 use super::shared_body::SharedBody;
 
-/// A response of the proxy itself, or of a member.
+/// A response whose body comes either from the proxy itself or from a member.
 pub(super) type ProxyResponse = Response<Either<grpc::Body, Incoming>>;
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// The gRPC methods that only read.
+/// The gRPC methods that `--proxy=readonly` allows.
 const READING: [&str; 12] = [
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/RangeStream",
@@ -46,26 +46,26 @@ const READING: [&str; 12] = [
     "/grpc.health.v1.Health/Watch",
 ];
 
-/// A response of the proxy itself.
+/// Wraps a response that the proxy has generated itself.
 pub(super) fn own(response: Response<grpc::Body>) -> ProxyResponse {
     response.map(Either::Left)
 }
 
-/// Whether a request is a call of gRPC.
+/// Whether a request is a gRPC call.
 pub(super) fn is_grpc<B>(request: &Request<B>) -> bool {
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     request.version() == Version::HTTP_2
         && kind.is_some_and(|kind| kind.starts_with("application/grpc"))
 }
 
-/// The refusal of a call that may change something.
+/// Returns an error response unless the gRPC call is read-only.
 pub(super) fn refuse_write<B>(request: &Request<B>) -> Option<ProxyResponse> {
-    let message = "the proxy passes on what only reads (--proxy=readonly)";
+    let message = "this proxy forwards only read requests (--proxy=readonly)";
     let is_reading = READING.contains(&request.uri().path());
     (!is_reading).then(|| status(&Status::new(Code::PermissionDenied, message)))
 }
 
-/// The response of a failed call.
+/// Builds the response for a failed gRPC call.
 fn status(status: &Status) -> ProxyResponse {
     let mut response = Response::new(grpc::Body::Empty);
     response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
@@ -73,7 +73,7 @@ fn status(status: &Status) -> ProxyResponse {
     own(response)
 }
 
-/// The response where no member gives one.
+/// Builds the proxy's own error response: a gRPC status for gRPC calls, and JSON otherwise.
 fn failure(protocol: Protocol, code: StatusCode, what: &str) -> ProxyResponse {
     let message = format!("httpproxy: {what}");
     if protocol == Protocol::Http2 {
@@ -85,7 +85,7 @@ fn failure(protocol: Protocol, code: StatusCode, what: &str) -> ProxyResponse {
     own(response)
 }
 
-/// Tries the members in turn.
+/// Forwards a request, trying the available endpoints in order.
 pub(super) async fn forward(
     endpoints: &Endpoints,
     metrics: &ProxyMetrics,
@@ -97,7 +97,7 @@ pub(super) async fn forward(
     metrics.requested(&head.method);
     let started = Instant::now();
     if prepare(&mut head, protocol, peer).is_err() {
-        let message = "the request goes round from proxy to proxy";
+        let message = "forwarding loop: the request has passed too many proxies";
         return failure(protocol, StatusCode::LOOP_DETECTED, message);
     }
     let available = endpoints.available();
@@ -118,7 +118,7 @@ pub(super) async fn forward(
             }
             Err(error) => {
                 if let Some(reason) = shared.failure() {
-                    // The client's error, or its disconnect: it does not count against the member.
+                    // Reading from the client failed, so do not mark the member as unavailable.
                     let message = format!("failed to read request body: {reason}");
                     return failure(protocol, StatusCode::INTERNAL_SERVER_ERROR, &message);
                 }
@@ -144,11 +144,11 @@ pub(super) async fn forward(
 /// Prepares the headers for the next hop.
 fn prepare(head: &mut Parts, protocol: Protocol, peer: RemoteAddress) -> Result<(), ()> {
     drop_single_hop(&mut head.headers);
-    // The body is sent without waiting for `100 Continue`.
+    // The proxy sends the body without waiting for `100 Continue`.
     head.headers.remove(header::EXPECT);
     match protocol {
         Protocol::Http1 => {
-            // A request by HTTP/2, as of a browser.
+            // HTTP/2 requests, such as a browser's, have no `Host` header, but HTTP/1 needs one.
             if let (None, Some(host)) = (head.headers.get(header::HOST), head.uri.authority())
                 && let Ok(host) = HeaderValue::from_str(host.as_str())
             {
@@ -158,7 +158,7 @@ fn prepare(head: &mut Parts, protocol: Protocol, peer: RemoteAddress) -> Result<
         }
         Protocol::Http2 => {
             head.headers.remove(header::HOST);
-            // gRPC wants it on every hop.
+            // gRPC requires `TE: trailers` on every hop.
             head.headers.insert(header::TE, HeaderValue::from_static("trailers"));
         }
     }
@@ -179,7 +179,7 @@ async fn ask(
     endpoint.for_protocol(protocol).send(request).await
 }
 
-/// A member's response, without the headers of its hop.
+/// Prepares a member's response for the client by removing its hop-by-hop headers.
 fn returned(response: Response<Incoming>) -> ProxyResponse {
     let (mut head, body) = response.into_parts();
     drop_single_hop(&mut head.headers);

@@ -1,7 +1,7 @@
-//! Removes headers that are for one hop alone.
+//! Rewrites the headers of forwarded messages, and removes hop-by-hop headers.
 //!
-//! *Contract.* `singleHopHeaders` in `proxy/httpproxy/reverse.go` of etcd v3.4, and those that
-//! `Connection` names (RFC 9110, 7.6.1).
+//! *Contract.* `singleHopHeaders` in `proxy/httpproxy/reverse.go` of etcd v3.4, plus the headers
+//! that `Connection` lists (RFC 9110, 7.6.1).
 
 use grpc::BY_GATEWAY;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -9,8 +9,8 @@ use net::RemoteAddress;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// Proxies that a request may have passed. A member that advertises a proxy's address would let
-/// requests go round for ever.
+/// The maximum number of proxies that a request may pass. Without this limit, a member that
+/// advertises a proxy's address would make requests loop forever.
 const HOPS_MAX: usize = 16;
 
 const SINGLE_HOP: [HeaderName; 9] = [
@@ -25,7 +25,7 @@ const SINGLE_HOP: [HeaderName; 9] = [
     header::UPGRADE,
 ];
 
-/// Removes what must not be forwarded.
+/// Removes the hop-by-hop headers, which a proxy must not forward.
 pub(super) fn drop_single_hop(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = headers
         .get_all(header::CONNECTION)
@@ -39,7 +39,7 @@ pub(super) fn drop_single_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Keeps a member from giving the client the permissions of the proxy's own certificate.
+/// Marks a request so that members do not authenticate the client by the proxy's certificate.
 pub(super) fn disown_certificate(headers: &mut HeaderMap) {
     headers.entry(BY_GATEWAY).or_insert(HeaderValue::from_static("*/*"));
 }

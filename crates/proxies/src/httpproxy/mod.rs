@@ -1,18 +1,18 @@
-//! Forwards requests to the members of a cluster, from a host without one: `--proxy`, and
-//! `--discovery-fallback=proxy` where the cluster of a discovery URL is full.
+//! An HTTP reverse proxy that runs instead of a member. It starts with `--proxy`, or with
+//! `--discovery-fallback=proxy` when the cluster at the discovery URL is already full.
 //!
 //! ```text
 //!  client ─► /metrics, /v2/config/local/proxy ─► the proxy itself
-//!        └─► forward ─► the first of Endpoints ─► its response, piece by piece
-//!              ▲            ▲    └── failed: unavailable for a while, the next one
-//!              │            └─────── replaced by what Cluster reads from members periodically
+//!        └─► forward ─► the first of Endpoints ─► its response, streamed
+//!              ▲            ▲    └── failed: mark it unavailable, try the next
+//!              │            └─────── refreshed periodically from the member list
 //!              └ HTTP/1 by HTTP/1; gRPC by HTTP/2, trailers and streams included
 //! ```
 //!
-//! *Invariants.* 1. It never forwards to itself. 2. A data directory stays a member's or a proxy's,
-//! whatever the flags are (`server::startup`).
+//! *Invariants.* 1. The proxy never forwards to itself. 2. A data directory belongs to either a
+//! member or a proxy, regardless of the flags (see `server::startup`).
 //!
-//! *Absent.* Caches and batches: etcd's gRPC proxy. Upgrades of connections, as to websockets.
+//! *Absent.* Caching and merging, which the gRPC proxy does. Protocol upgrades such as WebSocket.
 //!
 //! *Contract.* `startProxy` in `etcdmain/etcd.go` and `proxy/httpproxy` of etcd v3.4.
 
@@ -33,16 +33,18 @@ use grpc::Source;
 use grpc::connection::{self, Dialect, Limits};
 use grpc::plain::response;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use net::{Accepted, Executors, Gate, Gates, Listener, RemoteAddress};
+use net::{Gates, RemoteAddress, Stream};
 use peer::Client;
 use process::ports::Port;
 use process::signals::{End, Hangups, Signals, signalled};
-use process::tls::{self, Endpoint as Side, Tls};
+use process::tls::Tls;
 use process::{Access, notify, ports};
 use telemetry::log;
 use telemetry::metrics::ProxyMetrics;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 
+use crate::accept::Acceptor;
 use cluster::Cluster;
 use endpoints::{Dialers, Endpoints};
 use forward::{ProxyResponse, is_grpc, own};
@@ -58,13 +60,13 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest refresh interval.
 const REFRESH_MIN: Duration = Duration::from_millis(100);
 
-/// How long open requests have to end at a stop.
+/// How long requests in progress may take to finish when the proxy shuts down.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 
-/// A connection of a client, and one to a member.
+/// Each client needs two file descriptors: its own connection and a connection to a member.
 const DESCRIPTORS_EACH: usize = 2;
 
-/// Runs the proxy until a signal.
+/// Runs the proxy until the process receives a termination signal.
 pub fn run(config: &mut Config) -> Result<End, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| error.to_string())?;
@@ -73,20 +75,20 @@ pub fn run(config: &mut Config) -> Result<End, String> {
     ended
 }
 
-/// What all connections share.
+/// The state that all client connections share.
 struct Proxy {
     endpoints: Endpoints,
     metrics: ProxyMetrics,
     access: Access,
     is_read_only: bool,
     limits: Limits,
-    /// True when connections are to end.
+    /// Becomes true when the proxy is shutting down.
     stopping: watch::Receiver<bool>,
 }
 
 async fn serve(config: &mut Config) -> Result<End, String> {
     let mut signals = Signals::new().map_err(|error| error.to_string())?;
-    // There is nothing to reload; without a handler SIGHUP would end the process.
+    // The proxy has nothing to reload, but an unhandled SIGHUP would kill the process.
     let _hangups = Hangups::listen().map_err(|error| error.to_string())?;
     log::info("v2 API proxy starting").emit();
     let gates = Gates::from_descriptor_limit().map_err(|error| error.to_string())?;
@@ -100,24 +102,35 @@ async fn serve(config: &mut Config) -> Result<End, String> {
         search = Search::begin(config, &tls, own, &proxy.endpoints) => search?,
         (number, name) = signals.next() => return Ok(signalled(number, name)),
     };
-    let (failed, mut failures) = mpsc::channel(1);
-    let (open, mut all_closed) = mpsc::channel(1);
-    let gate = Gate::of((gates.clients.places() / DESCRIPTORS_EACH).max(1));
-    let executors = Arc::new(Executors::start_per_core().map_err(|error| error.to_string())?);
+    // Each connection holds a clone of `open`, so the channel closes when all have ended.
+    let (open, mut all_closed) = mpsc::channel::<()>(1);
+    let acceptor = Acceptor::start(gates.clients.places() / DESCRIPTORS_EACH)?;
+    let mut accepting = JoinSet::new();
     for (listener, port) in listeners {
-        let (gate, open, executors) = (gate.clone(), open.clone(), Arc::clone(&executors));
-        let acceptor = Acceptor { listener, port, gate, open, executors };
-        acceptor.start(&proxy, failed.clone());
+        let scheme = if listener.is_tls() { "https" } else { "http" };
+        log::info("v2 proxy started listening on client requests")
+            .field("host", &format!("{scheme}://{}", listener.address()))
+            .emit();
+        let (acceptor, proxy, open) = (acceptor.clone(), Arc::clone(&proxy), open.clone());
+        let serve = move |stream, peer, is_tls| async move {
+            proxy.serve(stream, peer, is_tls, port).await;
+            drop(open);
+        };
+        accepting.spawn(async move {
+            let error = acceptor.run(&listener, serve).await;
+            format!("accept on {}: {error}", listener.address())
+        });
     }
     drop(open);
     notify::ready();
     let end = tokio::select! {
         never = search.run(&proxy.endpoints) => match never {},
-        Some(line) = failures.recv() => return Ok(End::Fatal(line)),
+        Some(Ok(line)) = accepting.join_next() => return Ok(End::Fatal(line)),
         (number, name) = signals.next() => signalled(number, name),
     };
+    accepting.abort_all();
     stop.send_replace(true);
-    // Nothing is ever sent: the channel closes with the last connection. Long polls are cut off.
+    // Let requests in progress finish. Long polls are cut off at the timeout.
     let _cut = tokio::time::timeout(DRAIN_MAX, all_closed.recv()).await;
     Ok(end)
 }
@@ -126,13 +139,13 @@ async fn serve(config: &mut Config) -> Result<End, String> {
 struct Search {
     cluster: Cluster,
     client: Client,
-    /// Where the proxy itself listens.
+    /// The addresses on which the proxy itself listens.
     own: Vec<SocketAddr>,
     interval: Duration,
 }
 
 impl Search {
-    /// Finds the members, and refreshes them once.
+    /// Loads the peer URLs, and fetches the members' client URLs for the first time.
     async fn begin(
         config: &mut Config,
         tls: &Tls,
@@ -148,7 +161,7 @@ impl Search {
     }
 
     async fn refresh(&mut self, endpoints: &Endpoints) {
-        // Where no peer port responds, the known client ports stay in use.
+        // If no peer responds, keep using the known client URLs.
         if let Some(urls) = self.cluster.ask(&self.client, &self.own).await {
             endpoints.replace(&urls);
         }
@@ -160,56 +173,6 @@ impl Search {
             let pause = if is_lost { self.interval.min(SEARCH_INTERVAL) } else { self.interval };
             tokio::time::sleep(pause).await;
             self.refresh(endpoints).await;
-        }
-    }
-}
-
-/// Accepts the connections of one port.
-struct Acceptor {
-    listener: Listener,
-    port: Port,
-    gate: Gate,
-    /// Each connection holds a clone until it ends.
-    open: mpsc::Sender<()>,
-    executors: Arc<Executors>,
-}
-
-impl Acceptor {
-    /// Starts accepting.
-    fn start(self, proxy: &Arc<Proxy>, failed: mpsc::Sender<String>) {
-        let scheme = if self.listener.is_tls() { "https" } else { "http" };
-        log::info("v2 proxy started listening on client requests")
-            .field("host", &format!("{scheme}://{}", self.listener.address()))
-            .emit();
-        let proxy = Arc::clone(proxy);
-        tokio::spawn(async move {
-            if let Some(line) = self.accept(proxy).await {
-                // Only the first one ends the process.
-                drop(failed.try_send(line));
-            }
-        });
-    }
-
-    /// Accepts until the process stops, or returns why that fails.
-    async fn accept(self, proxy: Arc<Proxy>) -> Option<String> {
-        let mut stopping = proxy.stopping.clone();
-        loop {
-            let permit = self.gate.enter().await;
-            let accepted = tokio::select! {
-                accepted = self.listener.accept() => accepted,
-                _ = stopping.wait_for(|stops| *stops) => return None,
-            };
-            let (accepted, peer) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    return Some(format!("accept on {}: {error}", self.listener.address()));
-                }
-            };
-            let (proxy, open, port) = (Arc::clone(&proxy), self.open.clone(), self.port);
-            self.executors.next().spawn(async move {
-                proxy.serve(accepted, peer, port).await;
-                drop((permit, open));
-            });
         }
     }
 }
@@ -235,13 +198,14 @@ impl Proxy {
         })
     }
 
-    /// Serves a connection to its end, which comes soon when the process stops.
-    async fn serve(self: &Arc<Self>, accepted: Accepted, peer: RemoteAddress, port: Port) {
-        let (stream, identity) = match accepted.open().await {
-            Ok(opened) => opened,
-            Err(refused) => return tls::log_refused(Side::Client, peer, &refused),
-        };
-        let is_tls = identity.is_some();
+    /// Serves a connection until the client closes it or the proxy shuts down.
+    async fn serve(
+        self: &Arc<Self>,
+        stream: Stream,
+        peer: RemoteAddress,
+        is_tls: bool,
+        port: Port,
+    ) {
         let service = |request| {
             let proxy = Arc::clone(self);
             async move { proxy.respond(request, peer, is_tls, port).await }
@@ -287,7 +251,7 @@ impl Proxy {
         } else {
             forward::forward(&self.endpoints, &self.metrics, request, peer).await
         };
-        // Replaces the member's own headers: browsers accept one only.
+        // Replace the member's CORS headers, because browsers reject duplicates.
         self.access.allow(&headers, response.headers_mut());
         response
     }

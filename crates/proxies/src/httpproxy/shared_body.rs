@@ -1,5 +1,5 @@
-//! The body of a request, which can go to another member as long as nothing of it has been read: so
-//! it need not be buffered.
+//! A request body that can be resent to another member without buffering, provided that none of it
+//! has been read yet.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use grpc::source::Reset;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 
-/// A body; clones share it.
+/// A request body whose clones all read from the same source.
 #[derive(Clone)]
 pub(super) struct SharedBody(Arc<Mutex<State>>);
 
@@ -26,12 +26,12 @@ impl SharedBody {
         Self(Arc::new(Mutex::new(State { body, is_started: false, failure: None })))
     }
 
-    /// Whether something of it has been read.
+    /// Whether any part of the body has been read.
     pub(super) fn is_started(&self) -> bool {
         self.0.lock().is_started
     }
 
-    /// Why reading it from the client failed, if it did.
+    /// The error, if reading the body from the client has failed.
     pub(super) fn failure(&self) -> Option<String> {
         self.0.lock().failure.clone()
     }

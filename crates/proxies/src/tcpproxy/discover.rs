@@ -1,4 +1,4 @@
-//! Members by the SRV records of a domain.
+//! Finds the members' client endpoints through the DNS SRV records of a domain.
 //!
 //! *Contract.* `ValidateSecureEndpoints` in `client/pkg/transport` of etcd v3.7: an endpoint is
 //! valid when it accepts a connection.
@@ -12,28 +12,28 @@ use telemetry::log;
 use super::connect;
 use super::remotes::Remote;
 
-/// The flags of discovery by SRV records.
+/// The settings for discovering members through SRV records.
 #[derive(Debug, Clone, Default)]
 pub struct Domain {
-    /// `--discovery-srv`.
+    /// The domain to query (`--discovery-srv`). Empty disables discovery.
     pub name: String,
-    /// `--discovery-srv-name`.
+    /// The suffix of the SRV service name (`--discovery-srv-name`).
     pub service: String,
-    /// `--insecure-discovery`.
+    /// Whether endpoints are used without validation (`--insecure-discovery`).
     pub is_trusted: bool,
 }
 
-/// A member, and the scheme of its URLs.
-type Found = (&'static str, Arc<Remote>);
+/// A discovered member and its URL scheme.
+pub(crate) type Found = (&'static str, Arc<Remote>);
 
-/// The URLs of the members that the domain names; none without a domain.
-pub async fn endpoints(domain: &Domain) -> Result<Vec<String>, String> {
+/// Returns the URLs of the discovered members, or an empty list if no domain is configured.
+pub(crate) async fn endpoints(domain: &Domain) -> Result<Vec<String>, String> {
     let found = remotes(domain).await?;
     Ok(found.iter().map(|(scheme, remote)| format!("{scheme}://{}", remote.address)).collect())
 }
 
-/// The members that the domain names; none without a domain.
-pub async fn remotes(domain: &Domain) -> Result<Vec<Found>, String> {
+/// Looks up and validates the members. Returns an empty list if no domain is configured.
+pub(crate) async fn remotes(domain: &Domain) -> Result<Vec<Found>, String> {
     let Domain { name: domain, service, is_trusted } = domain;
     if domain.is_empty() {
         return Ok(Vec::new());

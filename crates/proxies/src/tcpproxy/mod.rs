@@ -1,23 +1,24 @@
-//! Forwards connections to members, for clients that know one address: `quorate gateway start`.
+//! `quorate gateway start`: forwards TCP connections from one fixed address to the members.
 //!
 //! ```text
 //!  client ─► accept ─► Remotes::pick ─► connect ─► bytes both ways, until one side ends
-//!                        ▲    └── failed: inactive for a while, the next one
-//!                        └─────── connected to again periodically
+//!                        ▲    └── failed: deactivate it, try the next
+//!                        └─────── failed endpoints are probed periodically
 //! ```
 //!
-//! *Invariants.* 1. It never forwards to itself (CVE-2020-15114). 2. A client is refused only when
-//! no endpoint accepts a connection, those that failed before included.
+//! *Invariants.* 1. The gateway never forwards to itself (CVE-2020-15114). 2. A client is turned
+//! away only if no endpoint accepts a connection, including endpoints that failed earlier.
 //!
-//! *Absent.* Protocols. TLS is between the client and the member, unless the gateway has a
-//! certificate of its own (which etcd's cannot have).
+//! *Absent.* Any parsing of the traffic. TLS runs between the client and the member, unless the
+//! gateway has its own certificate, which etcd's gateway does not support.
 //!
 //! *Contract.* `server/etcdmain/gateway.go` and `server/proxy/tcpproxy` of etcd v3.7: flags, texts,
 //! log lines, and how endpoints of SRV records are chosen.
 
-pub mod discover;
+pub(crate) mod discover;
 mod remotes;
 
+use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
@@ -28,63 +29,60 @@ use base::go::error_text;
 use base::url::split_host_port;
 use config::shown_words;
 use net::tls::{Algorithms, HANDSHAKES_MAX, Server, Settings as Files};
-use net::{Executors, Gate, Listener, Stream};
-use process::tls::{Endpoint, log_refused};
+use net::{Listener, Stream};
 use process::{descriptors, notify, tls};
 use telemetry::log;
 use tokio::net::TcpStream;
 
-use crate::grpcproxy;
+use crate::accept::{self, Acceptor};
 use remotes::{Remote, Remotes};
 
-/// How long a connection to an endpoint may take to open.
+pub use discover::Domain;
+
+/// The timeout for connecting to an endpoint.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// Descriptors that are not for connections.
+/// The number of file descriptors that are reserved for purposes other than connections.
 const DESCRIPTORS_RESERVED: usize = 32;
 
-/// Each has one to its client and one to its member.
+/// Each client needs two file descriptors: its own connection and a connection to a member.
 const DESCRIPTORS_EACH: usize = 2;
 
-/// The pause after accepting a connection failed, for lack of memory perhaps.
+/// The pause after accepting a connection has failed, for example for lack of memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The settings, named as the flags of etcd's gateway.
+/// The settings of the gateway, one field per command-line flag.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// `--listen-addr`.
+    /// The address that clients connect to (`--listen-addr`).
     pub listen_addr: String,
-    /// `--endpoints`.
+    /// The client endpoints of the members (`--endpoints`).
     pub endpoints: Vec<String>,
-    /// `--discovery-srv`.
-    pub discovery_srv: String,
-    /// `--discovery-srv-name`.
-    pub discovery_srv_name: String,
-    /// `--insecure-discovery`.
-    pub insecure_discovery: bool,
-    /// `--retry-delay`.
+    /// The settings for finding the members through SRV records.
+    pub discovery: Domain,
+    /// The interval at which failed endpoints are probed (`--retry-delay`).
     pub retry_delay: Duration,
-    /// `--cert-file`, `--key-file`, `--client-trusted-ca-file`.
+    /// The files for terminating TLS at the gateway.
     pub tls: Tls,
 }
 
-/// TLS that ends at the gateway. Connections to members are without it.
+/// The files for terminating TLS at the gateway. Connections to members are then unencrypted.
 #[derive(Debug, Clone, Default)]
 pub struct Tls {
-    /// The certificate of the gateway; without one TLS is between clients and members.
+    /// The path of the gateway's certificate. If it is empty, TLS passes through to the members.
     pub cert_file: String,
-    /// Its key.
+    /// The path of the gateway's private key.
     pub key_file: String,
-    /// The CA of client certificates.
+    /// The path of the CA bundle that verifies client certificates.
     pub trusted_ca_file: String,
 }
 
-/// The protocols that are offered to clients with TLS: members accept both without it.
+/// The ALPN protocols offered to clients. Members accept both on a port without TLS.
 const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
 
-/// The last line of the process, by its output.
+/// The message that the gateway prints before it exits, and the stream to print it on.
 enum Failure {
-    /// As etcd has it: to the standard output.
+    /// A message that goes to stdout, because etcd prints it there.
     Out(String),
     Err(String),
 }
@@ -96,9 +94,9 @@ pub fn run(settings: &Settings) -> ExitCode {
     log::info("Running: ").field("args", &shown_words(words)).emit();
     descriptors::raise_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let ended = match runtime {
+    let Err(ended) = match runtime {
         Ok(runtime) => runtime.block_on(serve(settings)),
-        Err(error) => Failure::Err(format!("{error}\n")),
+        Err(error) => Err(Failure::Err(format!("{error}\n"))),
     };
     log::flush();
     match ended {
@@ -108,56 +106,34 @@ pub fn run(settings: &Settings) -> ExitCode {
     ExitCode::FAILURE
 }
 
-async fn serve(settings: &Settings) -> Failure {
-    let remotes = match find(settings).await {
-        Ok(remotes) => remotes,
-        Err(failure) => return failure,
-    };
-    let listener = match listen(settings) {
-        Ok(listener) => listener,
-        Err(line) => return Failure::Err(format!("{line}\n")),
-    };
+async fn serve(settings: &Settings) -> Result<Infallible, Failure> {
+    let fatal = |line: String| Failure::Err(format!("{line}\n"));
+    let remotes = find(settings).await?;
+    let listener = listen(settings).map_err(fatal)?;
     let limit = net::descriptors::available().saturating_sub(DESCRIPTORS_RESERVED);
-    let executors = match Executors::start_per_core() {
-        Ok(executors) => executors,
-        Err(error) => return Failure::Err(format!("{error}\n")),
-    };
+    let acceptor = Acceptor::start(limit / DESCRIPTORS_EACH).map_err(fatal)?;
     notify::ready();
     let addresses: Vec<_> = remotes.iter().map(|remote| remote.address.clone()).collect();
     log::info("ready to proxy client requests").texts("endpoints", &addresses).emit();
     let remotes = Arc::new(Remotes::new(remotes, settings.retry_delay));
     tokio::spawn(Arc::clone(&remotes).reactivate());
-    let gate = Gate::of((limit / DESCRIPTORS_EACH).clamp(1, tokio::sync::Semaphore::MAX_PERMITS));
+    let serve = move |client, _, _| async move { forward(client, &remotes).await };
     loop {
-        let permit = gate.enter().await;
-        match listener.accept().await {
-            Ok((accepted, peer)) => {
-                let remotes = Arc::clone(&remotes);
-                executors.next().spawn(async move {
-                    match accepted.open().await {
-                        Ok((client, _)) => forward(client, &remotes).await,
-                        Err(refused) => log_refused(Endpoint::Client, peer, &refused),
-                    }
-                    drop(permit);
-                });
-            }
-            Err(error) => {
-                log::warn("cannot take a connection").field("error", &error_text(&error)).emit();
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let error = acceptor.run(&listener, serve.clone()).await;
+        log::warn("cannot take a connection").field("error", &error_text(&error)).emit();
+        tokio::time::sleep(ACCEPT_PAUSE).await;
     }
 }
 
-/// Connects a client with the first member that accepts. Without one, the client's connection ends.
+/// Relays a client to the first member that accepts. If none accepts, the client is disconnected.
 async fn forward(mut client: Stream, remotes: &Remotes) {
     let mut tried = Vec::new();
     while let Some(remote) = remotes.pick(&tried) {
         match connect(&remote.address).await {
             Ok(mut member) => {
-                // Small packets are sent at once; where that fails they are delayed.
+                // If `TCP_NODELAY` cannot be set, the connection still works, with more latency.
                 let _slow = member.set_nodelay(true);
-                // An error of one side ends both.
+                // An error on either connection closes both.
                 drop(tokio::io::copy_bidirectional(&mut client, &mut member).await);
                 return;
             }
@@ -172,8 +148,8 @@ async fn connect(address: &str) -> io::Result<TcpStream> {
     connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// The addresses of a host name; none when it cannot be resolved.
-pub async fn resolve(host: &str) -> Option<Vec<IpAddr>> {
+/// Resolves a host name to IP addresses. Returns `None` if the lookup fails.
+pub(crate) async fn resolve(host: &str) -> Option<Vec<IpAddr>> {
     if host.is_empty() {
         return None;
     }
@@ -182,14 +158,9 @@ pub async fn resolve(host: &str) -> Option<Vec<IpAddr>> {
     Some(found.iter().map(SocketAddr::ip).collect())
 }
 
-/// The members to forward to, none of which is this gateway.
+/// Returns the members to forward to. Fails if an endpoint points back to this gateway.
 async fn find(settings: &Settings) -> Result<Vec<Arc<Remote>>, Failure> {
-    let domain = discover::Domain {
-        name: settings.discovery_srv.clone(),
-        service: settings.discovery_srv_name.clone(),
-        is_trusted: settings.insecure_discovery,
-    };
-    let found = discover::remotes(&domain).await.map_err(Failure::Err)?;
+    let found = discover::remotes(&settings.discovery).await.map_err(Failure::Err)?;
     let mut remotes: Vec<_> = found.into_iter().map(|(_, remote)| remote).collect();
     if remotes.is_empty() {
         for endpoint in &settings.endpoints {
@@ -225,14 +196,14 @@ async fn find(settings: &Settings) -> Result<Vec<Arc<Remote>>, Failure> {
     }
 }
 
-/// Whether an address is one of those that are listened on: with an unspecified one, that is any
-/// that can be bound on this machine.
-pub fn is_own(address: IpAddr, listened: &[IpAddr]) -> bool {
+/// Whether `address` reaches a socket that listens on `listened`. A wildcard listener matches every
+/// address that can be bound on this machine.
+pub(crate) fn is_own(address: IpAddr, listened: &[IpAddr]) -> bool {
     let is_here = || std::net::TcpListener::bind((address, 0)).is_ok();
     listened.contains(&address) || listened.iter().any(IpAddr::is_unspecified) && is_here()
 }
 
-/// The address of an endpoint that may be a URL.
+/// Extracts `host:port` from an endpoint that may be a URL.
 fn without_scheme(endpoint: &str) -> &str {
     let Some((_, rest)) = endpoint.split_once("://") else { return endpoint };
     let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -240,7 +211,7 @@ fn without_scheme(endpoint: &str) -> &str {
 }
 
 fn listen(settings: &Settings) -> Result<Listener, String> {
-    let listener = grpcproxy::listen(&settings.listen_addr)?;
+    let listener = accept::listen(&settings.listen_addr)?;
     let Tls { cert_file, key_file, trusted_ca_file } = settings.tls.clone();
     if [&cert_file, &key_file, &trusted_ca_file].iter().all(|file| file.is_empty()) {
         return Ok(listener);
@@ -271,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_this_machine_is_its_own_where_all_are_listened_on() {
+    fn a_wildcard_listener_matches_every_local_address() {
         let (all, local) = (IpAddr::from([0, 0, 0, 0]), IpAddr::from([127, 0, 0, 1]));
         let elsewhere = IpAddr::from([192, 0, 2, 1]);
         assert!(is_own(local, &[local]) && is_own(local, &[all]));

@@ -1,7 +1,7 @@
-//! The members of a gateway, and the choice of the next.
+//! Tracks the gateway's endpoints, and chooses the endpoint for each new connection.
 //!
-//! *Invariants.* Of the active ones the lowest priority is chosen, within it by weight (RFC 2782);
-//! those that failed come last.
+//! *Invariants.* Among the active endpoints, the lowest priority value wins, and ties are broken by
+//! weight (RFC 2782). Failed endpoints are tried last.
 
 use std::io;
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use telemetry::log;
 
 use super::connect;
 
-/// The interval where zero is given, as in etcd.
+/// The retry delay that `--retry-delay=0` selects, the same as in etcd.
 const RETRY_DELAY_DEFAULT: Duration = Duration::from_secs(300);
 
-/// One without a weight is chosen beside others that have one once in so many times.
+/// If other endpoints have weights, those with weight 0 get one in this many connections.
 const WEIGHTLESS_ONE_IN: u64 = 100;
 
-/// A member.
+/// A member's endpoint, with the priority and weight from its SRV record.
 #[derive(Debug)]
-pub struct Remote {
+pub(crate) struct Remote {
     pub address: String,
     pub port: u16,
     priority: u16,
@@ -33,13 +33,13 @@ pub struct Remote {
 }
 
 impl Remote {
-    pub fn new(address: String, port: u16, priority: u16, weight: u16) -> Arc<Self> {
+    pub(super) fn new(address: String, port: u16, priority: u16, weight: u16) -> Arc<Self> {
         let has_failed = AtomicBool::new(false);
         Arc::new(Self { address, port, priority, weight, has_failed })
     }
 
-    /// The host of its address.
-    pub fn host(&self) -> &str {
+    /// The endpoint's host, without the port.
+    pub(super) fn host(&self) -> &str {
         split_host_port(&self.address).map_or(&*self.address, |(host, _)| host)
     }
 
@@ -48,7 +48,7 @@ impl Remote {
     }
 }
 
-/// All of them.
+/// All endpoints of the gateway.
 pub(super) struct Remotes {
     all: Vec<Arc<Remote>>,
     retry_delay: Duration,
@@ -59,18 +59,17 @@ pub(super) struct Remotes {
 impl Remotes {
     pub(super) fn new(all: Vec<Arc<Remote>>, retry_delay: Duration) -> Self {
         let retry_delay = if retry_delay.is_zero() { RETRY_DELAY_DEFAULT } else { retry_delay };
-        // The seed differs between processes, so that gateways started together choose different
-        // members.
+        // Seed with the process ID, so that gateways that start together use different members.
         let rng = Mutex::new(Rng::new(u64::from(std::process::id())));
         Self { all, retry_delay, turn: AtomicUsize::new(0), rng }
     }
 
-    /// The next member, except those that were tried.
+    /// Chooses the next endpoint, skipping those in `tried`.
     pub(super) fn pick(&self, tried: &[Arc<Remote>]) -> Option<Arc<Remote>> {
         let is_left = |remote: &&Arc<Remote>| !tried.iter().any(|one| Arc::ptr_eq(one, remote));
         let left = || self.all.iter().filter(is_left);
         let active: Vec<_> = left().filter(|remote| remote.is_active()).collect();
-        // All have failed: one of them may work again.
+        // If all remaining endpoints have failed before, try one anyway: it may have recovered.
         let Some(priority) = active.iter().map(|remote| remote.priority).min() else {
             return left().next().cloned();
         };
@@ -95,7 +94,7 @@ impl Remotes {
         found.map(|remote| Arc::clone(remote))
     }
 
-    /// Marks a member as inactive for a while.
+    /// Marks an endpoint as inactive until a periodic probe succeeds.
     pub(super) fn failed(&self, remote: &Remote, error: &io::Error) {
         if !remote.has_failed.swap(true, Ordering::Relaxed) {
             log::warn("deactivated endpoint")
@@ -106,7 +105,7 @@ impl Remotes {
         }
     }
 
-    /// Connects periodically to those that failed, to activate them again.
+    /// Periodically probes the failed endpoints, and reactivates those that accept a connection.
     pub(super) async fn reactivate(self: Arc<Self>) {
         loop {
             tokio::time::sleep(self.retry_delay).await;
@@ -158,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_ones_come_last_and_none_twice() {
+    fn failed_endpoints_come_last_and_none_is_tried_twice() {
         let all = remotes(&[("a", 0, 0), ("b", 0, 0), ("c", 0, 0)]);
         all.failed(&all.all[0], &io::ErrorKind::TimedOut.into());
         let mut tried = Vec::new();

@@ -1,4 +1,4 @@
-//! One watch stream of a client: its requests, and its watchers.
+//! Serves one client's watch stream: handles its requests and tracks its watchers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,11 +31,11 @@ use crate::grpcproxy::caller::Caller;
 use crate::grpcproxy::sender::{self, Disconnected, MessageSender, Permit};
 use crate::grpcproxy::{Proxy, forward, leader};
 
-/// How often it is checked whether all watchers of a client are synced, when it requests progress.
+/// How many times a progress request checks whether all of the client's watchers have caught up.
 const PROGRESS_CHECKS_MAX: usize = 20;
 const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
-/// etcd's reason for an id that is in use.
+/// etcd's error message for a watch ID that is already in use.
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
 /// Serves a watch stream.
@@ -77,7 +77,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// The group of the watcher, and the revision up to which it has received everything.
+    /// Returns the watcher's group, and the revision up to which it has received all events.
     fn delivered(&self) -> Option<(Arc<Group>, i64)> {
         let group = self.slot.current()?;
         let delivered = group.delivered(&self.watcher)?;
@@ -92,7 +92,7 @@ struct Watchers {
 }
 
 impl Watchers {
-    /// The id that the client chose, or the next free one; `None` where the chosen one is in use.
+    /// Returns the requested watch ID, or a free ID if `asked` is 0. `None` means "already in use".
     fn choose_id(&mut self, asked: i64) -> Option<i64> {
         self.by_id.retain(|_, entry| !entry.watcher.is_over());
         if asked != 0 {
@@ -104,7 +104,7 @@ impl Watchers {
         Some(self.next_id)
     }
 
-    /// Adds a watcher that was created. An id is assigned once, unless clients choose it.
+    /// Adds a created watcher. Automatically assigned IDs are never reused.
     fn insert(&mut self, asked: i64, entry: Entry) {
         if asked == 0 {
             self.next_id = entry.watcher.id + 1;
@@ -119,19 +119,19 @@ struct Client {
     is_go_client: bool,
     sender: MessageSender,
     watchers: Mutex<Watchers>,
-    /// Of the last response of a member.
+    /// The header of the most recent response from a member.
     header: Mutex<ResponseHeader>,
     newest_sent: NewestSent,
     progress: Notify,
 }
 
 impl Client {
-    /// Serves requests; returns the status to end the stream with.
+    /// Handles the client's requests, and returns the status with which the stream ends.
     async fn serve(&self, mut messages: Messages) -> Status {
         loop {
             let request = match messages.next().await {
                 Ok(Some(message)) => wire::decode_streamed::<WatchRequest>(&message),
-                // The client has closed its half, and still receives events.
+                // The client has stopped sending requests, but still receives events.
                 Ok(None) => std::future::pending().await,
                 Err(status) => Err(status),
             };
@@ -151,7 +151,7 @@ impl Client {
         }
     }
 
-    /// Reserves room for the response to a request, which does not wait for a backlog of events.
+    /// Reserves queue capacity for a reply. Replies do not compete with events for capacity.
     async fn reserve(&self) -> Result<Permit, Status> {
         self.sender.reserve_short().await.map_err(|Disconnected| Rejected::WatchCanceled.into())
     }
@@ -161,7 +161,7 @@ impl Client {
         sent.map_err(|Disconnected| Rejected::WatchCanceled.into())
     }
 
-    /// The header of a response of the proxy itself.
+    /// Builds the header for a response that the proxy generates itself.
     fn header(&self) -> ResponseHeader {
         let header = *self.header.lock();
         ResponseHeader { revision: header.revision.max(self.proxy.cache.newest()), ..header }
@@ -183,7 +183,7 @@ impl Client {
         let Some(id) = self.watchers.lock().choose_id(create.watch_id) else {
             return self.refuse(DUPLICATE_ID).await;
         };
-        // A watcher lives long, and its key may be a slice of a large buffer.
+        // Copy the keys: a watcher is long-lived, and a slice would pin a large request buffer.
         let key = if create.key.is_empty() { &[0] } else { &create.key[..] };
         let mut range = Range {
             key: Bytes::copy_from_slice(key),
@@ -213,12 +213,12 @@ impl Client {
         let watcher = Arc::new(watcher);
         let start = create.start_revision;
         let entry = Entry { watcher, slot };
-        // Wait for room now, and not while other clients wait for this one to create the watch.
+        // Wait for queue capacity now, before taking the lock that other clients may wait for.
         drop(self.reserve().await?);
         if start >= 0 && self.join(&entry, &watched, start, create.watch_id).await? {
             return Ok(());
         }
-        // Of many that watch the same from now on, one creates the watch, and the others join.
+        // If many clients watch the same keys at once, one creates the watch and the others join.
         let slot = Arc::clone(&entry.slot);
         let _turn = if start == 0 { Some(slot.founding.lock().await) } else { None };
         if start == 0 && self.join(&entry, &watched, start, create.watch_id).await? {
@@ -227,7 +227,8 @@ impl Client {
         self.begin(entry, watched, start, create.watch_id).await
     }
 
-    /// Adds a watcher to the group of what it watches; false where there is none for it.
+    /// Joins an existing group, or rejects an unauthorized caller. Returns false if the watcher
+    /// needs a watch of its own.
     async fn join(
         &self,
         entry: &Entry,
@@ -238,12 +239,11 @@ impl Client {
         let Some(group) = entry.slot.current() else { return Ok(false) };
         let header = match self.check_permission(&watched.range).await {
             Ok(header) => header,
-            Err(status) if is_of_caller(&status) => {
-                let reason =
-                    format!("rpc error: code = {:?} desc = {}", status.code, status.message);
+            Err(status) if is_caller_error(&status) => {
+                let reason = rpc::status::grpc_text(status.code.number(), &status.message);
                 return self.refuse(&reason).await.map(|()| true);
             }
-            // Creating a watch of its own retries.
+            // Fall back to a separate watch, which retries temporary errors.
             Err(_) => return Ok(false),
         };
         if start != 0 && start <= header.revision {
@@ -254,7 +254,7 @@ impl Client {
         let send_created = |revision| {
             let header = Some(ResponseHeader { revision, ..header });
             let created = WatchResponse { header, created: true, ..WatchResponse::default() };
-            // Where that fails the client is gone.
+            // `put` fails only if the client has disconnected.
             let _gone = watcher.put(created, permit);
         };
         let has_joined = group.join(&self.proxy, watcher, (start, header.revision), send_created);
@@ -264,9 +264,8 @@ impl Client {
         Ok(has_joined)
     }
 
-    /// Checks at a member whether the caller may read a range, without reading it: permissions are
-    /// checked for the branch of a transaction that is not taken, too. The header has the member's
-    /// revision.
+    /// Asks a member whether the caller may read `range`, and returns the response header. The read
+    /// is in the untaken branch of a transaction, where it is authorized but not executed.
     async fn check_permission(&self, range: &Range) -> Result<ResponseHeader, Status> {
         let read = RangeRequest {
             key: range.key.clone(),
@@ -284,7 +283,7 @@ impl Client {
         Ok(header)
     }
 
-    /// Creates a watch for this watcher alone.
+    /// Creates a new watch at a member for this watcher.
     async fn begin(
         &self,
         entry: Entry,
@@ -326,13 +325,13 @@ impl Client {
         self.send(&canceled).await
     }
 
-    /// Ends a watcher; false where that was done before.
+    /// Ends a watcher and removes it from its group. Returns false if it had already ended.
     fn leave(&self, entry: &Entry) -> bool {
-        let was_there = entry.watcher.end();
+        let was_active = entry.watcher.end();
         if let Some(group) = entry.slot.current() {
             group.remove(&self.proxy, &entry.watcher);
         }
-        was_there
+        was_active
     }
 
     /// Ends all watchers.
@@ -343,7 +342,7 @@ impl Client {
         }
     }
 
-    /// Serves requests for progress; those that come meanwhile are served together.
+    /// Answers progress requests. Requests that arrive during one answer are handled together.
     async fn serve_progress(&self) -> Disconnected {
         loop {
             self.progress.notified().await;
@@ -362,13 +361,13 @@ impl Client {
         }
     }
 
-    /// The watchers that have not ended.
+    /// Returns the client's active watchers.
     fn entries(&self) -> Vec<Entry> {
         let watchers = self.watchers.lock();
         watchers.by_id.values().filter(|entry| !entry.watcher.is_over()).cloned().collect()
     }
 
-    /// The groups of all watchers; `None` while one of the watchers is behind.
+    /// Returns the groups of the client's watchers, or `None` if a watcher is still catching up.
     fn groups(&self) -> Option<Vec<Arc<Group>>> {
         let entries = self.entries();
         let groups = entries.iter().map(|entry| entry.delivered().map(|(group, _)| group));
@@ -378,11 +377,11 @@ impl Client {
         Some(groups)
     }
 
-    /// Sends the revision up to which all watchers have received everything; false while one of
-    /// them is behind.
+    /// Reports the revision up to which all watchers have received all events. Returns false if a
+    /// watcher is still catching up.
     ///
-    /// The notification applies to every watcher that the client has when it arrives. Requests are
-    /// served by the same task, and this does not wait, so none is created in between.
+    /// The notification covers every watcher that the client has when it arrives. No watcher can be
+    /// created in between, because the same task handles requests and this function never waits.
     fn send_progress(&self, permit: Permit) -> bool {
         let entries = self.entries();
         let delivered: Option<Vec<_>> = entries.iter().map(Entry::delivered).collect();
@@ -395,13 +394,14 @@ impl Client {
         if *newest_sent <= revision {
             let header = Some(header);
             let response = WatchResponse { header, watch_id: NO_WATCH, ..WatchResponse::default() };
-            // Where that fails the client is gone.
+            // `put` fails only if the client has disconnected.
             let _gone = self.sender.put(wire::frame(&response).into(), permit);
             return true;
         }
         drop(newest_sent);
-        // Some watcher is further already. Clients resume after the revision of a notification, so
-        // a common one would make them receive events twice.
+        // Some watcher has already received a later revision. Clients resume after the notified
+        // revision, so a stream-wide notification would cause duplicate events. Notify each
+        // watcher.
         for (entry, (group, _)) in entries.iter().zip(delivered) {
             group.notify_progress(&entry.watcher, header);
         }
@@ -409,7 +409,7 @@ impl Client {
     }
 }
 
-/// Asks the member for the progress of these groups; false if it does not respond for all of them.
+/// Requests progress for these groups. Returns false if any request times out.
 async fn ask_progress(groups: &[Arc<Group>]) -> bool {
     let responses: Vec<_> = groups.iter().map(|group| group.ask_progress()).collect();
     for response in responses {
@@ -420,8 +420,8 @@ async fn ask_progress(groups: &[Arc<Group>]) -> bool {
     true
 }
 
-/// Whether a member refuses the caller, so that a retry would not help.
-fn is_of_caller(status: &Status) -> bool {
+/// Whether a member rejected the caller's credentials or request, so that a retry cannot help.
+fn is_caller_error(status: &Status) -> bool {
     use Code as C;
     matches!(status.code, C::PermissionDenied | C::Unauthenticated | C::InvalidArgument)
 }

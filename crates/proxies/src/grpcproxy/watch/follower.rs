@@ -1,12 +1,12 @@
-//! One watch at a member, which is resumed at the next one when that is lost.
+//! Follows one watch at a member, and resumes it on the next member after a failure.
 //!
 //! ```text
 //!  begin ─► created ─► next, next … ─► the stream breaks, or the member changes ──────► next …
-//!                                       └─ from its position on, with a pause after a failure
+//!                                       └─ resume at its position, with backoff
 //! ```
 //!
-//! *Invariants.* Its events have neither a gap nor a duplicate, see [`Position`]. Pauses grow to
-//! [`PAUSE_MAX`]; there is no last attempt.
+//! *Invariants.* No event is missed or duplicated; see [`Position`]. Retries never stop, and their
+//! backoff grows to [`PAUSE_MAX`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,24 +26,23 @@ use crate::grpcproxy::caller::Caller;
 use crate::grpcproxy::namespace::NamespacedResponse as _;
 use crate::grpcproxy::{Proxy, upstream};
 
-/// How long a member may take to create a watch.
+/// The timeout for creating a watch at a member.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pauses between attempts, which double.
+/// The bounds of the exponential backoff between attempts to create a watch.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// How long to wait before progress is requested again: a member does not respond while a watch is
-/// behind.
+/// The pause before a progress request is repeated. A member ignores it while a watch is behind.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
-/// How often that pause doubles: a watch may start at a revision far in the future.
+/// How many times [`PROGRESS_PAUSE`] doubles, since a watch may start far in the future.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// What is watched, and by whom: watches that are equal in this may be merged.
+/// The keys, options and credentials of a watch. Only watches that agree in all are merged.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Watched {
-    /// As members know them.
+    /// The watched keys, including the namespace prefix.
     pub range: Range,
     pub prev_kv: bool,
     pub fragment: bool,
@@ -51,7 +50,7 @@ pub(super) struct Watched {
     pub caller: Caller,
 }
 
-/// A request for the member's progress that is still open.
+/// Records that a progress notification is wanted and has not arrived yet.
 #[derive(Debug, Default)]
 pub(super) struct PendingProgress {
     is_open: AtomicBool,
@@ -64,7 +63,7 @@ impl PendingProgress {
         self.notify.notify_one();
     }
 
-    /// Waits until progress is requested, and for a pause after a request without a response.
+    /// Waits until a progress request should be sent, with backoff after an unanswered request.
     async fn due(&self, asked: Option<(Instant, u32)>) {
         while !self.is_open.load(Ordering::Acquire) {
             self.notify.notified().await;
@@ -75,22 +74,22 @@ impl PendingProgress {
     }
 }
 
-/// A response of a member, in the namespace of the clients.
+/// A member's watch response, with the namespace prefix removed.
 pub(super) enum Update {
-    /// All fragments of one response; there is only one unless the client allows more.
+    /// All fragments of one response. There are several only if the client allows fragmentation.
     Events(Vec<WatchResponse>),
-    /// There are no other events up to the revision of the header. True where this was requested.
+    /// A progress notification, and whether it answers a request rather than being periodic.
     Progress(WatchResponse, bool),
-    /// The watch is over.
+    /// The member has cancelled the watch.
     Ended(WatchResponse),
 }
 
-/// Why a watch is created at a member.
+/// The reason for creating a watch at a member, which decides how rejections are handled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// A client has asked for it, and is told of a refusal.
+    /// A client requested a new watch, so a rejection is passed on to the client.
     Begin,
-    /// A client has it already, and must not lose it to a refusal that will pass.
+    /// An existing watch is being resumed, so temporary rejections are retried.
     Resume,
 }
 
@@ -98,7 +97,7 @@ struct Open {
     watch: MemberWatch,
     /// The fragments of one response whose last fragment has not arrived yet.
     fragments: Vec<WatchResponse>,
-    /// When progress was requested last, and how often without a response.
+    /// When progress was last requested, and how many earlier requests went unanswered.
     asked: Option<(Instant, u32)>,
 }
 
@@ -108,14 +107,14 @@ pub(super) struct Follower {
     pub position: Position,
     pub pending_progress: Arc<PendingProgress>,
     open: Option<Open>,
-    /// Its next watch gets a stream of its own.
+    /// Whether the next watch at a member gets a dedicated stream instead of a shared one.
     is_alone: bool,
-    /// Its responses are taken without waiting for any client.
+    /// Whether responses are consumed without ever waiting for a client.
     is_prompt: bool,
 }
 
 impl Follower {
-    /// Follows from a position on, without a connection yet.
+    /// Creates a follower that starts at `position`. The first call of `next` opens the watch.
     pub(super) fn at(proxy: &Arc<Proxy>, watched: &Arc<Watched>, position: Position) -> Self {
         let (proxy, watched) = (Arc::clone(proxy), Arc::clone(watched));
         let pending_progress = Arc::default();
@@ -123,12 +122,12 @@ impl Follower {
         Self { proxy, watched, position, pending_progress, open: None, is_alone, is_prompt }
     }
 
-    /// The same follower with a stream of its own, for a client that is known to read slowly.
+    /// Makes the follower use a dedicated stream, for a client that is known to read slowly.
     pub(super) fn alone(self) -> Self {
         Self { is_alone: true, ..self }
     }
 
-    /// Notes that a group takes the responses from now on, which never waits for a client.
+    /// Records that a group now consumes the responses. A group never waits for a client.
     pub(super) fn serve_group(&mut self) {
         (self.is_alone, self.is_prompt) = (false, true);
         if let Some(open) = &self.open {
@@ -136,8 +135,7 @@ impl Follower {
         }
     }
 
-    /// Creates a watch from a revision on, or from now on where that is 0; returns the member's
-    /// response to it.
+    /// Creates a watch at revision `start` (0 means "now"), and returns the member's response.
     pub(super) async fn begin(
         proxy: &Arc<Proxy>,
         watched: &Arc<Watched>,
@@ -152,14 +150,14 @@ impl Follower {
         Ok((follower, created))
     }
 
-    /// The next response. Fails where a retry would not help. May be dropped while it waits.
+    /// Returns the next response, retrying temporary errors. This is cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Update, Status> {
         loop {
             if self.open.is_none() {
                 let created = self.open(Purpose::Resume).await?;
-                if created.canceled && is_of_token(&created.cancel_reason) {
-                    // Clients log in again when their stream has ended so.
-                    let text = "the token of the watch is not good any more";
+                if created.canceled && is_token_error(&created.cancel_reason) {
+                    // `Unavailable` makes clients log in again and resume their watches.
+                    let text = "the auth token of the watch has expired; log in again";
                     return Err(Status::new(Code::Unavailable, text));
                 }
                 if created.canceled {
@@ -190,27 +188,27 @@ impl Follower {
         }
     }
 
-    /// Prepares the next attempt after an interruption. Fails where a retry would not help.
+    /// Prepares to retry after an interruption, or fails if the error is permanent.
     fn recover(&mut self, interrupted: Interrupted) -> Result<(), Status> {
         match interrupted {
             Interrupted::Own(status) if is_final(&status) => return Err(status),
-            // One watch of the stream may have caused the error, such as by exceeding a rate limit,
-            // and would do so again. On separate streams only that watch is affected.
-            Interrupted::Shared(status) if !is_of_member(&status) => self.is_alone = true,
+            // One watch on the shared stream may have caused the error, for example by exceeding a
+            // rate limit. On a dedicated stream, a repeat affects only that watch.
+            Interrupted::Shared(status) if !is_member_failure(&status) => self.is_alone = true,
             Interrupted::TooSlow => self.is_alone = true,
             Interrupted::Own(_) | Interrupted::Shared(_) => {}
         }
         Ok(())
     }
 
-    /// Interprets a response; `None` where it has nothing new.
+    /// Processes a response from the member. Returns `None` if there is nothing to deliver yet.
     fn interpret(&mut self, mut response: WatchResponse) -> Option<Update> {
         response.leave(&self.proxy.namespace);
         if response.canceled {
             return Some(Update::Ended(response));
         }
         if response.events.is_empty() {
-            // Older members respond with the id of the watch.
+            // Older members answer a progress request with the watch's ID instead of `NO_WATCH`.
             let is_wanted = self.pending_progress.is_open.swap(false, Ordering::AcqRel);
             let is_asked = is_wanted || response.watch_id == NO_WATCH;
             if let Some(open) = &mut self.open {
@@ -232,7 +230,7 @@ impl Follower {
         is_new.then_some(Update::Events(fragments))
     }
 
-    /// Cached reads may not be older than what watchers have received.
+    /// Invalidates cache entries, so that cached reads are never older than delivered events.
     fn update_cache(&self, response: &WatchResponse) {
         let rows = || response.events.iter().filter_map(|event| event.kv.as_ref());
         let newest = rows().map(|row| row.mod_revision).max();
@@ -245,7 +243,7 @@ impl Follower {
         }
     }
 
-    /// Creates the watch at a member, and retries until that succeeds.
+    /// Creates the watch at a member, retrying until it responds or the error is permanent.
     async fn open(&mut self, purpose: Purpose) -> Result<WatchResponse, Status> {
         let is_resumed = purpose == Purpose::Resume;
         let (mut pause, mut learners) = (PAUSE_MIN, 0);
@@ -254,8 +252,9 @@ impl Follower {
             match timeout(CREATE_TIMEOUT, watch.next()).await {
                 Ok(Ok(created)) if is_resumed && is_over_limit(&created.cancel_reason) => {}
                 Ok(Ok(created)) => {
-                    // A request for progress keeps other watches with history out of a shared
-                    // stream. The pause lets those that are created together get in first.
+                    // A pending progress request blocks other historical watches from joining a
+                    // shared stream. Delay it, so that watches that are created together can join
+                    // first.
                     let has_history = self.position.next > 0 && !self.is_alone;
                     let asked = has_history.then(|| (Instant::now(), 0));
                     self.open = Some(Open { watch, fragments: Vec::new(), asked });
@@ -299,25 +298,23 @@ impl Follower {
     }
 }
 
-/// Whether a stream has ended because of its member, and not because of a request on it.
-fn is_of_member(status: &Status) -> bool {
+/// Whether a stream ended because its member failed, rather than because of a request on it.
+fn is_member_failure(status: &Status) -> bool {
     status.code == Code::Unavailable || upstream::is_learner(status)
 }
 
-/// Whether a watch was refused by a limit of the member, which will pass.
+/// Whether a watch was rejected by a temporary rate or resource limit of the member.
 fn is_over_limit(reason: &str) -> bool {
     reason.contains(&*Rejected::TooManyRequests.status().1)
         || reason.starts_with("rpc error: code = ResourceExhausted")
 }
 
-/// Whether a watch was refused because its token is unknown or expired.
-fn is_of_token(reason: &str) -> bool {
-    [Rejected::InvalidAuthToken, Rejected::AuthOldRevision]
-        .iter()
-        .any(|rejected| reason.contains(&*rejected.status().1))
+/// Whether a watch was rejected because its auth token is unknown or expired.
+fn is_token_error(reason: &str) -> bool {
+    rpc::status::OUTDATED_TOKEN.iter().any(|text| reason.contains(text))
 }
 
-/// Whether a retry would end in the same way.
+/// Whether an error is permanent, so that a retry would fail in the same way.
 fn is_final(status: &Status) -> bool {
     use Code as C;
     !upstream::is_learner(status)

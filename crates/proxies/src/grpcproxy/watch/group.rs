@@ -6,8 +6,8 @@
 //!                     └─ ended ──────► removed; the last one ends the watch
 //! ```
 //!
-//! *Invariants.* 1. All events below the group's position were sent to every watcher in it, or are
-//! below that watcher's first revision. 2. Delivery never waits.
+//! *Invariants.* 1. Every watcher in a group has received all events between its start revision and
+//! the group's position. 2. Delivery never waits for a client.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use super::watcher::{Shared, Watcher};
 use crate::grpcproxy::Proxy;
 use crate::grpcproxy::sender::Refused;
 
-/// How long a client's request for progress waits for a member.
+/// The timeout for a member's answer to a progress request.
 const PROGRESS_MAX: Duration = Duration::from_secs(10);
 
-/// A watcher, and its first revision.
+/// A watcher in a group, and the first revision that it wants to receive.
 #[derive(Clone)]
 struct Member {
     watcher: Arc<Watcher>,
@@ -41,32 +41,31 @@ struct State {
     members: BTreeMap<u64, Member>,
 }
 
-/// The watchers of one [`Watched`], if there are several or may be.
+/// The watchers that share one watch at a member, because their [`Watched`] is equal.
 pub(super) struct Group {
     state: Mutex<State>,
-    /// Notified when the last watcher may have left.
+    /// Notified when the last watcher is removed, so that the group's task can exit.
     left: Notify,
     pending_progress: Arc<PendingProgress>,
-    /// Counts the responses to requests for progress.
+    /// The number of progress requests that the member has answered.
     responses: watch::Sender<u64>,
 }
 
-/// The slot for the group of one [`Watched`], while there is one.
+/// Holds the group for one [`Watched`], if such a group currently exists.
 #[derive(Default)]
 pub(super) struct Slot {
     pub group: Mutex<Option<Arc<Group>>>,
-    /// Held while the group is created, so that others wait and join it.
+    /// Held while the group is created, so that other watchers wait and then join it.
     pub founding: tokio::sync::Mutex<()>,
 }
 
 impl Slot {
-    /// The group as it is now.
     pub(super) fn current(&self) -> Option<Arc<Group>> {
         self.group.lock().clone()
     }
 
-    /// Adds a watcher that is as far as its follower to the group, which is created if there is
-    /// none. Returns the follower where the group is ahead.
+    /// Moves a watcher that has caught up into the group, creating the group if necessary. If the
+    /// group is still ahead, returns the watcher's follower so that it can continue.
     pub(super) fn join_synced(
         self: &Arc<Self>,
         proxy: &Arc<Proxy>,
@@ -107,7 +106,7 @@ impl Slot {
         Ok(())
     }
 
-    /// Ends the group if it is empty.
+    /// Removes the group from the slot if it has no watchers, and returns whether it did.
     fn close_if_empty(&self, group: &Group) -> bool {
         let mut slot = self.group.lock();
         let is_empty = group.state.lock().members.is_empty();
@@ -127,15 +126,15 @@ impl State {
     }
 
     fn removed(&self, proxy: &Proxy, count: usize) {
-        // The first one is not counted.
+        // The metric does not count the first watcher of a group.
         let uncounted = usize::from(self.members.is_empty());
         (uncounted..count).for_each(|_| proxy.counts.watchers_merged.decrement());
     }
 }
 
 impl Group {
-    /// Adds a watcher of everything from `start` on, or from now on where that is 0; `revision` is
-    /// that of a member a moment ago. False where the group is ahead of it.
+    /// Adds a watcher that starts at revision `start` (0 means "now"). `revision` is a member's
+    /// recent revision. Returns false if the group is closing or has already passed `start`.
     pub(super) fn join(
         &self,
         proxy: &Proxy,
@@ -167,8 +166,8 @@ impl Group {
         is_here
     }
 
-    /// The revision up to which a watcher has received everything; `None` where it is not in the
-    /// group, or waits for later revisions than the group has seen.
+    /// Returns the revision up to which a watcher has received all events. Returns `None` if it is
+    /// not in the group, or if the group has not reached its start revision.
     pub(super) fn delivered(&self, watcher: &Watcher) -> Option<i64> {
         let state = self.state.lock();
         let member = state.members.get(&watcher.number)?;
@@ -182,13 +181,12 @@ impl Group {
         let next = state.position.next;
         if member.from <= next {
             let header = Some(ResponseHeader { revision: next - 1, ..header });
-            // A client whose queue is full is not waiting for news.
+            // If the queue is full, the client has unread events and needs no notification.
             let _full = watcher.offer(&Shared::of(WatchResponse { header, ..Default::default() }));
         }
     }
 
-    /// Requests progress from the member; the returned future waits for the response, up to a
-    /// timeout.
+    /// Requests progress from the member. The future returns whether it answered in time.
     pub(super) fn ask_progress(&self) -> impl Future<Output = bool> + use<> {
         let mut responses = self.responses.subscribe();
         let before = *responses.borrow_and_update();
@@ -199,7 +197,7 @@ impl Group {
         }
     }
 
-    /// Sends a response to all watchers, and returns those whose queue is full.
+    /// Sends a response to all watchers. Removes and returns the watchers whose queues are full.
     fn deliver(&self, proxy: &Proxy, fragments: &[WatchResponse], after: Position) -> Vec<Member> {
         let first = fragments.first().and_then(|it| it.events.first()).map_or(0, revision_of);
         let mut state = self.state.lock();
@@ -235,7 +233,8 @@ impl Group {
             let shared = Shared::of(response.clone());
             for Member { watcher, from } in state.members.values() {
                 if watcher.wants_progress && *from <= revision + 1 {
-                    // A full queue has newer events before this notification.
+                    // Skip a client whose queue is full: it has unread events and needs no
+                    // notification.
                     let _full = watcher.offer(&shared);
                 }
             }
@@ -248,7 +247,7 @@ impl Group {
 }
 
 impl Member {
-    /// The part of a response from its first revision on.
+    /// Returns the events of a response that are at or after this watcher's start revision.
     fn part(&self, fragments: &[WatchResponse]) -> Option<Shared> {
         let mut part = fragments.to_vec();
         Position::at(self.from).pass(&mut part);
@@ -256,7 +255,7 @@ impl Member {
     }
 }
 
-/// The task of a group.
+/// The background task that delivers a member's responses to a group.
 struct Run {
     proxy: Arc<Proxy>,
     watched: Arc<Watched>,
@@ -294,7 +293,7 @@ impl Run {
         }
     }
 
-    /// Lets a watcher continue unsynced from the group's position before its queue was full.
+    /// Gives a watcher with a full queue its own watch, starting at the first undelivered event.
     fn leave_behind(&self, Member { watcher, from }: Member, before: Position) {
         let position = before.not_before(from);
         let follower = Box::new(Follower::at(&self.proxy, &self.watched, position).alone());
@@ -303,7 +302,7 @@ impl Run {
         tokio::spawn(unsynced::catch_up(proxy, watched, slot, watcher, follower));
     }
 
-    /// Notifies all watchers that the member has ended their watch, or ends their streams.
+    /// Dissolves the group: forwards the member's cancellation, or ends the streams with an error.
     fn end(self, ended: Result<WatchResponse, Status>) {
         let mut slot = self.slot.group.lock();
         *slot = None;

@@ -1,17 +1,16 @@
-//! Watches: those of many clients for the same keys share one at a member, and watches at a
+//! Merges watches. Clients that watch the same keys share one watch at a member, and watches at a
 //! member share streams.
 //!
 //! ```text
-//!  client ─► create ─┬─ others watch this: permitted? ─► joins their group
-//!                    └─ none do, or it starts in the past ─► its own watch ─► unsynced
-//!                                                            └─ as far as the group: joins it,
-//!                                                               or is the first of one
+//!  client ─► create ─┬─ a group watches these keys ─► authorize ─► join the group
+//!                    └─ no group, or a start in the past ─► a separate watch (`unsynced`)
+//!                                                           └─ caught up: join or create the group
 //! ```
 //!
-//! *Invariants.* 1. A watcher joins a group only after a member has checked the permissions of its
-//! own token. 2. Each watcher receives every event once and in order. 3. No client waits for
-//! another. 4. Watches and streams are shared only by callers with the same token, so the member
-//! applies the permissions and the expiry of a token to nobody else.
+//! *Invariants.* 1. A watcher joins a group only after a member has authorized its token. 2. Each
+//! watcher receives every event once and in order. 3. No client waits for another client. 4. Only
+//! callers with the same token share watches and streams, so a token's permissions and expiry
+//! affect no other caller.
 //!
 //! *Contract.* Clients receive what `server/etcdserver/api/v3rpc/watch.go` of etcd v3.7 sends.
 
@@ -42,10 +41,10 @@ use stream::Streams;
 
 pub(super) use client::serve;
 
-/// Slots that there may be before unused ones are removed.
+/// Unused slots are not cleaned up until the table has at least this many slots.
 const SLOTS_MIN: usize = 64;
 
-/// The groups of watchers, by what they watch.
+/// The proxy's watcher groups, and its watch streams to members.
 #[derive(Default)]
 pub(super) struct Watches {
     slots: Mutex<Slots>,
@@ -56,12 +55,12 @@ pub(super) struct Watches {
 #[derive(Default)]
 struct Slots {
     by_watched: HashMap<Arc<Watched>, Weak<Slot>>,
-    /// The number of slots at which unused ones are removed.
+    /// The table size that triggers the next cleanup of unused slots.
     full: usize,
 }
 
 impl Watches {
-    /// The slot of what is watched; it lives as long as it is referenced.
+    /// Returns the slot for `watched`, creating it if necessary. A slot lives while it is in use.
     fn slot(&self, watched: &Arc<Watched>) -> Arc<Slot> {
         let mut slots = self.slots.lock();
         if let Some(slot) = slots.by_watched.get(watched).and_then(Weak::upgrade) {
@@ -76,16 +75,16 @@ impl Watches {
         slot
     }
 
-    /// A number for a watcher.
+    /// Returns a watcher number that is unique within this proxy.
     fn next_number(&self) -> u64 {
         self.watchers.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// A watch of the proxy itself.
+/// A watch that the proxy uses for its own purposes, rather than for a client.
 pub(super) struct Follow(Follower);
 
-/// Follows an interval of keys, as members know them, from a revision on.
+/// Watches a key range from revision `start`. The keys must include the namespace prefix.
 pub(super) fn follow(
     proxy: &Arc<Proxy>,
     (key, end): (Bytes, Bytes),
@@ -103,7 +102,7 @@ pub(super) fn follow(
 }
 
 impl Follow {
-    /// The next events; nothing once the member has ended the watch.
+    /// Returns the next events, or `None` when the member has cancelled the watch.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Event>>, Status> {
         loop {
             match self.0.next().await? {

@@ -1,36 +1,36 @@
-//! The position of a watch, so that it can be resumed elsewhere without a gap or a duplicate.
+//! Tracks how far a watch has got, so that it can resume elsewhere without gaps or duplicates.
 //!
-//! A position is always between two revisions: a response has all events of its revisions, and its
-//! fragments are passed on only when all of them have arrived.
+//! A position always lies between two revisions. A response contains all events of its revisions,
+//! and a fragmented response is delivered only after all fragments have arrived.
 
 use proto::etcdserverpb::WatchResponse;
 use proto::mvccpb::Event;
 
-/// The part of the history that was delivered.
+/// The point in the history up to which events have been delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Position {
-    /// All below this revision.
+    /// The first revision whose events have not been delivered.
     pub next: i64,
 }
 
 impl Position {
-    /// Everything from a revision on is still to come.
+    /// The position just before the events of revision `next`.
     pub(super) const fn at(next: i64) -> Self {
         Self { next }
     }
 
-    /// The later of two positions.
+    /// Returns the later of this position and the position just before revision `next`.
     pub(super) fn not_before(self, next: i64) -> Self {
         Self::at(self.next.max(next))
     }
 
-    /// Whether a watcher at this position misses nothing after `other`.
+    /// Whether a watcher at this position can continue from `other` without missing events.
     pub(super) const fn reaches(self, other: Self) -> bool {
         self.next >= other.next
     }
 
-    /// Retains the events in the fragments of a response that were not delivered, and moves behind
-    /// them. Fragments without such events are removed.
+    /// Removes already delivered events and empty fragments from a response, and advances past the
+    /// remaining events.
     pub(super) fn pass(&mut self, fragments: &mut Vec<WatchResponse>) {
         fragments.retain_mut(|fragment| {
             fragment.events.retain(|event| revision_of(event) >= self.next);
@@ -41,7 +41,7 @@ impl Position {
         }
     }
 
-    /// Notes that there are no other events up to a revision.
+    /// Records that all events up to and including `revision` have been delivered.
     pub(super) fn progress(&mut self, revision: i64) {
         *self = self.not_before(revision + 1);
     }

@@ -7,14 +7,14 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A stream has at most [`WATCHES_MAX`] watches, and ends with its last one.
-//! 2. At most [`QUEUE_BYTES_MAX`] wait for a watch, or one longer response.
-//! 3. A shared stream never waits for a client: a watch whose client lets its queue fill up is
-//!    removed, and continues on a stream of its own.
-//! 4. No watch with a start revision is added while a request for progress is unanswered. etcd may
-//!    send that response after it has confirmed the new watch, ahead of the watch's history.
+//! 1. A stream carries at most [`WATCHES_MAX`] watches, and closes with its last watch.
+//! 2. At most [`QUEUE_BYTES_MAX`] bytes, or one larger response, are queued for a watch.
+//! 3. A shared stream never waits for a client. A watch whose queue fills up is removed, and
+//!    continues on a dedicated stream.
+//! 4. No watch with a start revision is added while a progress request is unanswered. etcd may send
+//!    the answer after confirming the new watch, but before that watch's old events.
 //!
-//! *Absent.* Retries and positions, which are the follower's.
+//! *Absent.* Retries and positions, which `follower` handles.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -35,62 +35,62 @@ use crate::grpcproxy::Proxy;
 use crate::grpcproxy::caller::Caller;
 use crate::grpcproxy::responses::{decode, lost};
 
-/// The watch id of a response to all watches of a stream, or to none.
+/// The watch ID of a response that concerns the whole stream, or a rejected watch.
 pub(super) const NO_WATCH: i64 = -1;
 
-/// Watches of one stream. A member reports progress only when none of them is behind.
+/// The maximum number of watches per stream. One lagging watch blocks its progress reports.
 const WATCHES_MAX: usize = 128;
 
-/// Requests that wait for the connection: a creation, a cancellation and more for each watch.
+/// The capacity of a stream's request queue: a few requests for each watch.
 const REQUESTS_MAX: usize = 4 * WATCHES_MAX;
 
-/// Bytes of a request on a shared stream. A member ends the stream at a request that is too long.
+/// Larger requests get a dedicated stream, because an oversized request ends the whole stream.
 const SHARED_REQUEST_BYTES_MAX: usize = 4 * 1024;
 
-/// Bytes of responses that wait for one watch.
+/// The maximum number of response bytes that are queued for one watch.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 
-/// The memory that a response takes beside its bytes, about.
+/// The estimated memory overhead of a queued response.
 const RESPONSE_COST: usize = 256;
 
-/// Entries that the table of streams may have before unused ones are removed.
+/// Unused entries are not cleaned up until the stream table has at least this many entries.
 const ENTRIES_MIN: usize = 64;
 
-/// Where a watch starts. Only watches that are alike in this share a stream, because a member does
-/// not report the progress of a stream while one watch reads history or waits for its revision.
+/// Where a watch starts. Only watches with an equal `Start` share a stream, because a member
+/// reports no progress on a stream while a watch reads history or waits for its start revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Start {
     Now,
     Past,
-    /// At a revision that the proxy has not seen yet.
+    /// The watch starts at a revision that the proxy has not seen yet.
     Future(i64),
 }
 
-/// The streams that watches may share.
+/// The open watch streams that further watches may share.
 #[derive(Default)]
 pub(super) struct Streams(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
     by_use: HashMap<(Caller, Start), Vec<Weak<Stream>>>,
-    /// The number of entries at which unused ones are removed.
+    /// The table size that triggers the next cleanup of unused entries.
     full: usize,
 }
 
-/// Why a watch gets no more responses.
+/// The reason why a watch receives no more responses.
 #[derive(Debug)]
 pub(super) enum Interrupted {
-    /// Its own stream has ended.
+    /// The watch's dedicated stream has ended.
     Own(Status),
-    /// The stream that it shared has ended.
+    /// The stream that the watch shared with other watches has ended.
     Shared(Status),
-    /// Its queue was full, and it was removed from a shared stream.
+    /// The watch was removed from a shared stream because its queue was full.
     TooSlow,
 }
 
 type Queued = (WatchResponse, OwnedSemaphorePermit);
 
-/// One watch at a member. It is cancelled when this is dropped.
+/// One watch at a member. Dropping this handle cancels the watch.
 pub(super) struct MemberWatch {
     stream: Arc<Stream>,
     is_shared: bool,
@@ -99,15 +99,15 @@ pub(super) struct MemberWatch {
 }
 
 impl MemberWatch {
-    /// Creates a watch on a new stream that nothing else uses.
+    /// Creates a watch on a new, dedicated stream.
     pub(super) fn alone(proxy: &Arc<Proxy>, caller: &Caller, create: WatchCreateRequest) -> Self {
         let stream = Stream::open(proxy, caller);
         let (id, responses) = stream.state.lock().add(create, true);
         Self { stream, is_shared: false, id, responses }
     }
 
-    /// Creates a watch on a stream of this caller that has room, or on a new one. `is_prompt`: its
-    /// responses are taken without waiting for any client.
+    /// Creates a watch on a stream that it shares with the caller's other watches. Set `is_prompt`
+    /// if the responses are consumed without ever waiting for a client.
     pub(super) fn shared(
         proxy: &Arc<Proxy>,
         caller: &Caller,
@@ -143,7 +143,7 @@ impl MemberWatch {
         Self { stream, is_shared: true, id, responses }
     }
 
-    /// The next response; the first is the one to the creation. May be dropped while it waits.
+    /// Returns the next response. The first one confirms or rejects the watch. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<WatchResponse, Interrupted> {
         if let Some((response, _permit)) = self.responses.recv().await {
             return Ok(response);
@@ -160,7 +160,7 @@ impl MemberWatch {
         self.stream.state.lock().request_progress(self.id);
     }
 
-    /// Lets the stream wait when the queue is full, because no client can keep it so.
+    /// Lets the stream wait when this watch's queue is full. Safe only if no client can stall it.
     pub(super) fn let_stream_wait(&self) {
         if let Some(watch) = self.stream.state.lock().watches.get_mut(&self.id) {
             watch.may_block = true;
@@ -174,7 +174,7 @@ impl Drop for MemberWatch {
     }
 }
 
-/// A stream, which its watches keep open.
+/// A watch stream to a member. It closes when its last watch is dropped.
 struct Stream {
     state: Arc<Mutex<State>>,
     task: AbortHandle,
@@ -187,7 +187,7 @@ impl Stream {
         let (proxy, headers, shared) = (Arc::clone(proxy), caller.headers(), Arc::clone(&state));
         let task = tokio::spawn(async move {
             let received = async {
-                let opened = proxy.upstream.converse(Method::Watch, &headers, messages);
+                let opened = proxy.upstream.open_stream(Method::Watch, &headers, messages);
                 let mut responses = opened.await?;
                 while let Some(framed) = responses.next().await? {
                     distribute(&shared, decode(&framed)?, framed.len()).await;
@@ -209,12 +209,12 @@ impl Drop for Stream {
     }
 }
 
-/// The stream's end of a watch.
+/// The state that a stream keeps for each of its watches.
 #[derive(Clone)]
 struct Watch {
     responses: mpsc::UnboundedSender<Queued>,
     capacity: Arc<Semaphore>,
-    /// The stream waits while the queue is full.
+    /// Whether the stream waits when the queue is full, instead of cancelling the watch.
     may_block: bool,
     wants_progress: bool,
 }
@@ -222,12 +222,12 @@ struct Watch {
 struct State {
     requests: mpsc::Sender<Bytes>,
     watches: HashMap<i64, Watch>,
-    /// The watches that the member has not confirmed yet, in order: a refusal has no id.
+    /// The IDs of unconfirmed watches, oldest first. A rejection has no ID and matches by order.
     creating: VecDeque<i64>,
-    /// Cancellations for which the queue of requests had no room.
+    /// The IDs of watches whose cancel requests did not fit into the request queue yet.
     cancelling: Vec<i64>,
     last_id: i64,
-    /// Requests for progress without a response. A member ignores some, so this may never be 0.
+    /// The number of unanswered progress requests. A member ignores some, so it may stay above 0.
     unanswered: usize,
     ended: Option<Status>,
 }
@@ -253,12 +253,12 @@ impl State {
             && (start == Start::Now || self.unanswered == 0)
     }
 
-    /// Queues a request; false if there is no room, or the stream is ending.
+    /// Queues a request. Returns false if the queue is full or the stream has ended.
     fn send(&self, request: RequestUnion) -> bool {
         self.requests.try_send(wire::frame(&WatchRequest { request_union: Some(request) })).is_ok()
     }
 
-    /// Adds a watch to a stream that is new or accepts it; returns its id and its responses.
+    /// Adds a watch and returns its ID and response queue. The stream must be new or accept it.
     fn add(
         &mut self,
         create: WatchCreateRequest,
@@ -266,7 +266,7 @@ impl State {
     ) -> (i64, mpsc::UnboundedReceiver<Queued>) {
         self.last_id += 1;
         let (id, (responses, receiver)) = (self.last_id, mpsc::unbounded_channel());
-        // A new stream may have failed already; the closed queue then reports that.
+        // A new stream may have failed already. The watch then finds its queue closed.
         if self.ended.is_none() {
             self.send(RequestUnion::CreateRequest(WatchCreateRequest { watch_id: id, ..create }));
             let capacity = Arc::new(Semaphore::new(QUEUE_BYTES_MAX));
@@ -300,7 +300,7 @@ impl State {
         }
     }
 
-    /// The watches that a response is for.
+    /// Returns the watches that a response must be delivered to.
     fn receivers(&mut self, response: &WatchResponse) -> Vec<(i64, Watch)> {
         self.send_cancellations();
         let id = match (response.created, response.watch_id) {
@@ -318,7 +318,7 @@ impl State {
     }
 }
 
-/// Puts a response of so many bytes into the queues of the watches that it is for.
+/// Queues a response for the watches that it belongs to. `bytes` is its encoded size.
 async fn distribute(state: &Mutex<State>, response: WatchResponse, bytes: usize) {
     let cost = u32::try_from((bytes + RESPONSE_COST).min(QUEUE_BYTES_MAX)).unwrap_or(u32::MAX);
     let receivers = state.lock().receivers(&response);
@@ -329,7 +329,7 @@ async fn distribute(state: &Mutex<State>, response: WatchResponse, bytes: usize)
             false => watch.capacity.try_acquire_many_owned(cost).ok(),
         };
         match permit {
-            // That fails where the watch has just been dropped, which cancels it.
+            // `send` fails only if the watch has just been dropped, which also cancels it.
             Some(permit) => drop(watch.responses.send((response, permit))),
             None => state.lock().cancel(id),
         }

@@ -1,4 +1,4 @@
-//! An unsynced watcher: it has a watch of its own until it is as far as its group.
+//! Serves a watcher that is behind its group, using a separate watch until it has caught up.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::group::Slot;
 use super::watcher::{Shared, Watcher};
 use crate::grpcproxy::Proxy;
 
-/// Sends a watcher all that it has missed, as fast as its client reads.
+/// Sends a watcher its missed events at the client's pace, then moves it into its group.
 pub(super) async fn catch_up(
     proxy: Arc<Proxy>,
     watched: Arc<Watched>,
@@ -19,7 +19,7 @@ pub(super) async fn catch_up(
     watcher: Arc<Watcher>,
     mut follower: Box<Follower>,
 ) {
-    // Once the member has reported its progress, only the newest events can be missing.
+    // After the member answers a progress request, the watcher has received all old events.
     let mut has_caught_up = false;
     follower.pending_progress.request();
     loop {
@@ -51,19 +51,19 @@ pub(super) async fn catch_up(
     }
 }
 
-/// Notifies a watcher that the member has ended its watch.
+/// Tells a watcher's client that the member has cancelled the watch.
 pub(super) async fn end(watcher: Arc<Watcher>, mut response: WatchResponse) {
-    // The Go client closes the channel of a cancelled watcher without an error. After a broken
-    // stream it logs in again and resumes its watchers, and reports those that are refused.
+    // The Go client closes a cancelled watcher's channel without an error. If the stream breaks
+    // instead, it logs in again, resumes its watchers, and reports those that are rejected.
     if watcher.is_go_client
         && let Some((_code, reason)) = response.cancel_reason.split_once(" desc = ")
     {
         return watcher
             .end_stream(Status::new(Code::Unavailable, format!("{reason}: watch again")));
     }
-    // For the client it was created before, also when this response is to another attempt.
+    // The client already got its `created` response, even if this one answers a resumed watch.
     response.created = false;
-    // Where that fails the client is gone.
+    // `send` fails only if the client has disconnected.
     let _gone = watcher.send(Shared::of(response)).await;
     watcher.end();
 }

@@ -1,4 +1,4 @@
-//! One watcher of a client: its responses, with its own id.
+//! One watcher of a client, and the encoding of shared responses with that watcher's ID.
 
 use std::sync::Arc;
 
@@ -12,19 +12,18 @@ use tokio::sync::Notify;
 
 use crate::grpcproxy::sender::{Disconnected, Framed, MessageSender, Permit, Refused};
 
-/// The number of the field `watch_id`.
+/// The protobuf field number of `WatchResponse.watch_id`.
 const WATCH_ID: u32 = 2;
 
-/// A response that is not longer is copied for every watcher; of a longer one all send the same
-/// bytes.
+/// Responses up to this size are copied for each watcher. Larger responses share one buffer.
 const COPIED_BYTES_MAX: usize = 4 * 1024;
 
-/// A response for many watchers: all of it but the watch id.
+/// A response that is encoded once for many watchers, without the watch ID.
 pub(super) struct Shared {
     first: Bytes,
-    /// The further fragments, if the member has split the response.
+    /// The remaining fragments, if the member has split the response.
     rest: Vec<Bytes>,
-    /// Of its header.
+    /// The revision in the response header.
     revision: i64,
 }
 
@@ -33,8 +32,8 @@ impl Shared {
         Self::of_fragments([response])
     }
 
-    /// A response in the fragments of the member. They are queued together, because etcd's client
-    /// drops a response of another watcher that arrives between them.
+    /// Encodes a fragmented response. The fragments are queued as a unit, because etcd's client
+    /// drops another watcher's response if it arrives between them.
     pub(super) fn of_fragments(fragments: impl IntoIterator<Item = WatchResponse>) -> Self {
         let mut revision = 0;
         let mut encoded = fragments.into_iter().map(|fragment| {
@@ -45,7 +44,7 @@ impl Shared {
         Self { first, rest, revision }
     }
 
-    /// The messages for one watcher.
+    /// Builds the framed messages for the watcher with this ID.
     fn framed(&self, id: i64) -> Framed {
         if self.rest.is_empty() && self.first.len() <= COPIED_BYTES_MAX {
             let mut message = head(id, &self.first, self.first.len());
@@ -60,8 +59,8 @@ impl Shared {
     }
 }
 
-/// The prefix of a message and its watch id, with room for `spare` more bytes. Fields may come in
-/// any order, so the other `fields` follow.
+/// Encodes the length prefix and the watch ID, and reserves `spare` more bytes. The caller appends
+/// the other `fields`, which is valid because protobuf allows any field order.
 fn head(id: i64, fields: &[u8], spare: usize) -> BytesMut {
     let id = id.cast_unsigned();
     let field = if id == 0 { 0 } else { key_len(WATCH_ID) + encoded_len_varint(id) };
@@ -74,21 +73,21 @@ fn head(id: i64, fields: &[u8], spare: usize) -> BytesMut {
     head
 }
 
-/// The newest revision in a response to any watcher of one client.
+/// The highest revision that was sent to any watcher of one client.
 pub(super) type NewestSent = Arc<Mutex<i64>>;
 
-/// A watcher. It stays the same when it moves between a group and a watch of its own.
+/// One watcher of a client. It keeps its identity when it joins or leaves a group.
 pub(super) struct Watcher {
-    /// Unique in the proxy.
+    /// A number that identifies the watcher within the whole proxy.
     pub number: u64,
-    /// Its id in the client's stream.
+    /// The watch ID within the client's stream.
     pub id: i64,
     pub wants_progress: bool,
-    /// Its client is etcd's library for Go, or behaves like it.
+    /// Whether the client is etcd's Go library, or identifies itself like that library.
     pub is_go_client: bool,
     sender: MessageSender,
     newest_sent: NewestSent,
-    /// Held while a response is queued: none is after its end.
+    /// Locked while a response is queued, so that nothing is queued after the watcher ends.
     is_over: Mutex<bool>,
     over: Notify,
 }
@@ -145,7 +144,7 @@ impl Watcher {
         self.sender.put(message, permit)
     }
 
-    /// Ends it: nothing more is sent. False where it had ended before.
+    /// Ends the watcher, so that nothing more is sent. Returns false if it had already ended.
     pub(super) fn end(&self) -> bool {
         let was_over = std::mem::replace(&mut *self.is_over.lock(), true);
         self.over.notify_waiters();
@@ -156,7 +155,7 @@ impl Watcher {
         *self.is_over.lock()
     }
 
-    /// Waits until it is over, or its client is gone.
+    /// Waits until the watcher has ended or its client has disconnected.
     pub(super) async fn ended(&self) {
         let mut over = std::pin::pin!(self.over.notified());
         over.as_mut().enable();
@@ -169,7 +168,7 @@ impl Watcher {
         }
     }
 
-    /// Ends the stream of its client, with all its watchers.
+    /// Ends the client's whole stream, including its other watchers.
     pub(super) fn end_stream(&self, status: Status) {
         self.sender.end(Err(status));
     }
