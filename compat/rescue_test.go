@@ -18,7 +18,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// rescued is what `utl rescue -w json` tells.
+// rescued is the output of `utl rescue -w json`.
 type rescued struct {
 	Directories []struct {
 		Path      string
@@ -40,7 +40,7 @@ type rescued struct {
 	}
 }
 
-// traces are all files below some directories: what is in them, and when that was written.
+// traces maps each path below dirs to its modification time, mode and content hash.
 func traces(t *testing.T, dirs []string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -71,7 +71,7 @@ func traces(t *testing.T, dirs []string) map[string]string {
 	return all
 }
 
-// runRescue calls the tool on directories, which must stay as they are.
+// runRescue runs `utl rescue`, checks that dirs are unchanged, and returns the report.
 func runRescue(t *testing.T, dirs []string, args ...string) rescued {
 	t.Helper()
 	tools, err := harness.LoadTools()
@@ -87,23 +87,23 @@ func runRescue(t *testing.T, dirs []string, args ...string) rescued {
 	if code != 0 {
 		t.Fatalf("rescue %v: exit %d\n%s%s", dirs, code, stdout, stderr)
 	}
-	var told rescued
-	if err := json.Unmarshal([]byte(stdout), &told); err != nil {
+	var report rescued
+	if err := json.Unmarshal([]byte(stdout), &report); err != nil {
 		t.Fatalf("%v\n%s", err, stdout)
 	}
-	return told
+	return report
 }
 
-// disaster is a cluster that has died under load.
+// disaster describes a cluster whose members were all killed under load.
 type disaster struct {
 	load *harness.Load
-	dirs []string // what is left: of the two that died last, and of the one that died before
-	at   int64    // a revision before the end, and the hash of the keys there
+	dirs []string // Copies of the data directories: the two members killed last, then the one killed first.
+	at   int64    // A revision from before the crash. hash is the hash of the keys at that revision.
 	hash uint32
-	best int // which of the directories has the most
+	best int // The index of the most up-to-date directory.
 }
 
-// runDisaster lets a cluster work, kills one member, and some time later the other two.
+// runDisaster puts a cluster under load, kills one member, and later kills the other two.
 func runDisaster(t *testing.T, kinds []harness.Kind) (*harness.Cluster, disaster) {
 	t.Helper()
 	c := harness.LaunchCluster(t, false, kinds, "--snapshot-count=50")
@@ -144,7 +144,7 @@ func runDisaster(t *testing.T, kinds []harness.Kind) (*harness.Cluster, disaster
 	for _, m := range left {
 		m.Kill()
 	}
-	load.Stop() // it cannot end well
+	load.Stop() // Its last requests fail, because the cluster is gone.
 	d := disaster{load: load, at: hash.HashRevision, hash: hash.Hash}
 	dir := t.TempDir()
 	type position struct{ term, entry uint64 }
@@ -153,8 +153,8 @@ func runDisaster(t *testing.T, kinds []harness.Kind) (*harness.Cluster, disaster
 		to := filepath.Join(dir, m.Name)
 		copyAll(t, m.Dir, to)
 		d.dirs = append(d.dirs, to)
-		told := runRescue(t, []string{to}, "--dry-run").Chosen
-		at := position{told.Term, told.Entry}
+		report := runRescue(t, []string{to}, "--dry-run").Chosen
+		at := position{report.Term, report.Entry}
 		if at.term > most.term || at.term == most.term && at.entry > most.entry {
 			most, d.best = at, i
 		}
@@ -162,17 +162,17 @@ func runDisaster(t *testing.T, kinds []harness.Kind) (*harness.Cluster, disaster
 	return c, d
 }
 
-// rescueCase is a set of directories, and what becomes of it.
+// rescueCase is one rescue from a disaster, and its expected outcome.
 type rescueCase struct {
 	name   string
-	dirs   []int                                     // of the disaster
-	damage func(t *testing.T, dirs []string)         // to copies of them
-	kind   harness.Kind                              // that starts on the new directory
-	all    bool                                      // whether everything that was acknowledged is there
-	look   func(t *testing.T, d disaster, r rescued) // at the report
+	dirs   []int                                     // Indexes into disaster.dirs.
+	damage func(t *testing.T, dirs []string)         // Damages copies of those directories.
+	kind   harness.Kind                              // The server that starts on the new directory.
+	all    bool                                      // Whether every acknowledged write must survive.
+	verify func(t *testing.T, d disaster, r rescued) // Checks the report.
 }
 
-// cutLog cuts the last segment of a log in the middle of what is written.
+// cutLog truncates the last log segment in the middle of a record.
 func cutLog(t *testing.T, data string) {
 	t.Helper()
 	files, err := harness.LogFiles(data)
@@ -189,7 +189,7 @@ func cutLog(t *testing.T, data string) {
 	}
 }
 
-// breakDatabase spoils the kind of every page but the first two.
+// breakDatabase corrupts the page type of every page except the two meta pages.
 func breakDatabase(t *testing.T, data string) {
 	t.Helper()
 	content, err := os.ReadFile(harness.DBFile(data))
@@ -204,8 +204,8 @@ func breakDatabase(t *testing.T, data string) {
 	}
 }
 
-// TestRescue kills clusters under load and makes new ones of what is left: whatever was acknowledged
-// is in it if a member that had it is, and the old members stay out.
+// TestRescue kills clusters under load and rescues their directories. The new cluster must have every acknowledged
+// write that any given directory has, and must reject the old members.
 func TestRescue(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
@@ -221,29 +221,29 @@ func TestRescue(t *testing.T) {
 		}
 		cases := []rescueCase{
 			{name: "the best alone", dirs: []int{best}, kind: harness.Real, all: true,
-				look: func(t *testing.T, d disaster, r rescued) {
+				verify: func(t *testing.T, d disaster, r rescued) {
 					if !r.Chosen.MayLackAcknowledged || r.Chosen.WholeVoters != 1 {
 						t.Errorf("one of three members is not enough to be certain: %+v", r.Chosen)
 					}
 				}},
 			{name: "two of three", dirs: []int{stale, other, best}, kind: harness.Ours, all: true,
-				look: func(t *testing.T, d disaster, r rescued) {
+				verify: func(t *testing.T, d disaster, r rescued) {
 					if r.Chosen.MayLackAcknowledged || r.Chosen.Voters != 3 || r.Chosen.WholeVoters != 3 {
 						t.Errorf("three of three members are enough to be certain: %+v", r.Chosen)
 					}
 				}},
-			{name: "a cut log beside a whole one", dirs: []int{other, best}, kind: harness.Ours, all: true,
+			{name: "a cut log beside an intact one", dirs: []int{other, best}, kind: harness.Ours, all: true,
 				damage: func(t *testing.T, dirs []string) { cutLog(t, dirs[0]) },
-				look: func(t *testing.T, d disaster, r rescued) {
-					// A database may have everything, too.
+				verify: func(t *testing.T, d disaster, r rescued) {
+					// No log is chosen if a database already has every entry.
 					if len(r.Directories[0].Damage) == 0 ||
 						r.Chosen.Log != "" && !strings.Contains(r.Chosen.Log, r.Directories[1].Path) {
 						t.Errorf("%+v", r)
 					}
 				}},
-			{name: "a broken database with a whole log", dirs: []int{best, stale}, kind: harness.Real, all: true,
+			{name: "a broken database with an intact log", dirs: []int{best, stale}, kind: harness.Real, all: true,
 				damage: func(t *testing.T, dirs []string) { breakDatabase(t, dirs[0]) },
-				look: func(t *testing.T, d disaster, r rescued) {
+				verify: func(t *testing.T, d disaster, r rescued) {
 					if len(r.Directories[0].Databases) != 0 || !strings.Contains(r.Chosen.Database, r.Directories[1].Path) ||
 						!strings.Contains(r.Chosen.Log, r.Directories[0].Path) {
 						t.Errorf("%+v", r)
@@ -257,7 +257,7 @@ func TestRescue(t *testing.T) {
 						t.Fatal(err)
 					}
 				},
-				look: func(t *testing.T, d disaster, r rescued) {
+				verify: func(t *testing.T, d disaster, r rescued) {
 					if r.Chosen.Log != "" || r.Chosen.Revision != r.Chosen.CertainRevision {
 						t.Errorf("%+v", r.Chosen)
 					}
@@ -266,11 +266,11 @@ func TestRescue(t *testing.T) {
 		for _, test := range cases {
 			t.Run(test.name, func(t *testing.T) { d.check(t, test) })
 		}
-		t.Run("old members stay out", func(t *testing.T) { d.strangers(t, c) })
+		t.Run("old members stay out", func(t *testing.T) { d.checkOldMembersRejected(t, c) })
 	}, "EEE", "QQE")
 }
 
-// check makes a cluster of some directories, and looks at what is in it.
+// check rescues the directories of a case, starts the new member, and verifies its data.
 func (d disaster) check(t *testing.T, test rescueCase) {
 	var dirs []string
 	for _, i := range test.dirs {
@@ -283,10 +283,10 @@ func (d disaster) check(t *testing.T, test rescueCase) {
 	}
 	m := harness.NewMember(test.kind, t.TempDir())
 	harness.Cleanup(t, m)
-	told := runRescue(t, dirs, "--output-dir", m.Dir, "--name", m.Name,
+	report := runRescue(t, dirs, "--output-dir", m.Dir, "--name", m.Name,
 		"--initial-advertise-peer-urls", m.PeerURL())
-	if test.look != nil {
-		test.look(t, d, told)
+	if test.verify != nil {
+		test.verify(t, d, report)
 	}
 	if err := harness.CheckDir(m.Dir); err != nil {
 		t.Errorf("etcd's tools on the new directory: %v", err)
@@ -295,8 +295,8 @@ func (d disaster) check(t *testing.T, test rescueCase) {
 	client := m.Client()
 	defer client.Close()
 	now := hashAt(t, m, 0)
-	if now.Header.Revision != told.Made.Revision || told.Chosen.Revision != told.Made.Revision {
-		t.Errorf("revision %d, told %+v", now.Header.Revision, told)
+	if now.Header.Revision != report.Made.Revision || report.Chosen.Revision != report.Made.Revision {
+		t.Errorf("revision %d, report %+v", now.Header.Revision, report)
 	}
 	if now.Header.Revision >= d.at {
 		if found := hashAt(t, m, d.at); found.Hash != d.hash {
@@ -318,24 +318,24 @@ func (d disaster) check(t *testing.T, test rescueCase) {
 		t.Errorf("leases: %v %v", leases, err)
 	}
 	list, err := client.MemberList(t.Context())
-	if err != nil || len(list.Members) != 1 || fmt.Sprintf("%x", list.Members[0].ID) != told.Made.Member ||
-		fmt.Sprintf("%x", list.Header.ClusterId) != told.Made.Cluster {
-		t.Errorf("members %v %v, told %+v", list, err, told.Made)
+	if err != nil || len(list.Members) != 1 || fmt.Sprintf("%x", list.Members[0].ID) != report.Made.Member ||
+		fmt.Sprintf("%x", list.Header.ClusterId) != report.Made.Cluster {
+		t.Errorf("members %v %v, report %+v", list, err, report.Made)
 	}
 	put, err := client.Put(t.Context(), "after", "x")
-	if err != nil || put.Header.Revision != told.Made.Revision+1 {
+	if err != nil || put.Header.Revision != report.Made.Revision+1 {
 		t.Errorf("the first put: %v %v", put, err)
 	}
 	harness.MustStop(t, m)
 }
 
-// strangers starts old members beside a new cluster that has the address of an old one.
-func (d disaster) strangers(t *testing.T, c *harness.Cluster) {
+// checkOldMembersRejected starts old members next to a rescued member that has taken over an old peer address.
+func (d disaster) checkOldMembersRejected(t *testing.T, c *harness.Cluster) {
 	left := c.Members
 	place := slices.IndexFunc(left, func(m *harness.Member) bool { return filepath.Base(d.dirs[d.best]) == m.Name })
 	own := left[place].Clone(harness.Ours, filepath.Join(t.TempDir(), "new"))
 	harness.Cleanup(t, own)
-	told := runRescue(t, d.dirs[:1], "--output-dir", own.Dir, "--name", own.Name,
+	report := runRescue(t, d.dirs[:1], "--output-dir", own.Dir, "--name", own.Name,
 		"--initial-advertise-peer-urls", own.PeerURL())
 	harness.MustStart(t, own)
 	for i, kind := range []harness.Kind{harness.Real, harness.Ours} {
@@ -361,18 +361,18 @@ func (d disaster) strangers(t *testing.T, c *harness.Cluster) {
 	defer client.Close()
 	ctx := clientv3.WithRequireLeader(t.Context())
 	put, err := client.Put(ctx, "alone", "x")
-	if err != nil || put.Header.Revision != told.Made.Revision+1 {
+	if err != nil || put.Header.Revision != report.Made.Revision+1 {
 		t.Errorf("the new member was disturbed: %v %v", put, err)
 	}
 	if list, err := client.MemberList(ctx); err != nil || len(list.Members) != 1 {
 		t.Errorf("members: %v %v", list, err)
 	}
 	t.Logf("evidence: %d acknowledged writes are in what was rescued, revisions up to %d certain of %d",
-		d.load.Acknowledged(), told.Chosen.CertainRevision, told.Chosen.Revision)
+		d.load.Acknowledged(), report.Chosen.CertainRevision, report.Chosen.Revision)
 }
 
-// TestUtlWrongDirectories gives every command of utl a directory that a member of each product works
-// on, then one that was copied in part: each is refused in one line, and stays as it is.
+// TestUtlWrongDirectories runs the commands of utl on the directory of a running member, and on a partial copy of it.
+// Each command must fail with a one-line error and change nothing.
 func TestUtlWrongDirectories(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -381,11 +381,11 @@ func TestUtlWrongDirectories(t *testing.T) {
 		t.Helper()
 		stdout, stderr, code := u.run(args...)
 		last := splitLines(strings.TrimSpace(maskLog(stderr)))
-		told := last[len(last)-1]
-		if args[0] == "inspect" {
-			told = stdout
+		report := last[len(last)-1]
+		if args[0] == "inspect" && stderr == "" { // Damage is reported on stdout.
+			report = stdout
 		}
-		if code == 0 || !strings.Contains(told, what) || strings.Contains(stderr, "panic") {
+		if code == 0 || !strings.Contains(report, what) || strings.Contains(stderr, "panic") {
 			t.Errorf("%v: exit %d, wanted %q\n%s%s", args, code, what, stdout, stderr)
 		}
 		if _, err := os.Stat(filepath.Join(u.dir, "new")); err == nil {
@@ -404,8 +404,8 @@ func TestUtlWrongDirectories(t *testing.T) {
 			"inspect": {"inspect", dir},
 			"rescue":  {"rescue", dir, "--output-dir", "new"},
 		} {
-			if told, ok := what[name]; ok {
-				refused(dir, told, append(args, "--timeout", "50ms")...)
+			if report, ok := what[name]; ok {
+				refused(dir, report, append(args, "--timeout", "50ms")...)
 			}
 		}
 	}
@@ -414,7 +414,12 @@ func TestUtlWrongDirectories(t *testing.T) {
 		m := harness.Launch(t, kind)
 		all(m.Dir, map[string]string{"status": busy, "restore": busy, "hashkv": busy, "defrag": busy,
 			"migrate": busy, "inspect": busy, "rescue": "another process uses this data directory"})
-		// The log alone tells as well that somebody works on it.
+		// Without --timeout, inspect does not wait for the lock.
+		if stdout, stderr, code := u.run("inspect", m.Dir); code != 1 || stdout != "" ||
+			!strings.Contains(stderr, "stop the member") {
+			t.Errorf("inspect on a running %s: exit %d\n%s%s", kind, code, stdout, stderr)
+		}
+		// The lock on the log also reveals a running member, even without the database.
 		if err := os.Rename(harness.DBFile(m.Dir), filepath.Join(u.dir, "db")); err != nil {
 			t.Fatal(err)
 		}
@@ -426,9 +431,9 @@ func TestUtlWrongDirectories(t *testing.T) {
 		harness.MustStop(t, m)
 
 		restored := restoredLog(t, u, kind, m)
-		all(restored, map[string]string{"rescue": "nothing can be rescued: no database is whole"})
+		all(restored, map[string]string{"rescue": "nothing can be rescued: no database is intact"})
 
-		// The copy of the database has stopped in the middle, and that of the log has not begun.
+		// Simulate an interrupted copy: the database is truncated and the log is missing.
 		half := filepath.Join(u.dir, "half-"+kind.String())
 		copyAll(t, m.Dir, half)
 		if err := errors.Join(os.Truncate(harness.DBFile(half), 7*4096), os.RemoveAll(harness.WALDir(half)),
@@ -445,8 +450,8 @@ func TestUtlWrongDirectories(t *testing.T) {
 	}
 }
 
-// restoredLog lets a member work on what was restored of another's database, and removes its own. Its
-// log begins with the first entry, and yet what was restored is not in it.
+// restoredLog restores the database of member `of`, runs a member on the result, and deletes that member's database.
+// The remaining log starts at index 1 but lacks the restored data.
 func restoredLog(t *testing.T, u utl, kind harness.Kind, of *harness.Member) string {
 	t.Helper()
 	tools, err := harness.LoadTools()

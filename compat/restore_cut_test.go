@@ -14,15 +14,15 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestUtlRestoreCut kills a restore in the middle and runs it again, then starts a member there: both
-// say what is there, and nobody is served half of a snapshot or an empty cluster in its place. (etcdutl says
-// of its own rest what it says of any directory that is not empty; etcd starts on it, and serves nothing.)
+// TestUtlRestoreCut kills a restore halfway, and then runs the restore again and starts a member on the directory. Both
+// must explain the leftover files, and no client may get a partial snapshot or an empty cluster. (etcdutl only reports
+// that the directory is not empty, and etcd starts on it and serves no data.)
 func TestUtlRestoreCut(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
 	source := harness.Launch(t, harness.Ours)
 	client := source.Client()
-	for i := range 40 { // so that it takes a while
+	for i := range 40 { // Enough data that the restore can be killed halfway.
 		putKey(t, client, fmt.Sprint("large/", i), strings.Repeat("l", 1_000_000))
 	}
 	client.Close()
@@ -30,18 +30,18 @@ func TestUtlRestoreCut(t *testing.T) {
 	if out, err := source.Etcdctl("snapshot", "save", file); err != nil {
 		t.Fatal(out, err)
 	}
-	for _, apart := range []bool{false, true} {
+	for _, separateWAL := range []bool{false, true} {
 		m := harness.Prepare(t, harness.Ours)
 		if err := os.RemoveAll(m.Dir); err != nil {
 			t.Fatal(err)
 		}
 		u := utl{tool: []string{tools.Ours, "utl"}, dir: t.TempDir()}
 		args := []string{"snapshot", "restore", file, "--data-dir", m.Dir}
-		if apart {
+		if separateWAL {
 			args = append(args, "--wal-dir", filepath.Join(u.dir, "wal"))
 		}
 		half := filepath.Join(m.Dir, "member.tmp")
-		for !cutRestore(t, u, args, filepath.Join(half, "snap", "db")) { // it was faster
+		for !cutRestore(t, u, args, filepath.Join(half, "snap", "db")) { // Retry if it finished first.
 			if err := errors.Join(os.RemoveAll(m.Dir), os.RemoveAll(filepath.Join(u.dir, "wal"))); err != nil {
 				t.Fatal(err)
 			}
@@ -67,7 +67,8 @@ func TestUtlRestoreCut(t *testing.T) {
 	}
 }
 
-// cutRestore kills a restore as soon as a part of the database is there. False when it was over before.
+// cutRestore kills a restore as soon as it has written part of the database. It returns false if the restore finished
+// first.
 func cutRestore(t *testing.T, u utl, args []string, part string) bool {
 	t.Helper()
 	cmd := exec.Command(u.tool[0], slices.Concat(u.tool[1:], args)...)

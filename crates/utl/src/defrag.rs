@@ -1,8 +1,8 @@
-//! `defrag`: rewrites the database of a member that does not run, without its free pages.
+//! `defrag`: rewrites the database of a stopped member without its free pages.
 //!
-//! *Invariants.* The database is replaced by one rename, after its successor is complete and
-//! synced; both are locked until then. Its owner and mode stay. A database that does not match its
-//! checksums is refused; its successor gets new ones.
+//! *Invariants.* A single rename replaces the database, after the new file is complete and synced.
+//! Both files are locked until then. The owner and the mode are preserved. A database that does not
+//! match its checksums is rejected; the new file gets new checksums.
 //!
 //! *Contract.* `etcdutl/etcdutl/defrag_command.go` and `server/storage/backend` of etcd v3.7.
 
@@ -10,39 +10,39 @@ use std::path::Path;
 use std::time::Instant;
 
 use base::go;
-use cli::command::{Call, Command, Running};
+use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
-use storage::bolt::{self, View};
+use storage::bolt::View;
 use storage::datadir::DataDir;
 use storage::disk::{Disk as _, Real};
+use telemetry::log::{self, Level};
 
-use super::fail;
-use super::files::{check_exists, copy_access, open_to_write, share_sums};
-use super::log::{Field, info};
+use crate::files::{check_exists, copy_access, damage, io_failure, open_to_write, share_sums};
+use crate::{fail, spinner};
 
 pub(super) static DEFRAG: Command = Command {
     name: "defrag",
-    short: "Defragments the storage of the etcd",
-    flags: &[Flag::text(
-        "data-dir",
-        "",
-        "Required. Defragments a data directory not in use by etcd.",
-    )
-    .required()],
-    run: Some(run),
+    short: "Shrink the database of a stopped member by removing its free pages",
+    long: "\
+Shrink the database of a stopped member by removing its free pages.
+
+The database is copied and then replaced, so the disk needs room for a second copy of the data
+in use. Compact the history first: only compaction frees the pages of old revisions.",
+    example: "{tool} defrag --data-dir default.etcd",
+    flags: &[
+        Flag::text("data-dir", "", "Data directory of the stopped member (required)").required()
+    ],
+    run: Some(|call| {
+        Box::pin(async {
+            let dir = call.values.text("data-dir");
+            defragment(call, &DataDir::new(dir)).map_err(|failure| {
+                fail(format!("Failed to defragment etcd data[{dir}] ({})", failure.reason()))
+            })
+        })
+    }),
     ..Command::EMPTY
 };
-
-fn run(call: &mut Call) -> Running<'_> {
-    Box::pin(async {
-        let dir = call.values.text("data-dir");
-        defragment(call, &DataDir::new(dir)).map_err(|failure| {
-            let reason = failure.reason();
-            fail(format!("Failed to defragment etcd data[{dir}] ({reason})"))
-        })
-    })
-}
 
 fn defragment(call: &Call, dir: &DataDir) -> Outcome {
     let path = &dir.database();
@@ -50,95 +50,54 @@ fn defragment(call: &Call, dir: &DataDir) -> Outcome {
     let start = Instant::now();
     let database = open_to_write(call, dir).map_err(fail)?;
     let before = database.view();
-    info("defragmenting", &sizes(path, &before).each());
+    let (old_size, old_used) = (before.size_bytes(), before.in_use_bytes());
+    log::tool(Level::Info, "defragmenting")
+        .text("path", &path.display())
+        .field("current-db-size-bytes", &old_size)
+        .field("current-db-size", &go::human_bytes(old_size))
+        .field("current-db-size-in-use-bytes", &old_used)
+        .field("current-db-size-in-use", &go::human_bytes(old_used))
+        .emit();
     let new = path.with_file_name("db.tmp.defrag");
     let after = replace(&before, path, &new).inspect_err(|_| {
-        // Only what this call made: no other process may write there while the database is locked.
+        // Remove the partial copy. The database is locked, so these files cannot belong to another
+        // process.
         let _ = std::fs::remove_file(&new);
         let _ = std::fs::remove_file(path.with_file_name("db.tmp.defrag.tmp.new"));
     })?;
-    let (old, new) = (sizes(path, &before), sizes(path, &after));
+    let (size, used) = (after.size_bytes(), after.in_use_bytes());
     drop(after);
-    renew_sums(call, dir)?;
-    let took = go::format_duration(start.elapsed());
-    let [path, size, human_size, used, human_used] = new.each();
-    info(
-        "finished defragmenting directory",
-        &[
-            path,
-            ("current-db-size-bytes-diff", Field::Number(new.size - old.size)),
-            size,
-            human_size,
-            ("current-db-size-in-use-bytes-diff", Field::Number(new.used - old.used)),
-            used,
-            human_used,
-            ("took", Field::Text(&took)),
-        ],
-    );
-    Ok(())
-}
-
-/// Replaces the checksums of the old database, if it had any, by those of its successor.
-fn renew_sums(call: &Call, dir: &DataDir) -> Outcome {
+    // The old checksums do not match the new file: compute and save new ones.
     if dir.sums().exists() {
         open_to_write(call, dir).and_then(|mut database| database.write_again()).map_err(fail)?;
         share_sums(dir);
     }
+    log::tool(Level::Info, "finished defragmenting directory")
+        .text("path", &path.display())
+        .field("current-db-size-bytes-diff", &size.wrapping_sub(old_size).cast_signed())
+        .field("current-db-size-bytes", &size)
+        .field("current-db-size", &go::human_bytes(size))
+        .field("current-db-size-in-use-bytes-diff", &used.wrapping_sub(old_used).cast_signed())
+        .field("current-db-size-in-use-bytes", &used)
+        .field("current-db-size-in-use", &go::human_bytes(used))
+        .duration("took", start.elapsed())
+        .emit();
     Ok(())
 }
 
-/// Writes the successor and gives it the database's name; returns what it holds.
+/// Copies the database to `new`, renames the copy to `path`, and returns a view of it.
 fn replace(view: &View, path: &Path, new: &Path) -> Outcome<View> {
-    // What a call left that was killed.
+    // A run that was killed may have left a partial copy.
     match std::fs::remove_file(new) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(fail(error)),
         _ => {}
     }
-    let copy = view.rewrite(&Real, new).map_err(|error: bolt::Error| fail(error.finding()))?;
-    let after = copy.view();
-    copy_access(path, new).map_err(|error| {
-        let (path, error) = (path.display(), go::error_text(&error));
-        fail(format!("cannot give {} the owner and mode of {path}: {error}", new.display()))
-    })?;
-    let renamed = Real.rename(new, path).and_then(|()| match path.parent() {
-        Some(parent) => Real.sync_dir(parent),
-        None => Ok(()),
-    });
-    renamed.map_err(|error| {
-        fail(format!("cannot put {} in its place: {}", new.display(), go::error_text(&error)))
-    })?;
-    Ok(after)
-}
-
-struct Sizes {
-    path: String,
-    size: i128,
-    used: i128,
-    human_size: String,
-    human_used: String,
-}
-
-fn sizes(path: &Path, view: &View) -> Sizes {
-    let (size, used) = (view.size_bytes(), view.in_use_bytes());
-    Sizes {
-        path: path.display().to_string(),
-        size: size.into(),
-        used: used.into(),
-        human_size: go::human_bytes(size),
-        human_used: go::human_bytes(used),
-    }
-}
-
-impl Sizes {
-    fn each(&self) -> [(&'static str, Field<'_>); 5] {
-        [
-            ("path", Field::Text(&self.path)),
-            ("current-db-size-bytes", Field::Number(self.size)),
-            ("current-db-size", Field::Text(&self.human_size)),
-            ("current-db-size-in-use-bytes", Field::Number(self.used)),
-            ("current-db-size-in-use", Field::Text(&self.human_used)),
-        ]
-    }
+    let copy = spinner("Copying the database", || view.rewrite(&Real, new)).map_err(damage)?;
+    copy_access(path, new).map_err(io_failure("cannot set the owner and mode of", new))?;
+    Real.rename(new, path)
+        .and_then(|()| path.parent().map_or(Ok(()), |parent| Real.sync_dir(parent)))
+        .map_err(io_failure("cannot replace the database with", new))?;
+    Ok(copy.view())
 }
 
 #[cfg(test)]
@@ -172,7 +131,7 @@ mod tests {
         let (size, hash) =
             (view.size_bytes(), history(view.clone()).unwrap().hash_kv(Revision(0)).unwrap());
         let data = data.to_str().unwrap();
-        // While it is in use nothing happens.
+        // A database that is in use is left unchanged.
         let before = contents(dir.path());
         let error = refused(&["defrag", "--data-dir", data, "--timeout=1ms"]);
         let expected = format!(
@@ -188,10 +147,10 @@ mod tests {
             let found = std::fs::metadata(&path).unwrap();
             (found.uid(), found.gid(), found.mode())
         };
-        // Changes the owner, where that is allowed.
+        // Changing the owner only works as root.
         let _ = chown(&path, Some(65_534), Some(65_534));
         let before = access();
-        // What a call left that was killed is no hindrance.
+        // A partial copy from a killed run does not get in the way.
         std::fs::write(path.with_file_name("db.tmp.defrag"), "half").unwrap();
         call(&["defrag", "--data-dir", data]).unwrap();
         let after = View::open(&Real, &path, 1 << 20).unwrap();

@@ -1,6 +1,8 @@
-//! Opens what a command works on, and reports in one line why that is not possible.
+//! Opens and reads the files that commands work on, and turns errors into one-line failures.
 
+use std::fmt::Display;
 use std::fs::{File, TryLockError};
+use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,56 +14,63 @@ use cli::failure::{Failure, Outcome};
 use storage::bolt::{self, Database, View};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
+use store::{Member, schema};
+use telemetry::log::{self, Level};
 
-use super::fail;
-use super::log::{Field, log};
+use crate::{fail, spinner};
 
-/// How often a lock that another process holds is tried again.
-pub(super) const LOCK_RETRY: Duration = Duration::from_millis(50);
+/// The delay between attempts to take a lock that another process holds.
+const LOCK_RETRY: Duration = Duration::from_millis(50);
 
-/// Pages of a file that is read through once.
+/// The size of the page cache. It is small because a command reads each file only once or twice.
 const CACHE_BYTES: usize = 16 << 20;
 
-/// An argument or the value of a flag as a path.
+/// Converts a command-line argument, which need not be UTF-8, to a path.
 pub(super) fn path(word: &Arg) -> PathBuf {
-    use std::os::unix::ffi::OsStringExt as _;
     PathBuf::from(std::ffi::OsString::from_vec(word.clone()))
 }
 
-/// Fails in Go's words unless there is such a file or directory.
+/// The data directory at `root`. Its log is in `wal`, unless that is empty.
+pub(super) fn data_dir(root: impl Into<PathBuf>, wal: &str) -> DataDir {
+    let dir = DataDir::new(root);
+    if wal.is_empty() { dir } else { dir.with_wal(wal) }
+}
+
+/// Fails with Go's `stat` error text unless `path` exists.
 pub(super) fn check_exists(path: &Path) -> Outcome {
-    match std::fs::metadata(path) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(fail(format!("stat {}: {}", path.display(), go::error_text(&error)))),
-    }
+    std::fs::metadata(path).map(drop).map_err(io_failure("stat", path))
 }
 
-/// Opens a database to read it. A file that is damaged is reported as that, and nothing more: what
-/// to do depends on where else there is a copy.
-pub(super) fn open_to_read(call: &Call, path: &Path) -> Outcome<View> {
-    try_to_read(call, path).map_err(damage)
+/// Maps an I/O error to the failure `ACTION PATH: ERROR`.
+pub(super) fn io_failure(
+    action: &str,
+    path: &Path,
+) -> impl FnOnce(std::io::Error) -> Failure + use<> {
+    let text = format!("{action} {}", path.display());
+    move |error| fail(format!("{text}: {}", go::error_text(&error)))
 }
 
-/// The same for a caller that needs the reason of a failure.
-pub(super) fn try_to_read(call: &Call, path: &Path) -> Result<View, bolt::Error> {
+/// Opens a database for reading, under a shared lock.
+pub(super) fn open_to_read(call: &Call, path: &Path) -> Result<View, bolt::Error> {
     with_lock(call, || View::open(&Real, path, CACHE_BYTES)).inspect(warn_of_meta)
 }
 
-/// Warns when a meta page is damaged: the state that is read may lack the last commit.
+/// Opens `path`, a copy of the database `original`, for reading. Errors name the original.
+pub(super) fn open_copy(path: &Path, original: &Path) -> Outcome<View> {
+    let opened =
+        spinner("Checking the database", || View::open_copy(&Real, path, original, CACHE_BYTES));
+    opened.inspect(warn_of_meta).map_err(damage)
+}
+
+/// Logs a warning if a meta page is damaged, because the last commit may then be missing.
 fn warn_of_meta(view: &View) {
     if let Some(damage) = view.damaged_meta() {
-        let fields = [("damage", Field::Text(damage))];
-        log("warn", "used the other meta page of the database", &fields);
+        let line = log::tool(Level::Warn, "used the other meta page of the database");
+        line.field("damage", damage).emit();
     }
 }
 
-/// Opens the copy of a database to read it. What is damaged is reported for the file it is a copy
-/// of.
-pub(super) fn open_copy(path: &Path, of: &Path) -> Outcome<View> {
-    View::open_copy(&Real, path, of, CACHE_BYTES).inspect(warn_of_meta).map_err(damage)
-}
-
-/// Takes the lock with which a file is read: until it is closed no process writes it.
+/// Takes a shared lock, which keeps writers out until the file is closed.
 pub(super) fn lock_to_read(call: &Call, file: &File, path: &Path) -> Outcome {
     let lock = || match file.try_lock_shared() {
         Ok(()) => Ok(()),
@@ -73,10 +82,11 @@ pub(super) fn lock_to_read(call: &Call, file: &File, path: &Path) -> Outcome {
     with_lock(call, lock).map_err(damage)
 }
 
-/// Opens the database of a member to change it. One without bytes is none: a member may make one of
-/// it. Where the directory has checksums, they are checked and kept up to date.
+/// Opens a member's database for writing. If the directory has checksums, they are verified and
+/// then updated by each commit.
 pub(super) fn open_to_write(call: &Call, dir: &DataDir) -> Result<Database, bolt::Error> {
     let path = &dir.database();
+    // Opening an empty file would initialize a new database in it.
     if std::fs::metadata(path).is_ok_and(|found| found.len() == 0) {
         let what = "the file is empty".to_owned();
         return Err(bolt::Error::Corrupt { file: path.into(), offset: 0, what });
@@ -88,38 +98,68 @@ pub(super) fn open_to_write(call: &Call, dir: &DataDir) -> Result<Database, bolt
     })
 }
 
-/// Gives checksums that were written again the owner and mode of the database, so that the member
-/// can read them after a command that ran as root.
+/// Gives a rewritten checksum file the owner and mode of the database, so that the member can read
+/// it after a command that ran as root.
 pub(super) fn share_sums(dir: &DataDir) {
-    // A member that cannot read the file makes a new one.
+    // An error is harmless: a member that cannot read the checksum file creates a new one.
     drop(copy_access(&dir.database(), &dir.sums()));
 }
 
-/// Gives a file owner and mode of another: the same users can open both.
+/// Gives the file `to` the owner and mode of the file `from`.
 pub(super) fn copy_access(from: &Path, to: &Path) -> std::io::Result<()> {
     let (wanted, found) = (std::fs::metadata(from)?, std::fs::metadata(to)?);
     let (user, group) = (wanted.uid(), wanted.gid());
     if (user, group) != (found.uid(), found.gid()) {
         chown(to, Some(user), Some(group))?;
     }
-    // After the owner: changing it clears some bits of the mode.
+    // Set the mode last, because changing the owner clears some mode bits.
     std::fs::set_permissions(to, wanted.permissions())
 }
 
-/// The database's error, as a failure.
+/// Reads a number from the `meta` bucket; 0 if the row is missing.
+pub(super) fn meta_number(view: &View, name: &[u8]) -> Outcome<u64> {
+    let row = view.get(schema::META, name).map_err(damage)?;
+    Ok(row.and_then(|row| schema::read_number(&row)).unwrap_or(0))
+}
+
+/// Reads the members in a database. `file` is the path that errors name.
+pub(super) fn members(view: &View, file: &Path) -> impl Iterator<Item = Outcome<Member>> {
+    view.scan(schema::MEMBERS, &[]).map(move |row| {
+        let (id, row) = row.map_err(damage)?;
+        Member::from_json(&row).map_err(|error| {
+            fail(format!("{}: bucket members, row {}: {error}", file.display(), id.escape_ascii()))
+        })
+    })
+}
+
+/// Converts a database error to a failure. No remedy is suggested, because the right one depends
+/// on which other copies of the data exist.
 pub(super) fn damage(error: bolt::Error) -> Failure {
     fail(error.finding())
 }
 
-/// Tries until no other process has the lock, or `--timeout` is over.
+/// The text of a storage error without its general advice, which a report would otherwise repeat
+/// on every line.
+pub(super) fn without_remedy(error: &impl Display) -> String {
+    let text = error.to_string();
+    text.strip_suffix(&format!("; {}", storage::REMEDY)).unwrap_or(&text).to_owned()
+}
+
 fn with_lock<T>(call: &Call, open: impl Fn() -> Result<T, bolt::Error>) -> Result<T, bolt::Error> {
-    let lock_timeout = call.values.duration("timeout");
-    let start = Instant::now();
+    let is_locked = |error: &_| matches!(error, bolt::Error::Locked { .. });
+    spinner("Opening the database", || retry_while_locked(call, is_locked, open))
+}
+
+/// Calls `open` until no other process holds the lock, or `--timeout` has passed.
+pub(super) fn retry_while_locked<T, E>(
+    call: &Call,
+    is_locked: impl Fn(&E) -> bool,
+    open: impl Fn() -> Result<T, E>,
+) -> Result<T, E> {
+    let (timeout, start) = (call.values.duration("timeout"), Instant::now());
     loop {
         match open() {
-            Err(bolt::Error::Locked { .. })
-                if lock_timeout.is_zero() || start.elapsed() < lock_timeout =>
-            {
+            Err(error) if is_locked(&error) && (timeout.is_zero() || start.elapsed() < timeout) => {
                 std::thread::sleep(LOCK_RETRY);
             }
             opened => return opened,

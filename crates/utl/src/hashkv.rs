@@ -1,7 +1,7 @@
-//! `hashkv`: the hash of the keys and their history in a database file.
+//! `hashkv`: prints the hash of the keys and their history in a database file.
 //!
-//! *Invariants.* The file is only read. (etcdutl opens it for writing, and a snapshot that it has
-//! hashed cannot be restored any more.)
+//! *Invariants.* The file is only read. (etcdutl opens it for writing, so a snapshot that etcdutl
+//! has hashed can no longer be restored.)
 //!
 //! *Contract.* `etcdutl/etcdutl/hashkv_command.go` of etcd v3.7.
 
@@ -13,15 +13,24 @@ use cli::output::{Format, print, unsupported};
 use cli::table::table;
 use store::{HashKv, ReadError, history};
 
-use super::fail;
-use super::files::{check_exists, open_to_read, path};
+use crate::files::{check_exists, damage, open_to_read, path};
+use crate::{fail, spinner};
 
 pub(super) static HASHKV: Command = Command {
     name: "hashkv",
     usage: "<filename>",
-    short: "Prints the KV history hash of a given file",
+    short: "Hash the keys and their history in a snapshot or database file",
+    long: "\
+Hash the keys and their history in a snapshot or database file.
+
+Prints the hash, the revision that it covers, and the revision of the last compaction. Two files
+with the same data have the same hash if both of these revisions are equal.",
+    example: "\
+{tool} hashkv backup.db
+# Hash a stopped member's database up to revision 1000
+{tool} hashkv default.etcd/member/snap/db --rev 1000 -w json",
     args: Args::Exactly(1),
-    flags: &[Flag::int("rev", "maximum revision to hash (default: latest revision)")],
+    flags: &[Flag::int("rev", "Hash the history up to this revision; 0 means the newest")],
     run: Some(run),
     ..Command::EMPTY
 };
@@ -31,8 +40,10 @@ fn run(call: &mut Call) -> Running<'_> {
         let format = Format::of(&call.values)?;
         let file = path(&call.args[0]);
         check_exists(&file)?;
-        let keys = history(open_to_read(call, &file)?).map_err(fail)?;
-        let hash = keys.hash_kv(Revision(call.values.int("rev"))).map_err(|error| match error {
+        let view = open_to_read(call, &file).map_err(damage)?;
+        let keys = spinner("Indexing the keys", || history(view)).map_err(fail)?;
+        let hash = spinner("Hashing the keys", || keys.hash_kv(Revision(call.values.int("rev"))));
+        let hash = hash.map_err(|error| match error {
             ReadError::Compacted | ReadError::FutureRevision => fail(format!("mvcc: {error}")),
             other => fail(other),
         })?;

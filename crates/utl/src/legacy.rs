@@ -1,4 +1,5 @@
-//! What etcdctl had of etcdutl up to 3.5, for the tool that still takes such lines.
+//! The offline snapshot commands that were part of etcdctl up to 3.5. `ctl` still accepts them, and
+//! runs them through this module.
 //!
 //! *Contract.* `snapshot status` and `snapshot restore` of etcdctl v3.4 and v3.5.
 
@@ -8,11 +9,11 @@ use cli::flag::Flag;
 use cli::tool;
 
 use crate::ROOT;
-use crate::snapshot::{old_status, restore};
+use crate::snapshot::{describe, restore};
 
-/// The flags of `snapshot restore`, without those that etcdutl has added.
+/// The flags of `snapshot restore` in etcdctl 3.4, which are a subset of etcdutl's.
 pub static RESTORE_FLAGS: [Flag; 7] = [
-    Flag::text("data-dir", "", "Path to the data directory"),
+    restore::DATA_DIR,
     restore::WAL_DIR,
     restore::INITIAL_CLUSTER,
     restore::INITIAL_CLUSTER_TOKEN,
@@ -21,14 +22,14 @@ pub static RESTORE_FLAGS: [Flag; 7] = [
     restore::SKIP_HASH_CHECK,
 ];
 
-/// What `snapshot status` printed for a line of etcdutl: its keys are all rows of all buckets, and
-/// it has no version.
+/// Runs a `snapshot status` command line and returns its output in the format of etcdctl 3.5: the
+/// key count includes the rows of all buckets, and there is no version column.
 pub fn status(line: Vec<Arg>) -> Outcome<String> {
     let (_, call) = tool::resolve(&ROOT, line)?;
-    old_status(&call)
+    describe(&call, true)
 }
 
-/// Performs a line of etcdutl.
+/// Runs an etcdutl command line, given without the program name.
 pub async fn perform(line: Vec<Arg>) -> Outcome {
     let (run, mut call) = tool::resolve(&ROOT, line)?;
     run(&mut call).await

@@ -1,24 +1,25 @@
-//! `quorate utl`: works on the files of members that do not run, in etcdutl's words.
+//! `quorate utl`: works on the files of stopped members. It replaces etcdutl.
 //!
 //! ```text
-//!  snapshot status FILE ──┐
-//!  hashkv FILE ───────────┴─► bolt::View          read, with a shared lock; nothing is written
-//!  snapshot restore FILE ───► member.tmp/ ─► member/      renamed when all of it is durable
-//!  defrag ──────────────────► db.tmp.defrag ─► db         the same
-//!  migrate ─────────────────► one commit of the database
-//!  inspect PATH ────────────► what stands there, and what is damaged (ours alone)
-//!  rescue DIR... ───────────► member.tmp/ ─► member/      of what a cluster left (ours alone)
-//!  v2-to-v3, native-exit ───► log and database            away from the v2 API (ours alone)
+//!  snapshot status, hashkv    read a database under a shared lock
+//!  snapshot restore           builds member.tmp/, renames it to member/ once it is durable
+//!  defrag                     builds db.tmp.defrag, renames it to db once it is durable
+//!  migrate                    changes the storage version in one commit
+//!  inspect                *   describes the files and lists their damage
+//!  rescue                 *   builds a new member from the directories of a lost cluster
+//!  v2-to-v3, native-exit  *   remove the v2 API from the log and the database
+//!
+//!  * not in etcdutl
 //! ```
 //!
 //! *Invariants.*
-//! 1. stdout, stderr and exit codes are etcdutl's, byte for byte; what differs is listed in
-//!    COMPAT.md.
-//! 2. A command that fails has changed nothing, and leaves nothing behind.
-//! 3. A command that succeeds has synced what it wrote.
+//! 1. Except for help texts, stdout, stderr and exit codes equal etcdutl's byte for byte. COMPAT.md
+//!    lists the differences. Progress is shown only if stderr is a terminal.
+//! 2. A command that fails changes nothing and leaves no files behind.
+//! 3. A command that succeeds has synced everything it wrote.
 //!
-//! *Absent.* Requests to members. The log lines in which bbolt reports how it opens a file, and
-//! stack traces.
+//! *Absent.* Requests to members, the log lines that bbolt writes when it opens a file, and stack
+//! traces.
 //!
 //! *Contract.* `etcdutl/` of etcd v3.7.
 
@@ -27,50 +28,59 @@ mod files;
 mod hashkv;
 mod inspect;
 pub mod legacy;
-mod log;
 mod migrate;
 mod rescue;
 mod snapshot;
 mod v2;
-mod version;
 
 pub use snapshot::Directory;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use cli::command::{Command, Style};
-use cli::failure::{self, Failure};
+use cli::bar::Bar;
+use cli::command::{Call, Command, Style};
+use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::{Flag, Kind};
-use cli::output::FORMATS;
+use cli::output::{FORMATS, Format, print, print_version, unsupported};
 use cli::{completion, tool};
+use serde::Serialize;
 
 static FLAGS: [Flag; 2] = [
     Flag::new(
         "timeout",
         Kind::Duration,
         "10s",
-        "time to wait to obtain a file lock on db file, 0 to block indefinitely",
+        "How long to wait for a file that another process has locked; 0 waits forever",
     ),
-    Flag::text(
-        "write-out",
-        "simple",
-        "set the output format (fields, json, protobuf, simple, table)",
-    )
-    .short('w')
-    .one_of(&FORMATS),
+    Flag::text("write-out", "simple", "Output format: simple, json, fields or table")
+        .short('w')
+        .one_of(&FORMATS),
 ];
+
+static VERSION: Command = Command {
+    name: "version",
+    short: "Show which etcdutl version this tool is compatible with",
+    run: Some(|_| Box::pin(async { print_version("etcdutl") })),
+    ..Command::EMPTY
+};
 
 static ROOT: Command = Command {
     name: "etcdutl",
-    short: "An administrative command line tool for etcd3.",
+    short: "Work offline on snapshots and on the data directories of stopped members",
+    example: "\
+# Check a backup, then restore it
+{tool} snapshot status backup.db
+{tool} snapshot restore backup.db --data-dir restored.etcd
+# Find out why a member does not start
+{tool} inspect default.etcd",
     style: Style::Plain,
     inherited: &FLAGS,
     commands: &[
         &defrag::DEFRAG,
         &snapshot::SNAPSHOT,
         &hashkv::HASHKV,
-        &version::VERSION,
+        &VERSION,
         &completion::COMPLETION,
         &migrate::MIGRATE,
         &inspect::INSPECT,
@@ -84,14 +94,34 @@ static ROOT: Command = Command {
     ..Command::EMPTY
 };
 
-/// Runs the command that `args` (without the program's name) mean, and returns the exit code.
+/// Runs the command line `args` (without the program name) and returns the exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     tool::main(&ROOT, args)
 }
 
-/// A failure without a code of its own.
-fn fail(reason: impl std::fmt::Display) -> Failure {
-    Failure::new(failure::ERROR, reason)
+/// Runs a step of unknown length, and shows a labelled spinner meanwhile if stderr is a terminal.
+/// The step must not print, or its output would mix with the spinner.
+fn spinner<T>(label: &'static str, step: impl FnOnce() -> T) -> T {
+    let _shown = Bar::spinner(label);
+    step()
+}
+
+/// Whether `--write-out` selects JSON, for the commands that only print text or JSON.
+fn wants_json(call: &Call) -> Outcome<bool> {
+    match Format::of(&call.values)? {
+        Format::Simple => Ok(false),
+        Format::Json => Ok(true),
+        _ => Err(unsupported(call.values.text("write-out"))),
+    }
+}
+
+/// Prints a report as one line of JSON, or as text.
+fn print_report(report: &(impl Serialize + std::fmt::Display), is_json: bool) -> Outcome {
+    let text = match is_json {
+        true => serde_json::to_string(report).map_err(fail)? + "\n",
+        false => report.to_string(),
+    };
+    print(text.as_bytes())
 }
 
 #[cfg(test)]

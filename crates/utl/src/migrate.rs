@@ -1,7 +1,8 @@
-//! `migrate`: makes the rows of a database those of another version of etcd.
+//! `migrate`: changes the storage version of a database, so that another etcd version opens it.
 //!
-//! Since 3.5 versions differ in one row, the version itself, which 3.6 was the first to have. What
-//! may forbid to go down is the log, if it has requests that the older version does not know.
+//! Since 3.5 the storage formats differ only in the row that holds the storage version, which 3.6
+//! introduced. A downgrade is rejected if the log contains requests that the older version does not
+//! know.
 //!
 //! *Contract.* `etcdutl/etcdutl/migrate_command.go`, `server/storage/schema` and
 //! `server/storage/wal/version.go` of etcd v3.7.
@@ -11,7 +12,7 @@ use std::path::Path;
 use base::go;
 use bytes::Bytes;
 use cli::command::{Call, Command};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::Outcome;
 use cli::flag::Flag;
 use proto::etcdserverpb::InternalRaftRequest;
 use proto::raftpb::EntryType;
@@ -20,55 +21,48 @@ use storage::datadir::DataDir;
 use storage::disk::Real;
 use storage::wal;
 use store::{Version, schema};
+use telemetry::log::{self, Level};
 
-use super::fail;
-use super::files::{check_exists, damage, open_to_write, share_sums};
-use super::log::{Field, info, log};
+use crate::files::{check_exists, damage, meta_number, open_to_write, share_sums};
+use crate::{bad_args, fail, spinner};
 
 pub(super) static MIGRATE: Command = Command {
     name: "migrate",
-    short: "Migrates schema of etcd data dir files to make them compatible with different etcd \
-            version",
+    short: "Change the storage version of a data directory, so that another etcd release opens it",
+    example: "\
+# Prepare a stopped member for a downgrade to etcd 3.6
+{tool} migrate --data-dir default.etcd --target-version 3.6",
     flags: &[
-        Flag::text("data-dir", "", "Path to the etcd data dir").required(),
-        Flag::text(
-            "target-version",
-            "",
-            "Target etcd version to migrate contents of data dir. Minimal value 3.5. Format \
-             \"X.Y\" for example 3.6.",
-        )
-        .required(),
-        Flag::bool(
-            "force",
-            "Ignore migration failure and forcefully override storage version. Not recommended.",
-        ),
+        Flag::text("data-dir", "", "Data directory of the stopped member (required)").required(),
+        Flag::text("target-version", "", "Version to convert to, as X.Y; 3.5 or newer (required)")
+            .required(),
+        Flag::bool("force", "Set the version even if the checks fail; the member may not start"),
     ],
     run: Some(|call| {
         Box::pin(async {
-            let target = target(call.values.text("target-version"))
-                .map_err(|reason| Failure::new(failure::BAD_ARGS, reason))?;
-            migrate(call, target)
+            migrate(call, target(call.values.text("target-version")).map_err(bad_args)?)
         })
     }),
     ..Command::EMPTY
 };
 
-/// Major and minor number of a version of the rows.
+/// A storage version: its major and minor number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Layout(u64, u64);
+struct StorageVersion(u64, u64);
 
-/// The oldest one that is known.
-const FIRST: Layout = Layout(3, 5);
-/// The first one that is written down.
-const FIRST_NAMED: Layout = Layout(3, 6);
-/// The newest one that is known.
-const LAST: Layout = Layout(base::etcd::LINE.0, base::etcd::LINE.1);
+/// The oldest supported storage version.
+const FIRST: StorageVersion = StorageVersion(3, 5);
+/// The first storage version that is recorded in the database.
+const FIRST_RECORDED: StorageVersion = StorageVersion(3, 6);
+/// The newest supported storage version.
+const LAST: StorageVersion = StorageVersion(base::etcd::LINE.0, base::etcd::LINE.1);
 
-/// How often a log is looked for: a member that runs may be removing its files.
-const READS_MAX: i128 = 3;
+/// How many times a missing log directory is listed before giving up. etcdutl retries, and logs
+/// each retry, because a running member may be removing files.
+const READS_MAX: u32 = 3;
 
-impl Layout {
-    /// As it stands in the database, and in log lines about steps.
+impl StorageVersion {
+    /// Formats the version as `X.Y.0`, as it is stored in the database.
     fn full(self) -> String {
         format!("{}.{}.0", self.0, self.1)
     }
@@ -78,8 +72,8 @@ impl Layout {
     }
 }
 
-/// Reads `--target-version`.
-fn target(text: &str) -> Result<Layout, String> {
+/// Parses `--target-version`.
+fn target(text: &str) -> Result<StorageVersion, String> {
     if text.matches('.').count() != 1 {
         let text = go::quote(text.as_bytes());
         return Err(format!("wrong target version format, expected \"X.Y\", got {text}"));
@@ -89,8 +83,8 @@ fn target(text: &str) -> Result<Layout, String> {
     let read = number(major).and_then(|major| Ok((major, number(minor)?)));
     let (major, minor) = read.map_err(|why| format!("failed to parse target version: {why}"))?;
     let layout = match (u64::try_from(major), u64::try_from(minor)) {
-        (Ok(major), Ok(minor)) => Layout(major, minor),
-        _ => Layout(0, 0),
+        (Ok(major), Ok(minor)) => StorageVersion(major, minor),
+        _ => StorageVersion(0, 0),
     };
     if layout < FIRST {
         return Err(format!("target version \"{major}.{minor}\" not supported. Minimal \"3.5\""));
@@ -98,71 +92,68 @@ fn target(text: &str) -> Result<Layout, String> {
     Ok(layout)
 }
 
-fn migrate(call: &Call, target: Layout) -> Outcome {
+fn migrate(call: &Call, target: StorageVersion) -> Outcome {
     let dir = DataDir::new(call.values.text("data-dir"));
     check_exists(&dir.database())?;
     let mut database = open_to_write(call, &dir).map_err(damage)?;
     let current = detect(&database).inspect_err(|_| {
         let message = "failed to detect storage version. Please make sure you are using data dir \
                        from etcd v3.5 and older";
-        log("error", message, &[]);
+        log::tool(Level::Error, message).emit();
     })?;
     if current == target {
-        let version = current.short();
-        info("storage version up-to-date", &[("storage-version", Field::Text(&version))]);
+        let line = log::tool(Level::Info, "storage version up-to-date");
+        line.field("storage-version", &current.short()).emit();
         return Ok(());
     }
     let needed = needed_by_log(dir.wal()).inspect_err(|failure| {
-        let field = Field::Text(failure.reason());
-        log("error", "Failed to finalize config", &[("error", field)]);
+        log::tool(Level::Error, "Failed to finalize config")
+            .field("error", failure.reason())
+            .emit();
     })?;
     match plan(current, target, needed) {
         Ok(steps) => {
             set_version(&mut database, &dir, target)?;
             for step in steps {
-                let version = step.full();
-                let field = Field::Text(&version);
-                info("updated storage version", &[("new-storage-version", field)]);
+                let line = log::tool(Level::Info, "updated storage version");
+                line.field("new-storage-version", &step.full()).emit();
             }
-            Ok(())
         }
         Err(reason) if call.values.bool("force") => {
-            let field = Field::Text(&reason);
-            info("normal migrate failed, trying with force", &[("error", field)]);
+            let line = log::tool(Level::Info, "normal migrate failed, trying with force");
+            line.field("error", &reason).emit();
             set_version(&mut database, &dir, target)?;
-            if target < FIRST_NAMED {
-                log("warn", "forcefully cleared storage version", &[]);
+            if target < FIRST_RECORDED {
+                log::tool(Level::Warn, "forcefully cleared storage version").emit();
             } else {
-                let version = target.short();
-                let field = Field::Text(&version);
-                log("warn", "forcefully set storage version", &[("storage-version", field)]);
+                let line = log::tool(Level::Warn, "forcefully set storage version");
+                line.field("storage-version", &target.short()).emit();
             }
-            Ok(())
         }
-        Err(reason) => Err(fail(reason)),
+        Err(reason) => return Err(fail(reason)),
     }
+    Ok(())
 }
 
-/// The version of the rows.
-fn detect(database: &Database) -> Outcome<Layout> {
+/// Reads the storage version of the database.
+fn detect(database: &Database) -> Outcome<StorageVersion> {
     let view = database.view();
-    let row = |name| view.get(schema::META, name).map_err(damage);
-    if let Some(row) = row(schema::STORAGE_VERSION)? {
+    if let Some(row) = view.get(schema::META, schema::STORAGE_VERSION).map_err(damage)? {
         let version = std::str::from_utf8(&row).ok().and_then(Version::parse);
         return match version.map(|version| version.pair()) {
-            Some((major, minor)) => Ok(Layout(major, minor)),
+            Some((major, minor)) => Ok(StorageVersion(major, minor)),
             None => Err(fail(format!("the storage version {row:?} is not a version"))),
         };
     }
-    let term = row(schema::TERM)?.and_then(|row| schema::read_number(&row)).unwrap_or(0);
-    if term == 0 {
+    if meta_number(&view, schema::TERM)? == 0 {
         return Err(fail("missing term information"));
     }
     Ok(FIRST)
 }
 
-/// The oldest version that understands the log after its last snapshot, if it needs any.
-fn needed_by_log(dir: &Path) -> Outcome<Option<Layout>> {
+/// The oldest version that can apply the log entries after the last snapshot; `None` if every
+/// version can.
+fn needed_by_log(dir: &Path) -> Outcome<Option<StorageVersion>> {
     for attempt in 1.. {
         let Err(error) = std::fs::read_dir(dir) else { break };
         let is_gone = error.kind() == std::io::ErrorKind::NotFound;
@@ -174,64 +165,64 @@ fn needed_by_log(dir: &Path) -> Outcome<Option<Layout>> {
         if !is_gone || attempt == READS_MAX {
             return Err(fail(format!("failed to get the lastest snapshot: {error}")));
         }
-        let (wal_dir, max) = (dir.display().to_string(), READS_MAX);
-        let fields = [
-            ("wal-dir", Field::Text(&wal_dir)),
-            ("attempt", Field::Number(attempt)),
-            ("max-attempts", Field::Number(max)),
-            ("error", Field::Text(&error)),
-        ];
-        log("warn", "retrying WAL snapshot scan after transient file removal", &fields);
+        log::tool(Level::Warn, "retrying WAL snapshot scan after transient file removal")
+            .text("wal-dir", &dir.display())
+            .field("attempt", &attempt)
+            .field("max-attempts", &READS_MAX)
+            .field("error", &error)
+            .emit();
     }
     let at = wal::snapshots(&Real, dir)
         .map_err(|error| fail(format!("failed to get the lastest snapshot: {error}")))?;
     let at = at.last().cloned().unwrap_or_default();
-    let log =
-        wal::read(&Real, dir, &at).map_err(|error| fail(format!("failed to read wal: {error}")))?;
+    let log = spinner("Reading the log", || wal::read(&Real, dir, &at))
+        .map_err(|error| fail(format!("failed to read wal: {error}")))?;
     let mut needed = None;
     for entry in &log.entries {
         if entry.r#type() != EntryType::EntryNormal {
             continue;
         }
-        // What is no request of the third API is one of the second, which every version knows.
+        // An entry that is not a v3 request is a v2 request, which every version knows.
         let Ok(request) = proto::decode::<InternalRaftRequest>(entry.data()) else { continue };
-        // The one request that 3.5 does not know; it names the version that it stands for.
+        // This is the only request that 3.5 does not know. It names the version that it requires.
         if let Some(test) = request.downgrade_version_test {
-            let named = Version::parse(&test.ver).map_or(FIRST_NAMED, |version| {
-                let (major, minor) = version.pair();
-                Layout(major, minor)
-            });
-            needed = needed.max(Some(named.max(FIRST_NAMED)));
+            let (major, minor) = Version::parse(&test.ver).map_or((0, 0), |named| named.pair());
+            needed = needed.max(Some(StorageVersion(major, minor).max(FIRST_RECORDED)));
         }
     }
     Ok(needed)
 }
 
-/// The versions to go through, or why that cannot be.
-fn plan(current: Layout, target: Layout, needed: Option<Layout>) -> Result<Vec<Layout>, String> {
+/// The versions to step through from `current` to `target`, or the reason why the migration is
+/// impossible.
+fn plan(
+    current: StorageVersion,
+    target: StorageVersion,
+    needed: Option<StorageVersion>,
+) -> Result<Vec<StorageVersion>, String> {
     if current.0 != target.0 {
-        let (from, to) = (current.full(), target.full());
-        let fields =
-            [("storage-version", Field::Text(&from)), ("target-storage-version", Field::Text(&to))];
-        log("error", "Changing major storage version is not supported", &fields);
+        log::tool(Level::Error, "Changing major storage version is not supported")
+            .field("storage-version", &current.full())
+            .field("target-storage-version", &target.full())
+            .emit();
         let reason =
             "cannot create migration plan: changing major storage version is not supported";
         return Err(reason.to_owned());
     }
     let mut steps = Vec::new();
     let mut at = current;
-    // Ends: every step is within the few versions that are known.
+    // The loop terminates because a step outside the supported versions returns an error.
     while at != target {
         let up = at < target;
-        // What differs between two versions is known by the higher one.
-        let higher = if up { Layout(at.0, at.1 + 1) } else { at };
-        if !(FIRST_NAMED..=LAST).contains(&higher) {
+        // A step is supported if the higher of its two versions is.
+        let higher = if up { StorageVersion(at.0, at.1 + 1) } else { at };
+        if !(FIRST_RECORDED..=LAST).contains(&higher) {
             let version = higher.full();
             return Err(format!(
                 "cannot create migration plan: version \"{version}\" is not supported"
             ));
         }
-        at = if up { higher } else { Layout(at.0, at.1 - 1) };
+        at = if up { higher } else { StorageVersion(at.0, at.1 - 1) };
         steps.push(at);
     }
     match needed {
@@ -245,11 +236,11 @@ fn plan(current: Layout, target: Layout, needed: Option<Layout>) -> Result<Vec<L
     }
 }
 
-/// Writes the version down, or forgets it where that is the older form.
-fn set_version(database: &mut Database, dir: &DataDir, target: Layout) -> Outcome {
+/// Stores the storage version, or deletes its row for a version before 3.6.
+fn set_version(database: &mut Database, dir: &DataDir, target: StorageVersion) -> Outcome {
     let mut batch = Batch::default();
     let name = schema::name(schema::STORAGE_VERSION);
-    if target < FIRST_NAMED {
+    if target < FIRST_RECORDED {
         batch.delete(schema::META, name);
     } else {
         batch.put(schema::META, name, Bytes::from(target.full()));
@@ -274,8 +265,8 @@ mod tests {
 
     #[test]
     fn targets_are_read_as_etcdutl_reads_them() {
-        assert_eq!(target("3.6"), Ok(Layout(3, 6)));
-        assert_eq!(target("4.0"), Ok(Layout(4, 0)));
+        assert_eq!(target("3.6"), Ok(StorageVersion(3, 6)));
+        assert_eq!(target("4.0"), Ok(StorageVersion(4, 0)));
         for (text, error) in [
             ("3", "wrong target version format, expected \"X.Y\", got \"3\""),
             ("3.6.1", "wrong target version format, expected \"X.Y\", got \"3.6.1\""),
@@ -294,23 +285,29 @@ mod tests {
     }
 
     #[test]
-    fn one_step_a_version_and_none_beyond_those_known() {
+    fn a_plan_steps_through_supported_versions_only() {
         let plan = |from, to, needed| {
-            let steps = plan(Layout(3, from), Layout(3, to), needed)?;
-            Ok::<_, String>(steps.into_iter().map(Layout::full).collect::<Vec<_>>().join(" "))
+            let steps = plan(StorageVersion(3, from), StorageVersion(3, to), needed)?;
+            Ok::<_, String>(
+                steps.into_iter().map(StorageVersion::full).collect::<Vec<_>>().join(" "),
+            )
         };
         assert_eq!(plan(5, 7, None).as_deref(), Ok("3.6.0 3.7.0"));
-        assert_eq!(plan(7, 5, Some(Layout(3, 5))).as_deref(), Ok("3.6.0 3.5.0"));
-        assert_eq!(plan(5, 7, Some(Layout(3, 9))).as_deref(), Ok("3.6.0 3.7.0"));
+        assert_eq!(plan(7, 5, Some(StorageVersion(3, 5))).as_deref(), Ok("3.6.0 3.5.0"));
+        assert_eq!(plan(5, 7, Some(StorageVersion(3, 9))).as_deref(), Ok("3.6.0 3.7.0"));
         let unknown = |version| {
             format!("cannot create migration plan: version \"{version}\" is not supported")
         };
         assert_eq!(plan(7, 9, None), Err(unknown("3.8.0")));
         assert_eq!(plan(9, 7, None), Err(unknown("3.9.0")));
-        assert!(plan(7, 5, Some(Layout(3, 6))).unwrap_err().contains("WAL contains newer entries"));
+        assert!(
+            plan(7, 5, Some(StorageVersion(3, 6)))
+                .unwrap_err()
+                .contains("WAL contains newer entries")
+        );
     }
 
-    /// A member's directory whose log has one request.
+    /// Creates a data directory whose log contains one request.
     fn directory(dir: &Path, request: InternalRaftRequest) -> std::path::PathBuf {
         let data = data_dir(dir);
         let options = wal::Options { segment_bytes: 1 << 16, sync: false };
@@ -335,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_go_to_every_version_that_is_known_and_back() {
+    fn a_database_migrates_to_every_supported_version_and_back() {
         let dir = tempfile::tempdir().unwrap();
         let data = directory(dir.path(), InternalRaftRequest::default());
         let to =
@@ -354,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_with_newer_requests_keeps_rows_from_going_down() {
+    fn a_log_with_newer_requests_prevents_a_downgrade() {
         let dir = tempfile::tempdir().unwrap();
         let test = DowngradeVersionTestRequest { ver: "3.7.0".into() };
         let request =

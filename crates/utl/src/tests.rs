@@ -1,15 +1,15 @@
-//! A small database, as a member leaves it, and calls of the tool, for the tests of all commands;
-//! and what every command has in common.
+//! Fixtures for the tests of all commands, and tests of the command line itself.
 
 mod damage;
 mod fuzz;
 mod sums;
+mod v2;
 
 use std::path::{Path, PathBuf};
 
 use base::{LogIndex, MemberId, Revision, Term};
 use bytes::Bytes;
-use cli::command::{self, Args, Command, Parsed};
+use cli::command::{self, Args, Call, Command, Parsed};
 use cli::failure::Outcome;
 use cli::{help, tool};
 use sha2::{Digest as _, Sha256};
@@ -20,17 +20,23 @@ use store::{Member, RevKey, schema};
 
 use super::ROOT;
 
-/// The newest revision in the database.
+/// The newest revision in the test database.
 pub(super) const REVISION: i64 = 41;
-/// The member in the database.
+/// The ID of the only member in the test database.
 pub(super) const OLD: MemberId = MemberId(0xab);
 
-/// Calls the tool.
+/// Runs a command line.
 pub(super) fn call(words: &[&str]) -> Outcome {
     tool::dispatch(&ROOT, words.iter().map(|word| word.as_bytes().to_vec()).collect())
 }
 
-/// The reason of a call that fails.
+/// Parses a command line without running it.
+pub(super) fn parsed(words: &[impl AsRef<str>]) -> Call {
+    let line = words.iter().map(|word| word.as_ref().as_bytes().to_vec()).collect();
+    tool::resolve(&ROOT, line).unwrap().1
+}
+
+/// Runs a command line that must fail, and returns the error text.
 pub(super) fn refused(words: &[&str]) -> String {
     match call(words) {
         Err(failure) => failure.reason().to_owned(),
@@ -38,7 +44,8 @@ pub(super) fn refused(words: &[&str]) -> String {
     }
 }
 
-/// Makes a database with ten keys in several revisions, a deleted one, and a member.
+/// Creates a database with one member and ten keys. Each key has several revisions, and one key is
+/// deleted.
 pub(super) fn database(disk: &dyn Disk, path: &Path) -> Database {
     let mut database = Database::open(disk, path, Options::default()).unwrap();
     let mut batch = Batch::default();
@@ -74,13 +81,13 @@ pub(super) fn database(disk: &dyn Disk, path: &Path) -> Database {
     database
 }
 
-/// Sets the version of the rows.
+/// Sets the storage version.
 pub(super) fn set_version(batch: &mut Batch, version: &str) {
     let name = schema::name(schema::STORAGE_VERSION);
     batch.put(schema::META, name, Bytes::copy_from_slice(version.as_bytes()));
 }
 
-/// Writes what a member would send of a database as its snapshot, and returns the path.
+/// Writes a database as a snapshot file with its digest, and returns the path.
 pub(super) fn snapshot(database: &Database, dir: &Path) -> PathBuf {
     let image = database.view().image();
     let mut bytes = image.read_at(0, image.len() as usize).unwrap().to_vec();
@@ -91,7 +98,7 @@ pub(super) fn snapshot(database: &Database, dir: &Path) -> PathBuf {
     path
 }
 
-/// The data directory of a member that has stopped, with a database.
+/// Creates a data directory that contains only the test database.
 pub(super) fn data_dir(dir: &Path) -> PathBuf {
     let data = dir.join("data");
     let snap = data.join("member/snap");
@@ -100,7 +107,7 @@ pub(super) fn data_dir(dir: &Path) -> PathBuf {
     data
 }
 
-/// All files and directories below `dir`, with what is in them.
+/// The path and contents of every file and directory below `dir`.
 pub(super) fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut all = Vec::new();
     let mut names: Vec<PathBuf> =
@@ -162,27 +169,15 @@ fn arguments_and_flags_that_are_missing_are_reported() {
 }
 
 #[test]
-fn the_root_is_laid_out_as_etcdutl_does() {
-    let expected = "Usage:\n  etcdutl [command]\n\nAvailable Commands:\n  \
-        completion  Generate completion script\n  \
-        defrag      Defragments the storage of the etcd\n  \
-        hashkv      Prints the KV history hash of a given file\n  \
-        help        Help about any command\n  \
-        migrate     Migrates schema of etcd data dir files to make them compatible with \
-        different etcd version\n  \
-        snapshot    Manages etcd node snapshots\n  \
-        version     Prints the version of etcdutl\n\nFlags:\n  \
-        -h, --help               help for etcdutl\n      \
-        --timeout duration   time to wait to obtain a file lock on db file, 0 to block \
-        indefinitely (default 10s)\n  \
-        -w, --write-out string   set the output format (fields, json, protobuf, simple, \
-        table) (default \"simple\")\n\n\
-        Use \"etcdutl [command] --help\" for more information about a command.\n";
-    assert_eq!(help::help(&[&ROOT]), expected);
+fn help_lists_the_commands_that_etcdutl_lacks() {
+    let text = help::help(&[&ROOT]);
+    for command in ["inspect", "rescue", "v2-to-v3", "native-exit"] {
+        assert!(text.contains(&format!("\n  {command} ")), "{command} in {text}");
+    }
 }
 
 #[test]
-fn a_value_that_is_no_text_is_refused_by_name() {
+fn a_flag_value_that_is_not_utf8_is_rejected() {
     for line in [&[&b"--data-dir=/a\xff"[..]][..], &[b"--data-dir", b"/a\xff"]] {
         let line = [&[&b"defrag"[..]], line].concat().iter().map(|word| word.to_vec()).collect();
         let failure = tool::dispatch(&ROOT, line).unwrap_err();

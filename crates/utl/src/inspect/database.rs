@@ -1,4 +1,4 @@
-//! Looks into a database: its state, its members, its buckets.
+//! Inspects a database: its revision and versions, its members and its buckets.
 
 use std::path::Path;
 
@@ -6,20 +6,18 @@ use base::Revision;
 use cli::command::Call;
 use cli::failure::Outcome;
 use storage::bolt::View;
-use store::{Member, history, schema};
+use store::{history, schema};
 
 use super::report::{self, Bucket, Database, Report};
-use crate::files::{damage, open_to_read};
+use crate::files::{self, damage, meta_number, open_to_read};
 use crate::snapshot::status;
+use crate::spinner;
 
-/// Adds the database in a file to the report, as far as it can be read.
+/// Adds the readable parts of the database in `file` to the report, and lists the damage.
 pub(super) fn add(report: &mut Report, call: &Call, file: &Path) {
     let view = match open_to_read(call, file) {
         Ok(view) => view,
-        Err(failure) => {
-            report.damage.push(failure.reason().to_owned());
-            return;
-        }
+        Err(error) => return report.damage.push(error.finding()),
     };
     let mut found = Database {
         path: file.to_owned(),
@@ -37,46 +35,37 @@ pub(super) fn add(report: &mut Report, call: &Call, file: &Path) {
     };
     note(single_rows(&mut found, &view));
     note(members(&mut found, &view, file));
-    note(buckets(&mut found, &view));
+    note(spinner("Counting the rows", || buckets(&mut found, &view)));
     note(status(&view, file).map(|status| {
         (found.hash, found.keys, found.revision) = (status.hash, status.keys, status.revision);
     }));
-    match history(view) {
+    spinner("Hashing the keys", || match history(view) {
         Ok(keys) => {
             found.revision = keys.revision().0;
             found.compacted = keys.compact_revision().0;
             found.hash_kv = keys.hash_kv(Revision(0)).ok().map(|hash| hash.hash);
         }
         Err(error) => note(Err(crate::fail(error))),
-    }
+    });
     report.database = Some(found);
 }
 
-/// The counters and versions.
+/// Reads the consistent index, the term and the versions.
 fn single_rows(found: &mut Database, view: &View) -> Outcome {
-    let row = |bucket, name| view.get(bucket, name).map_err(damage);
-    let number = |name| {
-        let row = row(schema::META, name)?;
-        Ok(row.and_then(|row| schema::read_number(&row)).unwrap_or(0))
-    };
     let text = |bucket, name| {
-        let row = row(bucket, name)?;
+        let row = view.get(bucket, name).map_err(damage)?;
         Ok(row.map(|row| String::from_utf8_lossy(&row).into_owned()).unwrap_or_default())
     };
-    found.consistent_index = number(schema::CONSISTENT_INDEX)?;
-    found.term = number(schema::TERM)?;
+    found.consistent_index = meta_number(view, schema::CONSISTENT_INDEX)?;
+    found.term = meta_number(view, schema::TERM)?;
     found.storage_version = text(schema::META, schema::STORAGE_VERSION)?;
     found.cluster_version = text(schema::CLUSTER, schema::CLUSTER_VERSION)?;
     Ok(())
 }
 
 fn members(found: &mut Database, view: &View, file: &Path) -> Outcome {
-    for row in view.scan(schema::MEMBERS, &[]) {
-        let (id, row) = row.map_err(damage)?;
-        let member = Member::from_json(&row).map_err(|error| {
-            let (file, id) = (file.display(), id.escape_ascii());
-            crate::fail(format!("{file}: bucket members, row {id}: {error}"))
-        })?;
+    for member in files::members(view, file) {
+        let member = member?;
         found.members.push(report::Member {
             id: member.id.to_string(),
             name: member.name,

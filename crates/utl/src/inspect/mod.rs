@@ -1,48 +1,54 @@
-//! `inspect`: what stands in the files of a member, and what of it is damaged. Ours alone.
+//! `inspect`: describes the files of a stopped member and lists their damage. etcdutl has no such
+//! command.
 //!
-//! *Invariants.* Nothing is written. What can be read is reported, however much else is damaged;
-//! every damage is reported in one line that names file and location, and makes the exit code 1.
+//! *Invariants.* Nothing is written. Everything readable is reported, even if other parts are
+//! damaged. Each damaged spot is reported in one line with its file and offset, and makes the exit
+//! code 1. Files that a running member has locked are not read, because a write in progress would
+//! look like damage.
 //!
-//! *Absent.* Keys and values: a running member shows them.
+//! *Absent.* Keys and values: read them from a running member.
 
 mod database;
 mod render;
 mod report;
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use cli::command::{Args, Call, Command, Running};
 use cli::failure::{self, Failure, Outcome};
-use cli::flag::Flag;
-use cli::output::{Format, print, unsupported};
 use storage::datadir::DataDir;
+use storage::disk::{self, Disk as _, Lock, Open, Real};
+use storage::wal::{self, ReadLocks};
 
-use super::fail;
-use super::files::{check_exists, path};
+use crate::files::{check_exists, data_dir, path, retry_while_locked};
+use crate::{fail, print_report, wants_json};
 use report::Report;
 
 pub(super) static INSPECT: Command = Command {
     name: "inspect",
     usage: "<data-dir, or a file of one>",
-    short: "Tells what a data directory, a log, a snapshot or a database holds",
-    long: "Tells what stands in a data directory, in a log (a directory of .wal files, or one of \
-           them),\nin a .snap file, in a database or in a snapshot that was saved, and what of it \
-           is damaged.\nThe formats are simple and json. The exit code is 1 if anything is damaged. \
-           Nothing is written;\nthe member must not run. (etcdutl does not have this command.)",
-    hidden: true,
+    short: "Describe a data directory or one of its files, and list any damage",
+    long: "\
+Describe a data directory or one of its files, and list any damage.
+
+The argument is a data directory, a WAL directory, a .wal or .snap file, a database, or a saved
+snapshot. Nothing is written, but the member must be stopped. The output formats are simple and
+json. The exit code is 1 if anything is damaged. etcdutl does not have this command.",
+    example: "\
+{tool} inspect default.etcd
+# Inspect only the log, with output for a script
+{tool} inspect default.etcd/member/wal -w json",
     args: Args::Exactly(1),
-    flags: &[Flag::text(
-        "wal-dir",
-        "",
-        "Path to the WAL directory (use the data dir if none given)",
-    )],
+    flags: &[crate::v2::WAL_DIR],
     run: Some(run),
     ..Command::EMPTY
 };
 
-/// What a path is.
+/// The kinds of paths that can be inspected.
 #[derive(Debug, PartialEq, Eq)]
-enum What {
+enum PathKind {
     DataDir(DataDir),
     Log(PathBuf),
     Segment(PathBuf),
@@ -52,32 +58,24 @@ enum What {
 
 fn run(call: &mut Call) -> Running<'_> {
     Box::pin(async {
-        let format = Format::of(&call.values)?;
+        let is_json = wants_json(call)?;
         let at = path(&call.args[0]);
         check_exists(&at)?;
         let report = inspect(call, &at)?;
-        let text = match format {
-            Format::Simple => render::text(&report),
-            Format::Json => render::json(&report)?,
-            Format::Table => return Err(unsupported("table")),
-            Format::Fields => return Err(unsupported("fields")),
-            Format::Protobuf => return Err(unsupported("protobuf")),
-        };
-        print(text.as_bytes())?;
+        print_report(&report, is_json)?;
         if report.damage.is_empty() { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
     })
 }
 
-/// Looks at everything that a path leads to.
+/// Inspects the file or directory at `at`.
 pub(super) fn inspect(call: &Call, at: &Path) -> Outcome<Report> {
     let mut report = Report::new(at);
-    match what(at)? {
-        What::DataDir(dir) => {
-            let dir = match call.values.text("wal-dir") {
-                "" => dir,
-                wal => dir.with_wal(wal),
-            };
-            // What cannot even be listed hides nothing of the rest.
+    let kind = classify(at, call.values.text("wal-dir"))?;
+    let _locks = lock_or_refuse(call, &kind, at)?;
+    match kind {
+        PathKind::DataDir(dir) => {
+            // A directory that cannot be listed counts as damage; the other parts are still
+            // inspected.
             for read in [report.log(dir.wal(), None), report.snapshots(&dir.snap())] {
                 if let Err(failure) = read {
                     report.damage.push(failure.reason().to_owned());
@@ -91,18 +89,53 @@ pub(super) fn inspect(call: &Call, at: &Path) -> Outcome<Report> {
             }
             report.compare();
         }
-        What::Log(dir) => report.log(&dir, None)?,
-        What::Segment(file) => {
-            report.log(file.parent().unwrap_or(Path::new(".")), Some(&file))?;
-        }
-        What::Snapshot(file) => report.snapshot(&file)?,
-        What::Database(file) => database::add(&mut report, call, &file),
+        PathKind::Log(dir) => report.log(&dir, None)?,
+        PathKind::Segment(file) => report.log(parent(&file), Some(&file))?,
+        PathKind::Snapshot(file) => report.snapshot(&file)?,
+        PathKind::Database(file) => database::add(&mut report, call, &file),
     }
     Ok(report)
 }
 
-/// Finds out what a path is by what is in it, or by its name.
-fn what(at: &Path) -> Outcome<What> {
+/// Read locks on a log and a database; `None` for a part that is missing or cannot be locked.
+type Locks = (Option<ReadLocks>, Option<Arc<dyn disk::File>>);
+
+/// Takes read locks on the files to inspect, or fails if a member is running on them. A member does
+/// not release its locks by itself, so this only waits if the user gave a `--timeout`.
+fn lock_or_refuse(call: &Call, kind: &PathKind, at: &Path) -> Outcome<Locks> {
+    let (log, database) = match kind {
+        PathKind::DataDir(dir) => (Some(dir.wal()), Some(dir.database())),
+        PathKind::Log(dir) => (Some(dir.as_path()), None),
+        PathKind::Segment(file) => (Some(parent(file)), None),
+        PathKind::Snapshot(_) => (None, None),
+        PathKind::Database(file) => (None, Some(file.clone())),
+    };
+    // Other errors are ignored here: the inspection hits them again and reports them as damage.
+    let lock = || {
+        let log = log.map(|dir| wal::lock_to_read(&Real, dir));
+        let file = database.as_ref().and_then(|path| Real.open(path, Open::Read).ok());
+        let refusal = file.as_ref().and_then(|file| file.try_lock(Lock::FlockShared).err());
+        if matches!(log, Some(Err(wal::Error::Locked { .. })))
+            || refusal.is_some_and(|error| error.kind() == ErrorKind::WouldBlock)
+        {
+            return Err(fail(format!(
+                "{} is in use by another process, probably a running member; stop the member and \
+                 run this command again",
+                at.display()
+            )));
+        }
+        Ok((log.and_then(Result::ok), file))
+    };
+    retry_while_locked(call, |_| call.values.changed("timeout"), lock)
+}
+
+/// The directory that contains `file`.
+fn parent(file: &Path) -> &Path {
+    file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Classifies a directory by its contents, and a file by its extension.
+fn classify(at: &Path, wal_dir: &str) -> Outcome<PathKind> {
     let has_segments = |dir: &Path| {
         dir.read_dir().is_ok_and(|names| {
             names.flatten().any(|entry| entry.path().extension().is_some_and(|end| end == "wal"))
@@ -110,19 +143,19 @@ fn what(at: &Path) -> Outcome<What> {
     };
     if at.is_dir() {
         return if at.join("member").is_dir() {
-            Ok(What::DataDir(DataDir::new(at)))
+            Ok(PathKind::DataDir(data_dir(at, wal_dir)))
         } else if has_segments(at) {
-            Ok(What::Log(at.to_owned()))
+            Ok(PathKind::Log(at.to_owned()))
         } else if at.file_name().is_some_and(|name| name == "member") {
-            Ok(What::DataDir(DataDir::new(at.parent().unwrap_or(Path::new("/")))))
+            Ok(PathKind::DataDir(data_dir(at.parent().unwrap_or(Path::new("/")), wal_dir)))
         } else {
             Err(fail(format!("{}: neither a data directory nor a log", at.display())))
         };
     }
     Ok(match at.extension().and_then(std::ffi::OsStr::to_str) {
-        Some("wal") => What::Segment(at.to_owned()),
-        Some("snap") => What::Snapshot(at.to_owned()),
-        _ => What::Database(at.to_owned()),
+        Some("wal") => PathKind::Segment(at.to_owned()),
+        Some("snap") => PathKind::Snapshot(at.to_owned()),
+        _ => PathKind::Database(at.to_owned()),
     })
 }
 

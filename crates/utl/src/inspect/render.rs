@@ -1,39 +1,24 @@
-//! The report as text, for people and for programs.
+//! Formats the report of `inspect` as text.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Display, Formatter};
 
 use base::go;
-use cli::failure::Outcome;
 
 use super::report::{Database, Log, Report, Snapshot};
-use crate::fail;
 
-pub(super) fn json(report: &Report) -> Outcome<String> {
-    Ok(serde_json::to_string(report).map_err(fail)? + "\n")
+impl Display for Report {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        self.log.iter().try_for_each(|found| log(out, found))?;
+        self.snapshots.iter().try_for_each(|found| snapshot(out, found))?;
+        self.database.iter().try_for_each(|found| database(out, found))?;
+        if self.damage.is_empty() {
+            writeln!(out, "no damage found")?;
+        }
+        self.damage.iter().try_for_each(|line| writeln!(out, "DAMAGE {line}"))
+    }
 }
 
-pub(super) fn text(report: &Report) -> String {
-    let mut out = String::new();
-    // Writing to a string does not fail.
-    if let Some(found) = &report.log {
-        let _ = log(&mut out, found);
-    }
-    for found in &report.snapshots {
-        let _ = snapshot(&mut out, found);
-    }
-    if let Some(found) = &report.database {
-        let _ = database(&mut out, found);
-    }
-    if report.damage.is_empty() {
-        out.push_str("no damage found\n");
-    }
-    for line in &report.damage {
-        let _ = writeln!(out, "DAMAGE {line}");
-    }
-    out
-}
-
-fn log(out: &mut String, log: &Log) -> std::fmt::Result {
+fn log(out: &mut Formatter<'_>, log: &Log) -> fmt::Result {
     writeln!(out, "log {}", log.path.display())?;
     if let (Some(member), Some(cluster)) = (&log.member, &log.cluster) {
         writeln!(out, "  of member {member} of cluster {cluster}")?;
@@ -54,12 +39,12 @@ fn log(out: &mut String, log: &Log) -> std::fmt::Result {
         if let Some(torn) = &segment.torn {
             write!(out, "; {torn} (cut off at the next start)")?;
         }
-        out.push('\n');
+        writeln!(out)?;
     }
     Ok(())
 }
 
-fn snapshot(out: &mut String, found: &Snapshot) -> std::fmt::Result {
+fn snapshot(out: &mut Formatter<'_>, found: &Snapshot) -> fmt::Result {
     let Snapshot { file, index, term, document_bytes, .. } = found;
     write!(
         out,
@@ -72,7 +57,7 @@ fn snapshot(out: &mut String, found: &Snapshot) -> std::fmt::Result {
     writeln!(out, ", {document_bytes} bytes about members")
 }
 
-fn database(out: &mut String, found: &Database) -> std::fmt::Result {
+fn database(out: &mut Formatter<'_>, found: &Database) -> fmt::Result {
     let (size, used) = (go::human_bytes(found.bytes), go::human_bytes(found.in_use_bytes));
     writeln!(out, "database {}: {size}, {used} in use", found.path.display())?;
     let version = |text: &str| if text.is_empty() { "none".to_owned() } else { text.to_owned() };

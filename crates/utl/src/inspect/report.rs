@@ -1,4 +1,4 @@
-//! What an inspection finds: one structure for people and for programs.
+//! The findings of `inspect`. The text and the JSON output are both made from [`Report`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,9 +11,10 @@ use storage::disk::Real;
 use storage::snap::Snapshots;
 use storage::wal;
 
-use crate::fail;
+use crate::files::without_remedy;
+use crate::{fail, spinner};
 
-/// Everything that was found at a path.
+/// Everything that was found in the inspected file or directory.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Report {
@@ -24,7 +25,7 @@ pub(crate) struct Report {
     pub(super) snapshots: Vec<Snapshot>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) database: Option<Database>,
-    /// Each in one line with its location.
+    /// One line for each damaged spot, with its file and offset.
     pub(crate) damage: Vec<String>,
 }
 
@@ -33,28 +34,28 @@ pub(crate) struct Report {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Log {
     pub(super) path: PathBuf,
-    /// In hexadecimal digits, as etcd shows ids.
+    /// The member ID in hexadecimal, as etcd prints IDs.
     pub(super) member: Option<String>,
     pub(super) cluster: Option<String>,
     pub(super) term: u64,
     pub(super) vote: String,
     pub(super) commit: u64,
     pub(super) last_entry: Option<u64>,
-    /// The snapshots that are recorded: index and term.
+    /// The index and term of each snapshot record in the log.
     pub(super) recorded: Vec<(u64, u64)>,
     pub(super) segments: Vec<Segment>,
 }
 
-/// A file of a log.
+/// One file of the write-ahead log.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Segment {
     pub(super) file: String,
     pub(super) bytes: u64,
     pub(super) records: u64,
-    /// The first entry and the last.
+    /// The indexes of the first and the last entry in the file.
     pub(super) entries: Option<(u64, u64)>,
-    /// An unfinished write at its end, which the next start cuts off.
+    /// Describes an incomplete write at the end of the file, which the next start truncates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) torn: Option<String>,
 }
@@ -71,7 +72,7 @@ pub(super) struct Snapshot {
     pub(super) document_bytes: usize,
 }
 
-/// A database, or a snapshot that was saved.
+/// A member's database, or a snapshot file saved from one.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Database {
@@ -80,17 +81,17 @@ pub(super) struct Database {
     pub(super) in_use_bytes: u64,
     pub(super) consistent_index: u64,
     pub(super) term: u64,
-    /// Empty before 3.6.
+    /// The storage version; empty if the database was written by etcd 3.5 or older.
     pub(super) storage_version: String,
     pub(super) cluster_version: String,
     pub(super) revision: i64,
-    /// -1 before the first.
+    /// The revision of the last compaction, or -1 if there was none.
     pub(super) compacted: i64,
-    /// Keys that are not deleted.
+    /// The number of live keys.
     pub(super) keys: usize,
-    /// Of all rows, as `snapshot status` shows it in hexadecimal digits.
+    /// The hash of all rows, which `snapshot status` prints in hexadecimal.
     pub(super) hash: u32,
-    /// Of keys and their history, as `hashkv` shows it.
+    /// The hash of the keys and their history, which `hashkv` prints.
     pub(super) hash_kv: Option<u32>,
     pub(super) members: Vec<Member>,
     pub(super) removed: Vec<String>,
@@ -127,20 +128,14 @@ fn hex(ids: &[u64]) -> Vec<String> {
     ids.iter().map(|id| format!("{id:x}")).collect()
 }
 
-/// What to do is not repeated for each damage.
-fn finding(error: &wal::Error) -> String {
-    let text = error.to_string();
-    text.strip_suffix(&format!("; {}", storage::REMEDY)).map_or(text.clone(), str::to_owned)
-}
-
 impl Report {
     pub(super) fn new(path: &Path) -> Self {
         Self { path: path.to_owned(), ..Self::default() }
     }
 
-    /// Adds a log, or of it what one segment holds.
+    /// Adds the log in `dir` to the report. With `only`, just that segment is reported.
     pub(super) fn log(&mut self, dir: &Path, only: Option<&Path>) -> Outcome {
-        let mut survey = wal::survey(&Real, dir).map_err(fail)?;
+        let mut survey = spinner("Reading the log", || wal::survey(&Real, dir)).map_err(fail)?;
         if survey.segments.is_empty() {
             self.damage.push(format!("{}: there is no log", dir.display()));
             return Ok(());
@@ -149,10 +144,13 @@ impl Report {
             survey.segments.retain(|segment| segment.path.file_name() == only.file_name());
             survey.gaps.clear();
             if survey.segments.is_empty() {
-                return Err(fail(format!("{}: not named as a segment is", only.display())));
+                return Err(fail(format!(
+                    "{}: invalid name for a log segment; expected SEQ-INDEX.wal",
+                    only.display()
+                )));
             }
         }
-        self.damage.extend(survey.damage().map(finding));
+        self.damage.extend(survey.damage().map(without_remedy));
         let mut log = Log {
             path: dir.to_owned(),
             term: survey.hard_state.term(),
@@ -167,7 +165,7 @@ impl Report {
                 log.cluster = Some(format!("{:x}", metadata.cluster_id()));
             }
             Some(Err(error)) => {
-                self.damage.push(format!("{}: the metadata is not etcd's: {error}", dir.display()));
+                self.damage.push(format!("{}: invalid log metadata: {error}", dir.display()));
             }
             None => {}
         }
@@ -187,29 +185,24 @@ impl Report {
         Ok(())
     }
 
-    /// Adds the `.snap` files of a directory.
+    /// Adds all `.snap` files in `dir` to the report.
     pub(super) fn snapshots(&mut self, dir: &Path) -> Outcome {
-        if !dir.is_dir() {
-            return Ok(());
-        }
-        let files = Snapshots::new(Arc::new(Real), dir).read_all().map_err(fail)?;
-        for (path, read) in files {
-            self.add_snapshot(&path, read);
+        if dir.is_dir() {
+            let files = Snapshots::new(Arc::new(Real), dir).read_all().map_err(fail)?;
+            files.into_iter().for_each(|(path, read)| self.add_snapshot(&path, read));
         }
         Ok(())
     }
 
-    /// Adds one `.snap` file.
+    /// Adds one `.snap` file to the report.
     pub(super) fn snapshot(&mut self, file: &Path) -> Outcome {
-        let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let files = Snapshots::new(Arc::new(Real), dir).read_all().map_err(fail)?;
-        match files.into_iter().find(|(path, _)| path.file_name() == file.file_name()) {
-            Some((_, read)) => {
-                self.add_snapshot(file, read);
-                Ok(())
-            }
-            None => Err(fail(format!("{}: not named as a snapshot is", file.display()))),
-        }
+        let files = Snapshots::new(Arc::new(Real), super::parent(file)).read_all().map_err(fail)?;
+        let Some((_, read)) = files.into_iter().find(|(at, _)| at.file_name() == file.file_name())
+        else {
+            return Err(fail(format!("{}: not a snapshot file", file.display())));
+        };
+        self.add_snapshot(file, read);
+        Ok(())
     }
 
     fn add_snapshot(&mut self, path: &Path, read: Result<raftpb::Snapshot, String>) {
@@ -230,7 +223,7 @@ impl Report {
         }
     }
 
-    /// Holds log and database against each other.
+    /// Reports damage if the database's last entry lies outside the range that the log covers.
     pub(super) fn compare(&mut self) {
         let (Some(log), Some(database)) = (&self.log, &self.database) else { return };
         let index = database.consistent_index;
@@ -239,15 +232,16 @@ impl Report {
         let received = database.path.with_file_name(format!("{begin:016x}.snap.db"));
         if index < begin && !received.exists() {
             self.damage.push(format!(
-                "{path}: it has entry {index}, but the log begins after the snapshot at {begin}"
+                "{path}: the database ends at entry {index}, but the log begins after the snapshot \
+                 at {begin}"
             ));
         }
         let last = log.last_entry.unwrap_or(0).max(begin);
         if index > last {
             let log = log.path.display();
             self.damage.push(format!(
-                "{log}: it ends at entry {last}, but the database has entry {index}: the end of \
-                 the log is lost"
+                "{log}: the log ends at entry {last}, but the database has entry {index}: the end \
+                 of the log is lost"
             ));
         }
     }

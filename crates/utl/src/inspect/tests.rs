@@ -1,23 +1,18 @@
-//! Reports of complete and of damaged directories.
+//! Tests of `inspect` on intact and on damaged directories.
 
 use std::path::Path;
 
-use cli::command::{self, Parsed};
 use storage::disk::SimDisk;
 
 use super::*;
-use crate::ROOT;
-use crate::tests::{OLD, REVISION, call, contents, database, snapshot};
+use crate::tests::{OLD, REVISION, call, contents, database, parsed, refused, snapshot};
 
-/// The report about a path.
+/// Inspects a path and returns the report.
 fn report(path: &Path) -> Report {
-    let line = vec![b"inspect".to_vec(), path.to_str().unwrap().as_bytes().to_vec()];
-    let (path_of, args) = command::find(&ROOT, line.clone()).unwrap();
-    let Ok(Parsed::Call(call)) = command::parse(&path_of, line, args) else { panic!("not a call") };
-    inspect(&call, path).unwrap()
+    inspect(&parsed(&["inspect", path.to_str().unwrap()]), path).unwrap()
 }
 
-/// A directory restored from a snapshot, in which there is everything.
+/// Restores a snapshot, which yields a directory with a log, a snapshot file and a database.
 fn restored(dir: &Path) -> PathBuf {
     let file = snapshot(&database(&SimDisk::new(0), Path::new("/db")), dir);
     let data = dir.join("restored");
@@ -45,12 +40,12 @@ fn everything_in_a_directory_is_reported() {
     assert_eq!((database.revision, database.keys, database.consistent_index), (REVISION, 9, 1));
     assert_eq!(database.members[0].peer_urls, ["http://localhost:2380"]);
     assert_eq!(database.buckets.len(), 10);
-    let text = render::text(&found);
+    let text = found.to_string();
     assert!(text.contains("  revision 41, never compacted, 9 keys\n"), "{text}");
     assert!(text.ends_with("\nno damage found\n"), "{text}");
-    let json: serde_json::Value = serde_json::from_str(&render::json(&found).unwrap()).unwrap();
+    let json = serde_json::to_value(&found).unwrap();
     assert_eq!(json["database"]["revision"], REVISION);
-    // Each part for itself, too.
+    // Each part of the directory can also be inspected alone.
     let snap = data.join("member/snap");
     assert!(report(&data.join("member")).database.is_some());
     assert!(report(&data.join("member/wal")).log.is_some());
@@ -63,7 +58,7 @@ fn everything_in_a_directory_is_reported() {
 }
 
 #[test]
-fn every_damage_is_reported_and_the_rest_too() {
+fn damage_is_reported_together_with_the_intact_parts() {
     let dir = tempfile::tempdir().unwrap();
     let data = restored(dir.path());
     let damage = |file: &str, at: usize| {
@@ -79,7 +74,7 @@ fn every_damage_is_reported_and_the_rest_too() {
     assert!(found.damage[0].contains(".wal: damaged at byte "), "{:?}", found.damage);
     assert!(found.damage[1].contains(".snap: its checksum is "), "{:?}", found.damage);
     assert!(found.database.is_some());
-    let text = render::text(&found);
+    let text = found.to_string();
     assert_eq!(
         text.lines().filter(|line| line.starts_with("DAMAGE /")).count(),
         found.damage.len()
@@ -95,19 +90,41 @@ fn every_damage_is_reported_and_the_rest_too() {
 fn a_log_that_lost_its_end_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let data = restored(dir.path());
-    let mut ahead = database(&storage::disk::Real, &dir.path().join("ahead"));
+    let mut ahead = database(&Real, &dir.path().join("ahead"));
     ahead.commit(storage::bolt::Batch::default()).unwrap();
     drop(ahead);
     std::fs::rename(dir.path().join("ahead"), data.join("member/snap/db")).unwrap();
     let found = report(&data);
     assert_eq!(found.damage.len(), 1, "{:?}", found.damage);
     assert!(found.damage[0].ends_with(
-        "it ends at entry 1, but the database has entry 50: the end of the log is lost"
+        "the log ends at entry 1, but the database has entry 50: the end of the log is lost"
     ));
 }
 
 #[test]
-fn what_cannot_be_read_hides_nothing_of_the_rest() {
+fn a_running_member_is_refused_and_not_reported_as_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = restored(dir.path());
+    let segment = "member/wal/0000000000000000-0000000000000000.wal";
+    for (locked, lock, inspected) in [
+        ("member/snap/db", Lock::Flock, &["", "member", "member/snap/db"][..]),
+        (segment, Lock::Ofd, &["", "member/wal", segment]),
+    ] {
+        let member = Real.open(&data.join(locked), Open::Write).unwrap();
+        member.try_lock(lock).unwrap();
+        for path in inspected {
+            let path = data.join(path);
+            for flags in [&[][..], &["--timeout=1ms"]] {
+                let error = refused(&[&["inspect", path.to_str().unwrap()], flags].concat());
+                assert!(error.contains("; stop the member"), "{path:?}: {error}");
+            }
+        }
+    }
+    assert_eq!(report(&data).damage, Vec::<String>::new());
+}
+
+#[test]
+fn an_unreadable_part_does_not_hide_the_other_parts() {
     let dir = tempfile::tempdir().unwrap();
     let data = restored(dir.path());
     let segment = "0000000000000001-0000000000000002.wal";
@@ -116,7 +133,7 @@ fn what_cannot_be_read_hides_nothing_of_the_rest() {
     assert!(found.damage.iter().any(|line| line.contains(segment)), "{:?}", found.damage);
     assert_eq!(found.log.unwrap().segments.len(), 2);
     assert!(found.database.is_some() && !found.snapshots.is_empty());
-    // Nor does a log that cannot be listed.
+    // The database is still reported when the log directory cannot be listed.
     std::fs::remove_dir_all(data.join("member/wal")).unwrap();
     std::fs::write(data.join("member/wal"), "").unwrap();
     let found = report(&data);

@@ -1,10 +1,11 @@
-//! Applies the tail of a log to a database, as a member does.
+//! Applies the remaining log entries to a database, as a member would.
 //!
-//! *Invariants.* Revisions are those that the cluster had: the same entries on the same state give
-//! the same rows. With a database the changes that wait in memory are bounded; without one (a dry
-//! run) all of the tail's are.
+//! *Invariants.* The revisions equal those of the old cluster, because applying is deterministic.
+//! Changes are committed in bounded batches. A dry run has no database to commit to, so it holds
+//! all changes in memory.
 
 use base::{LogIndex, Moment};
+use cli::bar::{Bar, Unit};
 use cli::failure::Outcome;
 use proto::etcdserverpb::AlarmMember;
 use proto::raftpb::Entry;
@@ -12,42 +13,45 @@ use storage::bolt::{Database, View};
 use store::{Member, Store, StoreOptions};
 
 use crate::fail;
-use crate::files::damage;
+use crate::files::{damage, without_remedy};
 use crate::snapshot::VERSION_MAX;
 
-/// Changes that may wait for a commit, by number and by bytes.
+/// A batch is committed when it reaches this number of changes, or `BYTES_MAX` bytes.
 const CHANGES_MAX: usize = 10_000;
 const BYTES_MAX: usize = 16 << 20;
 
-/// The state at the end.
+/// The state after all entries are applied.
 #[derive(Debug)]
 pub(super) struct End {
     /// The newest revision.
     pub(super) revision: i64,
-    /// The newest revision after the last entry that the cluster had agreed on for certain.
+    /// The revision after the last entry that is known to be committed.
     pub(super) certain: i64,
-    /// The members that the cluster had.
+    /// The members of the old cluster.
     pub(super) members: Vec<Member>,
-    /// The alarms that are raised.
+    /// The active alarms.
     pub(super) alarms: Vec<AlarmMember>,
 }
 
-/// Applies entries to a state. With a database they are committed to it.
+/// Applies `tail` to the state in `view`, and commits the result to `database` if one is given.
+/// `certain` is the last entry that is known to be committed.
 pub(super) fn apply(
     view: View,
     mut database: Option<&mut Database>,
     tail: &[Entry],
     certain: LogIndex,
 ) -> Outcome<End> {
-    // A quota is what a member took, not what a cluster has.
+    // The quota is a member's setting, not replicated state, so none applies here.
     let options =
         StoreOptions { quota_bytes: None, server_version: VERSION_MAX, ..StoreOptions::default() };
     let now = Moment::from_nanos(0);
     let mut store = Store::open(view, options, now).map_err(fail)?;
     let shared = store.handle();
     let mut certain_revision = shared.revision();
+    let progress = Bar::start(tail.len() as u64, Unit::Pieces).with_label("Applying the log");
     for entry in tail {
-        store.apply(entry, now).map_err(|error| fail(reason(&error)))?;
+        store.apply(entry, now).map_err(|error| fail(without_remedy(&error)))?;
+        progress.add(1);
         if entry.index() <= certain.get() {
             certain_revision = shared.revision();
         }
@@ -70,10 +74,4 @@ fn commit(store: &mut Store, database: Option<&mut Database>) -> Outcome {
         store.committed(database.commit(frozen.batch()).map_err(damage)?);
     }
     Ok(())
-}
-
-/// Why an entry cannot be applied, in one line.
-fn reason(error: &store::Fatal) -> String {
-    let text = error.to_string();
-    text.strip_suffix(&format!("; {}", storage::REMEDY)).unwrap_or(&text).to_owned()
 }

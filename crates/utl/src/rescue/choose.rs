@@ -1,22 +1,22 @@
-//! Chooses among what the members of one cluster have left.
+//! Chooses the database and the log from which the new cluster is built.
 //!
 //! ```text
 //!  database of one member   entry 480 of term 3 ──┐
-//!  log of the same, or of another    ... 480 481 ─┴─► 523 of term 4   the last entry decides
+//!  log of any member                 ... 480 481 ─┴─► 523 of term 4   the last entry decides
 //! ```
 //!
-//! The log whose last entry has the highest term wins, and of these the longest: a log that was
-//! voted for with every entry that was committed has every one of them, and so has what is behind
-//! it in this order not. A database stands for all entries up to its own.
+//! The log whose last entry has the highest term wins; among equal terms, the longest wins. This is
+//! raft's rule for elections: among the logs of a majority, the winner contains every committed
+//! entry. A database counts as a log that ends at its last applied entry.
 //!
 //! *Invariants.*
-//! 1. A database and a log are put together only where the log has the entry that the database
-//!    ends with, or is known to go on from it.
-//! 2. Two directories that have different contents for one committed entry are refused.
-//! 3. A log alone is taken only where everything is in it: not where it goes on from a restored
-//!    database.
-//! 4. An entry is certain only where a directory shows that the cluster had agreed on that one, not
-//!    on any of its index.
+//! 1. A database and a log are combined only if the log contains the database's last entry, or is
+//!    known to continue from it.
+//! 2. Two directories that disagree about a committed entry are rejected.
+//! 3. A log is used without a database only if it holds the entire history. The log of a restored
+//!    cluster does not.
+//! 4. An entry counts as certain only if a directory proves that this entry was committed. A commit
+//!    index alone is not enough, because another entry may have had the same index.
 
 use std::collections::BTreeSet;
 
@@ -29,29 +29,30 @@ use store::Member;
 use super::source::{Base, Position, Source};
 use crate::fail;
 
-/// What the new cluster is made of.
+/// The database and the log entries from which the new cluster is built.
 pub(super) struct Choice<'a> {
-    /// The database, and whose it is; none: the log begins with the first entry.
+    /// The database and its directory; `None` if the log is replayed from its first entry.
     pub(super) base: Option<(&'a Source, &'a Base)>,
-    /// The log that goes on from it, if any does.
+    /// The directory whose log continues the database, if there is one.
     pub(super) log: Option<&'a Source>,
-    /// What is applied to the database.
+    /// The log entries to apply to the database.
     pub(super) tail: &'a [Entry],
-    /// Where it ends.
+    /// The position of the last entry in the result.
     pub(super) last: Position,
 }
 
-/// Where the log of a database without any entry begins.
+/// The position before the first log entry.
 const START: Position = Position { term: Term(0), index: LogIndex(0) };
 
-/// Picks what has the most; `None` when nothing can be used.
+/// Picks the most up-to-date combination of a database and a log; `None` if nothing is usable.
 pub(super) fn choose(sources: &[Source]) -> Outcome<Option<Choice<'_>>> {
-    check(sources)?;
+    check_histories(sources)?;
     let mut bases: Vec<Option<(&Source, &Base)>> = Vec::new();
     for source in sources {
         bases.extend(source.bases.iter().map(|base| Some((source, base))));
     }
-    // Whatever an intact database has was committed.
+    // Every entry in an intact database was committed, so prefer choices that reach at least this
+    // far.
     let least = bases.iter().flatten().map(|(_, base)| base.at.index).max();
     if bases.is_empty() {
         bases.push(None);
@@ -66,7 +67,7 @@ pub(super) fn choose(sources: &[Source]) -> Outcome<Option<Choice<'_>>> {
             let own = base.is_some_and(|(source, _)| std::ptr::eq(source, log));
             let tail = log.log.after(at.index);
             if let Some(last) = tail.last()
-                && goes_on(log, at, tail, own)
+                && continues(log, at, tail, own)
             {
                 let last = Position { term: Term(last.term()), index: LogIndex(last.index()) };
                 choices.push(Choice { base, log: Some(log), tail, last });
@@ -80,18 +81,13 @@ pub(super) fn choose(sources: &[Source]) -> Outcome<Option<Choice<'_>>> {
         };
         (Some(choice.last.index) >= least, choice.last, own, std::cmp::Reverse(choice.tail.len()))
     };
-    // The first of equals: directories count in the order in which they are named.
-    let mut best: Option<Choice<'_>> = None;
-    for choice in choices {
-        if best.as_ref().is_none_or(|best| rank(best) < rank(&choice)) {
-            best = Some(choice);
-        }
-    }
-    Ok(best)
+    // On a tie, the directory that comes first on the command line wins.
+    Ok(choices.into_iter().rev().max_by_key(rank))
 }
 
-/// The position with its term, where only a log has that: rather its own one, and one that is
-/// damaged last, since what was replaced may stand in that.
+/// Fills in the term of a database's last entry from a log, if the database did not record it. The
+/// database's own log is asked first. Other damaged logs come last, because they may contain
+/// entries that were later overwritten.
 fn with_term(at: Position, own: &Source, sources: &[Source]) -> Position {
     if at.term != Term(0) {
         return at;
@@ -102,20 +98,22 @@ fn with_term(at: Position, own: &Source, sources: &[Source]) -> Position {
     Position { term: term.unwrap_or_default(), ..at }
 }
 
-/// The term of an entry in a log. A snapshot was made of what was committed; an entry may have been
-/// replaced by one that is lost.
+/// The term that a log records for `index`. A snapshot record is preferred, because it only covers
+/// committed entries, while an entry may have been overwritten in a part of the log that is lost.
 fn known_term(source: &Source, index: LogIndex) -> Option<Term> {
     let recorded = source.recorded().find(|found| found.index == index);
     let entry = || source.log.entry(index).map(|entry| Term(entry.term()));
     recorded.map(|found| found.term).or_else(entry)
 }
 
-/// Whether the tail of a log is what follows a position.
-fn goes_on(log: &Source, at: Position, tail: &[Entry], own: bool) -> bool {
+/// Whether `tail` continues the history that ends at `at`. `own` means that the log and the
+/// database are from the same directory.
+fn continues(log: &Source, at: Position, tail: &[Entry], own: bool) -> bool {
     match known_term(log, at.index) {
-        _ if at.index == START.index => has_all(log, tail),
+        _ if at.index == START.index => has_entire_history(log, tail),
         Some(term) => term == at.term || at.term == Term(0),
-        // The log has forgotten the entry, which it may only when it was committed, or lost it.
+        // The log no longer has the entry. Either it was compacted, which implies that it was
+        // committed, or it was lost to damage.
         None => {
             let follows = tail.first().is_some_and(|first| Term(first.term()) >= at.term);
             follows && (own || log.is_undamaged())
@@ -123,22 +121,23 @@ fn goes_on(log: &Source, at: Position, tail: &[Entry], own: bool) -> bool {
     }
 }
 
-/// Whether a log that begins with the first entry has everything from there on. That of a restored
-/// cluster has not: it begins with its members, and a snapshot at the last of these which stands
-/// for all the data of its database.
-fn has_all(log: &Source, entries: &[Entry]) -> bool {
+/// Whether a log that starts at index 1 holds the entire history. The log of a restored cluster
+/// does not: it starts with one entry for each member, followed by a snapshot record that stands
+/// for all the data in the restored database.
+fn has_entire_history(log: &Source, entries: &[Entry]) -> bool {
     let is_member = |entry: &&Entry| entry.r#type() == EntryType::EntryConfChange;
     let members = entries.iter().take_while(is_member).count();
     let mut recorded = log.log.survey.snapshots.iter().map(|found| found.index());
     let restored = recorded.any(|index| (1..=members as u64).contains(&index));
-    // Where the log breaks off behind them the record may be what is lost.
+    // If a damaged log ends right after the member entries, the snapshot record may be the lost
+    // part.
     !restored && (members < entries.len() || log.log_is_complete())
 }
 
-/// Refuses directories that differ in what the cluster had agreed on: their histories have
+/// Rejects directories that disagree about a committed entry, because their histories have
 /// diverged.
-fn check(sources: &[Source]) -> Outcome {
-    // In a log that is damaged may stand what was replaced later.
+fn check_histories(sources: &[Source]) -> Outcome {
+    // Skip damaged logs: they may contain entries that were later overwritten.
     let logs: Vec<&Source> = sources.iter().filter(|source| source.is_undamaged()).collect();
     for (number, one) in logs.iter().enumerate() {
         for other in &logs[number + 1..] {
@@ -147,7 +146,7 @@ fn check(sources: &[Source]) -> Outcome {
             for entry in both {
                 let index = LogIndex(entry.index());
                 if other.log.entry(index).is_some_and(|found| found != entry) {
-                    return Err(apart(one, other, index));
+                    return Err(diverged(one, other, index));
                 }
             }
         }
@@ -157,7 +156,7 @@ fn check(sources: &[Source]) -> Outcome {
                 if base.at.term != Term(0)
                     && entry.is_some_and(|entry| Term(entry.term()) != base.at.term)
                 {
-                    return Err(apart(source, one, base.at.index));
+                    return Err(diverged(source, one, base.at.index));
                 }
             }
         }
@@ -165,39 +164,39 @@ fn check(sources: &[Source]) -> Outcome {
     Ok(())
 }
 
-fn apart(one: &Source, other: &Source, index: LogIndex) -> Failure {
+fn diverged(one: &Source, other: &Source, index: LogIndex) -> Failure {
     let (one, other) = (one.dir.root().display(), other.dir.root().display());
     fail(format!(
-        "{one} and {other} have different entries {index}, and a cluster had agreed on each: they \
-         are not of one cluster any more (was one of them started with --force-new-cluster?); name \
-         those of one side"
+        "{one} and {other} have different committed entries at index {index}, so their histories \
+         have diverged (was one member started with --force-new-cluster?); pass only the \
+         directories of one side"
     ))
 }
 
-/// The last entry of which the directories prove that the cluster had agreed on it.
+/// The highest index that any directory proves to be committed.
 pub(super) fn committed(sources: &[Source]) -> LogIndex {
     sources.iter().map(Source::committed).max().unwrap_or_default()
 }
 
-/// The last entry of what is chosen of which the cluster had agreed on it and on all before it.
+/// The last chosen entry that is known to be committed, together with all entries before it.
 pub(super) fn certain(choice: &Choice<'_>, sources: &[Source]) -> LogIndex {
     let mut certain = choice.base.map(|(_, base)| base.at.index).unwrap_or_default();
     let Some(log) = choice.log else { return certain };
-    let is_shown = |entry: &&Entry| sources.iter().any(|source| shows(source, entry));
+    let is_proven = |entry: &&Entry| sources.iter().any(|source| proves_committed(source, entry));
     let is_doubtful = |entry: &Entry| log.log.is_doubtful(LogIndex(entry.index()));
-    // Of a log an entry shows all that it follows, and nothing of what stands before a gap.
+    // A committed entry proves the entries before it, but only back to the previous gap in the log.
     for part in choice.tail.chunk_by(|_, next| !is_doubtful(next)) {
-        let Some(shown) = part.iter().rfind(is_shown) else { break };
-        certain = LogIndex(shown.index());
-        if part.last() != Some(shown) {
+        let Some(proven) = part.iter().rfind(is_proven) else { break };
+        certain = LogIndex(proven.index());
+        if part.last() != Some(proven) {
             break;
         }
     }
     certain
 }
 
-/// Whether a directory has that very entry, and proves that the cluster had agreed on it.
-fn shows(source: &Source, entry: &Entry) -> bool {
+/// Whether a directory has this entry, with the same term, and proves that it was committed.
+fn proves_committed(source: &Source, entry: &Entry) -> bool {
     let at = Position { term: Term(entry.term()), index: LogIndex(entry.index()) };
     let has = || source.log.entry(at.index).is_some_and(|found| found.term() == at.term.0);
     source.snapshot == at
@@ -206,8 +205,7 @@ fn shows(source: &Source, entry: &Entry) -> bool {
         || source.log.agreed(at.index) && has()
 }
 
-/// How many of the voters have left a log in which nothing is missing, and where that ends which
-/// reaches the farthest.
+/// Returns the number of voters whose log is complete, and the most advanced end of those logs.
 pub(super) fn complete_voters(sources: &[Source], members: &[Member]) -> (usize, Position) {
     let is_voter = |id| members.iter().any(|member| member.id == id && !member.is_learner);
     let complete = sources.iter().filter(|source| source.log_is_complete());
@@ -217,14 +215,17 @@ pub(super) fn complete_voters(sources: &[Source], members: &[Member]) -> (usize,
     (ids.len(), ends.into_iter().max().unwrap_or_default())
 }
 
-/// Refuses directories of different clusters.
+/// Rejects directories that belong to different clusters.
 pub(super) fn check_cluster(sources: &[Source]) -> Outcome {
     let known = |source: &Source| source.identity.map(|(_, cluster)| cluster);
     let first = sources.iter().find_map(|source| Some((source, known(source)?)));
     let Some((first, cluster)) = first else {
         return match sources {
             [_] => Ok(()),
-            _ => Err(fail("no log tells of which cluster the directories are: name one alone")),
+            _ => Err(fail(
+                "no log is readable, so the directories may belong to different clusters; pass \
+                 only one directory",
+            )),
         };
     };
     for source in sources {
@@ -233,14 +234,16 @@ pub(super) fn check_cluster(sources: &[Source]) -> Outcome {
             Some(found) if found == cluster => {}
             Some(found) => {
                 return Err(fail(format!(
-                    "{dir} is of cluster {found}, and {of} of cluster {cluster}"
+                    "{dir} belongs to cluster {found}, but {of} belongs to cluster {cluster}"
                 )));
             }
-            // Ids of members are unlikely to be the same in two clusters.
+            // Without a log there is no cluster ID. A shared member ID is good enough evidence,
+            // because two clusters are unlikely to have one in common.
             None if knows_members_of(source, sources) => {}
             None => {
                 return Err(fail(format!(
-                    "{dir}: nothing in it tells that it is of cluster {cluster}, as {of} is"
+                    "cannot verify that {dir} belongs to cluster {cluster}, as {of} does: it has \
+                     no readable log, and its database lists no known member"
                 )));
             }
         }
@@ -248,26 +251,21 @@ pub(super) fn check_cluster(sources: &[Source]) -> Outcome {
     Ok(())
 }
 
-/// Whether a member in a directory's databases is one of those whose log is there.
+/// Whether the databases of `source` list a member whose log is among `sources`.
 fn knows_members_of(source: &Source, sources: &[Source]) -> bool {
     let ids: BTreeSet<MemberId> =
         sources.iter().filter_map(|source| source.identity).map(|id| id.0).collect();
-    let known = source.bases.iter().flat_map(|base| {
-        base.members.iter().map(|member| member.id).chain(base.removed.iter().copied())
-    });
-    let mut known = known;
-    // Without any database it adds nothing that could be wrong.
-    source.bases.is_empty() || known.any(|id| ids.contains(&id))
+    // A directory without a database contributes no data, so it is harmless.
+    source.bases.is_empty() || source.member_ids().any(|id| ids.contains(&id))
 }
 
-/// From which entry on logs are to be retained in memory: what every intact database has is not
-/// needed.
+/// The first log index to hold in memory. Earlier entries are in every intact database.
 pub(super) fn floor(sources: &[Source]) -> LogIndex {
     let bases = sources.iter().flat_map(|source| &source.bases);
     bases.map(|base| base.at.index).min().unwrap_or_default()
 }
 
-/// For the report: the first and the last entry of a log.
+/// The indexes of the first and the last entry of a log.
 pub(super) fn extent(log: &Salvaged) -> Option<(LogIndex, LogIndex)> {
     let first = log.survey.segments.iter().filter_map(|segment| segment.entries).map(|at| at.0);
     Some((first.min()?, log.last?.0))

@@ -1,42 +1,40 @@
-//! What a rescue found, chose and made: one structure for people and for programs.
+//! The report of `rescue`. The text and the JSON output are both made from [`Report`].
 
-use std::fmt::Write as _;
+use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 
-use cli::failure::Outcome;
 use serde::Serialize;
 
 use super::choose::{self, Choice};
 use super::source::Source;
-use crate::fail;
 
-/// Everything that is reported.
+/// The contents of the old directories, the chosen history, and the new cluster.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Report {
     pub(super) directories: Vec<Found>,
-    /// Nothing if nothing can be used.
+    /// The chosen history; `None` if no database or log is usable.
     pub(super) chosen: Option<Chosen>,
-    /// The new cluster; nothing after a dry run.
+    /// The new cluster; `None` after a dry run.
     pub(super) made: Option<Made>,
 }
 
-/// What is in a directory.
+/// The contents of one old data directory.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Found {
     pub(super) path: PathBuf,
-    /// In hexadecimal digits, as etcd shows ids.
+    /// The member ID in hexadecimal, as etcd prints IDs.
     pub(super) member: Option<String>,
     pub(super) cluster: Option<String>,
-    /// The first entry of its log and the last, as far as it can be read.
+    /// The indexes of the first and the last readable log entry.
     pub(super) entries: Option<(u64, u64)>,
-    /// The term of the last one.
+    /// The term of the last log entry.
     pub(super) term: Option<u64>,
-    /// The last entry of which it proves that the cluster had agreed on it.
+    /// The highest index that this directory proves to be committed.
     pub(super) committed: u64,
     pub(super) databases: Vec<Database>,
-    /// Each in one line with its location.
+    /// One line for each damaged spot, with its file and offset.
     pub(super) damage: Vec<String>,
 }
 
@@ -50,31 +48,31 @@ pub(super) struct Database {
     pub(super) revision: i64,
 }
 
-/// What the new cluster is made of, and what of it is certain.
+/// The history that the new cluster gets, and how much of it is known to be committed.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Chosen {
-    /// Nothing if the log has everything from the first entry on.
+    /// The chosen database; `None` if the log is replayed from its first entry.
     pub(super) database: Option<PathBuf>,
-    /// Nothing if no log goes on from the database.
+    /// The chosen log; `None` if no log continues the database.
     pub(super) log: Option<PathBuf>,
     pub(super) entry: u64,
     pub(super) term: u64,
     pub(super) revision: i64,
-    /// The last entry of which any directory proves that the cluster had agreed on it.
+    /// The highest index that any directory proves to be committed.
     pub(super) committed: u64,
-    /// Up to here the cluster had agreed on everything.
+    /// All revisions up to this one are known to be committed.
     pub(super) certain_revision: i64,
-    /// The first entry and the last that were agreed on and that nothing chosen leads up to.
+    /// The first and last index of entries that were committed but cannot be recovered.
     pub(super) lost_entries: Option<(u64, u64)>,
-    /// How many members had a vote.
+    /// The number of voting members in the old cluster.
     pub(super) voters: usize,
-    /// Of these, how many have left a log in which nothing is missing.
+    /// The number of voting members that left a complete log.
     #[serde(rename = "wholeVoters")]
     pub(super) complete_voters: usize,
-    /// Whether others may have acknowledged what is in none of the directories.
+    /// Whether the old cluster may have acknowledged writes that the new cluster lacks.
     pub(super) may_lack_acknowledged: bool,
-    /// Alarms that stay raised.
+    /// The alarms that remain active in the new cluster.
     pub(super) alarms: Vec<String>,
 }
 
@@ -114,35 +112,27 @@ impl Report {
         });
         Self { directories: directories.collect(), ..Self::default() }
     }
+}
 
-    pub(super) fn json(&self) -> Outcome<String> {
-        Ok(serde_json::to_string(self).map_err(fail)? + "\n")
-    }
-
-    pub(crate) fn text(&self) -> String {
-        let mut out = String::new();
-        // Writing to a string does not fail.
-        for found in &self.directories {
-            let _ = found.write(&mut out);
-        }
-        if let Some(chosen) = &self.chosen {
-            let _ = chosen.write(&mut out);
-        }
+impl Display for Report {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        self.directories.iter().try_for_each(|found| found.write(out))?;
+        self.chosen.iter().try_for_each(|chosen| chosen.write(out))?;
         if let Some(made) = &self.made {
             let Made { path, member, cluster, name, peer_urls, revision } = made;
             let (path, urls) = (path.display(), peer_urls.join(","));
-            let _ = writeln!(
+            writeln!(
                 out,
                 "made {path}: member {member} {name} at {urls}, alone in cluster {cluster}, \
                  revision {revision}"
-            );
+            )?;
         }
-        out
+        Ok(())
     }
 }
 
 impl Found {
-    fn write(&self, out: &mut String) -> std::fmt::Result {
+    fn write(&self, out: &mut Formatter<'_>) -> fmt::Result {
         writeln!(out, "directory {}", self.path.display())?;
         if let (Some(member), Some(cluster)) = (&self.member, &self.cluster) {
             writeln!(out, "  of member {member} of cluster {cluster}")?;
@@ -166,7 +156,8 @@ impl Found {
 }
 
 impl Chosen {
-    /// The choice, before its entries are applied.
+    /// Describes a choice. The revisions, voters and alarms are filled in after its entries are
+    /// applied.
     pub(super) fn of(choice: &Choice<'_>, sources: &[Source]) -> Self {
         let (committed, last) = (choose::committed(sources), choice.last.index);
         Self {
@@ -180,7 +171,7 @@ impl Chosen {
         }
     }
 
-    fn write(&self, out: &mut String) -> std::fmt::Result {
+    fn write(&self, out: &mut Formatter<'_>) -> fmt::Result {
         let shown = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let Self { entry, term, voters, complete_voters, .. } = self;
         let Self { revision, certain_revision: certain, .. } = self;
@@ -196,20 +187,20 @@ impl Chosen {
         if certain < revision {
             writeln!(
                 out,
-                "not certain: revisions {} to {revision}: nothing here tells that the cluster had \
-                 agreed on them, so they may never have been acknowledged",
+                "not certain: revisions {} to {revision}: no directory proves that they were \
+                 committed, so they may never have been acknowledged",
                 certain + 1
             )?;
         }
         if let Some((first, last)) = self.lost_entries {
             writeln!(
                 out,
-                "LOST: entries {first} to {last} were agreed on, and nothing whole leads up to them"
+                "LOST: entries {first} to {last} were committed, but cannot be recovered"
             )?;
         }
-        let of = format!("{complete_voters} of {voters} voting members have left a whole log");
+        let of = format!("{complete_voters} of {voters} voting members left a complete log");
         if self.may_lack_acknowledged {
-            writeln!(out, "may be lost: what others acknowledged after revision {revision}: {of}")?;
+            writeln!(out, "may be lost: writes acknowledged after revision {revision}: {of}")?;
         } else {
             writeln!(out, "nothing that was acknowledged is lost: {of}")?;
         }

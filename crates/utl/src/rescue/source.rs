@@ -1,8 +1,8 @@
-//! What one member has left: its log, as far as it can be read, and its databases, as far as they
-//! are intact.
+//! Reads one old data directory: the readable parts of its log, and its intact databases.
 //!
-//! *Invariants.* Nothing is written. While a [`Source`] lives no process writes to its files. A
-//! member that runs, and rows of a version that is not known, end the call; damage does not.
+//! *Invariants.* Nothing is written. A [`Source`] holds locks that keep other processes from
+//! writing to its files. A running member or an unknown storage version is an error; damage is only
+//! recorded.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,49 +19,50 @@ use storage::snap::Snapshots;
 use storage::wal::{self, ReadLocks, Salvaged};
 use store::{Member, Store, Version, history, schema};
 
-use crate::fail;
-use crate::files::{damage, try_to_read};
+use crate::files::{damage, members, meta_number, open_to_read, without_remedy};
 use crate::snapshot::{VERSION_MAX, status, storage_version};
+use crate::{fail, spinner};
 
-/// A position in the log: what raft compares logs by. The term comes first.
+/// A position in the log. Positions are ordered as raft orders logs: by term, then by index.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub(super) term: Term,
     pub(super) index: LogIndex,
 }
 
-/// A database that is intact.
+/// An intact database, on which log entries can be replayed.
 #[derive(Debug)]
 pub(super) struct Base {
     pub(super) path: PathBuf,
     pub(super) view: View,
-    /// The last entry in it. Its term is 0 where an old version has not written it down.
+    /// The last applied entry. Its term is 0 if an old etcd did not record the term.
     pub(super) at: Position,
     pub(super) revision: i64,
     pub(super) members: Vec<Member>,
-    /// Ids that were removed from the cluster.
+    /// The IDs of removed members.
     pub(super) removed: Vec<MemberId>,
-    /// The alarms that are raised.
+    /// The active alarms.
     pub(super) alarms: Vec<AlarmMember>,
 }
 
-/// What a member has left.
+/// The usable contents of one old data directory.
 pub(super) struct Source {
     pub(super) dir: DataDir,
-    /// Whose it is, where the log has it.
+    /// The member ID and the cluster ID, if the log's metadata is readable.
     pub(super) identity: Option<(MemberId, ClusterId)>,
     pub(super) log: Salvaged,
-    /// Intact databases: its own, and those received to replace it.
+    /// The intact databases: the member's own, and any that it received from a leader but did not
+    /// install.
     pub(super) bases: Vec<Base>,
-    /// The newest snapshot file that is intact.
+    /// The position of the newest intact `.snap` file.
     pub(super) snapshot: Position,
-    /// What is wrong, each in one line.
+    /// One line for each damaged spot.
     pub(super) damage: Vec<String>,
     _locks: Option<ReadLocks>,
 }
 
 impl Source {
-    /// Locks what there is, and reads the databases; the log is read by [`Source::read_log`].
+    /// Locks the directory and reads its databases. Call [`Source::read_log`] afterwards.
     pub(super) fn open(call: &Call, dir: DataDir) -> Outcome<Self> {
         let mut this = Self {
             dir,
@@ -75,7 +76,7 @@ impl Source {
         match wal::lock_to_read(&Real, this.dir.wal()) {
             Ok(locks) => this._locks = Some(locks),
             Err(error @ wal::Error::Locked { .. }) => return Err(fail(error)),
-            // Reading it reports the same again.
+            // `read_log` will hit the same error and record it as damage.
             Err(_) => {}
         }
         this.read_databases(call)?;
@@ -101,16 +102,16 @@ impl Source {
     }
 
     fn read_database(&mut self, call: &Call, path: &Path) -> Outcome {
-        let view = match try_to_read(call, path) {
+        let view = match open_to_read(call, path) {
             Ok(view) => view,
             Err(error @ bolt::Error::Locked { .. }) => return Err(damage(error)),
             Err(error) => {
-                self.damage.push(damage(error).reason().to_owned());
+                self.damage.push(error.finding());
                 return Ok(());
             }
         };
         refuse_newer(&view, path)?;
-        match look_into(view, path) {
+        match read_base(view, path) {
             Ok(base) => self.bases.push(base),
             Err(failure) => self.damage.push(failure.reason().to_owned()),
         }
@@ -122,36 +123,33 @@ impl Source {
         if !dir.is_dir() {
             return;
         }
-        match Snapshots::new(Arc::new(Real), &dir).read_all() {
-            Ok(files) => {
-                for (path, read) in files {
-                    match read {
-                        Ok(found) => {
-                            let metadata = found.metadata.unwrap_or_default();
-                            let (term, index) = (metadata.term(), metadata.index());
-                            let at = Position { term: Term(term), index: LogIndex(index) };
-                            self.snapshot = self.snapshot.max(at);
-                        }
-                        Err(why) => self.damage.push(format!("{}: {why}", path.display())),
-                    }
+        let files = match Snapshots::new(Arc::new(Real), &dir).read_all() {
+            Ok(files) => files,
+            Err(error) => return self.damage.push(error.to_string()),
+        };
+        for (path, read) in files {
+            match read.map(|found| found.metadata.unwrap_or_default()) {
+                Ok(found) => {
+                    let at = Position { term: Term(found.term()), index: LogIndex(found.index()) };
+                    self.snapshot = self.snapshot.max(at);
                 }
+                Err(why) => self.damage.push(format!("{}: {why}", path.display())),
             }
-            Err(error) => self.damage.push(error.to_string()),
         }
     }
 
-    /// Reads the log, and retains its entries from `from` on.
+    /// Reads the log, and holds its entries from index `from` onward in memory.
     pub(super) fn read_log(&mut self, from: LogIndex) {
-        match wal::salvage(&Real, self.dir.wal(), from) {
+        match spinner("Reading the log", || wal::salvage(&Real, self.dir.wal(), from)) {
             Ok(log) => self.log = log,
-            Err(error) => self.damage.push(finding(&error)),
+            Err(error) => self.damage.push(without_remedy(&error)),
         }
         let survey = &self.log.survey;
         let wal = self.dir.wal().display();
         if survey.segments.is_empty() {
             self.damage.push(format!("{wal}: there is no log"));
         }
-        self.damage.extend(survey.damage().map(finding));
+        self.damage.extend(survey.damage().map(without_remedy));
         for segment in &survey.segments {
             if let Some((at, why)) = segment.torn {
                 let path = segment.path.display();
@@ -163,24 +161,32 @@ impl Source {
                 self.identity = Some((MemberId(found.node_id()), ClusterId(found.cluster_id())));
             }
             Some(Err(error)) => {
-                self.damage.push(format!("{wal}: the metadata is not etcd's: {error}"));
+                self.damage.push(format!("{wal}: invalid log metadata: {error}"));
             }
             None => {}
         }
         let (end, known) = (self.log_end().index, self.committed());
         if !survey.segments.is_empty() && end < known {
-            let line = format!("{wal}: it ends at entry {end}, but entry {known} was committed");
+            let line =
+                format!("{wal}: the log ends at entry {end}, but entry {known} was committed");
             self.damage.push(line);
         }
     }
 
-    /// The last entry of the log, or the snapshot that it goes on from.
+    /// The IDs of the current and the removed members in this directory's databases.
+    pub(super) fn member_ids(&self) -> impl Iterator<Item = MemberId> {
+        self.bases.iter().flat_map(|base| {
+            base.members.iter().map(|member| member.id).chain(base.removed.iter().copied())
+        })
+    }
+
+    /// The position of the last log entry, or of the last snapshot record if that is newer.
     pub(super) fn log_end(&self) -> Position {
         let last = self.log.last.map(|(index, term)| Position { term, index });
         last.into_iter().chain(self.recorded()).max().unwrap_or_default()
     }
 
-    /// The snapshots that the log has records of, and that were committed.
+    /// The positions of the committed snapshot records in the log.
     pub(super) fn recorded(&self) -> impl Iterator<Item = Position> {
         let commit = self.commit().get();
         let recorded =
@@ -188,25 +194,25 @@ impl Source {
         recorded.map(|found| Position { term: Term(found.term()), index: LogIndex(found.index()) })
     }
 
-    /// The last entry that the log records as agreed on by the cluster.
+    /// The commit index in the log's last hard state.
     pub(super) fn commit(&self) -> LogIndex {
         LogIndex(self.log.survey.hard_state.commit())
     }
 
-    /// The last entry of which this directory proves that the cluster had agreed on it.
+    /// The highest index that the log, a database or a snapshot file proves to be committed.
     pub(super) fn committed(&self) -> LogIndex {
         let bases = self.bases.iter().map(|base| base.at.index);
         bases.chain([self.commit(), self.snapshot.index]).max().unwrap_or_default()
     }
 
-    /// Whether no segment of the log is damaged or missing. An end that is torn may still hide
-    /// entries.
+    /// Whether no log segment is damaged or missing. Entries may still have been lost in a torn
+    /// write at the end.
     pub(super) fn is_undamaged(&self) -> bool {
         self.log.survey.damage().next().is_none()
     }
 
-    /// Whether nothing of the log is missing, so that it has every entry that the member has
-    /// confirmed to have.
+    /// Whether the log is complete, and so holds every entry that the member has acknowledged to a
+    /// leader.
     pub(super) fn log_is_complete(&self) -> bool {
         let survey = &self.log.survey;
         self.identity.is_some()
@@ -216,55 +222,44 @@ impl Source {
     }
 }
 
-/// What to do is not repeated for each damage.
-fn finding(error: &wal::Error) -> String {
-    let text = error.to_string();
-    text.strip_suffix(&format!("; {}", storage::REMEDY)).map_or(text.clone(), str::to_owned)
-}
-
-/// Refuses rows that this version may misunderstand.
+/// Rejects a database whose storage or cluster version is newer than this release supports.
 fn refuse_newer(view: &View, path: &Path) -> Outcome {
     let cluster = view.get(schema::CLUSTER, schema::CLUSTER_VERSION).ok().flatten();
     let cluster = cluster.map(|row| String::from_utf8_lossy(&row).into_owned());
-    // What is damaged is reported later.
+    // An unreadable storage version is reported later, as damage.
     let storage = storage_version(view, path).unwrap_or_default();
-    for (what, version) in [("rows", Some(storage)), ("a cluster", cluster)] {
+    for (what, version) in [("storage", Some(storage)), ("cluster", cluster)] {
         if let Some(found) = version.as_deref().and_then(Version::parse)
-            // No cluster has the version of a directory that etcd does not open.
-            && (found.is_above(VERSION_MAX) || what == "a cluster" && found.is_native())
+            // The version that marks a directory as Quorate-only is valid as a storage version, but
+            // never as a cluster version.
+            && (found.is_above(VERSION_MAX) || what == "cluster" && found.is_native())
         {
             let (path, (major, minor)) = (path.display(), VERSION_MAX);
             return Err(fail(format!(
-                "{path}: it has {what} of version {found}, and no version above {major}.{minor} is \
-                 known"
+                "{path}: {what} version {found} is not supported; this release supports up to \
+                 {major}.{minor}"
             )));
         }
     }
     Ok(())
 }
 
-/// Reads all of a database whose structure is intact.
-fn look_into(view: View, path: &Path) -> Outcome<Base> {
+/// Reads and validates every row of a database whose pages are intact.
+fn read_base(view: View, path: &Path) -> Outcome<Base> {
     let shown = path.display();
     let buckets = view.buckets().map_err(damage)?;
     for needed in [schema::META, schema::KEY] {
         if !buckets.iter().any(|bucket| bucket == needed) {
             let needed = needed.escape_ascii();
-            return Err(fail(format!("{shown}: it is not etcd's: there is no bucket {needed}")));
+            return Err(fail(format!("{shown}: not an etcd database: bucket {needed} is missing")));
         }
     }
     status(&view, path)?;
-    let keys = history(view.clone()).map_err(|error| damage_in(path, &error))?;
+    let keys = spinner("Indexing the keys", || history(view.clone()));
+    let keys = keys.map_err(|error| damage_in(path, &error))?;
     let index = Store::consistent_index(&view).map_err(|error| damage_in(path, &error))?;
-    let term = view.get(schema::META, schema::TERM).map_err(damage)?;
-    let term = term.and_then(|row| schema::read_number(&row)).unwrap_or(0);
-    let mut members = Vec::new();
-    for row in view.scan(schema::MEMBERS, &[]) {
-        let (id, row) = row.map_err(damage)?;
-        members.push(Member::from_json(&row).map_err(|error| {
-            fail(format!("{shown}: bucket members, row {}: {error}", id.escape_ascii()))
-        })?);
-    }
+    let term = meta_number(&view, schema::TERM)?;
+    let members = members(&view, path).collect::<Outcome<_>>()?;
     let mut removed = Vec::new();
     for row in view.scan(schema::MEMBERS_REMOVED, &[]) {
         removed.extend(schema::read_member(&row.map_err(damage)?.0));
@@ -284,9 +279,8 @@ fn look_into(view: View, path: &Path) -> Outcome<Base> {
     })
 }
 
-/// Damage in a database, reported for the file once.
+/// A failure that names the damaged database exactly once.
 fn damage_in(path: &Path, error: &impl std::fmt::Display) -> Failure {
-    let (path, error) = (path.display().to_string(), error.to_string());
-    let error = error.strip_suffix(&format!("; {}", storage::REMEDY)).unwrap_or(&error);
-    fail(if error.starts_with(&path) { error.to_owned() } else { format!("{path}: {error}") })
+    let (path, error) = (path.display().to_string(), without_remedy(error));
+    fail(if error.starts_with(&path) { error } else { format!("{path}: {error}") })
 }

@@ -1,4 +1,4 @@
-//! The cluster that a restored member is to be of, as the flags name it.
+//! The new cluster of a restored member, as described by the `--initial-*` flags.
 //!
 //! *Contract.* `VerifyBootstrap` of `server/config/config.go` and `client/pkg/types/urlsmap.go` of
 //! etcd v3.7.
@@ -10,20 +10,19 @@ use base::{ClusterId, MemberId};
 use net::{Url, places};
 use store::Member;
 use store::identity::{cluster_id, member_id};
+use telemetry::log::{self, Level};
 
-use crate::log::{Field, info};
-
-/// A new cluster, and which of its members this one is.
+/// The members of a new cluster, and the ID of the member that is being restored.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) id: ClusterId,
-    /// By ascending id; there is one at least.
+    /// The members, sorted by ID; never empty.
     pub(crate) members: Vec<Member>,
     pub(crate) own: MemberId,
 }
 
 impl Cluster {
-    /// Reads the flags, and holds them against each other.
+    /// Parses the flag values and checks that they are consistent with each other.
     pub(crate) fn read(
         name: &str,
         initial_cluster: &str,
@@ -66,7 +65,7 @@ impl Cluster {
     }
 }
 
-/// URLs, sorted by their text; one may come twice.
+/// Parses URLs and sorts them by their text. Duplicates are retained.
 fn urls<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Url>, String> {
     let mut urls = texts
         .map(|text| Url::parse(text).map_err(|error| error.to_string()))
@@ -75,7 +74,7 @@ fn urls<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Url>, String> {
     Ok(urls)
 }
 
-/// `name=url,name=url`; a name may come again with another URL.
+/// Parses `name=url,name=url`. A name is repeated for each of its URLs.
 fn initial_members(text: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
     let mut named: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for item in text.split(',').filter(|item| !item.is_empty()) {
@@ -85,15 +84,13 @@ fn initial_members(text: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
     named.into_iter().map(|(name, texts)| Ok((name, urls(texts.into_iter())?))).collect()
 }
 
-/// Logs which address a URL was taken for.
+/// Logs the address that a URL resolved to.
 fn log_resolved(url: &Url, address: &str) {
-    let text = url.to_string();
-    let fields = [
-        ("url", Field::Text(&text)),
-        ("host", Field::Text(url.authority())),
-        ("resolved-addr", Field::Text(address)),
-    ];
-    info("resolved URL Host", &fields);
+    log::tool(Level::Info, "resolved URL Host")
+        .text("url", url)
+        .field("host", url.authority())
+        .field("resolved-addr", address)
+        .emit();
 }
 
 #[cfg(test)]
@@ -108,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_etcds() {
+    fn ids_equal_those_of_etcd() {
         let cluster = "m1=http://127.0.0.1:1,m2=http://127.0.0.1:2,m3=http://127.0.0.1:3,\
                        m2=http://127.0.0.1:4";
         let own = "http://127.0.0.1:4,http://127.0.0.1:2";
@@ -120,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_reported_in_etcds_words() {
+    fn inconsistent_flags_are_reported_with_etcds_errors() {
         const LOCAL: &str = "http://localhost:2380";
         let default = "default=http://localhost:2380";
         for (name, cluster, advertised, error) in [

@@ -1,14 +1,15 @@
-//! Makes a member's directory, all of it or nothing.
+//! Creates a member's data directory atomically: it appears complete or not at all.
 //!
 //! ```text
 //!  DIR/member.tmp/snap/{db, *.snap}                      ─► DIR/member/
-//!                 wal/*.wal   or   WAL-DIR.tmp/*.wal     ─► WAL-DIR/      before that
+//!                 wal/*.wal  or  WAL-DIR.restored/*.wal  ─► WAL-DIR/      renamed first
 //! ```
 //!
-//! *Invariants.* Under their own names the directories appear complete and durable. A log that is
-//! there without the rest (killed between two renames) is refused by every member, ours or
-//! etcd's; the rest without its log would be taken by etcd for the start of a new member, while
-//! ours refuses that, too. What was killed before is refused by ours and by the next run.
+//! *Invariants.* A directory gets its final name only when it is complete and durable. A separate
+//! log directory is renamed first. If the process is killed between the two renames, both Quorate
+//! and etcd refuse to start on a log without its data; in the opposite order etcd would start a new
+//! member. Quorate, and the next run of this tool, also reject the temporary directories of a run
+//! that was killed earlier.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -16,26 +17,28 @@ use std::io;
 use std::path::{self, Path, PathBuf};
 
 use base::go;
-use cli::failure::{Failure, Outcome};
-use storage::datadir;
+use cli::failure::Outcome;
+use storage::datadir::{self, DataDir};
 use storage::disk::{Disk as _, Real};
 use storage::wal;
 
 use crate::fail;
+use crate::files::io_failure;
 
-/// A directory being made. What was made is removed again unless [`Directory::publish`] is called.
+/// A data directory under construction. Dropping it without [`Directory::publish`] removes
+/// everything that was created.
 pub struct Directory {
     root: PathBuf,
     log: Log,
-    /// The directories above those under way that this made, outermost first.
+    /// The parent directories that had to be created, outermost first.
     parents: Vec<PathBuf>,
-    /// Whether those under way are this one's to remove.
-    under_way: bool,
+    /// Whether this run created the temporary directories, and so must remove them on failure.
+    is_building: bool,
 }
 
-/// Where the log is to be.
+/// The final location of the log.
 enum Log {
-    /// In the member's directory, by the rest of its path.
+    /// Inside `member/`, at this relative path.
     Inside(PathBuf),
     Elsewhere(PathBuf),
 }
@@ -49,7 +52,7 @@ impl Log {
         })
     }
 
-    /// The directory, if it is given its name for itself.
+    /// The log directory, if it lies outside `member/` and so needs a rename of its own.
     fn elsewhere(&self) -> Option<&Path> {
         match self {
             Self::Inside(_) => None,
@@ -58,13 +61,15 @@ impl Log {
     }
 }
 
-/// Fails unless a directory that `flag` names can be made, and its log; what an interrupted run has
-/// left there is for [`Directory::begin`] to report.
+/// Fails unless the data directory is missing or empty, and its log directory is missing. `flag` is
+/// the flag that names the data directory. The remains of an interrupted run pass this check, so
+/// that [`Directory::begin`] can explain them.
 ///
-/// *Contract.* The words of etcdutl's `snapshot restore`.
-pub(crate) fn check_free(flag: &str, root: &Path, wal: &Path) -> Outcome {
+/// *Contract.* The error texts of etcdutl's `snapshot restore`.
+pub(crate) fn check_free(flag: &str, dir: &DataDir) -> Outcome {
+    let (root, wal) = (dir.root(), dir.wal());
     let quoted = |path: &Path| go::quote(path.as_os_str().as_encoded_bytes());
-    if is_there(root) {
+    if exists(root) {
         let names = root.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>);
         match names.as_deref() {
             Ok([]) => {}
@@ -75,71 +80,68 @@ pub(crate) fn check_free(flag: &str, root: &Path, wal: &Path) -> Outcome {
             }
         }
     }
-    if is_there(wal) {
+    if exists(wal) {
         return Err(fail(format!("wal-dir {} exists", quoted(wal))));
     }
     Ok(())
 }
 
-fn is_there(path: &Path) -> bool {
+fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
-/// Names what was attempted on what.
-fn cannot(action: &str, path: &Path) -> impl FnOnce(io::Error) -> Failure + use<> {
-    let text = format!("cannot {action} {}", path.display());
-    move |error| fail(format!("{text}: {}", go::error_text(&error)))
-}
-
 impl Directory {
-    /// Begins to make the directory `root`, with the log at `wal`.
+    /// Starts to build the data directory `root`, whose log will be in `wal`.
     pub fn begin(root: &Path, wal: &Path) -> Outcome<Self> {
-        let log = Log::new(root, wal).map_err(cannot("find", wal))?;
+        let log = Log::new(root, wal).map_err(io_failure("cannot find", wal))?;
         if let Log::Inside(rest) = &log
             && (rest.as_os_str().is_empty() || rest.starts_with("snap"))
         {
-            return Err(fail(format!("wal-dir {} is where the database is to be", wal.display())));
+            return Err(fail(format!(
+                "wal-dir {} overlaps the directory of the database",
+                wal.display()
+            )));
         }
-        let mut this = Self { root: root.to_owned(), log, parents: Vec::new(), under_way: false };
+        let mut this = Self { root: root.to_owned(), log, parents: Vec::new(), is_building: false };
         this.create_parents(root)?;
         let (wal, snap) = (this.wal(), this.snap());
         let all = [this.member(), wal::temporary_dir(&wal), wal.clone()];
-        let left: Vec<&PathBuf> = all.iter().filter(|path| is_there(path)).collect();
+        let left: Vec<&PathBuf> = all.iter().filter(|path| exists(path)).collect();
         if !left.is_empty() {
-            return Err(fail(this.describe_left(&left)));
+            return Err(fail(this.describe_remains(&left)));
         }
-        this.under_way = true;
-        Real.create_dir_all(&snap).map_err(cannot("create", &snap))?;
+        this.is_building = true;
+        Real.create_dir_all(&snap).map_err(io_failure("cannot create", &snap))?;
         if let Some(parent) = wal.parent() {
             this.create_parents(parent)?;
         }
         Ok(this)
     }
 
-    /// What an interrupted run has left, and what to do. It is never gone on with: nothing shows
-    /// what of it is complete.
-    fn describe_left(&self, left: &[&PathBuf]) -> String {
+    /// The error text for the remains of an interrupted run. Such a run is never resumed, because
+    /// nothing shows which of its files are complete.
+    fn describe_remains(&self, left: &[&PathBuf]) -> String {
         let left: Vec<String> = left.iter().map(|path| path.display().to_string()).collect();
         let mut text = format!(
-            "{}: left by a run that was interrupted, or of one that still goes on; if none does, \
-             remove it and begin again",
+            "{}: left by a run that was interrupted or is still in progress; if no such process is \
+             running, remove it and try again",
             left.join(" and ")
         );
-        // The log has its name before the rest.
-        if let Some(log) = self.log.elsewhere().filter(|log| is_there(log)) {
-            let _ = write!(text, "; {} exists, too, and may be of that run", log.display());
+        // The log is renamed first, so the interrupted run may already have published it.
+        if let Some(log) = self.log.elsewhere().filter(|log| exists(log)) {
+            let _ = write!(text, "; {} also exists and may belong to that run", log.display());
         }
         text
     }
 
-    /// Creates a directory and those above it, and makes their names durable.
+    /// Creates a directory and its missing parents, and syncs each new directory entry.
     fn create_parents(&mut self, path: &Path) -> Outcome {
         let missing: Vec<&Path> = path
             .ancestors()
             .take_while(|path| !path.as_os_str().is_empty() && !path.exists())
             .collect();
         for path in missing.into_iter().rev() {
-            Real.create_dir_all(path).map_err(cannot("create", path))?;
+            Real.create_dir_all(path).map_err(io_failure("cannot create", path))?;
             self.parents.push(path.to_owned());
             sync_parent(path)?;
         }
@@ -150,12 +152,12 @@ impl Directory {
         self.root.join(datadir::UNFINISHED)
     }
 
-    /// Where the database and the snapshot file are made.
+    /// The temporary directory for the database and the snapshot file.
     pub fn snap(&self) -> PathBuf {
         self.member().join("snap")
     }
 
-    /// Where the log is made.
+    /// The temporary directory for the log.
     pub fn wal(&self) -> PathBuf {
         match &self.log {
             Log::Inside(rest) => self.member().join(rest),
@@ -167,59 +169,58 @@ impl Directory {
         }
     }
 
-    /// Gives everything its name. The files in it are synced, and the directories that hold them.
+    /// Renames the temporary directories to their final names. The caller must have synced the
+    /// files and the directories that contain them.
     pub fn publish(mut self) -> Outcome {
         let member = self.member();
-        Real.sync_dir(&member).map_err(cannot("sync", &member))?;
+        Real.sync_dir(&member).map_err(io_failure("cannot sync", &member))?;
         let name = self.root.join("member");
         let log = self.publish_log()?;
-        let renamed = log
-            .map_or(Ok(()), sync_parent)
-            .and_then(|()| Real.rename(&member, &name).map_err(cannot("rename", &member)));
+        let renamed = log.map_or(Ok(()), sync_parent).and_then(|()| {
+            Real.rename(&member, &name).map_err(io_failure("cannot rename", &member))
+        });
         if let Err(failure) = renamed {
             if let Some(log) = log {
                 let _ = fs::remove_dir_all(log);
             }
             return Err(failure);
         }
-        self.under_way = false;
+        self.is_building = false;
         self.parents.clear();
         sync_parent(&name)
     }
-}
 
-impl Directory {
-    /// Gives a log elsewhere its name, under which it is this one's. What is there after a failure
-    /// is another process's.
+    /// Renames a log outside `member/` to its final name, and returns that path. If the rename
+    /// fails, anything at that path belongs to another process and must not be removed.
     fn publish_log(&self) -> Outcome<Option<&Path>> {
         let Some(wal) = self.log.elsewhere() else { return Ok(None) };
         let made = self.wal();
-        Real.rename(&made, wal).map_err(cannot("rename", &made))?;
+        Real.rename(&made, wal).map_err(io_failure("cannot rename", &made))?;
         Ok(Some(wal))
     }
 }
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        // The failure that led here is the one to report.
-        if self.under_way {
+        // Cleanup errors are ignored, so that the original failure is reported.
+        if self.is_building {
             let wal = self.wal();
             for path in [self.member(), wal::temporary_dir(&wal), wal] {
                 let _ = fs::remove_dir_all(path);
             }
         }
         for parent in self.parents.iter().rev() {
-            // Not if something was put there meanwhile.
+            // This fails, as intended, if another process has put something into the directory.
             let _ = fs::remove_dir(parent);
         }
     }
 }
 
-/// Makes the name of a file or directory durable.
+/// Syncs the parent directory, which makes the name of `path` durable.
 fn sync_parent(path: &Path) -> Outcome {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
-    Real.sync_dir(parent).map_err(cannot("sync", parent))
+    Real.sync_dir(parent).map_err(io_failure("cannot sync", parent))
 }
 
 #[cfg(test)]
@@ -227,13 +228,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_foreign_log_stays() {
+    fn a_failed_publish_leaves_the_log_of_another_process() {
         let dir = tempfile::tempdir().unwrap();
         let (root, wal) = (dir.path().join("data"), dir.path().join("log"));
         let directory = Directory::begin(&root, &wal).unwrap();
         let made = directory.wal();
         fs::create_dir(&made).unwrap();
-        // It comes after it was looked for.
+        // Another process creates the log directory after the check.
         fs::create_dir(&wal).unwrap();
         fs::write(wal.join("0.wal"), "theirs").unwrap();
         let text = directory.publish().unwrap_err().text;
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_of_ours_goes_with_the_rest() {
+    fn a_failed_publish_removes_its_own_log() {
         let dir = tempfile::tempdir().unwrap();
         let (root, wal) = (dir.path().join("data"), dir.path().join("log"));
         let directory = Directory::begin(&root, &wal).unwrap();

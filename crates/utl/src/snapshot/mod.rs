@@ -1,6 +1,6 @@
-//! `snapshot status` and `snapshot restore`: looks at a snapshot file, and makes a member of it.
+//! `snapshot status` describes a snapshot file; `snapshot restore` builds a data directory from it.
 //!
-//! A snapshot file is a database, followed by the SHA-256 digest of it if a member has sent it.
+//! A snapshot file is a database. If a member sent it, the database's SHA-256 digest follows.
 
 mod cluster;
 mod directory;
@@ -14,13 +14,13 @@ use cli::command::Command;
 pub(super) use cluster::Cluster;
 pub use directory::Directory;
 pub(super) use directory::check_free;
-pub(super) use restore::{VERSION_MAX, damage_or};
-pub(crate) use status::old_status;
+pub(super) use restore::VERSION_MAX;
+pub(crate) use status::describe;
 pub(super) use status::{status, storage_version};
 
 pub(super) static SNAPSHOT: Command = Command {
     name: "snapshot",
-    short: "Manages etcd node snapshots",
+    short: "Check or restore a snapshot file",
     commands: &[&restore::RESTORE, &status::STATUS],
     ..Command::EMPTY
 };

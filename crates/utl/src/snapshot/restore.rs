@@ -1,21 +1,22 @@
-//! `snapshot restore`: makes the first state of a new cluster's member from a snapshot file.
+//! `snapshot restore`: builds the data directory of a new cluster's member from a snapshot file.
 //!
 //! ```text
-//!  FILE ─ digest, structure ─► a copy ─ members replaced, revision bumped ─► member/snap/db
-//!  flags ─► one conf change a member, a snapshot record ─► member/wal, member/snap/*.snap
+//!  FILE ─► copy and verify ─► replace the members, bump the revision ─► member/snap/db
+//!  flags ─► one conf change per member, a snapshot record ─► member/wal, member/snap/*.snap
 //! ```
 //!
 //! *Invariants.*
-//! 1. The snapshot file is only read, while no process writes it, and once: what is judged and
-//!    changed is the copy. A failure leaves nothing behind.
-//! 2. Every member that is restored with the same flags (but for its name) writes the same log.
+//! 1. The snapshot file is read once, under a lock that keeps writers out. Only the copy is
+//!    validated and changed. A failure leaves no files behind.
+//! 2. All members that are restored with the same cluster flags write the same log entries.
 //! 3. `index of the .snap file = snapshot record = consistent index = number of members`.
 //!
-//! *Contract.* `Restore` of `etcdutl/snapshot/v3_snapshot.go` of etcd v3.7. Stricter: rows of a
-//! version that no member of 3.7 starts on are refused here, and not at its start.
+//! *Contract.* `Restore` of `etcdutl/snapshot/v3_snapshot.go` of etcd v3.7. Unlike etcdutl, this
+//! command rejects a storage version that is too new, instead of leaving that to the member's
+//! start.
 
 use std::fs::File;
-use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{Read as _, Seek as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,8 +24,9 @@ use std::sync::Arc;
 use base::go;
 use base::{LogIndex, Revision};
 use bytes::Bytes;
+use cli::bar::{Bar, Unit};
 use cli::command::{Call, Command, Running};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::Outcome;
 use cli::flag::{Flag, Kind};
 use prost::Message as _;
 use proto::etcdserverpb::Metadata;
@@ -32,61 +34,85 @@ use proto::raftpb::{self, ConfState, HardState};
 use proto::walpb;
 use sha2::{Digest as _, Sha256};
 use storage::bolt::{self, Batch, Database, View};
+use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
 use storage::snap::{Document, DocumentMember, Snapshots, document};
 use storage::wal::{self, Wal};
 use store::identity::{FIRST_TERM, first_entries};
-use store::{Member, RevKey, Version, schema};
+use store::{RevKey, Version, schema};
+use telemetry::log::{self, Level};
 
 use super::cluster::Cluster;
 use super::directory::{Directory, check_free};
 use super::status::{status, storage_version};
-use crate::fail;
-use crate::files::{damage, lock_to_read, open_copy, path};
-use crate::log::{Field, info};
+use crate::files::{damage, data_dir, io_failure, lock_to_read, open_copy, path};
+use crate::{bad_args, fail, spinner};
 
 const LONG: &str = "\
-Restores a snapshot as the first state of a new cluster's member. Run it once for every member,
-with the same flags but for --name, --initial-advertise-peer-urls and the directories.
+Create the data directory of a new cluster's member from a snapshot.
 
-Give --bump-revision 1000000000 --mark-compacted if clients remember revisions, as Kubernetes does:
-its watch caches keep what they saw until a newer revision comes. After a restore revisions begin
-again at that of the snapshot, so that a controller may take old objects for current ones, and wait
-for changes that have been. With these flags every new revision is higher than all that were seen,
-and watches from older ones are told to list again. (1000000000 is 1000 changes a second for 11
-days: more than there were since the snapshot.)";
+Run this once for each member, with the same snapshot and the same flags except for --name,
+--initial-advertise-peer-urls and the directories.
 
-// Flags that 3.4's `etcdctl snapshot restore` has, too.
+Add --bump-revision 1000000000 --mark-compacted if clients remember revisions, as Kubernetes
+does. A restore sets the revision back to that of the snapshot, so watch caches would go on
+serving newer objects that no longer exist, and controllers would miss changes. With these
+flags, every new revision is higher than any that a client has seen, and older watches are told
+to list again. 1000000000 covers 1000 writes a second for 11 days; it must exceed the writes
+since the snapshot.";
+
+// These flags are shared with `etcdctl snapshot restore` of etcd 3.4.
+pub(crate) const DATA_DIR: Flag =
+    Flag::text("data-dir", "", "Data directory to create; NAME.etcd if omitted");
 pub(crate) const WAL_DIR: Flag =
-    Flag::text("wal-dir", "", "Path to the WAL directory (use --data-dir if none given)");
+    Flag::text("wal-dir", "", "WAL directory to create; inside the data directory if omitted");
 pub(crate) const INITIAL_CLUSTER: Flag = Flag::text(
     "initial-cluster",
     "default=http://localhost:2380",
-    "Initial cluster configuration for restore bootstrap",
+    "All members of the new cluster, as NAME=PEER-URL,...",
 );
 pub(crate) const INITIAL_CLUSTER_TOKEN: Flag = Flag::text(
     "initial-cluster-token",
     "etcd-cluster",
-    "Initial cluster token for the etcd cluster during restore bootstrap",
+    "Token from which the new IDs are derived; use the same one for all members",
 );
 pub(crate) const PEER_URLS: Flag = Flag::text(
     "initial-advertise-peer-urls",
     "http://localhost:2380",
-    "List of this member's peer URLs to advertise to the rest of the cluster",
+    "URLs at which other members will reach this one, separated by commas",
 );
-pub(crate) const NAME: Flag = Flag::text("name", "default", "Human-readable name for this member");
+pub(crate) const NAME: Flag =
+    Flag::text("name", "default", "Which member of --initial-cluster to restore");
 pub(crate) const SKIP_HASH_CHECK: Flag = Flag::bool(
     "skip-hash-check",
-    "Ignore snapshot integrity hash value (required if copied from data directory)",
+    "Do not verify the SHA-256 digest; needed for a copy of member/snap/db, which has none",
+);
+
+// These flags are shared with `rescue`.
+pub(crate) const BUMP_REVISION: Flag = Flag::new(
+    "bump-revision",
+    Kind::Uint,
+    "0",
+    "Add this number to the newest revision; needs --mark-compacted",
+);
+pub(crate) const MARK_COMPACTED: Flag = Flag::bool(
+    "mark-compacted",
+    "Compact the history up to the bumped revision; needs --bump-revision",
 );
 
 pub(super) static RESTORE: Command = Command {
     name: "restore",
     usage: "<filename> --data-dir {output dir} [options]",
-    short: "Restores an etcd member snapshot to an etcd directory",
+    short: "Create a member's data directory from a snapshot",
     long: LONG,
+    example: "\
+# Restore a one-member cluster
+{tool} snapshot restore backup.db --data-dir restored.etcd
+# Restore member m1 of a three-member cluster
+{tool} snapshot restore backup.db --name m1 --initial-advertise-peer-urls http://host1:2380 \\
+  --initial-cluster m1=http://host1:2380,m2=http://host2:2380,m3=http://host3:2380",
     flags: &[
-        Flag::text("data-dir", "", "Path to the output data directory"),
+        DATA_DIR,
         WAL_DIR,
         INITIAL_CLUSTER,
         INITIAL_CLUSTER_TOKEN,
@@ -97,44 +123,32 @@ pub(super) static RESTORE: Command = Command {
             "initial-memory-map-size",
             Kind::Uint,
             "10737418240",
-            "Initial memory map size of the database in bytes. It uses the default value if not \
-             defined or defined to 0",
+            "Accepted for compatibility; has no effect, because the database is not memory-mapped",
         ),
-        Flag::new(
-            "bump-revision",
-            Kind::Uint,
-            "0",
-            "How much to increase the latest revision after restore",
-        ),
-        Flag::bool(
-            "mark-compacted",
-            "Mark the latest revision after restore as the point of scheduled compaction \
-             (required if --bump-revision > 0, disallowed otherwise)",
-        ),
+        BUMP_REVISION,
+        MARK_COMPACTED,
     ],
     run: Some(run),
     ..Command::EMPTY
 };
 
-/// The newest version of rows that a member of this release starts on.
+/// The newest storage version that this release supports.
 pub(crate) const VERSION_MAX: (u64, u64) = base::etcd::LINE;
-/// The digest at the end of a snapshot file, and what the rest of it is a multiple of.
+/// A snapshot file with a digest is this much longer than a multiple of `SECTOR_BYTES`.
 const DIGEST_BYTES: u64 = 32;
 const SECTOR_BYTES: u64 = 512;
-/// What is copied at once.
+/// The size of the copy buffer.
 const COPY_BYTES: usize = 1 << 20;
 
 fn run(call: &mut Call) -> Running<'_> {
     Box::pin(async {
         let [file] = call.args.as_slice() else {
-            let reason = "snapshot restore requires exactly one argument";
-            return Err(Failure::new(failure::BAD_ARGS, reason));
+            return Err(bad_args("snapshot restore requires exactly one argument"));
         };
         let values = &call.values;
         let bump = values.uint("bump-revision");
         if (bump > 0) != values.bool("mark-compacted") {
-            let reason = "--mark-compacted required if --revision-bump > 0";
-            return Err(Failure::new(failure::BAD_ARGS, reason));
+            return Err(bad_args("--mark-compacted required if --revision-bump > 0"));
         }
         let name = values.text("name");
         let cluster = Cluster::read(
@@ -145,23 +159,19 @@ fn run(call: &mut Call) -> Running<'_> {
         )
         .map_err(fail)?;
         let root = match values.text("data-dir") {
-            "" => PathBuf::from(format!("{name}.etcd")),
-            given => PathBuf::from(given),
+            "" => &format!("{name}.etcd"),
+            given => given,
         };
-        let wal = match values.text("wal-dir") {
-            "" => root.join("member").join("wal"),
-            given => PathBuf::from(given),
-        };
-        check_free("data-dir", &root, &wal)?;
-        Restore { call, file: path(file), root, wal, cluster }.run(bump)
+        let dir = data_dir(root, values.text("wal-dir"));
+        check_free("data-dir", &dir)?;
+        Restore { call, file: path(file), dir, cluster }.run(bump)
     })
 }
 
 struct Restore<'a> {
     call: &'a Call,
     file: PathBuf,
-    root: PathBuf,
-    wal: PathBuf,
+    dir: DataDir,
     cluster: Cluster,
 }
 
@@ -169,7 +179,7 @@ impl Restore<'_> {
     fn run(&self, bump: u64) -> Outcome {
         self.log("restoring snapshot");
         let mut source = self.open_source()?;
-        let directory = Directory::begin(&self.root, &self.wal)?;
+        let directory = Directory::begin(self.dir.root(), self.dir.wal())?;
         let database = directory.snap().join("db");
         self.copy(&mut source, &database)?;
         drop(source);
@@ -182,42 +192,33 @@ impl Restore<'_> {
 
     #[track_caller]
     fn log(&self, message: &str) {
-        let text = |path: &Path| path.display().to_string();
-        let (file, wal, root) = (text(&self.file), text(&self.wal), text(&self.root));
-        let snap = text(&self.root.join("member").join("snap"));
-        let map_size = self.call.values.uint("initial-memory-map-size");
-        info(
-            message,
-            &[
-                ("path", Field::Text(&file)),
-                ("wal-dir", Field::Text(&wal)),
-                ("data-dir", Field::Text(&root)),
-                ("snap-dir", Field::Text(&snap)),
-                ("initial-memory-map-size", Field::Number(map_size.into())),
-            ],
-        );
+        log::tool(Level::Info, message)
+            .text("path", &self.file.display())
+            .text("wal-dir", &self.dir.wal().display())
+            .text("data-dir", &self.dir.root().display())
+            .text("snap-dir", &self.dir.snap().display())
+            .field("initial-memory-map-size", &self.call.values.uint("initial-memory-map-size"))
+            .emit();
     }
 
-    /// Opens the snapshot file, which must be long enough for a digest, and keeps writers out.
+    /// Opens the snapshot file, checks that it is long enough to hold a digest, and locks it
+    /// against writers.
     fn open_source(&self) -> Outcome<File> {
         let shown = self.file.display();
-        let doing = |action: &str, error: &std::io::Error| {
-            fail(format!("{action} {shown}: {}", go::error_text(error)))
-        };
-        let mut file = File::open(&self.file).map_err(|error| doing("open", &error))?;
-        let kind = file.metadata().map_err(|error| doing("stat", &error))?;
+        let mut file = File::open(&self.file).map_err(io_failure("open", &self.file))?;
+        let kind = file.metadata().map_err(io_failure("stat", &self.file))?;
         if kind.is_dir() {
             return Err(fail(format!("read {shown}: is a directory")));
         }
         if kind.len() < DIGEST_BYTES {
             return Err(fail(format!("seek {shown}: invalid argument")));
         }
-        file.seek(SeekFrom::Start(0)).map_err(|error| doing("seek", &error))?;
+        file.rewind().map_err(io_failure("seek", &self.file))?;
         lock_to_read(self.call, &file, &self.file)?;
         Ok(file)
     }
 
-    /// Copies the database in the file, and compares it with its digest.
+    /// Copies the database out of the snapshot file, and verifies its digest.
     fn copy(&self, source: &mut File, to: &Path) -> Outcome {
         let shown = self.file.display().to_string();
         let failed = |error: std::io::Error| {
@@ -234,6 +235,7 @@ impl Restore<'_> {
         let mut left = if has_digest { len - DIGEST_BYTES } else { len };
         let mut hash = Sha256::new();
         let mut buffer = vec![0; COPY_BYTES];
+        let progress = Bar::start(left, Unit::Bytes).with_label("Copying the snapshot");
         while left > 0 {
             let piece = usize::try_from(left).map_or(COPY_BYTES, |left| left.min(COPY_BYTES));
             let piece = &mut buffer[..piece];
@@ -241,6 +243,7 @@ impl Restore<'_> {
             hash.update(&*piece);
             copy.write_all(piece).map_err(failed)?;
             left -= piece.len() as u64;
+            progress.add(piece.len() as u64);
         }
         if has_digest && !skip {
             let mut expected = [0; DIGEST_BYTES as usize];
@@ -256,12 +259,12 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Makes the copied database that of a new cluster, by one commit.
+    /// Replaces the members in the copied database, and bumps its revision, in one commit.
     fn change_database(&self, path: &Path, bump: u64) -> Outcome {
-        // Damage is reported for the file that it came from.
+        // Errors name the snapshot file, not the temporary copy.
         let view = open_copy(path, &self.file)?;
         if self.call.values.bool("skip-hash-check") {
-            // No digest proves the rows.
+            // The digest was not verified, so validate every row instead.
             status(&view, &self.file)?;
         }
         let version = storage_version(&view, &self.file)?;
@@ -270,57 +273,65 @@ impl Restore<'_> {
         {
             let (file, (major, minor)) = (self.file.display(), VERSION_MAX);
             return Err(fail(format!(
-                "{file}: the snapshot has rows of version {version}, which members of {major}.{minor} \
-                 do not start on"
+                "{file}: storage version {version} is not supported; this release supports up to \
+                 {major}.{minor}"
             )));
         }
-        info("Trimming membership information from the backend...", &[]);
-        let batch = self.cluster.batch(&view, bump).map_err(damage_or(&self.file))?;
+        log::tool(Level::Info, "Trimming membership information from the backend...").emit();
+        let batch = self.cluster.batch(&view, &self.file, bump)?;
         drop(view);
-        let mut database = Database::open(&Real, path, bolt::Options::default()).map_err(damage)?;
-        database.commit(batch).map_err(damage)?;
-        Ok(())
+        let write = || Database::open(&Real, path, bolt::Options::default())?.commit(batch);
+        spinner("Writing the database", write).map(drop).map_err(damage)
     }
 }
 
 impl Cluster {
-    /// What is different in a new cluster.
-    pub(crate) fn batch(&self, view: &View, bump: u64) -> Result<Batch, Refused> {
+    /// The changes that turn the database in `view` into the first state of this cluster. `file` is
+    /// the path that errors name.
+    pub(crate) fn batch(&self, view: &View, file: &Path, bump: u64) -> Outcome<Batch> {
         let mut batch = Batch::default();
         for bucket in [schema::MEMBERS, schema::MEMBERS_REMOVED] {
             for row in view.scan(bucket, &[]) {
-                batch.delete(bucket, row?.0);
+                batch.delete(bucket, row.map_err(damage)?.0);
             }
         }
         for bucket in [schema::CLUSTER, schema::MEMBERS, schema::MEMBERS_REMOVED, schema::META] {
             batch.create_bucket(bucket);
         }
         if bump > 0 {
-            let latest = latest(view)?;
+            let latest = spinner("Finding the newest revision", || latest(view, file))?;
             let bumped = i64::try_from(bump).ok().and_then(|bump| latest.0.checked_add(bump));
-            // Others must be able to follow.
+            // Leave headroom so that later revisions cannot overflow an i64.
             let bumped = bumped.filter(|bumped| *bumped < i64::MAX / 2);
-            let bumped = bumped.ok_or(Refused::Bump(latest))?;
-            info(
-                "bumping latest revision",
-                &[
-                    ("latest-revision", Field::Number(latest.0.into())),
-                    ("bump-amount", Field::Number(bump.into())),
-                    ("new-latest-revision", Field::Number(bumped.into())),
-                ],
-            );
+            let bumped = bumped.ok_or_else(|| {
+                fail(format!(
+                    "--bump-revision is too large: added to the latest revision {latest}, it \
+                     leaves no room for later revisions"
+                ))
+            })?;
+            log::tool(Level::Info, "bumping latest revision")
+                .field("latest-revision", &latest.0)
+                .field("bump-amount", &bump)
+                .field("new-latest-revision", &bumped)
+                .emit();
             let at = Revision(bumped);
             let key = RevKey::first_of(at).encode(false);
             batch.create_bucket(schema::KEY);
             batch.put(schema::KEY, Bytes::copy_from_slice(key.as_ref()), Bytes::new());
-            info("marking revision compacted", &[("revision", Field::Number(bumped.into()))]);
+            log::tool(Level::Info, "marking revision compacted").field("revision", &bumped).emit();
             let name = schema::name(schema::SCHEDULED_COMPACT);
             batch.put(schema::META, name, schema::compaction(at));
         }
         for member in &self.members {
             let key = schema::member(member.id);
             batch.put(schema::MEMBERS, key, Bytes::from(member.to_json()));
-            self.log_member(member);
+            log::tool(Level::Info, "added member")
+                .text("cluster-id", &self.id)
+                .field("local-member-id", "0")
+                .text("added-peer-id", &member.id)
+                .field("added-peer-peer-urls", &member.peer_urls)
+                .field("added-peer-is-learner", &false)
+                .emit();
         }
         for (name, value) in schema::applied(self.commit(), FIRST_TERM) {
             batch.put(schema::META, name, value);
@@ -328,26 +339,12 @@ impl Cluster {
         Ok(batch)
     }
 
-    fn log_member(&self, member: &Member) {
-        let (cluster, id) = (self.id.to_string(), member.id.to_string());
-        info(
-            "added member",
-            &[
-                ("cluster-id", Field::Text(&cluster)),
-                ("local-member-id", Field::Text("0")),
-                ("added-peer-id", Field::Text(&id)),
-                ("added-peer-peer-urls", Field::List(&member.peer_urls)),
-                ("added-peer-is-learner", Field::Flag(false)),
-            ],
-        );
-    }
-
-    /// The index of the last entry: there is one for each member.
+    /// The index of the last log entry. The new log has one entry for each member.
     fn commit(&self) -> LogIndex {
         LogIndex(self.members.len() as u64)
     }
 
-    /// Writes the log and the snapshot file that it begins with.
+    /// Writes the new member's log, and the snapshot file from which the log starts.
     pub(crate) fn write_log(&self, directory: &Directory) -> Outcome {
         let disk: Arc<dyn Disk> = Arc::new(Real);
         let ids: Vec<u64> = self.members.iter().map(|member| member.id.get()).collect();
@@ -380,7 +377,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The members, in the form that etcd 3.6 starts from.
+    /// The member list as a v2 store document, which etcd 3.6 reads from the snapshot file at
+    /// startup.
     fn document(&self) -> Bytes {
         let members = self.members.iter().map(|member| DocumentMember {
             id: member.id,
@@ -396,43 +394,16 @@ impl Cluster {
     }
 }
 
-/// The newest revision in a database; 0 for none.
-fn latest(view: &View) -> Result<Revision, Refused> {
+/// The newest revision in a database, or 0 if it has no keys.
+fn latest(view: &View, file: &Path) -> Outcome<Revision> {
     let mut rows = view.scan(schema::KEY, &[]);
     let mut latest = Revision(0);
-    while let Some((name, _)) = rows.next_row()? {
-        let (at, _) =
-            RevKey::decode(name).ok_or_else(|| Refused::RowName(Bytes::copy_from_slice(name)))?;
+    while let Some((name, _)) = rows.next_row().map_err(damage)? {
+        let Some((at, _)) = RevKey::decode(name) else {
+            let (file, name) = (file.display(), name.escape_ascii());
+            return Err(fail(format!("{file}: bucket key, row {name}: not a revision")));
+        };
         latest = latest.max(at.main);
     }
     Ok(latest)
-}
-
-/// Why a database cannot be made that of a new cluster.
-pub(crate) enum Refused {
-    Database(bolt::Error),
-    RowName(Bytes),
-    Bump(Revision),
-}
-
-impl From<bolt::Error> for Refused {
-    fn from(error: bolt::Error) -> Self {
-        Self::Database(error)
-    }
-}
-
-/// The failure, reported for that file.
-pub(crate) fn damage_or(file: &Path) -> impl FnOnce(Refused) -> Failure + use<> {
-    let file = file.display().to_string();
-    move |refused| match refused {
-        Refused::Database(error) => damage(error),
-        Refused::RowName(name) => {
-            let name = name.escape_ascii();
-            fail(format!("{file}: bucket key, row {name}: not a revision"))
-        }
-        Refused::Bump(latest) => fail(format!(
-            "--bump-revision is too large: the latest revision is {latest}, and others must be \
-             able to follow"
-        )),
-    }
 }

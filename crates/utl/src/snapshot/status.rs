@@ -1,6 +1,6 @@
-//! `snapshot status`: what a snapshot file, or the database of a member that does not run, holds.
+//! `snapshot status`: summarizes a snapshot file, or the database of a stopped member.
 //!
-//! *Invariants.* The file is only read, all of it: what is damaged in its structure is found.
+//! *Invariants.* The file is never written. All of it is read, so any structural damage is found.
 //!
 //! *Contract.* `Status` of `etcdutl/snapshot/v3_snapshot.go` of etcd v3.7.
 
@@ -8,67 +8,55 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use base::go;
-use cli::command::{Call, Command, Running};
-use cli::failure::{self, Failure, Outcome};
+use cli::bar::{Bar, Unit};
+use cli::command::{Call, Command};
+use cli::failure::Outcome;
 use cli::output::{Format, print, unsupported};
 use cli::table::{ascii_table, table};
 use storage::bolt::View;
 use store::mvcc::Parts;
 use store::{RevKey, Version, schema};
 
-use crate::fail;
 use crate::files::{check_exists, damage, open_to_read, path};
+use crate::{bad_args, fail};
 
 pub(super) static STATUS: Command = Command {
     name: "status",
     usage: "<filename>",
-    short: "Gets backend snapshot status of a given file",
-    run: Some(run),
+    short: "Check a snapshot file and print its hash, revision, key count, size and version",
+    example: "{tool} snapshot status backup.db -w table",
+    run: Some(|call| Box::pin(async { print(describe(call, false)?.as_bytes()) })),
     ..Command::EMPTY
 };
 
-fn run(call: &mut Call) -> Running<'_> {
-    Box::pin(async {
-        let (status, format) = read(call)?;
-        print(status.render(format)?.as_bytes())
-    })
-}
-
-/// What the file holds that is the only argument, and the format in which to print it.
-fn read(call: &Call) -> Outcome<(Status, Format)> {
+/// Reads the file named by the only argument, and formats its status. `is_legacy` selects the
+/// output of etcdctl 3.5: the key count includes the rows of all buckets, and there is no version.
+pub(crate) fn describe(call: &Call, is_legacy: bool) -> Outcome<String> {
     let [file] = call.args.as_slice() else {
-        let reason = "snapshot status requires exactly one argument";
-        return Err(Failure::new(failure::BAD_ARGS, reason));
+        return Err(bad_args("snapshot status requires exactly one argument"));
     };
     let file = path(file);
     check_exists(&file)?;
     let format = Format::of(&call.values)?;
-    Ok((status(&open_to_read(call, &file)?, &file)?, format))
+    status(&open_to_read(call, &file).map_err(damage)?, &file)?.render(format, is_legacy)
 }
 
-/// The same in the form that etcdctl had up to 3.5: the keys are all rows of all buckets, and there
-/// is no version.
-pub(crate) fn old_status(call: &Call) -> Outcome<String> {
-    let (status, format) = read(call)?;
-    status.render_old(format)
-}
-
-/// What is reported about a snapshot.
+/// The summary of a snapshot.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Status {
-    /// CRC-32C of all rows.
+    /// The CRC-32C of all bucket names and rows.
     pub(crate) hash: u32,
     pub(crate) revision: i64,
-    /// Keys that are not deleted.
+    /// The number of live keys.
     pub(crate) keys: usize,
-    /// Rows of all buckets.
+    /// The number of rows in all buckets.
     rows: usize,
     bytes: u64,
-    /// The version of the rows; empty before 3.6.
+    /// The storage version; empty if the database was written by etcd 3.5 or older.
     version: String,
 }
 
-/// Reads all rows of a file.
+/// Reads and validates every row of a database. `file` is the path that errors name.
 pub(crate) fn status(view: &View, file: &Path) -> Outcome<Status> {
     let mut status = Status {
         hash: 0,
@@ -79,6 +67,7 @@ pub(crate) fn status(view: &View, file: &Path) -> Outcome<Status> {
         version: storage_version(view, file)?,
     };
     let mut keys: HashSet<Vec<u8>> = HashSet::new();
+    let progress = Bar::start(0, Unit::Pieces).with_label("Checking the rows");
     for bucket in view.buckets().map_err(damage)? {
         status.hash = crc32c::crc32c_append(status.hash, &bucket);
         let mut rows = view.scan(&bucket, &[]);
@@ -88,13 +77,17 @@ pub(crate) fn status(view: &View, file: &Path) -> Outcome<Status> {
                 let (bucket, name) = (bucket.escape_ascii(), name.escape_ascii());
                 fail(format!("{}: bucket {bucket}, row {name}: {what}", file.display()))
             };
-            // Pages may be intact, and at each other's position.
+            // Two intact pages that were swapped on disk show up only as rows out of order.
             if name <= before.as_slice() {
-                return Err(wrong("it does not come after the one before it"));
+                return Err(wrong("the row is out of order"));
             }
             before.clear();
             before.extend_from_slice(name);
             status.rows += 1;
+            // Updating the bar for every row would slow the scan down.
+            if status.rows.is_multiple_of(1024) {
+                progress.add(1024);
+            }
             status.hash = crc32c::crc32c_append(status.hash, name);
             status.hash = crc32c::crc32c_append(status.hash, row);
             if bucket == schema::KEY {
@@ -114,7 +107,7 @@ pub(crate) fn status(view: &View, file: &Path) -> Outcome<Status> {
     Ok(status)
 }
 
-/// The version that the rows have, or nothing.
+/// The storage version of a database, or an empty string if none is recorded.
 pub(crate) fn storage_version(view: &View, file: &Path) -> Outcome<String> {
     let row = view.get(schema::META, schema::STORAGE_VERSION).map_err(damage)?;
     let Some(row) = row else { return Ok(String::new()) };
@@ -128,50 +121,34 @@ pub(crate) fn storage_version(view: &View, file: &Path) -> Outcome<String> {
 }
 
 impl Status {
-    fn render(&self, format: Format) -> Outcome<String> {
-        let Self { hash, revision, keys, bytes, version, .. } = self;
-        let row = || {
-            let size = go::human_bytes(*bytes);
-            vec![format!("{hash:x}"), revision.to_string(), keys.to_string(), size]
-        };
+    fn render(&self, format: Format, is_legacy: bool) -> Outcome<String> {
+        const COLUMNS: [&str; 5] = ["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"];
+        let Self { hash, revision, bytes, .. } = self;
+        let (keys, version) =
+            if is_legacy { (self.rows, None) } else { (self.keys, Some(&self.version)) };
+        let size = go::human_bytes(*bytes);
+        let mut row = vec![format!("{hash:x}"), revision.to_string(), keys.to_string(), size];
+        row.extend(version.cloned());
         Ok(match format {
-            Format::Simple => format!("{}, {version}\n", row().join(", ")),
+            Format::Simple => row.join(", ") + "\n",
             Format::Json => {
                 let mut out = format!(
                     "{{\"hash\":{hash},\"revision\":{revision},\"totalKey\":{keys},\
-                     \"totalSize\":{bytes},\"version\":"
+                     \"totalSize\":{bytes}"
                 );
-                go::json_string(&mut out, version);
+                if let Some(version) = version {
+                    out.push_str(",\"version\":");
+                    go::json_string(&mut out, version);
+                }
                 out + "}\n"
             }
             Format::Fields => format!(
                 "\"Hash\" : {hash}\n\"Revision\" : {revision}\n\"Keys\" : {keys}\n\
-                 \"Size\" : {bytes}\n\"Version\" : {version}\n"
+                 \"Size\" : {bytes}\n{}",
+                version.map_or(String::new(), |version| format!("\"Version\" : {version}\n"))
             ),
-            Format::Table => {
-                let mut row = row();
-                row.push(version.clone());
-                table(&["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"], &[row])
-            }
-            Format::Protobuf => return Err(unsupported("protobuf")),
-        })
-    }
-
-    fn render_old(&self, format: Format) -> Outcome<String> {
-        let Self { hash, revision, rows, bytes, .. } = self;
-        let size = go::human_bytes(*bytes);
-        let row = vec![format!("{hash:x}"), revision.to_string(), rows.to_string(), size];
-        Ok(match format {
-            Format::Simple => row.join(", ") + "\n",
-            Format::Json => format!(
-                "{{\"hash\":{hash},\"revision\":{revision},\"totalKey\":{rows},\
-                 \"totalSize\":{bytes}}}\n"
-            ),
-            Format::Fields => format!(
-                "\"Hash\" : {hash}\n\"Revision\" : {revision}\n\"Keys\" : {rows}\n\
-                 \"Size\" : {bytes}\n"
-            ),
-            Format::Table => ascii_table(&["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE"], &[row]),
+            Format::Table if is_legacy => ascii_table(&COLUMNS[..4], &[row]),
+            Format::Table => table(&COLUMNS, &[row]),
             Format::Protobuf => return Err(unsupported("protobuf")),
         })
     }

@@ -1,4 +1,4 @@
-//! Restores and looks at snapshots, complete ones and others.
+//! Tests of `snapshot restore` and `snapshot status` on intact and on damaged snapshots.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ use crate::tests::{
     OLD, REVISION, call, contents, data_dir, database, refused, set_version, snapshot,
 };
 
-/// The peer URL of a member of the new cluster, and the flag that names all of them.
+/// The peer URL of member `b`. `CLUSTER` lists both members of the new cluster.
 const URL: &str = "http://10.0.0.2:2380";
 const CLUSTER: &str = "--initial-cluster=a=http://10.0.0.1:2380,b=http://10.0.0.2:2380";
 
@@ -31,7 +31,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn a_restored_member_has_the_rows_and_is_of_a_new_cluster() {
+fn a_restored_member_has_the_data_and_a_new_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let file = snapshot(&database(&SimDisk::new(0), Path::new("/db")), dir.path());
     let data = dir.path().join("x/data");
@@ -56,7 +56,7 @@ fn a_restored_member_has_the_rows_and_is_of_a_new_cluster() {
     let index = view.get(schema::META, schema::CONSISTENT_INDEX).unwrap().unwrap();
     assert_eq!(schema::read_number(&index), Some(2));
 
-    // The log leads to the same members, and begins with the snapshot.
+    // The log adds the same members, and has a record of the snapshot.
     let records = wal::snapshots(&Real, &log).unwrap();
     let at = records.last().unwrap();
     assert_eq!((at.index(), at.term()), (2, 1));
@@ -100,7 +100,7 @@ fn the_log_may_be_elsewhere_and_revisions_may_jump() {
 }
 
 #[test]
-fn the_log_may_be_anywhere_but_in_the_way() {
+fn the_log_directory_must_not_overlap_the_database() {
     let dir = tempfile::tempdir().unwrap();
     let file = snapshot(&database(&SimDisk::new(0), Path::new("/db")), dir.path());
     for (wal, fits) in [
@@ -120,7 +120,7 @@ fn the_log_may_be_anywhere_but_in_the_way() {
             open(&data.join("member/snap/db"));
             std::fs::remove_dir_all(&data).unwrap();
         } else {
-            assert!(refused(&line).ends_with("is where the database is to be"));
+            assert!(refused(&line).ends_with("overlaps the directory of the database"));
             assert!(!data.exists());
         }
     }
@@ -163,7 +163,7 @@ fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
         ("text", &[skip], "text: damaged at byte 16: not a database"),
         ("data", &[skip], "is a directory"),
         ("nosuch", &[], "nosuch: no such file or directory"),
-        (text(&newer), &[], "the snapshot has rows of version 3.8.0, which members of 3.7 do not"),
+        (text(&newer), &[], "version 3.8.0 is not supported; this release supports up to 3.7"),
         (text(&file), &[bump, mark], "--bump-revision is too large"),
         (text(&file), &["--name=x"], "couldn't find local name \"x\""),
     ] {
@@ -188,7 +188,7 @@ fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
 }
 
 #[test]
-fn what_an_interrupted_restore_has_left_is_reported_and_stays() {
+fn the_remains_of_an_interrupted_restore_are_reported_and_not_removed() {
     let dir = tempfile::tempdir().unwrap();
     let file = snapshot(&database(&SimDisk::new(0), Path::new("/db")), dir.path());
     let (data, log) = (dir.path().join("data"), dir.path().join("log"));
@@ -205,15 +205,15 @@ fn what_an_interrupted_restore_has_left_is_reported_and_stays() {
     };
     make(&half.join("snap"));
     let alone = refused_with("/data/member.tmp: left by a run that was interrupted");
-    assert!(alone.ends_with("remove it and begin again"), "{alone}");
+    assert!(alone.ends_with("remove it and try again"), "{alone}");
     make(&other);
     refused_with("/data/member.tmp and /log.restored: left by a run");
-    // Killed between the two renames.
+    // Simulate a run that was killed between the two renames.
     std::fs::remove_dir(&other).unwrap();
     make(&log);
     let both = refused_with("/data/member.tmp: left by a run");
-    assert!(both.ends_with("; /log exists, too, and may be of that run"), "{both}");
-    // Beside anything else it is a directory like any other.
+    assert!(both.ends_with("; /log also exists and may belong to that run"), "{both}");
+    // If the directory contains anything else, it is rejected as not empty.
     make(&data.join("member"));
     refused_with("data-dir \"/data\" not empty or could not be read");
 }
@@ -260,7 +260,7 @@ fn a_source_that_is_written_is_not_copied_until_it_is_complete() {
     });
 }
 
-/// Damage is reported in one line, or does not matter; the file stays as it is.
+/// Damage is either harmless or reported in one line. The file is never written.
 #[test]
 fn damaged_snapshots_are_refused_or_read() {
     let disk = SimDisk::new(0);
@@ -270,7 +270,7 @@ fn damaged_snapshots_are_refused_or_read() {
         let mut bytes = image.clone();
         match u.ratio(1, 3)? {
             true => mutate(u, &mut bytes)?,
-            // Within one page, so that most of the file is as it was.
+            // Damage a single page, so that most of the file stays valid.
             false => {
                 let pages = bytes.len() / 4096;
                 let at = int(u)? as usize % pages * 4096;
@@ -305,11 +305,11 @@ fn damaged_snapshots_are_refused_or_read() {
 }
 
 #[test]
-fn pages_at_each_others_position_are_noticed() {
+fn swapped_pages_are_detected() {
     let disk = SimDisk::new(0);
     let image = database(&disk, Path::new("/db")).view().image();
     let mut bytes = image.read_at(0, image.len() as usize).unwrap().to_vec();
-    // The leaves that hold rows of revisions, by their first row.
+    // Recognize the leaf pages of the key bucket by their first row, which is a revision.
     let leaf = |page: usize| {
         let page = &bytes[page * 4096..];
         let (flags, row) = (page[8], 16 + usize::from(page[20]) + usize::from(page[21]) * 256);
@@ -331,12 +331,12 @@ fn pages_at_each_others_position_are_noticed() {
     let (file, new) = (dir.path().join("file"), dir.path().join("new"));
     std::fs::write(&file, bytes).unwrap();
     let line = ["snapshot", "restore", text(&file), "--skip-hash-check", "--data-dir", text(&new)];
-    assert!(refused(&line).ends_with("it does not come after the one before it"));
+    assert!(refused(&line).ends_with("the row is out of order"));
     assert!(!new.exists());
 }
 
 #[test]
-fn a_member_of_before_is_gone_from_its_database() {
+fn restore_removes_the_old_members() {
     let dir = tempfile::tempdir().unwrap();
     let file = snapshot(&database(&SimDisk::new(0), Path::new("/db")), dir.path());
     let data = dir.path().join("data");

@@ -1,8 +1,8 @@
-//! Every command with inputs that are damaged in every way that has a name: one clear line, an exit
-//! code, and nothing is written.
+//! Runs every command on each known kind of damage. The command must print one clear line, exit
+//! with an error, and write nothing.
 //!
-//! *Absent.* Values that are another value than was written: only the digest of a snapshot
-//! or the checksums of a member show them ([`super::sums`]).
+//! *Absent.* Changed values in well-formed rows. Only a snapshot's digest or a member's checksums
+//! reveal those: see [`super::sums`].
 
 use std::path::{Path, PathBuf};
 
@@ -14,10 +14,10 @@ use store::mvcc::Parts;
 use store::{RevKey, schema};
 
 use super::{call, database, refused, set_version};
-use crate::rescue::tests::{COMPLETE, segments, traces};
+use crate::rescue::tests::{COMPLETE, file_states, segments};
 
 const PAGE: usize = 4096;
-/// Where a meta page has its magic, its freelist, its high-water mark and its checksum.
+/// The offsets of the magic number, freelist, high-water mark and checksum in a meta page.
 const MAGIC: usize = 16;
 const FREELIST: usize = 48;
 const HIGH_WATER: usize = 56;
@@ -27,7 +27,7 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap())
 }
 
-/// Makes the checksum of a meta page right again.
+/// Recomputes the checksum of a meta page.
 fn seal(bytes: &mut [u8], slot: usize) {
     let meta = &bytes[slot * PAGE + MAGIC..slot * PAGE + CHECKSUM];
     let sum = meta.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -36,8 +36,8 @@ fn seal(bytes: &mut [u8], slot: usize) {
     bytes[slot * PAGE + CHECKSUM..slot * PAGE + CHECKSUM + 8].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// A database with pages of every kind: branches, leaves, a long row, and a list of free pages as
-/// bbolt writes it where etcd does not forbid it.
+/// Builds a database with every kind of page: branch, leaf, overflow and freelist. bbolt writes a
+/// freelist page unless etcd turns that off.
 fn every_kind(dir: &Path) -> Vec<u8> {
     let path = dir.join("all");
     let mut all: Database = database(&Real, &path);
@@ -73,7 +73,7 @@ fn every_kind(dir: &Path) -> Vec<u8> {
     bytes
 }
 
-/// The first page of each kind that the newest state uses.
+/// Finds one page of each kind that is reachable from the newest meta page.
 fn pages(bytes: &[u8]) -> Vec<(&'static str, usize)> {
     let of = |flags: u8, overflows: bool| {
         (2..bytes.len() / PAGE)
@@ -94,7 +94,8 @@ fn pages(bytes: &[u8]) -> Vec<(&'static str, usize)> {
     ]
 }
 
-/// Whether a changed page is noticed: it belongs to the newest state.
+/// Whether a page is reachable from the newest meta page, judged by whether damage to it is
+/// detected.
 fn used(bytes: &[u8], page: usize) -> bool {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
@@ -104,7 +105,8 @@ fn used(bytes: &[u8], page: usize) -> bool {
     storage::bolt::View::open(&Real, &path, 1 << 20).is_err()
 }
 
-/// Everything that reads a database is called on one, alone and in a directory without a log.
+/// Checks that every command rejects this database, as a file and in a data directory without a
+/// log.
 fn refused_by_all(dir: &Path, bytes: &[u8], what: &str) {
     let data = dir.join("case");
     let file = data.join("member/snap/db");
@@ -112,7 +114,7 @@ fn refused_by_all(dir: &Path, bytes: &[u8], what: &str) {
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
     std::fs::write(&file, bytes).unwrap();
     let (file, data) = (file.to_str().unwrap(), data.to_str().unwrap());
-    let before = traces(dir);
+    let before = file_states(dir);
     let new = dir.join("new").to_str().unwrap().to_owned();
     for line in [
         &["snapshot", "status", file][..],
@@ -126,14 +128,14 @@ fn refused_by_all(dir: &Path, bytes: &[u8], what: &str) {
         let reason = failure.reason();
         assert!(reason.contains(file), "{what}: {line:?}: {reason}");
         assert_eq!(reason.lines().count(), 1, "{what}: {line:?}: {reason}");
-        assert!(traces(dir) == before, "{what}: {line:?} has changed something");
+        assert!(file_states(dir) == before, "{what}: {line:?} has changed something");
     }
-    // These print what they found on stdout as well.
+    // `rescue` and `inspect` report the damage on stdout.
     let failure = call(&["rescue", data, "--output-dir", &new]).expect_err(what);
     assert!(failure.reason().starts_with("nothing can be rescued"), "{}", failure.reason());
     let failure = call(&["inspect", data]).expect_err(what);
     assert_eq!((failure.code, failure.text.as_str()), (1, ""), "{what}");
-    assert!(traces(dir) == before, "{what}: something was changed");
+    assert!(file_states(dir) == before, "{what}: something was changed");
 }
 
 #[test]
@@ -141,14 +143,14 @@ fn a_bit_in_the_head_of_a_page_of_any_kind_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let complete = every_kind(dir.path());
     for (kind, page) in pages(&complete) {
-        // Its number, its kind, how many rows, how long.
+        // Damage the page ID, the flags and the overflow count in turn.
         for (at, bit) in [(0, 1), (8, 0x40), (13, 0x10)] {
             let mut bytes = complete.clone();
             bytes[page * PAGE + at] ^= bit;
             refused_by_all(dir.path(), &bytes, &format!("{kind} page {page}, byte {at}"));
         }
     }
-    // Rows that lie outside of their page, or where others are.
+    // Damage a row's offset, so that it points outside its page.
     for (kind, page) in &pages(&complete)[..2] {
         let mut bytes = complete.clone();
         bytes[page * PAGE + 16 + if *kind == "branch" { 3 } else { 7 }] ^= 0x10;
@@ -169,7 +171,7 @@ fn one_meta_page_may_be_lost_and_not_both() {
         bytes[PAGE + at] ^= 0x20;
         refused_by_all(dir.path(), &bytes, what);
     }
-    // A state of pages that are not there.
+    // Both meta pages claim more pages than the file has.
     let mut bytes = complete;
     for slot in 0..2 {
         bytes[slot * PAGE + HIGH_WATER + 1] ^= 0x10;
@@ -179,7 +181,7 @@ fn one_meta_page_may_be_lost_and_not_both() {
 }
 
 #[test]
-fn what_is_cut_or_no_database_of_etcds_is_reported() {
+fn truncated_and_foreign_files_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let complete = every_kind(dir.path());
     for len in [32, 100, PAGE, 2 * PAGE, complete.len() / 2, complete.len() - PAGE] {
@@ -198,13 +200,13 @@ fn a_snapshot_with_a_wrong_digest_is_not_restored() {
     let file = dir.path().join("file");
     std::fs::write(&file, bytes).unwrap();
     let (file, new) = (file.to_str().unwrap(), dir.path().join("new"));
-    let before = traces(dir.path());
+    let before = file_states(dir.path());
     let reason = refused(&["snapshot", "restore", file, "--data-dir", new.to_str().unwrap()]);
     assert!(reason.starts_with("expected sha256 [7 7 "), "{reason}");
-    assert!(traces(dir.path()) == before);
+    assert!(file_states(dir.path()) == before);
 }
 
-/// A directory that something is wrong with, and the commands that must report it.
+/// A way to break a data directory, and the error that each command must report for it.
 struct Wrong {
     what: &'static str,
     make: fn(&Path),
@@ -223,21 +225,21 @@ fn set(data: &Path, version: &str) {
 fn directories_that_are_wrong_are_reported() {
     let cases = [
         Wrong {
-            what: "rows of a version from the future",
+            what: "a newer storage version",
             make: |data| set(data, "3.8.0"),
             reasons: &[
                 ("migrate", "version \"3.8.0\" is not supported"),
-                ("restore", "rows of version 3.8.0"),
-                ("rescue", "rows of version 3.8.0"),
+                ("restore", "storage version 3.8.0 is not supported"),
+                ("rescue", "storage version 3.8.0 is not supported"),
             ],
         },
         Wrong {
-            what: "rows of another major version",
+            what: "another major storage version",
             make: |data| set(data, "4.8.0"),
             reasons: &[
                 ("migrate", "changing major storage version is not supported"),
-                ("restore", "rows of version 4.8.0"),
-                ("rescue", "rows of version 4.8.0"),
+                ("restore", "storage version 4.8.0 is not supported"),
+                ("rescue", "storage version 4.8.0 is not supported"),
             ],
         },
         Wrong {
@@ -276,7 +278,7 @@ fn directories_that_are_wrong_are_reported() {
             ],
         },
         Wrong {
-            what: "nothing of etcd's",
+            what: "no member directory",
             make: |data| {
                 std::fs::remove_dir_all(data.join("member")).unwrap();
                 std::fs::write(data.join("file"), "something").unwrap();
@@ -296,7 +298,7 @@ fn directories_that_are_wrong_are_reported() {
         let (file, new) = (data.join("member/snap/db"), dir.path().join("new"));
         let text = |path: &PathBuf| path.to_str().unwrap().to_owned();
         let (file, new, data) = (text(&file), text(&new), text(&data));
-        let before = traces(dir.path());
+        let before = file_states(dir.path());
         for (command, expected) in reasons {
             let line = match *command {
                 "migrate" => vec!["migrate", "--data-dir", &data, "--target-version=3.6"],
@@ -312,7 +314,7 @@ fn directories_that_are_wrong_are_reported() {
             let reason = refused(&line);
             assert!(reason.contains(expected), "{what}: {line:?}: {reason}");
             assert!(reason.lines().count() <= 1, "{what}: {line:?}: {reason}");
-            assert!(traces(dir.path()) == before, "{what}: {line:?} has changed something");
+            assert!(file_states(dir.path()) == before, "{what}: {line:?} has changed something");
         }
     }
 }

@@ -1,33 +1,24 @@
-//! Almost valid directories and files. How to run these for longer, and a failure again: see the
-//! crate `fuzz`.
+//! Fuzzes the commands with slightly damaged data directories. The crate `fuzz` explains how to run
+//! longer and how to reproduce a failure.
 
 use std::path::{Path, PathBuf};
 
-use cli::command::{self, Call, Parsed};
 use cli::failure::Failure;
 use fuzz::{Result, Unstructured, Verdict, fuzz, int, mutate};
 
-use super::{call, contents};
-use crate::rescue::tests::{COMPLETE, Left, Trace, traces};
-use crate::{ROOT, inspect, rescue};
+use super::{call, contents, parsed};
+use crate::rescue::tests::{COMPLETE, FileState, Remains, file_states};
+use crate::{inspect, rescue};
 
 const PAGE: usize = 4096;
 
-/// A call of a command, which is not run.
-fn parsed(words: &[&str]) -> Call {
-    let line: Vec<Vec<u8>> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-    let (path, args) = command::find(&ROOT, line.clone()).unwrap();
-    let Ok(Parsed::Call(call)) = command::parse(&path, line, args) else { panic!("not a call") };
-    call
-}
-
-/// What is refused is reported in one line.
+/// Checks that a failure is reported as one `Error:` line.
 fn check(failure: &Failure, what: &str) {
     assert!(failure.text.starts_with("Error: "), "{what}: {}", failure.text);
     assert_eq!(failure.text.lines().count(), 1, "{what}: {}", failure.text);
 }
 
-/// Damages one file of a directory: a byte here and there, or within one page.
+/// Damages one file: mutates a few bytes anywhere, truncates it, or mutates a single page.
 fn damage(u: &mut Unstructured<'_>, files: &[(PathBuf, Vec<u8>)]) -> Result<PathBuf> {
     let (path, complete) = &files[u.choose_index(files.len())?];
     let mut bytes = complete.clone();
@@ -48,16 +39,16 @@ fn damage(u: &mut Unstructured<'_>, files: &[(PathBuf, Vec<u8>)]) -> Result<Path
     Ok(path.clone())
 }
 
-/// A directory that was complete, with its files.
+/// Creates an intact data directory, and returns its path and its files.
 fn source(dir: &Path) -> (PathBuf, Vec<(PathBuf, Vec<u8>)>) {
-    // The log goes on from the database, and from nothing else.
-    let left = Left { log: 70, commit: 65, database: 50, snapshot: 45, ..COMPLETE };
+    // The log starts after a snapshot, so it is useless without the database.
+    let left = Remains { log: 70, commit: 65, database: 50, snapshot: 45, ..COMPLETE };
     let made = left.make(&dir.join("old"));
     let files = contents(made.root()).into_iter().filter(|(path, _)| path.is_file());
     (made.root().to_owned(), files.collect())
 }
 
-/// Whatever is damaged is reported, and nothing is written where it was found.
+/// Damage is reported, and the damaged directory is never written.
 #[test]
 fn damaged_directories_are_reported_and_left_alone() {
     let dir = tempfile::tempdir().unwrap();
@@ -67,7 +58,7 @@ fn damaged_directories_are_reported_and_left_alone() {
     let inspecting = parsed(&["inspect", old]);
     let rescuing = [
         parsed(&["rescue", old, &output]),
-        // Most of them, since making a directory takes time.
+        // Most rounds use the dry run, because writing a directory is slow.
         parsed(&["rescue", old, "--dry-run"]),
     ];
     let database = Path::new(old).join("member/snap/db");
@@ -75,10 +66,11 @@ fn damaged_directories_are_reported_and_left_alone() {
     fuzz("directories of utl", |u| {
         let mut changed = damage(u, &files)?;
         if u.arbitrary()? {
-            // The database and the log may go together: then nothing is left.
+            // Damaging two files can hit both the database and the log, which leaves nothing to
+            // rescue.
             changed = damage(u, &files)?;
         }
-        let before = traces(Path::new(old));
+        let before = file_states(Path::new(old));
         match inspect::inspect(&inspecting, Path::new(old)) {
             Ok(report) => {
                 assert!(report.damage.iter().all(|line| line.lines().count() == 1));
@@ -88,7 +80,7 @@ fn damaged_directories_are_reported_and_left_alone() {
         let dry = u.ratio(5, 6)?;
         let verdict = match rescue::rescue(&rescuing[usize::from(dry)]) {
             Ok((report, ended)) => {
-                assert!(report.text().is_ascii());
+                assert!(report.to_string().is_ascii());
                 if let Err(failure) = &ended {
                     check(failure, "rescue");
                 }
@@ -102,12 +94,12 @@ fn damaged_directories_are_reported_and_left_alone() {
             }
         };
         if new.exists() {
-            // What was made is complete.
+            // The rescued directory must be free of damage.
             let report = inspect::inspect(&inspecting, &new).unwrap();
             assert_eq!(report.damage, Vec::<String>::new());
             std::fs::remove_dir_all(&new).unwrap();
         }
-        assert!(traces(Path::new(old)) == before, "{} was changed", changed.display());
+        assert!(file_states(Path::new(old)) == before, "{} was changed", changed.display());
         let restored = format!("--data-dir={}", new.display());
         let line = match u.int_in_range(0..=11)? {
             0 => &["migrate", "--data-dir", old, "--target-version=3.6"][..],
@@ -119,12 +111,13 @@ fn damaged_directories_are_reported_and_left_alone() {
             if let Err(failure) = call(line) {
                 check(&failure, command);
                 assert!(!new.exists());
-                // A file beside the database has come and gone.
-                let files = |mut all: Vec<Trace>| {
+                // Compare files only: a temporary file may have changed its directory's
+                // modification time.
+                let files = |mut all: Vec<FileState>| {
                     all.retain(|(path, ..)| path.is_file());
                     all
                 };
-                let after = files(traces(Path::new(old)));
+                let after = files(file_states(Path::new(old)));
                 assert!(after == files(before), "{line:?} has left something");
             } else if new.exists() {
                 std::fs::remove_dir_all(&new).unwrap();

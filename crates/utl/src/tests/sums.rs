@@ -1,4 +1,5 @@
-//! Every command compares the database of a member with its checksums, and keeps them in force.
+//! Tests that every command verifies a member's database against its checksums, and keeps the
+//! checksums valid.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,17 +9,17 @@ use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
 
 use super::{call, refused};
-use crate::rescue::tests::{COMPLETE, Left, traces};
+use crate::rescue::tests::{COMPLETE, Remains, file_states};
 
 const MISMATCH: &str = "the checksum of page";
 
-/// Text in a leaf of the keys, and in the root page, which has the members.
+/// `VALUE` occurs in a leaf of the key bucket. `MEMBER_URL` occurs in the root page.
 const VALUE: &[u8] = b"value 199 of";
 const MEMBER_URL: &[u8] = b"0.0.2:2380";
 
-/// The directory of a member with checksums. Its log does not reach back to the first entry.
+/// Creates a data directory with checksums, whose log starts after a snapshot.
 fn member(root: &Path) -> DataDir {
-    let dir = Left { snapshot: 150, ..COMPLETE }.make(&root.join("data"));
+    let dir = Remains { snapshot: 150, ..COMPLETE }.make(&root.join("data"));
     let disk: Arc<dyn Disk> = Arc::new(Real);
     let database = Database::open_with_sums(&disk, &dir.database(), dir.sums(), Options::default());
     database.unwrap().write_again().unwrap();
@@ -42,7 +43,7 @@ fn no_command_reads_or_copies_a_flipped_bit() {
         flip(&dir, text);
         let (file, new) = (dir.database(), root.path().join("new"));
         let [file, new, data] = [&file, &new, dir.root()].map(|path| path.to_str().unwrap());
-        let before = traces(root.path());
+        let before = file_states(root.path());
         let lines: [&[&str]; 7] = [
             &["defrag", "--data-dir", data],
             &["migrate", "--data-dir", data, "--target-version=3.6", "--force"],
@@ -56,11 +57,11 @@ fn no_command_reads_or_copies_a_flipped_bit() {
             let reason = refused(line);
             assert!(reason.contains(MISMATCH), "{line:?}: {reason}");
         }
-        // These two report the damage on their standard output.
+        // `inspect` and `rescue` report the damage on stdout.
         let reports: [&[&str]; 2] = [&["inspect", file], &["rescue", data, "--dry-run"]];
         reports.into_iter().for_each(|line| drop(refused(line)));
-        assert!(traces(root.path()) == before);
-        // Without the checksums the data is taken as it is.
+        assert!(file_states(root.path()) == before);
+        // Without the checksum file, the flipped bit goes unnoticed.
         std::fs::remove_file(dir.sums()).unwrap();
         reports.into_iter().for_each(|line| call(line).unwrap());
     }
@@ -75,7 +76,7 @@ fn commands_that_write_keep_the_checksums_in_force() {
         let mut database = Database::open(&Real, &dir.database(), Options::default()).unwrap();
         let mut batch = storage::bolt::Batch::default();
         super::set_version(&mut batch, "3.7.0");
-        // As etcd does, this changes the database and leaves the checksums behind.
+        // Change the database without updating the checksums, as etcd would.
         database.commit(batch).unwrap();
         drop(database);
         call(&[command, &["--data-dir", dir.root().to_str().unwrap()]].concat()).unwrap();

@@ -1,64 +1,69 @@
-//! `v2-to-v3`: makes keys of v3 out of those of the v2 API.
+//! `v2-to-v3`: converts the keys of the v2 API into v3 keys.
 
-use std::time::SystemTime;
+use std::sync::Arc;
+
+use base::time::Timestamp;
 
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
-use cli::output;
+use storage::disk::Disk;
 use store::v2::{Census, Made, ToV3};
 use worker::bootstrap::Role;
 
-use super::{DATA_DIR, START, WAL_DIR, open};
+use super::{DATA_DIR, START, WAL_DIR, open, try_then_run};
 use crate::fail;
 
 const LONG: &str = "\
-Makes keys of v3 out of the keys of the v2 API in the directory of a member that does not run: one of
-etcd 2.3 to 3.5, or of Quorate with --enable-v2. /a/b becomes PREFIX/a/b with the same value, and with
-a lease if it expires. Directories, and users and roles of the v2 API, have no counterpart and are left
-out. Afterwards nothing of the v2 API is left in the directory, and etcd of this version starts on it.
+Convert the v2 keys in a stopped member's data directory to v3 keys.
 
-Copy the directory first. A run that was interrupted is finished by the next one.
+The directory may come from etcd 2.3 to 3.5, or from Quorate with --enable-v2. The key /a/b
+becomes PREFIX/a/b with the same value, and gets a lease if it has a TTL. Directories, users and
+roles of the v2 API have no v3 equivalent and are dropped. Afterwards the directory has no v2
+data, and both Quorate and the matching etcd release can open it.
 
-Of a cluster of several members, stop all, run this with --force-new-cluster on one, start that, and
-add the others again with empty directories: they get the new keys from it.";
+Back up the directory first. If the command is interrupted, run it again. If it rejects the
+directory, nothing has changed.
+
+For a cluster of several members: stop all of them, run this with --force-new-cluster on one,
+start that member, and add the others again with empty directories. etcdutl does not have this
+command.";
 
 pub(crate) static V2_TO_V3: Command = Command {
     name: "v2-to-v3",
-    hidden: true,
-    short: "Makes keys of v3 out of those of the v2 API",
+    short: "Convert the v2 keys in a data directory to v3 keys",
     long: LONG,
+    example: "{tool} v2-to-v3 --data-dir default.etcd --prefix /v2",
     flags: &[
         DATA_DIR,
         WAL_DIR,
-        Flag::text("prefix", "", "What the names of the new keys begin with"),
-        Flag::bool("no-ttl", "Leave out keys that expire"),
-        Flag::bool("force-new-cluster", "Make the member a cluster of its own"),
+        Flag::text("prefix", "", "Text to put before the name of each converted key"),
+        Flag::bool("no-ttl", "Drop the keys that have a TTL"),
+        Flag::bool("force-new-cluster", "Remove all other members from the cluster"),
     ],
-    run: Some(|call| Box::pin(async { export(call) })),
+    run: Some(|call| Box::pin(async { try_then_run(call, export) })),
     ..Command::EMPTY
 };
 
-fn export(call: &Call) -> Outcome {
+fn export(call: &Call, disk: Arc<dyn Disk>) -> Outcome<String> {
     let is_forced = call.values.bool("force-new-cluster");
     let role = if is_forced { Role::Leaver } else { Role::Tool };
-    let mut opened = open(call, role, true)?;
+    let mut opened = open(call, &disk, role, true)?;
     let shared = opened.store.handle();
     let members = shared.members().len();
     if !is_forced && members > 1 {
         return Err(fail(format!(
-            "{} is of a cluster of {members} members, who would differ afterwards: stop all of \
-             them, and give --force-new-cluster for one",
+            "{} belongs to a cluster of {members} members, whose data would diverge; stop all of \
+             them, and convert one with --force-new-cluster",
             call.values.text("data-dir")
         )));
     }
     let how = ToV3 {
         prefix: call.values.text("prefix").to_owned().into(),
-        time: now(),
+        time: i64::try_from(Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX),
         takes_expiring: !call.values.bool("no-ttl"),
     };
-    // Before the first change: after a failure here the directory still works with the etcd that
-    // was there.
+    // Look for name conflicts before the import, after which the old etcd cannot use the directory.
     opened.catch_up(START).map_err(fail)?;
     opened.store.check_v3(opened.old_keys(), &how).map_err(fail)?;
     if is_forced {
@@ -78,11 +83,5 @@ fn export(call: &Call) -> Outcome {
     if !users.is_empty() {
         text += &format!("left out of the v2 API: {users}\n");
     }
-    output::print(text.as_bytes())
-}
-
-/// Nanoseconds since 1970.
-fn now() -> i64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)
+    Ok(text)
 }

@@ -1,56 +1,62 @@
-//! Leads directories away from the v2 API: `v2-to-v3` and `native-exit`.
+//! `v2-to-v3` and `native-exit`: the commands that remove the v2 API from a data directory.
 //!
 //! ```text
-//!  directory ─► opened as by a start ─► all applied, log begins behind it ─► one commit
+//!  open as a member would ─► apply the log, record a snapshot after it ─► one final commit
 //! ```
 //!
-//! *Invariants.* Before the last commit the directory is one that Quorate starts on, with all that
-//! it had; after it one that etcd starts on, too. A run that was killed is finished by another.
+//! *Invariants.*
+//! 1. Until the final commit, Quorate can start on the directory with all its data. After the
+//!    commit, etcd can too. Running the command again completes a run that was killed.
+//! 2. A rejected command changes no byte of the directory. Opening a directory already writes to
+//!    it, so each command first runs on an [`Overlay`], which holds all writes in memory.
 //!
-//! *Absent.* Members that run: the locks of log and database keep both from the same directory.
+//! *Absent.* Support for running members: the locks on the log and the database keep the tool out.
 
 mod exit;
 mod export;
+mod overlay;
 
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
 
 use base::Moment;
 use cli::command::Call;
 use cli::failure::Outcome;
 use cli::flag::Flag;
-use storage::datadir::DataDir;
+use cli::output::print;
 use storage::disk::{Disk, Real};
 use storage::{bolt, wal};
 use store::StoreOptions;
 use worker::bootstrap::{self, FileOptions, Identity, Opened, Role, StartError};
 
-use super::fail;
-use super::files::{LOCK_RETRY, check_exists};
-use super::snapshot::VERSION_MAX;
+use crate::files::{check_exists, data_dir, retry_while_locked};
+use crate::snapshot::VERSION_MAX;
+use crate::{fail, spinner};
+use overlay::Overlay;
 
 pub(super) use exit::NATIVE_EXIT;
 pub(super) use export::V2_TO_V3;
 
-const DATA_DIR: Flag = Flag::text("data-dir", "", "Path to the data directory").required();
-const WAL_DIR: Flag =
-    Flag::text("wal-dir", "", "Path to the WAL directory (use --data-dir if none given)");
+const DATA_DIR: Flag =
+    Flag::text("data-dir", "", "Data directory of the stopped member (required)").required();
+pub(super) const WAL_DIR: Flag =
+    Flag::text("wal-dir", "", "WAL directory of the member, if it is outside the data directory");
 
-/// When leases begin, and everything else that a start takes from the clock.
+/// The time given to the store. Its value does not matter, because no lease expires in a tool.
 const START: Moment = Moment::from_nanos(0);
 
-/// Opens the directory that the flags name, as a member does that starts on it. `serves_v2` is
-/// whether to take up what an older etcd has left.
-fn open(call: &Call, role: Role, serves_v2: bool) -> Outcome<Opened> {
-    let mut dir = DataDir::new(call.values.text("data-dir"));
-    let wal = call.values.text("wal-dir");
-    if !wal.is_empty() {
-        dir = dir.with_wal(PathBuf::from(wal));
-    }
+/// Runs `command` on an overlay and, only if that succeeds, on the real disk. Prints the text that
+/// the real run returns.
+fn try_then_run(call: &Call, command: fn(&Call, Arc<dyn Disk>) -> Outcome<String>) -> Outcome {
+    spinner("Checking the directory", || command(call, Arc::new(Overlay::default())))?;
+    print(spinner("Converting the directory", || command(call, Arc::new(Real)))?.as_bytes())
+}
+
+/// Opens the data directory on `disk` as a starting member would. With `serves_v2`, the v2 keys
+/// left by an older etcd are imported instead of rejected.
+fn open(call: &Call, disk: &Arc<dyn Disk>, role: Role, serves_v2: bool) -> Outcome<Opened> {
+    let dir = data_dir(call.values.text("data-dir"), call.values.text("wal-dir"));
     check_exists(dir.root())?;
     check_exists(dir.wal())?;
-    let disk: Arc<dyn Disk> = Arc::new(Real);
     let options = FileOptions {
         wal: wal::Options { segment_bytes: wal::SEGMENT_BYTES, sync: true },
         database: bolt::Options::default(),
@@ -62,18 +68,8 @@ fn open(call: &Call, role: Role, serves_v2: bool) -> Outcome<Opened> {
         serves_v2,
         ..StoreOptions::default()
     };
-    let (lock_timeout, start) = (call.values.duration("timeout"), Instant::now());
-    loop {
-        match bootstrap::open(&disk, &dir, &options, store, START, role) {
-            Err(error)
-                if is_locked(&error)
-                    && (lock_timeout.is_zero() || start.elapsed() < lock_timeout) =>
-            {
-                std::thread::sleep(LOCK_RETRY);
-            }
-            opened => return opened.map_err(fail),
-        }
-    }
+    let open = || bootstrap::open(disk, &dir, &options, store, START, role);
+    retry_while_locked(call, is_locked, open).map_err(fail)
 }
 
 fn is_locked(error: &StartError) -> bool {
