@@ -13,7 +13,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// benchmarkTool builds etcd's load generator once, and returns its path.
+// benchmarkTool builds etcd's load generator once and returns its path.
 var benchmarkTool = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(harness.Root(), "bin", "benchmark")
 	build := exec.Command("go", "build", "-ldflags=-w", "-o", path, "./cmd/benchmark")
@@ -31,7 +31,7 @@ var (
 	benchmarkRest = regexp.MustCompile(`[\d.]*\d([µm]?s\b| [kM]?B\b)?`)
 )
 
-// benchmarkFlags lists the flags in a help text with their types and defaults.
+// benchmarkFlags maps each flag in a help text to its type and default.
 func benchmarkFlags(help string) map[string]string {
 	flags := map[string]string{}
 	for _, found := range benchmarkFlag.FindAllStringSubmatch(help, -1) {
@@ -40,8 +40,7 @@ func benchmarkFlags(help string) map[string]string {
 	return flags
 }
 
-// benchmarkShape is an output without its numbers and without the rows of its histograms, and how many
-// requests those count.
+// benchmarkShape returns the output without its numbers and histogram rows, and the number of requests in those rows.
 func benchmarkShape(out string) (string, int) {
 	count := 0
 	for _, row := range benchmarkRow.FindAllStringSubmatch(out, -1) {
@@ -50,12 +49,12 @@ func benchmarkShape(out string) (string, int) {
 	}
 	var lines []string
 	for line := range strings.Lines(benchmarkRow.ReplaceAllString(out, "")) {
-		// Which percentiles there are depends on the number of requests, and on latencies of zero. A line of
-		// the storage's log is none of the tool's.
+		// Skip percentiles, because which ones are printed depends on the number of requests and on zero latencies.
+		// Skip the JSON log lines of etcd's storage layer too.
 		if strings.Contains(line, "% in ") || strings.HasPrefix(line, "{") {
 			continue
 		}
-		// A run may last into another second, which has a line of its own.
+		// --sample prints one line for each second, and the number of seconds varies, so collapse those lines.
 		line = benchmarkRest.ReplaceAllString(line, "N")
 		if n := len(lines); !strings.HasPrefix(line, "N,") || lines[n-1] != line {
 			lines = append(lines, line)
@@ -64,7 +63,7 @@ func benchmarkShape(out string) (string, int) {
 	return strings.Join(lines, ""), count
 }
 
-// benchmarkRun returns what one of the two tools prints.
+// benchmarkRun runs a tool that must succeed, and returns its stdout.
 func benchmarkRun(t *testing.T, program string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(program, args...)
@@ -78,7 +77,7 @@ func benchmarkRun(t *testing.T, program string, args ...string) string {
 	return string(out)
 }
 
-// benchmarkTools are the paths of etcd's tool and of our binary.
+// benchmarkTools returns the paths of etcd's tool and of the Quorate binary.
 func benchmarkTools(t *testing.T) (theirs, ours string) {
 	t.Helper()
 	tools := ownTools(t)
@@ -89,8 +88,8 @@ func benchmarkTools(t *testing.T) (theirs, ours string) {
 	return theirs, tools.Ours
 }
 
-// TestBenchmarkFlags: each command of `quorate bench` has the flags of etcd's `benchmark`, with their types
-// and defaults.
+// TestBenchmarkFlags checks that each command of `quorate bench` has the flags of etcd's `benchmark`, with the same
+// types and defaults.
 func TestBenchmarkFlags(t *testing.T) {
 	t.Parallel()
 	theirs, ours := benchmarkTools(t)
@@ -111,15 +110,15 @@ func TestBenchmarkFlags(t *testing.T) {
 	}
 }
 
-// TestBenchmark runs each command of etcd's `benchmark` and of `quorate bench` against one member: lines and
-// the number of measurements are the same.
+// TestBenchmark runs each command of etcd's `benchmark` and of `quorate bench` against one member, and compares the
+// layout of the output and the number of measurements.
 func TestBenchmark(t *testing.T) {
 	t.Parallel()
 	theirs, ours := benchmarkTools(t)
 	m := harness.Launch(t, harness.Ours)
 	for _, one := range []struct {
 		line  string
-		count int // of measurements; -1: it is another one each time
+		count int // The number of measurements, or -1 if it varies.
 	}{
 		{"put --total=100 --clients=20 --conns=3 --key-space-size=50 --sequential-keys --sample", 100},
 		{"put --total=60 --rate=2000 --check-hashkv --val-size=100000 --clients=5", 60},
@@ -148,7 +147,7 @@ func TestBenchmark(t *testing.T) {
 			t.Errorf("%s: etcd's tool has %d measurements, ours %d", one.line, expected, count)
 		}
 	}
-	// What etcd's tool does not have.
+	// etcd's tool has no `kubernetes` command, so this one is only checked for errors.
 	args := []string{"bench", "kubernetes", "--nodes=20", "--duration=300ms", "--json", "--endpoints=" + m.Endpoint()}
 	var object struct {
 		Results []struct {
@@ -166,7 +165,7 @@ func TestBenchmark(t *testing.T) {
 	}
 }
 
-// TestBenchmarkMembers: with --auto-sync-interval one endpoint is enough for a load on all members.
+// TestBenchmarkMembers checks that --auto-sync-interval spreads the load over all members from a single endpoint.
 func TestBenchmarkMembers(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, mix("QQQ").kinds())

@@ -1,136 +1,96 @@
-//! Counts latencies in bounded memory, whatever their number.
+//! Records any number of latencies in bounded memory, in an HDR histogram.
 //!
-//! ```text
-//!  nanoseconds   0 .. 511 | 512 .. 1023 | 1024 .. 2047 | ...
-//!  one bucket    1 ns     | 2 ns        | 4 ns         | ...     256 buckets an octave
-//! ```
-//!
-//! *Invariants.* A quantile is off by less than one part in 256. Number, sum, least and greatest
-//! are exact.
+//! *Invariants.* A percentile is off by at most one part in 256. The count, the mean, the standard
+//! deviation, the minimum and the maximum are exact, because they do not come from the buckets.
 
 use std::time::Duration;
 
-/// Each octave has two to the power of this many buckets.
-const PRECISION: u32 = 8;
-/// Latencies from here on (73 minutes) share the last bucket.
-const NANOS_MAX: u64 = (1 << 42) - 1;
-const BUCKETS: usize = bucket_of(NANOS_MAX) + 1;
+/// The precision of the buckets in decimal digits. A third digit would need eight times the memory,
+/// and every connection has its own histograms.
+const DIGITS: u8 = 2;
+/// Latencies above this (73 minutes) are counted in the last bucket.
+const NANOS_MAX: u64 = 1 << 42;
 
-/// The distribution of latencies.
+/// A distribution of latencies. They are stored in nanoseconds and returned in seconds.
 #[derive(Debug, Clone)]
 pub(crate) struct Histogram {
-    buckets: Box<[u64]>,
-    count: u64,
-    least: u64,
-    greatest: u64,
+    buckets: hdrhistogram::Histogram<u64>,
+    min: u64,
+    max: u64,
     sum: f64,
     sum_of_squares: f64,
 }
 
 impl Default for Histogram {
     fn default() -> Histogram {
-        Histogram {
-            buckets: vec![0; BUCKETS].into(),
-            count: 0,
-            least: u64::MAX,
-            greatest: 0,
-            sum: 0.0,
-            sum_of_squares: 0.0,
-        }
+        let buckets = hdrhistogram::Histogram::new_with_max(NANOS_MAX, DIGITS);
+        let buckets = buckets.expect("the constant bounds are valid");
+        Histogram { buckets, min: u64::MAX, max: 0, sum: 0.0, sum_of_squares: 0.0 }
     }
-}
-
-const fn bucket_of(nanos: u64) -> usize {
-    let octave = (u64::BITS - 1 - PRECISION).saturating_sub((nanos | 1).leading_zeros());
-    ((octave as usize) << PRECISION) + (nanos >> octave) as usize
-}
-
-/// The middle of a bucket.
-fn nanos_of(bucket: usize) -> u64 {
-    let octave = (bucket >> PRECISION).saturating_sub(1);
-    let first = ((bucket - (octave << PRECISION)) as u64) << octave;
-    first + ((1 << octave) >> 1)
 }
 
 impl Histogram {
-    /// Counts a latency.
     pub(crate) fn add(&mut self, latency: Duration) {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
-        self.buckets[bucket_of(nanos.min(NANOS_MAX))] += 1;
-        self.count += 1;
-        self.least = self.least.min(nanos);
-        self.greatest = self.greatest.max(nanos);
-        let nanos = nanos as f64;
-        self.sum += nanos;
-        self.sum_of_squares += nanos * nanos;
+        self.buckets.saturating_record(nanos);
+        (self.min, self.max) = (self.min.min(nanos), self.max.max(nanos));
+        self.sum += nanos as f64;
+        self.sum_of_squares += (nanos as f64).powi(2);
     }
 
-    /// Counts what another one has counted.
+    /// Adds all latencies of `other`.
     pub(crate) fn merge(&mut self, other: &Histogram) {
-        for (bucket, more) in self.buckets.iter_mut().zip(&other.buckets) {
-            *bucket += more;
-        }
-        self.count += other.count;
-        self.least = self.least.min(other.least);
-        self.greatest = self.greatest.max(other.greatest);
+        self.buckets.add(&other.buckets).expect("all histograms have the same bounds");
+        (self.min, self.max) = (self.min.min(other.min), self.max.max(other.max));
         self.sum += other.sum;
         self.sum_of_squares += other.sum_of_squares;
     }
 
     pub(crate) fn count(&self) -> u64 {
-        self.count
+        self.buckets.len()
     }
 
-    /// The least latency in seconds; 0 without any.
+    /// The lowest latency, or 0 if there is none.
     pub(crate) fn fastest(&self) -> f64 {
-        if self.count == 0 { 0.0 } else { seconds(self.least) }
+        self.min.min(self.max) as f64 / 1e9
     }
 
-    /// The greatest latency in seconds.
     pub(crate) fn slowest(&self) -> f64 {
-        seconds(self.greatest)
+        self.max as f64 / 1e9
     }
 
-    /// The mean in seconds.
     pub(crate) fn average(&self) -> f64 {
-        self.sum / self.count.max(1) as f64 / 1e9
+        self.sum / self.count().max(1) as f64 / 1e9
     }
 
-    /// The standard deviation in seconds.
+    /// The standard deviation.
     pub(crate) fn deviation(&self) -> f64 {
-        let count = self.count.max(1) as f64;
-        let mean = self.sum / count;
-        (self.sum_of_squares / count - mean * mean).max(0.0).sqrt() / 1e9
+        let mean_square = self.sum_of_squares / self.count().max(1) as f64 / 1e18;
+        (mean_square - self.average().powi(2)).max(0.0).sqrt()
     }
 
-    /// The latency in seconds that `percent` of all are not above. None where there are too few to
-    /// have one: 99.9 % need a thousand.
+    /// A percentile as etcd's tool defines it: the first latency with `percent` of all latencies
+    /// sorted before it. `None` if there are too few: the 99.9th percentile needs a thousand.
     pub(crate) fn percentile(&self, percent: f64) -> Option<f64> {
-        // Rounding must not make 99.9 % of a thousand 999.0000000001.
-        let rank = (percent * self.count as f64 / 100.0 - 1e-6).ceil().max(0.0) as u64;
-        if rank >= self.count {
-            return None;
-        }
-        let mut below = 0;
+        // Subtract a little, so that a rounding error cannot lift 999 to 999.0000000001.
+        let rank = (percent * self.count() as f64 / 100.0 - 1e-6).ceil().max(0.0) as u64;
+        let mut seen = 0;
         self.each().find_map(|(latency, count)| {
-            below += count;
-            (below > rank).then_some(latency)
+            seen += count;
+            (seen > rank).then_some(latency)
         })
     }
 
-    /// The latencies that occurred, in seconds, ascending, with their numbers.
+    /// The latency and the count of each non-empty bucket, in ascending order.
     pub(crate) fn each(&self) -> impl Iterator<Item = (f64, u64)> {
-        let used = self.buckets.iter().enumerate().filter(|(_, count)| **count > 0);
-        let least = bucket_of(self.least.min(NANOS_MAX));
-        used.map(move |(bucket, count)| {
-            let nanos = if bucket == least { self.least } else { nanos_of(bucket) };
-            (seconds(nanos.min(self.greatest)), *count)
+        self.buckets.iter_recorded().map(|bucket| {
+            // Report the middle of a bucket, but never a value outside the exact extremes.
+            let middle = self.buckets.median_equivalent(bucket.value_iterated_to());
+            let is_first = self.buckets.equivalent(middle, self.min);
+            let nanos = if is_first { self.min } else { middle.min(self.max) };
+            (nanos as f64 / 1e9, bucket.count_at_value())
         })
     }
-}
-
-fn seconds(nanos: u64) -> f64 {
-    nanos as f64 / 1e9
 }
 
 #[cfg(test)]
@@ -139,14 +99,12 @@ mod tests {
     use base::Rng;
 
     #[test]
-    fn every_latency_has_a_bucket_near_it() {
-        let near = |nanos| nanos_of(bucket_of(nanos)).abs_diff(nanos) <= nanos >> PRECISION;
-        for nanos in 1..5000 {
-            let step = bucket_of(nanos) - bucket_of(nanos - 1);
-            assert!(step <= 1 && near(nanos), "{nanos}");
-        }
-        assert!((12..42).all(|bit| near((1 << bit) - 1) && near(1 << bit)));
-        assert_eq!(bucket_of(NANOS_MAX), BUCKETS - 1);
+    fn extreme_latencies_are_counted() {
+        let mut histogram = Histogram::default();
+        histogram.add(Duration::ZERO);
+        histogram.add(Duration::from_secs(100_000));
+        assert_eq!(histogram.count(), 2);
+        assert_eq!((histogram.fastest(), histogram.slowest()), (0.0, 100_000.0));
     }
 
     #[test]
@@ -156,7 +114,7 @@ mod tests {
             let mut parts = [Histogram::default(), Histogram::default()];
             let mut sorted = Vec::new();
             for _ in 0..count {
-                // Each octave from a microsecond to some seconds is as likely as the others.
+                // Spread the latencies evenly over the powers of two from 1 µs to a few seconds.
                 let octave = rng.below(22);
                 let nanos = 1000 + rng.below(1000 << octave);
                 parts[(nanos % 2) as usize].add(Duration::from_nanos(nanos));

@@ -1,15 +1,15 @@
-//! `quorate bench`: generates load and measures it, in the words of etcd's `benchmark`.
+//! `quorate bench`: generates load and measures it. It replaces etcd's `benchmark` tool.
 //!
 //! ```text
-//!  flags ─► a command ─► load ─► client: one thread a core, few system calls  ─┬─► tally ─► report
+//!  flags ─► a command ─► load ─► client: one thread per core, batched I/O     ─┬─► tally ─► report
 //!                           └──► crate `rpc`: watchers, locks                  ─┘
 //! ```
 //!
-//! *Invariants.* The generator costs a fraction of what the server does, so that it can load one
-//! from the same machine. Latencies are counted in bounded memory. With a rate they count from when
-//! a request was due.
+//! *Invariants.* The generator uses a fraction of the server's CPU time, so both can run on one
+//! machine. Latencies are recorded in bounded memory. With a rate limit, latency is measured from
+//! the time a request was due.
 //!
-//! *Absent.* Checks of what the server returns: those are `compat/`'s and the simulator's.
+//! *Absent.* Validation of responses: `compat/` and the simulator do that.
 //!
 //! *Contract.* `tools/benchmark` and `pkg/report` of etcd v3.7: flags, defaults and output.
 
@@ -21,7 +21,6 @@ mod histogram;
 mod kubernetes;
 mod load;
 mod pace;
-mod progress;
 mod report;
 mod tally;
 mod template;
@@ -34,10 +33,18 @@ use cli::{completion, tool};
 
 static ROOT: Command = Command {
     name: "benchmark",
-    short: "A low-level benchmark tool for etcd3",
-    long: "benchmark generates load for members of Quorate or etcd, and measures it.\n\nWithout \
-           --rate each client sends its next request when it has a response. With --rate requests\n\
-           are due at that rate, and latency counts from then on, whether the server keeps up or not.",
+    short: "Generate load for Quorate or etcd, and measure throughput and latency",
+    long: "\
+Generate load for Quorate or etcd, and measure throughput and latency.
+
+Without --rate, each client sends its next request as soon as it has the previous response. With
+--rate, requests are due on a fixed schedule and latency is measured from the due time, so a
+server that stalls cannot hide it.",
+    example: "\
+# Write throughput with 100 clients
+{tool} put --clients 100 --conns 10 --total 100000
+# Read latency at 1000 requests a second
+{tool} range foo --rate 1000 --endpoints 127.0.0.1:2379",
     style: Style::Plain,
     inherited: &global::FLAGS,
     commands: &[
@@ -60,7 +67,7 @@ static ROOT: Command = Command {
     ..Command::EMPTY
 };
 
-/// Runs the command that `args` (without the program's name) mean, and returns the exit code.
+/// Runs the command line `args` (without the program name) and returns the exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     tool::main(&ROOT, args)
 }

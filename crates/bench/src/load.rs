@@ -1,160 +1,145 @@
-//! Runs a load: connections on one thread a core, which begin together.
+//! Runs a load: opens all connections, spread over one thread per core, and starts them together.
 //!
 //! ```text
 //!  Settings ─► shares ─► threads: connect ─┬─ all are connected: Pace ─► Driver::run ─► tallies
-//!                                          └─ one is not: the command fails before any request
+//!                                          └─ a connection fails: exit before any request
 //! ```
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
 use base::go;
-use cli::failure::Outcome;
+use cli::bar::{Bar, Unit};
+use cli::failure::{Outcome, fail};
 use net::Executors;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use crate::client::{Alarm, Common, Driver, Work, reach};
-use crate::global::{Settings, Share, refused};
+use crate::client::{Alarm, Common, Driver, Work, connect};
+use crate::global::{Settings, Share};
 use crate::pace::{Limits, Pace};
-use crate::progress::Progress;
 use crate::tally::Tally;
 
-/// Between two looks at the progress.
+/// The interval between updates of the progress bar.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The requests of a load.
+/// Describes the requests of a load.
 pub(crate) struct Load {
-    /// The paths of the gRPC methods; a call names one by its position.
-    pub(crate) methods: Vec<&'static str>,
-    /// How many kinds of requests are measured separately.
+    /// The paths of the gRPC methods. A call refers to one by its index.
+    pub(crate) methods: Arc<[&'static str]>,
+    /// The number of request kinds, each of which has its own tally.
     pub(crate) kinds: usize,
     pub(crate) limits: Limits,
 }
 
-/// What a load has measured.
+impl Load {
+    /// A load with one method and one kind of request.
+    pub(crate) fn of(method: &'static str, limits: Limits) -> Load {
+        Load { methods: [method].into(), kinds: 1, limits }
+    }
+}
+
+/// The measurements of a load.
 pub(crate) struct Measured {
-    /// By kind.
+    /// One tally for each kind of request.
     pub(crate) tallies: Vec<Tally>,
     pub(crate) began: SystemTime,
-    /// From the first request to the last response.
+    /// The time from the first request to the last response.
     pub(crate) total: Duration,
 }
 
-/// What a connection reports.
-enum News {
-    Ready,
-    Failed(String),
-    Ended(Vec<Tally>),
+impl Measured {
+    /// Fails if any request failed. For loads whose writes a later step depends on.
+    pub(crate) fn check(&self, action: &str) -> Outcome {
+        let error = self.tallies.iter().flat_map(|tally| tally.errors.keys()).next();
+        error.map_or(Ok(()), |error| Err(fail(format!("failed to {action}: {error}"))))
+    }
 }
 
-/// Lets the clients of all connections do the work that `work` makes for each.
-pub(crate) fn run(
+/// A message from a connection's task to the coordinator.
+enum Event {
+    Connected,
+    Failed(String),
+    Finished(Vec<Tally>),
+}
+
+/// Runs a load. `work` creates the request generator for each connection.
+pub(crate) async fn run(
     settings: &Settings,
     load: Load,
     mut work: impl FnMut(&Share) -> Box<dyn Work>,
-) -> impl Future<Output = Outcome<Measured>> {
-    let shares = settings.shares().into_iter();
-    run_shares(settings.threads, load, shares.map(|share| (work(&share), share)).collect())
-}
-
-/// What [`run`] does with the work of each connection, whatever made it.
-async fn run_shares(
-    threads: usize,
-    load: Load,
-    shares: Vec<(Box<dyn Work>, Share)>,
 ) -> Outcome<Measured> {
-    let no_thread = |error| refused(&go::error_text(&error));
-    let count = shares.len();
-    let executors = Executors::start_named("bench", threads.min(count)).map_err(no_thread)?;
+    let no_thread = |error| fail(go::error_text(&error));
+    let shares = settings.shares();
+    let (count, threads) = (shares.len(), settings.threads.min(shares.len()));
+    let executors = Executors::start_named("bench", threads).map_err(no_thread)?;
     let alarm = Arc::new(Alarm::start().map_err(no_thread)?);
-    let methods: Arc<[&'static str]> = load.methods.into();
-    let progress = Arc::new(AtomicU64::new(0));
-    let (begin, begun) = watch::channel(None);
-    let (report, mut reports) = mpsc::unbounded_channel();
-    for (number, (work, share)) in shares.into_iter().enumerate() {
-        let connection =
-            Connection { number, work, share, methods: Arc::clone(&methods), begun: begun.clone() };
-        let report = report.clone();
+    let (start, started) = watch::channel(None);
+    let (sender, mut events) = mpsc::unbounded_channel();
+    for (number, share) in shares.into_iter().enumerate() {
+        let (work, methods) = (work(&share), Arc::clone(&load.methods));
+        let (sender, mut started) = (sender.clone(), started.clone());
+        // Send errors are ignored: the coordinator is gone if another connection has failed.
         executors.next().spawn(async move {
-            let news = connection.run(&report).await.map_or_else(News::Failed, News::Ended);
-            // Nobody reads it any more when another connection has failed.
-            let _ = report.send(news);
+            let Share { endpoint, clients } = share;
+            let connection = match connect(&endpoint, &methods, clients.len()).await {
+                Ok(connection) => connection,
+                Err(error) => {
+                    let text = format!("{}: {}", endpoint.target.endpoint, go::error_text(&error));
+                    return drop(sender.send(Event::Failed(text)));
+                }
+            };
+            drop(sender.send(Event::Connected));
+            let common = started.wait_for(Option::is_some).await.map(|common| common.clone());
+            let Ok(Some(common)) = common else { return };
+            let driver = Driver::new(endpoint, number, clients.len(), work, common);
+            drop(sender.send(Event::Finished(driver.run(connection).await)));
         });
     }
-    drop(report);
-    let common = |pace| Common { methods, kinds: load.kinds, pace, alarm, progress };
-    let outcome = measure(load.limits, common, count, &begin, &mut reports).await;
+    drop(sender);
+    let outcome = measure(load, alarm, count, &start, &mut events).await;
     executors.stop();
     outcome
 }
 
-/// Starts the clients when all are connected, and collects what they have measured.
+/// Waits until all `count` connections are open, starts them, and merges their tallies.
 async fn measure(
-    limits: Limits,
-    common: impl FnOnce(Arc<Pace>) -> Common,
+    Load { methods, kinds, limits }: Load,
+    alarm: Arc<Alarm>,
     count: usize,
-    begin: &watch::Sender<Option<Common>>,
-    reports: &mut mpsc::UnboundedReceiver<News>,
+    start: &watch::Sender<Option<Common>>,
+    events: &mut mpsc::UnboundedReceiver<Event>,
 ) -> Outcome<Measured> {
-    let mut ready = 0;
-    while ready < count {
-        match reports.recv().await {
-            Some(News::Ready) => ready += 1,
-            Some(News::Failed(error)) => return Err(refused(&error)),
-            Some(News::Ended(_)) | None => return Err(refused("a thread has ended")),
+    let failure = |event| match event {
+        Some(Event::Failed(error)) => fail(error),
+        _ => fail("a client thread exited unexpectedly"),
+    };
+    for _ in 0..count {
+        match events.recv().await {
+            Some(Event::Connected) => {}
+            other => return Err(failure(other)),
         }
     }
-    let mut shown = Progress::start(limits.total.unwrap_or(0));
-    let (began, start) = (SystemTime::now(), Instant::now());
-    let common = common(Arc::new(Pace::new(limits)));
-    let (progress, kinds) = (Arc::clone(&common.progress), common.kinds);
-    begin.send_replace(Some(common));
-    let mut tallies = vec![Tally::default(); kinds];
-    let mut ended = 0;
-    while ended < count {
-        match timeout(REFRESH_INTERVAL, reports.recv()).await {
-            Ok(Some(News::Ended(of_connection))) => {
-                tallies.iter_mut().zip(&of_connection).for_each(|(sum, one)| sum.merge(one));
-                ended += 1;
-            }
-            Ok(Some(News::Failed(error))) => return Err(refused(&error)),
-            Ok(Some(News::Ready)) => {}
-            Ok(None) => return Err(refused("a thread has ended")),
-            Err(_) => shown.show(progress.load(Ordering::Relaxed)),
+    let bar = Bar::start(limits.total.unwrap_or(0), Unit::Pieces);
+    let (began, clock) = (SystemTime::now(), Instant::now());
+    let pace = Arc::new(Pace::new(limits));
+    let common = Common { methods, kinds, pace, alarm, progress: Arc::default() };
+    let progress = Arc::clone(&common.progress);
+    start.send_replace(Some(common));
+    let mut finished = Vec::new();
+    while finished.len() < count {
+        match timeout(REFRESH_INTERVAL, events.recv()).await {
+            Ok(Some(Event::Finished(tallies))) => finished.push(tallies),
+            Ok(other) => return Err(failure(other)),
+            Err(_) => bar.set(progress.load(Ordering::Relaxed)),
         }
     }
-    let total = start.elapsed();
-    shown.show(progress.load(Ordering::Relaxed));
-    shown.finish();
-    Ok(Measured { tallies, began, total })
-}
-
-/// A connection before it is opened.
-struct Connection {
-    number: usize,
-    share: Share,
-    work: Box<dyn Work>,
-    methods: Arc<[&'static str]>,
-    begun: watch::Receiver<Option<Common>>,
-}
-
-impl Connection {
-    async fn run(mut self, report: &mpsc::UnboundedSender<News>) -> Result<Vec<Tally>, String> {
-        let Share { endpoint, clients } = self.share;
-        let reached = reach(&endpoint, &self.methods, clients.len()).await;
-        let reached =
-            reached.map_err(|error| format!("{}: {}", endpoint.name(), go::error_text(&error)))?;
-        let _ = report.send(News::Ready);
-        let common = match self.begun.wait_for(Option::is_some).await {
-            Ok(common) => common.clone(),
-            Err(_) => None,
-        };
-        let Some(common) = common else { return Err("the load was given up".to_owned()) };
-        let driver = Driver::new(endpoint, self.number, clients.len(), self.work, common);
-        Ok(driver.run(reached).await)
-    }
+    let total = clock.elapsed();
+    bar.set(progress.load(Ordering::Relaxed));
+    bar.finish();
+    let merged = |kind: usize| finished.iter().map(|tallies| &tallies[kind]).sum();
+    Ok(Measured { tallies: (0..kinds).map(merged).collect(), began, total })
 }
 
 #[cfg(test)]

@@ -1,50 +1,57 @@
-//! Decides how many requests there are, and when each of them is due.
+//! Decides how many requests are sent, and when each is due.
 //!
 //! ```text
-//!  closed loop   a client sends its next request when it has the response
-//!  open loop     request n is due at n / rate, whether the server keeps up or not
+//!  closed loop   a client sends its next request as soon as it has the previous response
+//!  open loop     request n is due at n / rate, whether or not the server keeps up
 //! ```
 //!
-//! *Invariants.* In an open loop latency counts from when the request was due. A server that stalls
-//! for a second is charged with every request that was due in it, not with the few that its
-//! clients could send.
+//! *Invariants.* In an open loop, latency is measured from the time a request was due. A server
+//! that stalls for a second therefore delays every request that was due in that second, not only
+//! the few that the clients managed to send. This avoids coordinated omission.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The turns of all clients.
+/// Hands out turns to all clients of a load.
 #[derive(Debug)]
 pub(crate) struct Pace {
     began: Instant,
-    /// Turns that have been given away.
+    /// The number of the next turn.
     next: AtomicU64,
     limits: Limits,
 }
 
-/// What bounds a load.
+/// The limits on the number, rate and duration of requests.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Limits {
-    /// Requests in total.
+    /// The total number of requests.
     pub(crate) total: Option<u64>,
-    /// Requests a second; 0 for a closed loop.
+    /// The requests per second, or 0 for a closed loop.
     pub(crate) rate: u64,
-    /// No request begins later.
+    /// The duration of the load. No request starts after it.
     pub(crate) length: Option<Duration>,
-    /// No request begins after this is set.
+    /// Setting this flag stops new requests.
     pub(crate) stop: Arc<AtomicBool>,
 }
 
-/// The right to send one request.
+impl Limits {
+    /// `total` requests at `rate` per second, or as fast as possible if `rate` is 0.
+    pub(crate) fn of(total: u64, rate: u64) -> Limits {
+        Limits { total: Some(total), rate, ..Limits::default() }
+    }
+}
+
+/// Permission to send one request, or one sequence of requests that is measured together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Turn {
     pub(crate) number: u64,
-    /// Not before; none: at once.
+    /// The earliest time to send the request; `None` means immediately.
     pub(crate) due: Option<Instant>,
 }
 
 impl Pace {
-    /// Begins now.
+    /// Starts the schedule at the current time.
     pub(crate) fn new(limits: Limits) -> Pace {
         Pace { began: Instant::now(), next: AtomicU64::new(0), limits }
     }
@@ -53,7 +60,7 @@ impl Pace {
         self.began
     }
 
-    /// The next turn, if any is left.
+    /// Claims the next turn, or returns `None` if the load is over.
     pub(crate) fn claim(&self) -> Option<Turn> {
         let Limits { total, rate, length, ref stop } = self.limits;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
@@ -64,13 +71,8 @@ impl Pace {
             let seconds = Duration::from_secs(number / rate);
             self.began + seconds + Duration::from_secs(number % rate) / rate.min(1 << 30) as u32
         });
-        if let Some(length) = length {
-            let begins = due.unwrap_or_else(Instant::now);
-            if begins >= self.began + length {
-                return None;
-            }
-        }
-        Some(Turn { number, due })
+        let is_late = |length| due.unwrap_or_else(Instant::now) >= self.began + length;
+        (!length.is_some_and(is_late)).then_some(Turn { number, due })
     }
 }
 

@@ -1,61 +1,61 @@
-//! What a load has measured: latencies, errors by their texts, and each second by itself.
+//! The measurements of a load: latencies, error counts, and statistics for each second.
 //!
-//! *Invariants.* Each connection has tallies of its own; they are merged at the end, so that no
-//! request waits for another one's measurement.
+//! *Invariants.* Each connection has its own tallies, which are merged at the end. Recording a
+//! request therefore takes no lock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::histogram::Histogram;
 
-/// Errors with different texts that are counted; further ones share [`MORE`].
+/// The number of distinct error texts to count. Any further texts are counted under [`MORE`].
 const TEXTS_MAX: usize = 100;
 const MORE: &str = "other errors";
 
 /// The measurements of one kind of request.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tally {
-    /// Of requests without an error.
+    /// The latencies of successful requests.
     pub(crate) latencies: Histogram,
-    /// How often each error occurred.
+    /// The number of occurrences of each error text.
     pub(crate) errors: BTreeMap<String, u64>,
-    /// Requests by the second of the run in which they began.
+    /// The statistics for each second of the run, by the time at which requests started.
     pub(crate) seconds: Vec<Second>,
 }
 
-/// The requests that began in one second.
+/// The latency statistics of the requests that started in one second.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Second {
     pub(crate) count: u64,
-    pub(crate) least: Duration,
-    pub(crate) greatest: Duration,
+    pub(crate) min: Duration,
+    pub(crate) max: Duration,
     pub(crate) sum: Duration,
 }
 
 impl Tally {
-    /// Counts a response to a request that began so long after the run.
+    /// Records a successful request. `began` is its start time, relative to the start of the run.
     pub(crate) fn add(&mut self, began: Duration, latency: Duration) {
         self.latencies.add(latency);
-        let one = Second { count: 1, least: latency, greatest: latency, sum: latency };
+        let one = Second { count: 1, min: latency, max: latency, sum: latency };
         self.second(began.as_secs() as usize).merge(&one);
     }
 
-    /// Counts an error.
+    /// Records a failed request.
     pub(crate) fn fail(&mut self, text: &str) {
-        self.fail_often(text, 1);
+        self.add_errors(text, 1);
     }
 
-    fn fail_often(&mut self, text: &str, count: u64) {
+    fn add_errors(&mut self, text: &str, count: u64) {
         let is_new = !self.errors.contains_key(text);
         let text = if is_new && self.errors.len() >= TEXTS_MAX { MORE } else { text };
         *self.errors.entry(text.to_owned()).or_default() += count;
     }
 
-    /// Counts what another one has counted.
-    pub(crate) fn merge(&mut self, other: &Tally) {
+    /// Adds the measurements of `other`.
+    fn merge(&mut self, other: &Tally) {
         self.latencies.merge(&other.latencies);
         for (text, count) in &other.errors {
-            self.fail_often(text, *count);
+            self.add_errors(text, *count);
         }
         for (index, second) in other.seconds.iter().enumerate() {
             self.second(index).merge(second);
@@ -69,9 +69,17 @@ impl Tally {
         &mut self.seconds[index]
     }
 
-    /// How many requests failed.
+    /// The number of failed requests.
     pub(crate) fn failed(&self) -> u64 {
         self.errors.values().sum()
+    }
+}
+
+impl<'a> std::iter::Sum<&'a Tally> for Tally {
+    fn sum<I: Iterator<Item = &'a Tally>>(tallies: I) -> Tally {
+        let mut sum = Tally::default();
+        tallies.for_each(|tally| sum.merge(tally));
+        sum
     }
 }
 
@@ -80,8 +88,8 @@ impl Second {
         if other.count == 0 {
             return;
         }
-        self.least = if self.count == 0 { other.least } else { self.least.min(other.least) };
-        self.greatest = self.greatest.max(other.greatest);
+        self.min = if self.count == 0 { other.min } else { self.min.min(other.min) };
+        self.max = self.max.max(other.max);
         self.sum += other.sum;
         self.count += other.count;
     }
@@ -112,7 +120,7 @@ mod tests {
         assert_eq!(one.latencies.count(), 3);
         assert_eq!(one.seconds.iter().map(|second| second.count).collect::<Vec<_>>(), [2, 0, 1]);
         let first = one.seconds[0];
-        assert_eq!((first.least, first.average(), first.greatest), (ms(2), ms(3), ms(4)));
+        assert_eq!((first.min, first.average(), first.max), (ms(2), ms(3), ms(4)));
         assert_eq!((one.errors["gone"], one.failed()), (2, 202));
         assert!(one.errors.len() <= TEXTS_MAX + 1 && one.errors[MORE] > 0);
     }

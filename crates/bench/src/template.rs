@@ -1,49 +1,48 @@
-//! Messages that are encoded once, and of which only the keys change.
+//! Put requests that are encoded once; only the key bytes are patched for each request.
 //!
-//! *Contract.* Keys are numbers as etcd's `benchmark` writes them: a varint with a sign (zigzag),
-//! then zeros.
+//! *Contract.* A key is a number as etcd's `benchmark` encodes it: a zigzag varint, padded with
+//! zeros.
 
 use base::Rng;
-use cli::failure::Outcome;
+use cli::failure::{Outcome, fail};
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 
-use crate::global::refused;
-
-/// Puts, alone or in a transaction.
+/// An encoded put, or an encoded transaction of puts.
 #[derive(Clone)]
 pub(crate) struct Template {
     bytes: Vec<u8>,
-    /// Where the keys begin.
+    /// The offset of each key in `bytes`.
     keys: Vec<usize>,
     key_size: usize,
 }
 
 impl Template {
-    /// A put of a key with so many bytes.
+    /// A single put with a key of `key_size` bytes.
     pub(crate) fn put(key_size: usize, value: &[u8]) -> Template {
         let bytes = put_of(key_size, value).encode_to_vec();
         let keys = vec![key_in_put(key_size)];
         Template { bytes, keys, key_size }
     }
 
-    /// A transaction of so many puts.
+    /// A transaction of `count` puts.
     pub(crate) fn txn(key_size: usize, value: &[u8], count: usize) -> Template {
         let put = put_of(key_size, value);
         let put_bytes = put.encoded_len();
         let operation = pb::RequestOp { request: Some(Request::RequestPut(put)) };
         let one = pb::TxnRequest { success: vec![operation.clone()], ..Default::default() };
         let txn = pb::TxnRequest { success: vec![operation; count], ..Default::default() };
-        // Each put is the end of its operation, and the operations are all that there is.
+        // The encoded transaction is a plain sequence of equal operations, and each ends with its
+        // put.
         let step = one.encoded_len();
         let first = step - put_bytes + key_in_put(key_size);
         let keys = (0..count).map(|index| index * step + first).collect();
         Template { bytes: txn.encode_to_vec(), keys, key_size }
     }
 
-    /// Appends the message with these keys.
+    /// Appends the request to `out`, with the given key numbers filled in.
     pub(crate) fn write(&self, keys: impl IntoIterator<Item = u64>, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&self.bytes);
@@ -58,45 +57,45 @@ fn put_of(key_size: usize, value: &[u8]) -> pb::PutRequest {
     pb::PutRequest { key, value, ..Default::default() }
 }
 
-/// Where the key begins in a put: behind its tag and its length.
+/// The offset of the key in an encoded put, after the field's tag and length.
 fn key_in_put(key_size: usize) -> usize {
     1 + encoded_len_varint(key_size as u64)
 }
 
-fn write_key(number: u64, room: &mut [u8]) {
-    let mut room = room;
+fn write_key(number: u64, mut room: &mut [u8]) {
     encode_varint(number << 1, &mut room);
 }
 
-/// The key of a number.
+/// Encodes a number as a key of `size` bytes.
 pub(crate) fn key(number: u64, size: usize) -> Vec<u8> {
     let mut key = vec![0; size];
     write_key(number, &mut key);
     key
 }
 
-/// How many keys there may be, and how long they are, as two flags give it.
+/// Validates `--key-space-size` and `--key-size`. The keys must be long enough for the largest
+/// number.
 pub(crate) fn key_space(space: i64, size: i64) -> Outcome<(u64, usize)> {
     let Some(space) = u64::try_from(space).ok().filter(|space| *space > 0) else {
-        return Err(refused(&format!("expected positive --key-space-size, got ({space})")));
+        return Err(fail(format!("expected positive --key-space-size, got ({space})")));
     };
     let least = encoded_len_varint((space - 1) << 1);
     match usize::try_from(size) {
         Ok(size) if (least..=SIZE_MAX).contains(&size) => Ok((space, size)),
-        _ => Err(refused(&format!(
+        _ => Err(fail(format!(
             "expected --key-size from {least} to {SIZE_MAX} for {space} keys, got ({size})"
         ))),
     }
 }
 
-/// No key or value may be longer: a member accepts less.
+/// The upper limit for key and value sizes, which is above what a member accepts.
 const SIZE_MAX: usize = 1 << 30;
 
-/// A random value of the size that a flag gives.
+/// Validates a size from a flag, and returns that many random bytes.
 pub(crate) fn value(size: i64, rng: &mut Rng) -> Outcome<Vec<u8>> {
     match usize::try_from(size) {
         Ok(size) if size <= SIZE_MAX => Ok((0..size).map(|_| rng.next_u64() as u8).collect()),
-        _ => Err(refused(&format!("expected a size of values up to {SIZE_MAX}, got ({size})"))),
+        _ => Err(fail(format!("expected a key or value size from 0 to {SIZE_MAX}, got ({size})"))),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The tree of commands.
+//! Tests of the command definitions.
 
 use super::*;
 

@@ -1,8 +1,7 @@
-//! Wakes tasks at a time, to some microseconds: tokio's own timers are up to a millisecond late,
-//! which an open loop would count as the server's latency.
+//! Wakes tasks at a given time, with a precision of microseconds. Tokio's timers fire up to a
+//! millisecond late, which a rate-limited run would count as server latency.
 //!
-//! *Absent.* Timers of the kernel on an executor: tokio registers such descriptors by unsafe code
-//! alone.
+//! *Absent.* Kernel timers (timerfd): registering such a descriptor with tokio needs unsafe code.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-/// The kernel may be so late, in nanoseconds; usually it takes 50 microseconds.
+/// The timer slack of the alarm thread, in nanoseconds. The kernel's default is 50 microseconds.
 const SLACK: NonZeroU64 = NonZeroU64::MIN;
 
 /// A thread that sleeps until the next task is due.
@@ -25,7 +24,7 @@ struct Shared {
 
 #[derive(Default)]
 struct Sleepers {
-    /// By when they are due, and their number.
+    /// The wakers of the sleeping tasks, ordered by due time and task number.
     wakers: BTreeMap<(Instant, usize), Waker>,
     is_over: bool,
 }
@@ -36,14 +35,15 @@ impl Alarm {
         let of_thread = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("bench-alarm".to_owned());
         thread.spawn(move || {
-            // Without it requests are a little later.
+            // If this fails, requests are only sent slightly later.
             let _ = rustix::thread::set_current_timer_slack(Some(SLACK));
             of_thread.run();
         })?;
         Ok(Alarm(shared))
     }
 
-    /// Ready when `due` has passed, for the task of this number.
+    /// Returns `Ready` once `due` has passed; until then, schedules a wakeup. `number` identifies
+    /// the calling task.
     pub(crate) fn poll(&self, due: Instant, number: usize, context: &Context<'_>) -> Poll<()> {
         if due <= Instant::now() {
             return Poll::Ready(());

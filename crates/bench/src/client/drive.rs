@@ -1,8 +1,9 @@
-//! Drives the clients of one connection: gives them turns, writes, reads, measures.
+//! Runs the clients of one connection: sends their requests, reads the responses, and measures
+//! latency.
 //!
-//! *Invariants.* A clock is read once for all that one read or one write has moved. A connection
-//! that breaks fails the requests under way, and is opened again; while that fails, so do the turns
-//! of its clients.
+//! *Invariants.* The clock is read once for each batch of requests or responses, not for each
+//! request. If the connection breaks, its in-flight requests fail and it is reopened. While
+//! reconnecting fails, the turns that come due count as failed requests.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,39 +22,46 @@ use tokio::time::{sleep, timeout};
 
 use super::alarm::Alarm;
 use super::heads::Heads;
-use super::link::{Done, Link, worded};
+use super::link::{Done, Link, error_text};
 use crate::endpoint::Endpoint;
 use crate::pace::{Pace, Turn};
 use crate::tally::Tally;
 
-/// Bytes read at once. Several frames of the greatest length fit.
+/// The size of the read buffer. It holds several frames of the maximum size.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Between two attempts to open a connection again.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The delay between attempts to reconnect.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
-/// A request that a turn consists of, or continues with.
+/// Describes one request of a turn.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Call {
-    /// Which of the load's methods is called.
+    /// The index of the gRPC method in [`Common::methods`].
     pub(crate) method: usize,
-    /// Which of the load's kinds it counts as.
+    /// The index of the tally in which the request is counted.
     pub(crate) kind: usize,
-    /// Whether [`Work::proceed`] wants to see the response.
+    /// Whether the response is passed to [`Work::proceed`].
     pub(crate) reads: bool,
 }
 
-/// Reads the message of a response.
-pub(crate) fn decode<M: Message + Default>(response: &[u8]) -> Result<M, String> {
-    M::decode(response).map_err(|error| worded(Code::Internal, &error.to_string()))
+impl Call {
+    /// The request of a load with one method and one kind, whose response body is ignored.
+    pub(crate) const SEND: Call = Call { method: 0, kind: 0, reads: false };
+    /// Like [`Call::SEND`], but the response is passed to [`Work::proceed`].
+    pub(crate) const READ: Call = Call { reads: true, ..Call::SEND };
 }
 
-/// What the clients of one connection do.
+/// Decodes a response message. The error is error_text as the Go client would word it.
+pub(crate) fn decode<M: Message + Default>(response: &[u8]) -> Result<M, String> {
+    M::decode(response).map_err(|error| error_text(Code::Internal, &error.to_string()))
+}
+
+/// Generates the requests of the clients on one connection.
 pub(crate) trait Work: Send {
-    /// Appends the message of a client's turn.
+    /// Appends the first request of a client's turn to `message`.
     fn begin(&mut self, client: usize, turn: u64, message: &mut Vec<u8>) -> Call;
 
-    /// Looks at a response that it wanted to see, and appends the message of the request that
-    /// belongs to the same turn, if there is one. An error is counted as one of the member.
+    /// Examines a response. If the turn continues, appends its next request to `message` and
+    /// returns that call. An error is counted like an error from the server.
     fn proceed(
         &mut self,
         _client: usize,
@@ -64,23 +72,18 @@ pub(crate) trait Work: Send {
     }
 }
 
-/// A connection that has been opened.
-pub(crate) struct Reached {
-    stream: Stream,
-    link: Link,
-}
-
-/// Opens a connection for so many clients, as far as the server's settings.
-pub(crate) async fn reach(
+/// Opens a connection with a slot for each client, and waits for the server's SETTINGS frame.
+pub(crate) async fn connect(
     endpoint: &Endpoint,
     methods: &[&'static str],
     clients: usize,
-) -> io::Result<Reached> {
+) -> io::Result<Connection> {
     let opened = async {
-        let stream = endpoint.connect().await?;
-        let (is_secure, authority) = (endpoint.is_secure(), endpoint.authority());
-        let heads = Heads::new(methods, is_secure, authority, endpoint.token());
-        let mut connection = Connection::new(Reached { stream, link: Link::new(heads, clients) });
+        let target = &endpoint.target;
+        let stream = target.connect().await?;
+        let heads = Heads::new(methods, target.is_secure(), target.authority(), endpoint.token());
+        let (link, input) = (Link::new(heads, clients), vec![0; BUFFER_BYTES].into());
+        let mut connection = Connection { stream, link, written: 0, input, filled: 0 };
         std::future::poll_fn(|context| {
             while !connection.link.is_ready {
                 connection.write(context)?;
@@ -89,13 +92,13 @@ pub(crate) async fn reach(
             Poll::Ready(Ok::<_, io::Error>(()))
         })
         .await?;
-        Ok(Reached { stream: connection.stream, link: connection.link })
+        Ok(connection)
     };
-    timeout(endpoint.dial_timeout(), opened).await?
+    timeout(endpoint.dial_timeout, opened).await?
 }
 
-/// A connection with its buffers.
-struct Connection {
+/// An open socket, with its HTTP/2 state and its read buffer.
+pub(crate) struct Connection {
     stream: Stream,
     link: Link,
     written: usize,
@@ -104,11 +107,7 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(Reached { stream, link }: Reached) -> Connection {
-        Connection { stream, link, written: 0, input: vec![0; BUFFER_BYTES].into(), filled: 0 }
-    }
-
-    /// Writes as much as the socket takes.
+    /// Writes as much pending output as the socket accepts.
     fn write(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let stream = &mut self.stream;
         while self.written < self.link.out.len() {
@@ -122,12 +121,12 @@ impl Connection {
             self.link.out.clear();
             self.written = 0;
         }
-        // TLS has a buffer of its own.
+        // Flush, because the TLS layer has its own buffer.
         let _ = Pin::new(stream).poll_flush(context)?;
         Ok(())
     }
 
-    /// Reads once.
+    /// Reads from the socket once, and appends the requests that completed to `done`.
     fn read(&mut self, context: &mut Context<'_>, done: &mut Vec<Done>) -> Poll<io::Result<()>> {
         let mut buffer = ReadBuf::new(&mut self.input[self.filled..]);
         ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer))?;
@@ -143,49 +142,49 @@ impl Connection {
     }
 }
 
-/// A request under way.
+/// An in-flight request.
 #[derive(Clone, Copy)]
 struct Sent {
-    /// When it was due, or sent.
+    /// When the request was due, or when it was sent if there is no rate limit.
     began: Instant,
     call: Call,
 }
 
-/// The clients of one connection.
+/// Runs the clients of one connection.
 pub(crate) struct Driver {
     endpoint: Endpoint,
-    /// Which of the connections it is.
+    /// The index of this connection.
     number: usize,
     work: Box<dyn Work>,
     common: Common,
-    /// By kind.
+    /// One tally for each kind of request.
     tallies: Vec<Tally>,
-    /// By client.
+    /// The in-flight request of each client.
     sent: Vec<Option<Sent>>,
-    /// The message that is being written.
+    /// A reusable buffer for the request being encoded.
     message: Vec<u8>,
-    /// Clients without a request; whoever waits longest is next.
+    /// The idle clients, longest idle first.
     free: VecDeque<usize>,
-    /// A turn that is not due yet.
+    /// A turn that was claimed but is not due yet.
     next: Option<Turn>,
     is_over: bool,
 }
 
-/// What the connections of a load share.
+/// The state that all connections of a load share.
 #[derive(Clone)]
 pub(crate) struct Common {
-    /// The paths of the gRPC methods; a call names one by its position.
+    /// The paths of the gRPC methods. A [`Call`] refers to one by its index.
     pub(crate) methods: Arc<[&'static str]>,
-    /// How many kinds of requests are measured separately.
+    /// The number of request kinds, each of which has its own tally.
     pub(crate) kinds: usize,
     pub(crate) pace: Arc<Pace>,
     pub(crate) alarm: Arc<Alarm>,
-    /// Requests that have ended.
+    /// The number of completed requests, for the progress bar.
     pub(crate) progress: Arc<AtomicU64>,
 }
 
 impl Driver {
-    /// The clients of connection `number`, which do `work`.
+    /// Creates the driver of connection `number`.
     pub(crate) fn new(
         endpoint: Endpoint,
         number: usize,
@@ -207,15 +206,14 @@ impl Driver {
         }
     }
 
-    /// Sends requests until there are no more turns, and returns the measurements by kind.
-    pub(crate) async fn run(mut self, reached: Reached) -> Vec<Tally> {
-        let mut connection = Connection::new(reached);
+    /// Sends requests until no turns are left, and returns one tally for each kind of request.
+    pub(crate) async fn run(mut self, mut connection: Connection) -> Vec<Tally> {
         loop {
             let ended = std::future::poll_fn(|context| self.poll(&mut connection, context)).await;
             let Err(error) = ended else { break };
             self.fail_sent(&error);
-            match self.reach_again().await {
-                Some(reached) => connection = Connection::new(reached),
+            match self.reconnect().await {
+                Some(reopened) => connection = reopened,
                 None => break,
             }
         }
@@ -229,7 +227,7 @@ impl Driver {
     ) -> Poll<io::Result<()>> {
         let mut done = Vec::new();
         loop {
-            self.give_turns(&mut connection.link);
+            self.start_turns(&mut connection.link);
             connection.write(context)?;
             if self.is_over && self.free.len() == self.sent.len() {
                 return Poll::Ready(Ok(()));
@@ -249,8 +247,8 @@ impl Driver {
         }
     }
 
-    /// Lets free clients send what is due.
-    fn give_turns(&mut self, link: &mut Link) {
+    /// Starts a request on each idle client, as long as turns are due.
+    fn start_turns(&mut self, link: &mut Link) {
         if self.is_over || self.free.is_empty() {
             return;
         }
@@ -268,7 +266,7 @@ impl Driver {
         }
     }
 
-    /// The next turn, if it is due.
+    /// Returns the next turn if it is due, and otherwise saves it for later.
     fn turn(&mut self, now: Instant) -> Option<Turn> {
         let Some(turn) = self.next.take().or_else(|| self.common.pace.claim()) else {
             self.is_over = true;
@@ -281,7 +279,7 @@ impl Driver {
         Some(turn)
     }
 
-    /// Measures the requests that ended, and goes on with those that consist of several.
+    /// Records the completed turns, and sends the next request of those that continue.
     fn receive(&mut self, link: &mut Link, done: &mut Vec<Done>) {
         if done.is_empty() {
             return;
@@ -321,9 +319,9 @@ impl Driver {
         self.free.push_back(client);
     }
 
-    /// Ends all requests of a connection that broke.
+    /// Fails all in-flight requests after the connection broke.
     fn fail_sent(&mut self, error: &io::Error) {
-        let text = worded(Code::Unavailable, &go::error_text(error));
+        let text = error_text(Code::Unavailable, &go::error_text(error));
         let now = Instant::now();
         let mut ended = 0;
         for client in 0..self.sent.len() {
@@ -335,27 +333,23 @@ impl Driver {
         self.common.progress.fetch_add(ended, Ordering::Relaxed);
     }
 
-    /// Opens the connection again, unless there are no more turns.
-    async fn reach_again(&mut self) -> Option<Reached> {
+    /// Reconnects, retrying until it succeeds. Returns `None` if the turns run out first.
+    async fn reconnect(&mut self) -> Option<Connection> {
         loop {
-            let error = match reach(&self.endpoint, &self.common.methods, self.sent.len()).await {
-                Ok(reached) => return Some(reached),
-                Err(error) => worded(Code::Unavailable, &go::error_text(&error)),
+            let error = match connect(&self.endpoint, &self.common.methods, self.sent.len()).await {
+                Ok(connection) => return Some(connection),
+                Err(error) => error_text(Code::Unavailable, &go::error_text(&error)),
             };
             let now = Instant::now();
             for _ in 0..self.sent.len() {
-                match self.turn(now) {
-                    Some(_) => {
-                        self.tallies[0].fail(&error);
-                        self.common.progress.fetch_add(1, Ordering::Relaxed);
-                    }
-                    None => break,
-                }
+                let Some(_) = self.turn(now) else { break };
+                self.tallies[0].fail(&error);
+                self.common.progress.fetch_add(1, Ordering::Relaxed);
             }
             if self.is_over {
                 return None;
             }
-            sleep(PAUSE).await;
+            sleep(RECONNECT_DELAY).await;
         }
     }
 }

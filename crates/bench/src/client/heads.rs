@@ -1,38 +1,39 @@
-//! The lists of fields that begin requests: bytes that stay the same from the second request on.
+//! Encodes request headers with HPACK, and caches the encoded block for each method.
 //!
 //! ```text
-//!  first request    POST http  :path=/...Put  :authority=...  te=trailers  ...   all remembered
-//!  later ones       POST http  62+5  62+4  62+3 ...                              a byte a field
+//!  first request   POST http  :path=/...Put  :authority=...  te=trailers ...  added to the table
+//!  later requests  POST http  62+5  62+4  62+3 ...                            one byte per field
 //! ```
 //!
-//! *Invariants.* The server's table never evicts: either all fields fit, or none is put there.
+//! *Invariants.* The server's dynamic table never evicts an entry: either all fields fit, or none
+//! is added.
 
-use http2::frame::Head;
 use http2::hpack::{ENTRY_BYTES, TABLE_BYTES, put_number, put_text};
 
-/// The first number behind the static table.
+/// The first HPACK index after the static table.
 const FIRST_DYNAMIC: usize = 62;
-/// Fields that may be remembered: their numbers fit in a byte.
-const REMEMBERED_MAX: usize = 60;
+/// The most fields to add to the dynamic table, so that each index fits in one byte.
+const INDEXED_MAX: usize = 60;
 
-/// The numbers of names in the static table.
+/// The indexes of header names in the static table.
 const AUTHORITY: u8 = 1;
 const PATH: u8 = 4;
 const CONTENT_TYPE: u8 = 31;
 const USER_AGENT: u8 = 58;
-/// The fields `:method: POST`, `:scheme: http` and `:scheme: https`.
+/// The encoded fields `:method: POST`, `:scheme: http` and `:scheme: https`.
 const POST: u8 = 0x83;
 const HTTP: u8 = 0x86;
 const HTTPS: u8 = 0x87;
 
-/// The name of a field, in the static table or as text.
+/// A header name: an index into the static table, or literal text.
 enum Name {
     Number(u8),
     Text(&'static str),
 }
 
 impl Name {
-    /// Bytes that the table counts for it. The longest one stands for all with a number.
+    /// The size that the name takes in the dynamic table. For indexed names this is an upper bound:
+    /// the length of the longest one used here.
     fn size(&self) -> usize {
         match self {
             Name::Number(_) => "content-type".len(),
@@ -41,30 +42,30 @@ impl Name {
     }
 }
 
-/// The fields of all requests on one connection.
+/// The header encoder of one connection.
 pub(crate) struct Heads {
     scheme: u8,
-    /// What every request has.
+    /// The fields that every request has.
     common: Vec<(Name, String)>,
     methods: Vec<Method>,
-    /// Fields in the server's table.
-    remembered: usize,
-    /// The position of the first common field there.
+    /// The number of fields added to the server's dynamic table.
+    indexed: usize,
+    /// The insertion order of the first common field in the dynamic table, once it is there.
     common_at: Option<usize>,
-    /// Nothing is remembered.
-    is_plain: bool,
+    /// Whether the dynamic table is too small, so that every field is sent as a literal.
+    is_literal: bool,
 }
 
 struct Method {
     path: &'static str,
-    /// Its position in the server's table.
+    /// The insertion order of the path in the dynamic table, once it is there.
     at: Option<usize>,
-    /// The list, if nothing in it is new to the server.
+    /// The cached header block; empty until the method's first request.
     list: Vec<u8>,
 }
 
 impl Heads {
-    /// The fields for calls of `paths`.
+    /// Creates the encoder for calls to the methods in `paths`.
     pub(crate) fn new(
         paths: &[&'static str],
         is_secure: bool,
@@ -83,24 +84,24 @@ impl Heads {
             scheme: if is_secure { HTTPS } else { HTTP },
             common,
             methods: paths.iter().map(method).collect(),
-            remembered: 0,
+            indexed: 0,
             common_at: None,
-            is_plain: false,
+            is_literal: false,
         };
         heads.limit(TABLE_BYTES);
         heads
     }
 
-    /// Follows the size of the server's table. Must come before the first request.
+    /// Adapts to the size of the server's dynamic table. Must be called before the first request.
     pub(crate) fn limit(&mut self, bytes: usize) {
         let common = self.common.iter().map(|(name, value)| name.size() + value.len());
         let paths = self.methods.iter().map(|method| ":path".len() + method.path.len());
         let size: usize = common.chain(paths).map(|size| size + ENTRY_BYTES).sum();
         let count = self.common.len() + self.methods.len();
-        self.is_plain |= size > bytes.min(TABLE_BYTES) || count > REMEMBERED_MAX;
+        self.is_literal |= size > bytes.min(TABLE_BYTES) || count > INDEXED_MAX;
     }
 
-    /// Writes the list for a call of a method.
+    /// Appends the header block for a call to `method`.
     pub(crate) fn write(&mut self, method: usize, out: &mut Vec<u8>) {
         let list = &self.methods[method].list;
         if !list.is_empty() {
@@ -108,16 +109,17 @@ impl Heads {
             return;
         }
         let start = out.len();
-        if self.is_plain {
-            // A server with a smaller table wants to know that this end follows.
+        if self.is_literal {
+            // A server that has shrunk its table expects a table size update; this one sets the
+            // size to 0.
             out.push(0x20);
         }
         out.extend_from_slice(&[POST, self.scheme]);
         let path = self.methods[method].path;
         self.literal(&Name::Number(PATH), path, out);
-        let at = self.remembered;
-        // The other fields' numbers have moved already.
-        self.remembered += usize::from(!self.is_plain);
+        let at = self.indexed;
+        // Adding the path has shifted the indexes of the other fields by one.
+        self.indexed += usize::from(!self.is_literal);
         match self.common_at {
             Some(first) => {
                 for index in 0..self.common.len() {
@@ -130,19 +132,20 @@ impl Heads {
                 }
             }
         }
-        if self.is_plain {
+        if self.is_literal {
             self.methods[method].list = out[start..].to_vec();
             return;
         }
         self.methods[method].at = Some(at);
         if self.common_at.is_none() {
-            self.common_at = Some(self.remembered);
-            self.remembered += self.common.len();
+            self.common_at = Some(self.indexed);
+            self.indexed += self.common.len();
         }
         self.renumber();
     }
 
-    /// What is new has moved the numbers of all that is known.
+    /// Rebuilds the cached blocks, because each new table entry shifts the indexes of the older
+    /// ones.
     fn renumber(&mut self) {
         let first = self.common_at.unwrap_or(0);
         for index in 0..self.methods.len() {
@@ -154,13 +157,14 @@ impl Heads {
         }
     }
 
-    /// The newest entry has the lowest number.
+    /// Encodes the table entry that was inserted at position `at`. The newest entry has the lowest
+    /// index.
     fn number(&self, at: usize) -> u8 {
-        0x80 | (FIRST_DYNAMIC + self.remembered - 1 - at) as u8
+        0x80 | (FIRST_DYNAMIC + self.indexed - 1 - at) as u8
     }
 
     fn literal(&self, name: &Name, value: &str, out: &mut Vec<u8>) {
-        let (kind, bits) = if self.is_plain { (0x00, 4) } else { (0x40, 6) };
+        let (kind, bits) = if self.is_literal { (0x00, 4) } else { (0x40, 6) };
         match name {
             Name::Number(number) => put_number((*number).into(), kind, bits, out),
             Name::Text(text) => {
@@ -170,12 +174,6 @@ impl Heads {
         }
         put_text(value.as_bytes(), out);
     }
-}
-
-/// Writes the head of a frame over the bytes that were left for it.
-pub(crate) fn put_head(head: Head, room: &mut [u8]) {
-    let mut room = room;
-    head.write(&mut room);
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
-//! The client's side of an HTTP/2 connection, without I/O: one request a slot.
+//! The client side of an HTTP/2 connection, without I/O. Each slot carries one request at a time.
 //!
-//! *Invariants.* Nothing is sent that the server's windows, its number of streams or its length of
-//! frames do not allow. Lists of fields that repeat are compared, not read again.
+//! *Invariants.* The server's flow-control windows, stream limit and maximum frame size are
+//! respected. A header block that repeats the previous one is not decoded again.
 //!
-//! *Absent.* Requests of more than one message. Compressed messages, which are not offered.
+//! *Absent.* Requests with several messages, and compression.
 //!
-//! *Contract.* RFC 9113; "gRPC over HTTP2" for what the fields mean.
+//! *Contract.* RFC 9113, and "gRPC over HTTP2" for the meaning of the headers.
 
 use base::grpc::Code;
+use base::percent;
 
 use http2::frame::{
     HEAD_BYTES, Head, Kind, MAX_31, PAYLOAD_BYTES, PREFACE, WINDOW_DEFAULT, flag, setting,
@@ -15,43 +16,43 @@ use http2::frame::{
 };
 use http2::hpack::{Decoder, Field};
 
-use super::heads::{Heads, put_head};
+use super::heads::Heads;
 
-/// Bytes before a message: whether it is compressed, and its length.
+/// The size of the prefix of a gRPC message: a compression flag and the length.
 const PREFIX_BYTES: usize = 5;
-/// A window is enlarged when the server has used so much of it.
+/// A WINDOW_UPDATE is sent after this many bytes were received.
 const WINDOW_USED_MAX: u32 = 1 << 30;
-/// No list of fields that is read may be longer.
+/// The maximum size of a header block in a response.
 const LIST_BYTES_MAX: usize = 1 << 20;
-/// In the map of streams: there is none.
+/// Marks an unused entry in `Link::streams`.
 const FREE: u32 = u32::MAX;
 
-/// The end of a request.
+/// A completed request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Done {
     pub(crate) slot: usize,
-    /// The error, as the Go client prints it.
+    /// The outcome. An error is error_text as the Go client would word it.
     pub(crate) result: Result<(), String>,
 }
 
 #[derive(Default)]
 struct Slot {
-    /// 0: no request is under way.
+    /// The stream ID of the in-flight request, or 0 if the slot is idle.
     stream: u32,
-    /// Bytes of the body that the server allows.
+    /// The stream's send window, in bytes.
     window: i64,
-    /// The rest of the body, from `sent` on.
+    /// The request body that waits for flow control. Its first `sent` bytes are already sent.
     unsent: Vec<u8>,
     sent: usize,
-    /// Whether the response is to be read.
+    /// Whether to store the response body.
     reads: bool,
     response: Vec<u8>,
-    /// Bytes received since its window was enlarged.
+    /// The bytes received on the stream since its last WINDOW_UPDATE.
     received: u32,
     status: Status,
 }
 
-/// What the fields of a response mean.
+/// The HTTP and gRPC status from the headers of a response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Status {
     http: Option<String>,
@@ -59,47 +60,47 @@ struct Status {
     message: String,
 }
 
-/// A list that has been read, and the version of the table with which it was.
+/// A decoded header block, cached with the version of the HPACK table that decoded it.
 #[derive(Default)]
-struct Known {
+struct Cached {
     version: u64,
     list: Vec<u8>,
     status: Status,
 }
 
-/// One connection.
+/// The state of one HTTP/2 connection.
 pub(crate) struct Link {
     heads: Heads,
     decoder: Decoder,
-    /// Lists of fields as they begin and end responses.
-    known: [Known; 2],
-    /// Bytes to be written.
+    /// The most recent response headers and trailers.
+    cached: [Cached; 2],
+    /// The bytes that wait to be written to the socket.
     pub(crate) out: Vec<u8>,
     slots: Vec<Slot>,
-    /// The slot of each stream, by its number.
+    /// Maps a stream ID, modulo the length of this table, to its slot.
     streams: Vec<u32>,
     next_stream: u32,
-    /// Requests under way, and how many the server allows.
+    /// The number of in-flight requests. `open_max` is the server's limit.
     open: usize,
     open_max: usize,
     window: i64,
-    window_of_streams: i64,
+    initial_window: i64,
     payload_max: usize,
-    /// Slots with bytes for which there was no window.
+    /// The slots whose request body waits for a larger window.
     blocked: Vec<usize>,
     received: u32,
-    /// The beginning of a list that goes on in another frame.
+    /// The start of a header block that continues in a CONTINUATION frame.
     list: Vec<u8>,
-    /// The flags of the frame with which a list begins.
-    begun: u8,
-    /// The server accepts no more requests.
+    /// The flags of the HEADERS frame that started the current header block.
+    headers_flags: u8,
+    /// Whether no new request may start: the server sent GOAWAY, or the stream IDs ran out.
     is_closing: bool,
-    /// The server's settings are known.
+    /// Whether the server's SETTINGS frame has arrived.
     pub(crate) is_ready: bool,
 }
 
 impl Link {
-    /// A connection for so many requests at once.
+    /// Creates a connection for `slots` concurrent requests, with the preface queued for sending.
     pub(crate) fn new(heads: Heads, slots: usize) -> Link {
         let mut out = PREFACE.to_vec();
         let settings = [(setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, MAX_31)];
@@ -108,37 +109,37 @@ impl Link {
         Link {
             heads,
             decoder: Decoder::default(),
-            known: Default::default(),
+            cached: Default::default(),
             out,
             slots: (0..slots).map(|_| Slot::default()).collect(),
-            // Half of them stay free, so that one is soon found.
+            // At least half of the table stays free, so that a free entry is found quickly.
             streams: vec![FREE; (2 * slots).next_power_of_two()],
             next_stream: 1,
             open: 0,
             open_max: usize::MAX,
             window: WINDOW_DEFAULT.into(),
-            window_of_streams: WINDOW_DEFAULT.into(),
+            initial_window: WINDOW_DEFAULT.into(),
             payload_max: PAYLOAD_BYTES,
             blocked: Vec::new(),
             received: 0,
             list: Vec::new(),
-            begun: 0,
+            headers_flags: 0,
             is_closing: false,
             is_ready: false,
         }
     }
 
-    /// Whether the server accepts one more request now.
+    /// Whether another request may start now.
     pub(crate) fn accepts(&self) -> bool {
         !self.is_closing && self.open < self.open_max
     }
 
-    /// Whether the connection is of no more use.
+    /// Whether the connection is closing and has no requests left.
     pub(crate) fn is_over(&self) -> bool {
         self.is_closing && self.open == 0
     }
 
-    /// The first message of a slot's last response.
+    /// The first message of the slot's most recent response.
     pub(crate) fn response(&self, slot: usize) -> &[u8] {
         let response = &self.slots[slot].response;
         let Some((prefix, rest)) = response.split_first_chunk::<PREFIX_BYTES>() else { return &[] };
@@ -146,7 +147,7 @@ impl Link {
         &rest[..length.min(rest.len())]
     }
 
-    /// Sends a request in a free slot.
+    /// Queues a request in an idle slot.
     pub(crate) fn begin(&mut self, slot: usize, method: usize, reads: bool, message: &[u8]) {
         let stream = self.take_stream(slot);
         self.open += 1;
@@ -156,11 +157,11 @@ impl Link {
         self.heads.write(method, out);
         let length = out.len() - start - HEAD_BYTES;
         let head = Head { length, kind: Kind::Headers, flags: flag::END_HEADERS, stream };
-        put_head(head, &mut out[start..]);
+        head.write(&mut &mut out[start..]);
 
         let this = &mut self.slots[slot];
         this.stream = stream;
-        this.window = self.window_of_streams;
+        this.window = self.initial_window;
         this.reads = reads;
         this.response.clear();
         this.received = 0;
@@ -185,12 +186,12 @@ impl Link {
         self.send_blocked();
     }
 
-    /// A number whose position in the map is free. The others are left out, which is allowed.
+    /// Assigns the next stream ID whose table entry is free. HTTP/2 allows skipping IDs.
     fn take_stream(&mut self, slot: usize) -> u32 {
         loop {
             let stream = self.next_stream;
             self.next_stream += 2;
-            // After a billion requests another connection goes on.
+            // Stream IDs run out after about a billion requests; the driver then reconnects.
             self.is_closing |= self.next_stream > MAX_31 - 4 * self.streams.len() as u32;
             let position = self.position(stream);
             if self.streams[position] == FREE {
@@ -204,13 +205,13 @@ impl Link {
         (stream >> 1) as usize & (self.streams.len() - 1)
     }
 
-    /// The slot whose request has this stream, if it is not over.
+    /// The slot of a stream, or `None` if the stream's request has completed.
     fn slot_of(&self, stream: u32) -> Option<usize> {
         let slot = self.streams[self.position(stream)];
         (slot != FREE && self.slots[slot as usize].stream == stream).then_some(slot as usize)
     }
 
-    /// Sends what waits for windows, as far as they allow.
+    /// Sends as much of the blocked request bodies as the windows allow.
     fn send_blocked(&mut self) {
         let (slots, out, window) = (&mut self.slots, &mut self.out, &mut self.window);
         let payload_max = self.payload_max as i64;
@@ -237,14 +238,14 @@ impl Link {
         });
     }
 
-    /// Reads the complete frames at the front of `input`, appends the requests that ended to
-    /// `done`, and returns how many bytes were read. After an error the connection is of no use.
+    /// Processes the complete frames at the start of `input`, appends the completed requests to
+    /// `done`, and returns the number of bytes consumed. After an error the connection is unusable.
     pub(crate) fn receive(&mut self, input: &[u8], done: &mut Vec<Done>) -> Result<usize, String> {
         let mut rest = input;
         while let Some((head, after)) = rest.split_first_chunk::<HEAD_BYTES>() {
             let head = Head::read(*head);
             if head.length > PAYLOAD_BYTES {
-                return Err(format!("a frame of {} bytes", head.length));
+                return Err(format!("the server sent an oversized frame of {} bytes", head.length));
             }
             let Some((payload, after)) = after.split_at_checked(head.length) else { break };
             self.frame(head, payload, done)?;
@@ -261,7 +262,7 @@ impl Link {
                 if let Some(slot) = self.slot_of(head.stream) {
                     let number = payload.last().copied().unwrap_or(0);
                     let text = format!("stream terminated by RST_STREAM with error code: {number}");
-                    self.end(slot, Err(worded(Code::Internal, &text)), done);
+                    self.end(slot, Err(error_text(Code::Internal, &text)), done);
                 }
             }
             Kind::Settings if head.has(flag::ACK) => {}
@@ -270,7 +271,7 @@ impl Link {
             Kind::Ping => write_ping(&mut self.out, flag::ACK, payload),
             Kind::GoAway => self.go_away(payload, done),
             Kind::WindowUpdate => {
-                let more = number(payload);
+                let more = read_u31(payload);
                 if head.stream == 0 {
                     self.window += more;
                 } else if let Some(slot) = self.slot_of(head.stream) {
@@ -278,7 +279,9 @@ impl Link {
                 }
                 self.send_blocked();
             }
-            Kind::PushPromise => return Err("a response without a request".to_owned()),
+            Kind::PushPromise => {
+                return Err("the server sent PUSH_PROMISE, although push is disabled".to_owned());
+            }
             Kind::Priority | Kind::Unknown(_) => {}
         }
         Ok(())
@@ -293,8 +296,8 @@ impl Link {
                 setting::HEADER_TABLE_SIZE => self.heads.limit(value as usize),
                 setting::MAX_CONCURRENT_STREAMS => self.open_max = value as usize,
                 setting::INITIAL_WINDOW_SIZE => {
-                    let change = i64::from(value) - self.window_of_streams;
-                    self.window_of_streams = value.into();
+                    let change = i64::from(value) - self.initial_window;
+                    self.initial_window = value.into();
                     self.slots.iter_mut().for_each(|slot| slot.window += change);
                 }
                 setting::MAX_FRAME_SIZE => self.payload_max = value as usize,
@@ -307,11 +310,11 @@ impl Link {
 
     fn go_away(&mut self, payload: &[u8], done: &mut Vec<Done>) {
         self.is_closing = true;
-        let newest = number(payload);
+        let newest = read_u31(payload);
         for slot in 0..self.slots.len() {
             if i64::from(self.slots[slot].stream) > newest {
                 let text = "the connection is draining";
-                self.end(slot, Err(worded(Code::Unavailable, text)), done);
+                self.end(slot, Err(error_text(Code::Unavailable, text)), done);
             }
         }
     }
@@ -341,7 +344,7 @@ impl Link {
     fn headers(&mut self, head: Head, payload: &[u8], done: &mut Vec<Done>) -> Result<(), String> {
         let mut list = payload;
         if head.kind == Kind::Headers {
-            self.begun = head.flags;
+            self.headers_flags = head.flags;
             list = without_padding(head, payload);
             if head.has(flag::PRIORITY) {
                 list = list.get(5..).unwrap_or_default();
@@ -350,7 +353,7 @@ impl Link {
         let mut joined = Vec::new();
         if !head.has(flag::END_HEADERS) || !self.list.is_empty() {
             if self.list.len() + list.len() > LIST_BYTES_MAX {
-                return Err("a list of fields without an end".to_owned());
+                return Err("the server's response headers are too large".to_owned());
             }
             self.list.extend_from_slice(list);
             if !head.has(flag::END_HEADERS) {
@@ -360,7 +363,7 @@ impl Link {
             list = &joined;
         }
         let slot = self.slot_of(head.stream);
-        let is_last = self.begun & flag::END_STREAM != 0;
+        let is_last = self.headers_flags & flag::END_STREAM != 0;
         let status = self.read(list, is_last)?.clone();
         let Some(slot) = slot else { return Ok(()) };
         let of_slot = &mut self.slots[slot].status;
@@ -372,12 +375,12 @@ impl Link {
         Ok(())
     }
 
-    /// The meaning of a list of fields.
+    /// Decodes a header block into a status, or reuses the cached status if the block repeats.
     fn read(&mut self, list: &[u8], is_last: bool) -> Result<&Status, String> {
-        let known = &mut self.known[usize::from(is_last)];
+        let cached = &mut self.cached[usize::from(is_last)];
         let before = self.decoder.version();
-        if known.version == before && known.list == list && !list.is_empty() {
-            return Ok(&known.status);
+        if cached.version == before && cached.list == list && !list.is_empty() {
+            return Ok(&cached.status);
         }
         let mut status = Status::default();
         let read = |field: &Field, _| match field {
@@ -389,30 +392,31 @@ impl Link {
                 status.code = Some(code.unwrap_or(Code::Unknown as i32));
             }
             Field::Header(name, value) if name == "grpc-message" => {
-                status.message = decoded(value.as_bytes());
+                status.message = String::from_utf8_lossy(&percent::decode(value.as_bytes())).into();
             }
             _ => {}
         };
-        self.decoder.decode(list, read).map_err(|_| "a malformed list of fields".to_owned())?;
-        // A list that has changed the table must be read each time.
+        self.decoder
+            .decode(list, read)
+            .map_err(|_| "the server sent invalid HPACK headers".to_owned())?;
+        // A block that modifies the HPACK table must be decoded every time, so it is not cached.
         let is_steady = self.decoder.version() == before;
-        known.list.clear();
-        known.list.extend_from_slice(if is_steady { list } else { &[] });
-        (known.version, known.status) = (before, status);
-        Ok(&known.status)
+        cached.list.clear();
+        cached.list.extend_from_slice(if is_steady { list } else { &[] });
+        (cached.version, cached.status) = (before, status);
+        Ok(&cached.status)
     }
 
-    /// Ends a request by the status that came with the response.
+    /// Completes a request with the status of its response.
     fn finish(&mut self, slot: usize, done: &mut Vec<Done>) {
         let status = &self.slots[slot].status;
         let result = match (&status.http, status.code) {
             (None, Some(0)) => Ok(()),
-            (_, Some(number)) => {
-                let code = Code::from_number(number).unwrap_or(Code::Unknown);
-                Err(worded(code, &status.message))
+            (_, Some(code)) => Err(rpc::status::client_text(code, &status.message)),
+            (Some(http), None) => {
+                Err(error_text(Code::Unknown, &format!("HTTP status code {http}")))
             }
-            (Some(http), None) => Err(worded(Code::Unknown, &format!("HTTP status code {http}"))),
-            (None, None) => Err(worded(Code::Internal, "a response without a status")),
+            (None, None) => Err(error_text(Code::Internal, "the response has no grpc-status")),
         };
         self.end(slot, result, done);
     }
@@ -426,12 +430,10 @@ impl Link {
     }
 }
 
-/// An error as the Go client prints it: etcd's own by their text alone.
-pub(crate) fn worded(code: Code, message: &str) -> String {
-    if message.starts_with("etcdserver: ") {
-        return message.to_owned();
-    }
-    format!("rpc error: code = {} desc = {message}", code.name())
+/// Words an error as the Go client does: etcd's own errors by their message alone, others with the
+/// gRPC code.
+pub(super) fn error_text(code: Code, message: &str) -> String {
+    rpc::status::client_text(code as i32, message)
 }
 
 fn without_padding(head: Head, payload: &[u8]) -> &[u8] {
@@ -442,25 +444,10 @@ fn without_padding(head: Head, payload: &[u8]) -> &[u8] {
     &rest[..rest.len().saturating_sub((*padding).into())]
 }
 
-/// The 31 bits at the front.
-fn number(payload: &[u8]) -> i64 {
+/// Reads the 31-bit integer at the start of a frame's payload.
+fn read_u31(payload: &[u8]) -> i64 {
     let first = payload.first_chunk().copied().unwrap_or_default();
     (u32::from_be_bytes(first) & MAX_31).into()
-}
-
-/// A message without the escapes that fields need.
-fn decoded(value: &[u8]) -> String {
-    let mut out = Vec::new();
-    let mut rest = value;
-    while let Some((first, after)) = rest.split_first() {
-        let digits = after.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        (rest, _) = match (first, byte) {
-            (b'%', Some(byte)) => (&after[2..], out.push(byte)),
-            _ => (after, out.push(*first)),
-        };
-    }
-    String::from_utf8_lossy(&out).into_owned()
 }
 
 #[cfg(test)]

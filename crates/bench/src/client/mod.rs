@@ -1,13 +1,13 @@
-//! Sends requests at the least cost: a gRPC client for many short calls on few connections.
+//! A minimal gRPC client, built to send many short calls over few connections with little CPU.
 //!
 //! ```text
-//!  Work: the message of a turn ─► Link: HEADERS, DATA ─► one write for all clients
-//!  Tally ◄─ status, latency ◄──── Link: frames        ◄─ one read      of a connection
+//!  Work: encodes a request ─► Link: HEADERS, DATA ─► one write for all clients of a connection
+//!  Tally ◄─ status, latency ◄─ Link: frames       ◄─ one read for all clients of a connection
 //! ```
 //!
-//! *Invariants.* A client is a slot of a connection with at most one request under way.
+//! *Invariants.* A client is one slot of a connection, and has at most one request in flight.
 //!
-//! *Absent.* Streams on which both ends send again and again: those are `rpc`'s.
+//! *Absent.* Bidirectional streams: those use the crate `rpc`.
 
 mod alarm;
 mod drive;
@@ -15,5 +15,4 @@ mod heads;
 mod link;
 
 pub(crate) use alarm::Alarm;
-pub(crate) use drive::{Call, Common, Driver, Work, decode, reach};
-pub(crate) use link::worded;
+pub(crate) use drive::{Call, Common, Driver, Work, connect, decode};

@@ -1,37 +1,37 @@
-//! `lease-keepalive`: renews leases, each time by a stream of its own, as the Go client does.
+//! `lease-keepalive`: renews leases. Each renewal opens its own stream, as in the Go client.
 
 use cli::command::{Call, Command};
-use cli::failure::Outcome;
-use cli::flag::{Flag, Kind};
+use cli::failure::{Outcome, fail};
 use prost::Message;
 use proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 
-use super::count;
+use super::{TOTAL, count};
 use crate::client;
-use crate::global::{Settings, fail, refused};
+use crate::global::{Settings, rpc_failure};
 use crate::load::{Load, run};
 use crate::pace::Limits;
 use crate::report::{Section, show};
 
-/// How long a lease lives that is not renewed.
+/// The TTL of the leases.
 const TTL_SECONDS: i64 = 100;
-/// Leases that are requested at the same time.
+/// The maximum number of concurrent lease grants.
 const GRANTS_MAX: usize = 100;
 
 pub(crate) static LEASE_KEEPALIVE: Command = Command {
     name: "lease-keepalive",
-    short: "Benchmark lease keepalive",
-    flags: &[Flag::new("total", Kind::Int, "10000", "Total number of lease keepalive requests")],
+    short: "Measure lease renewals; each client renews its own lease",
+    example: "{tool} lease-keepalive --clients 100 --total 100000",
+    flags: &[TOTAL],
     run: Some(|call| Box::pin(keep_alive(call))),
     ..Command::EMPTY
 };
 
 async fn keep_alive(call: &mut Call) -> Outcome {
-    let limits = Limits { total: Some(count(&call.values, "total")?), ..Limits::default() };
+    let limits = Limits::of(count(&call.values, "total")?, 0);
     let settings = Settings::of(call).await?;
     let leases = grant(&settings).await?;
-    let load = Load { methods: vec![rpc::lease::LEASE_KEEP_ALIVE.path()], kinds: 1, limits };
+    let load = Load::of(rpc::lease::LEASE_KEEP_ALIVE.path(), limits);
     let measured = run(&settings, load, |share| {
         let message =
             |client: &usize| pb::LeaseKeepAliveRequest { id: leases[*client] }.encode_to_vec();
@@ -41,9 +41,9 @@ async fn keep_alive(call: &mut Call) -> Outcome {
     show(call, &[Section::only("lease-keepalive", measured)])
 }
 
-/// A lease for each client.
+/// Grants one lease for each client.
 async fn grant(settings: &Settings) -> Outcome<Vec<i64>> {
-    let client = settings.endpoints[0].client().map_err(fail)?;
+    let client = settings.endpoints[0].client().map_err(rpc_failure)?;
     let (mut leases, mut grants) = (Vec::new(), JoinSet::new());
     let mut begun = 0;
     while leases.len() < settings.clients {
@@ -54,14 +54,14 @@ async fn grant(settings: &Settings) -> Outcome<Vec<i64>> {
             begun += 1;
         }
         match grants.join_next().await {
-            Some(Ok(granted)) => leases.push(granted.map_err(fail)?.id),
-            _ => return Err(refused("a lease was not granted")),
+            Some(Ok(granted)) => leases.push(granted.map_err(rpc_failure)?.id),
+            _ => return Err(fail("a task that grants a lease exited unexpectedly")),
         }
     }
     Ok(leases)
 }
 
-/// The messages of the clients of a connection.
+/// The encoded keep-alive request of each client on a connection.
 struct Renewals {
     messages: Vec<Vec<u8>>,
 }
@@ -69,10 +69,10 @@ struct Renewals {
 impl client::Work for Renewals {
     fn begin(&mut self, client: usize, _: u64, message: &mut Vec<u8>) -> client::Call {
         message.extend_from_slice(&self.messages[client]);
-        client::Call { method: 0, kind: 0, reads: true }
+        client::Call::READ
     }
 
-    /// A lease that has ended is no error of the stream.
+    /// A member reports an expired lease as a TTL of 0, not as a gRPC error.
     fn proceed(
         &mut self,
         _: usize,

@@ -1,4 +1,4 @@
-//! `mvcc put`: writes into the storage of a member, without a member.
+//! `mvcc put`: measures the storage layer directly, without a server.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -7,8 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use base::Moment;
 use cli::command::{Call, Command};
-use cli::failure::Outcome;
-use cli::flag::{Flag, Kind};
+use cli::failure::{Outcome, fail};
+use cli::flag::Flag;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
@@ -18,23 +18,21 @@ use storage::disk::Real;
 use store::{Store, StoreOptions};
 use telemetry::profiles::{self, Recording};
 
-use super::{count, rng};
-use crate::global::refused;
+use super::{count, int, rng};
 use crate::report::{Section, show};
 use crate::tally::Tally;
 use crate::template::value;
 
-/// The database, in the current directory. Its name goes at once, and its bytes with the process.
+/// The database file, in the current directory. It is unlinked right after it is opened, so its
+/// space is freed when the process exits.
 const FILE: &str = "mvcc-bench";
 
 pub(crate) static MVCC: Command = Command {
     name: "mvcc",
-    short: "Benchmark mvcc",
-    long: "storage subcommand is a set of various benchmark tools for MVCC storage subsystem of \
-           etcd.\nActual benchmarks are implemented as its subcommands.",
+    short: "Measure the storage layer directly, without a server",
     inherited: &[
-        Flag::new("batch-interval", Kind::Int, "100", "Interval of batching (milliseconds)"),
-        Flag::new("batch-limit", Kind::Int, "10000", "A limit of batched transaction"),
+        int("batch-interval", "100", "Milliseconds between commits to the database"),
+        int("batch-limit", "10000", "Commit early when this many changes are pending"),
     ],
     commands: &[&PUT],
     ..Command::EMPTY
@@ -42,25 +40,26 @@ pub(crate) static MVCC: Command = Command {
 
 static PUT: Command = Command {
     name: "put",
-    short: "Benchmark put performance of storage",
+    short: "Measure puts into a temporary database in the current directory",
+    example: "{tool} mvcc put --total 100000 --cpuprofile cpu.pprof",
     flags: &[
-        Flag::new("total", Kind::Int, "100", "a total number of keys to put"),
-        Flag::new("key-size", Kind::Int, "64", "a size of key (Byte)"),
-        Flag::new("value-size", Kind::Int, "64", "a size of value (Byte)"),
-        Flag::bool("txn", "put a key in transaction or not"),
-        Flag::new("txn-ops", Kind::Int, "1", "a number of keys to put per transaction"),
-        Flag::text("cpuprofile", "", "the path of file for storing cpu profile result"),
-        Flag::text("memprofile", "", "the path of file for storing heap profile result"),
+        int("total", "100", "Number of puts, or of transactions with --txn"),
+        int("key-size", "64", "Size of each key in bytes"),
+        int("value-size", "64", "Size of each value in bytes"),
+        Flag::bool("txn", "Group the puts into transactions"),
+        int("txn-ops", "1", "Puts in each transaction, with --txn"),
+        Flag::text("cpuprofile", "", "Write a CPU profile in pprof format to this file"),
+        Flag::text("memprofile", "", "Write a heap profile in pprof format to this file"),
     ],
     run: Some(|call| Box::pin(async { put(call) })),
     ..Command::EMPTY
 };
 
-/// Puts, and stores the profiles that were asked for.
+/// Runs the benchmark, and saves the CPU and heap profiles if they were requested.
 fn put(call: &Call) -> Outcome {
     let (cpu, memory) = (Profile::named(call, "cpuprofile")?, Profile::named(call, "memprofile")?);
     if memory.is_some() {
-        profiles::heap_possible().map_err(|why| refused(&format!("--memprofile: {why}")))?;
+        profiles::heap_possible().map_err(|why| fail(format!("--memprofile: {why}")))?;
         profiles::begin_heap_profile();
     }
     let cpu = cpu.map(|file| (file, Recording::begin()));
@@ -71,35 +70,36 @@ fn put(call: &Call) -> Outcome {
     memory.map_or(Ok(()), |file| file.save(profiles::heap()))
 }
 
-/// A file for a profile.
+/// The path and the open file of a profile.
 struct Profile<'a>(&'a str, File);
 
 impl<'a> Profile<'a> {
-    /// Creates the file that a flag names, so that nobody measures for nothing.
+    /// Creates the file that `flag` names, if any. Doing so first reports a bad path before a long
+    /// run.
     fn named(call: &'a Call, flag: &str) -> Outcome<Option<Self>> {
         let path = call.values.text(flag);
         if path.is_empty() {
             return Ok(None);
         }
-        let failed = |error| refused(&format!("failed to create {path}: {error}"));
+        let failed = |error| fail(format!("failed to create {path}: {error}"));
         File::create(path).map(|file| Some(Self(path, file))).map_err(failed)
     }
 
-    fn save(self, made: Result<Vec<u8>, String>) -> Outcome {
+    fn save(self, profile: Result<Vec<u8>, profiles::Error>) -> Outcome {
         let Self(path, mut file) = self;
-        let saved = made.and_then(|made| file.write_all(&made).map_err(|error| error.to_string()));
-        saved.map_err(|error| refused(&format!("no profile in {path}: {error}")))
+        let profile = profile.map_err(|error| fail(format!("cannot profile: {error}")))?;
+        file.write_all(&profile).map_err(|error| fail(format!("cannot write {path}: {error}")))
     }
 }
 
 fn measure(call: &Call) -> Outcome {
     let values = &call.values;
     let total = count(values, "total")?;
-    // A put alone is one of a transaction of one.
-    let keys_of_txn = if values.bool("txn") { count(values, "txn-ops")?.max(1) } else { 1 };
+    // Without `--txn`, each log entry holds a single put.
+    let keys_per_txn = if values.bool("txn") { count(values, "txn-ops")?.max(1) } else { 1 };
     let mut rng = rng();
     let mut puts = || -> Outcome<Vec<pb::PutRequest>> {
-        (0..keys_of_txn)
+        (0..keys_per_txn)
             .map(|_| {
                 let key = value(values.int("key-size"), &mut rng)?.into();
                 let value = value(values.int("value-size"), &mut rng)?.into();
@@ -116,13 +116,13 @@ fn measure(call: &Call) -> Outcome {
         let entry = entry(index, puts()?);
         let sent = Instant::now();
         storage.apply(&entry)?;
-        let of_each = sent.elapsed() / u32::try_from(keys_of_txn).unwrap_or(u32::MAX);
-        (0..keys_of_txn).for_each(|_| tally.add(sent - start, of_each));
+        let of_each = sent.elapsed() / u32::try_from(keys_per_txn).unwrap_or(u32::MAX);
+        (0..keys_per_txn).for_each(|_| tally.add(sent - start, of_each));
     }
     show(call, &[Section::new("put", tally, began, start.elapsed())])
 }
 
-/// The entry of the log that writes these keys.
+/// Builds the log entry for these puts: a plain put for one, a transaction for several.
 fn entry(index: u64, mut puts: Vec<pb::PutRequest>) -> Entry {
     let header = Some(pb::RequestHeader { id: index, ..Default::default() });
     let mut request = pb::InternalRaftRequest { header, ..Default::default() };
@@ -141,11 +141,11 @@ fn entry(index: u64, mut puts: Vec<pb::PutRequest>) -> Entry {
     }
 }
 
-/// What a member applies entries to.
+/// The store and the database, as a member would have them.
 struct Storage {
     store: Store,
     database: Database,
-    /// Changes are committed after so long, or when there are so many.
+    /// Pending changes are committed after `interval`, or when there are `limit` of them.
     interval: Duration,
     limit: usize,
     committed: Instant,
@@ -155,27 +155,21 @@ impl Storage {
     fn open(interval: Duration, limit: usize) -> Outcome<Storage> {
         let path = Path::new(FILE);
         if path.exists() {
-            return Err(refused(&format!("{FILE} exists in this directory")));
+            return Err(fail(format!("{FILE} already exists in the current directory; remove it")));
         }
-        let database = Database::open(&Real, path, bolt::Options::default());
-        let database = database.map_err(|error| refused(&error.to_string()))?;
-        let removed = fs::remove_file(path);
-        removed.map_err(|error| refused(&format!("{FILE}: {error}")))?;
+        let database = Database::open(&Real, path, bolt::Options::default()).map_err(fail)?;
+        fs::remove_file(path).map_err(|error| fail(format!("{FILE}: {error}")))?;
         let options = StoreOptions { quota_bytes: None, ..StoreOptions::default() };
-        let store = Store::open(database.view(), options, Moment::default());
-        let store = store.map_err(|error| refused(&error.to_string()))?;
+        let store = Store::open(database.view(), options, Moment::default()).map_err(fail)?;
         Ok(Storage { store, database, interval, limit, committed: Instant::now() })
     }
 
     fn apply(&mut self, entry: &Entry) -> Outcome {
-        let applied = self.store.apply(entry, Moment::default());
-        let applied = applied.map_err(|error| refused(&error.to_string()))?;
-        applied.result.map_err(|error| refused(&error.to_string()))?;
+        self.store.apply(entry, Moment::default()).map_err(fail)?.result.map_err(fail)?;
         let is_due = self.committed.elapsed() >= self.interval;
         if is_due || self.store.changes_pending() >= self.limit {
             if let Some(frozen) = self.store.freeze() {
-                let view = self.database.commit(frozen.batch());
-                self.store.committed(view.map_err(|error| refused(&error.to_string()))?);
+                self.store.committed(self.database.commit(frozen.batch()).map_err(fail)?);
             }
             self.committed = Instant::now();
         }

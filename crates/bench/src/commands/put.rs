@@ -9,43 +9,33 @@ use cli::flag::{Flag, Kind};
 use proto::etcdserverpb as pb;
 use tonic::Status;
 
-use super::{count, limits, rng};
+use super::{KEY_SIZE, KEY_SPACE, RATE, SEQUENTIAL, TOTAL, VALUE_SIZE, count, int, limits, rng};
 use crate::client;
 use crate::endpoint::Endpoint;
-use crate::global::{Settings, fail};
+use crate::global::{Settings, rpc_failure};
 use crate::load::{Load, run};
 use crate::report::{Section, note, show};
 use crate::template::{Template, key_space, value};
 
 pub(crate) static PUT: Command = Command {
     name: "put",
-    short: "Benchmark put",
+    short: "Measure puts",
+    example: "{tool} put --clients 100 --total 100000 --key-space-size 10000 --val-size 256",
     flags: &[
-        Flag::new("key-size", Kind::Int, "8", "Key size of put request"),
-        Flag::new("val-size", Kind::Int, "8", "Value size of put request"),
-        Flag::int(
-            "rate",
-            "Maximum puts per second (0 is no limit). With a rate, latency counts from when a put \
-             was due: stalls of the server are not hidden",
-        ),
-        Flag::new("total", Kind::Int, "10000", "Total number of put requests"),
-        Flag::new("key-space-size", Kind::Int, "1", "Maximum possible keys"),
-        Flag::bool("sequential-keys", "Use sequential keys"),
+        KEY_SIZE,
+        VALUE_SIZE,
+        RATE,
+        TOTAL,
+        KEY_SPACE,
+        SEQUENTIAL,
         Flag::new(
             "compact-interval",
             Kind::Duration,
             "0",
-            "Interval to compact database (do not duplicate this with etcd's \
-             'auto-compaction-retention' flag) (e.g. --compact-interval=5m compacts every 5-minute)",
+            "Compact this often during the run; leave at 0 if the server compacts by itself",
         ),
-        Flag::new(
-            "compact-index-delta",
-            Kind::Int,
-            "1000",
-            "Delta between current revision and compact revision (e.g. current revision 10000, \
-             compact at 9000)",
-        ),
-        Flag::bool("check-hashkv", "'true' to check hashkv"),
+        int("compact-index-delta", "1000", "Revisions of history that each compaction keeps"),
+        Flag::bool("check-hashkv", "After the run, time a hash of the keys and print it"),
     ],
     run: Some(|call| Box::pin(put(call))),
     ..Command::EMPTY
@@ -57,7 +47,7 @@ async fn put(call: &mut Call) -> Outcome {
     let mut rng = rng();
     let template = Template::put(key_size, &value(values.int("val-size"), &mut rng)?);
     let is_sequential = values.bool("sequential-keys");
-    let load = Load { methods: vec![rpc::kv::PUT.path()], kinds: 1, limits: limits(values)? };
+    let load = Load::of(rpc::kv::PUT.path(), limits(values)?);
     let settings = Settings::of(call).await?;
 
     let (interval, delta) =
@@ -76,13 +66,13 @@ async fn put(call: &mut Call) -> Outcome {
     }
     show(call, &[Section::only("put", measured).spaced()])?;
     if values.bool("check-hashkv") {
-        let summary = hash(&settings.endpoints[0]).await.map_err(fail)?;
+        let summary = hash(&settings.endpoints[0]).await.map_err(rpc_failure)?;
         note(call, &summary)?;
     }
     Ok(())
 }
 
-/// What the clients of a connection write.
+/// Generates the puts of one connection.
 struct Puts {
     template: Template,
     space: u64,
@@ -94,18 +84,16 @@ impl client::Work for Puts {
     fn begin(&mut self, _: usize, turn: u64, message: &mut Vec<u8>) -> client::Call {
         let key = if self.is_sequential { turn % self.space } else { self.rng.below(self.space) };
         self.template.write([key], message);
-        client::Call { method: 0, kind: 0, reads: false }
+        client::Call::SEND
     }
 }
 
-/// Compacts at intervals, and reports what fails.
+/// Compacts the history every `interval`, and prints failures to stderr.
 async fn compact(endpoint: &Endpoint, interval: Duration, delta: u64) {
     loop {
         tokio::time::sleep(interval).await;
         if let Err(status) = compact_once(endpoint, delta.cast_signed()).await {
-            let line = format!("compaction: {}\n", status.message());
-            // Nobody who reads no errors is a reason to end the load.
-            let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
+            cli::output::report(format!("compaction: {}", status.message()));
         }
     }
 }
@@ -119,41 +107,17 @@ async fn compact_once(endpoint: &Endpoint, delta: i64) -> Result<(), Status> {
     client.unary(&rpc::kv::COMPACT, &request).await.map(drop)
 }
 
-/// The hash of the member's history, and how long it took.
+/// Asks the member for the hash of its keys, and formats the result with the time it took.
 async fn hash(endpoint: &Endpoint) -> Result<String, Status> {
     let began = Instant::now();
     let client = endpoint.client()?;
     let request = pb::HashKvRequest::default();
     let hash = client.unary(&rpc::maintenance::HASH_KV, &request).await?.hash;
     let status = client.unary(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await?;
-    let (host, took) = (endpoint.name(), go::format_duration(began.elapsed()));
+    let (host, took) = (&endpoint.target.endpoint, go::format_duration(began.elapsed()));
     Ok(format!(
         "HashKV Summary:\n\tHashKV: {hash}\n\tEndpoint: {host}\n\tTime taken to get hashkv: \
          {took}\n\tDB size: {}",
-        size(status.db_size as f64)
+        go::human_bytes(status.db_size.cast_unsigned())
     ))
-}
-
-/// Bytes in powers of a thousand.
-fn size(bytes: f64) -> String {
-    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
-    let (mut size, mut unit) = (bytes, 0);
-    while size >= 1000.0 && unit + 1 < UNITS.len() {
-        size /= 1000.0;
-        unit += 1;
-    }
-    let digits = usize::from(unit > 0 && size < 9.95);
-    format!("{size:.digits$} {}", UNITS[unit])
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn sizes_are_short() {
-        for (bytes, text) in
-            [(0.0, "0 B"), (999.0, "999 B"), (20_480.0, "20 kB"), (1.5e6, "1.5 MB")]
-        {
-            assert_eq!(super::size(bytes), text);
-        }
-    }
 }

@@ -1,53 +1,51 @@
 //! `range`: reads keys.
 
+use base::key::prefix_end;
 use bytes::Bytes;
 use cli::command::{Arg, Call, Command};
-use cli::failure::{self, Failure, Outcome};
-use cli::flag::{Flag, Kind, Values};
+use cli::failure::{self, Failure, Outcome, fail};
+use cli::flag::{Flag, Values};
 use cli::help;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
-use super::limits;
+use super::{RATE, TOTAL, limits};
 use crate::client;
-use crate::global::{Settings, refused};
+use crate::global::Settings;
 use crate::load::{Load, run};
 use crate::report::{Section, note, show};
 
-/// Keys in a page; as many as Kubernetes asks for.
+/// The number of keys in a page; the same as in Kubernetes.
 const PAGE: i64 = 10_000;
 
 pub(crate) static RANGE: Command = Command {
     name: "range",
     usage: "key [end-range]",
-    short: "Benchmark range",
+    short: "Measure reads of a key or a range of keys",
+    example: "\
+{tool} range foo --clients 100 --total 100000
+# List a prefix from the member's local state
+{tool} range /registry/ --prefix --consistency s --total 100",
     flags: &[
-        Flag::int(
-            "rate",
-            "Maximum range requests per second (0 is no limit). With a rate, latency counts from \
-             when a request was due: stalls of the server are not hidden",
-        ),
-        Flag::new("total", Kind::Int, "10000", "Total number of range requests"),
+        RATE,
+        TOTAL,
         CONSISTENCY,
-        Flag::int(
-            "limit",
-            "Maximum number of results to return from range request (0 is no limit)",
-        ),
-        Flag::bool("count-only", "Only returns the count of keys"),
-        Flag::bool("keys-only", "Only returns the keys"),
-        Flag::bool("stream", "Use RangeStream instead of unary Range"),
-        Flag::bool("paginate", "Use paginated unary range with 10k-key pages"),
-        Flag::bool("prefix", "Range over all keys with the given key as prefix"),
+        Flag::int("limit", "Return at most this many keys for each request; 0 is unlimited"),
+        Flag::bool("count-only", "Ask for the number of keys, not for the keys"),
+        Flag::bool("keys-only", "Ask for the keys without their values"),
+        Flag::bool("stream", "Receive each result in chunks, through RangeStream"),
+        Flag::bool("paginate", "Fetch each result in pages of 10,000 keys"),
+        Flag::bool("prefix", "Read every key that starts with the argument"),
     ],
     run: Some(|call| Box::pin(range(call))),
     ..Command::EMPTY
 };
 
-/// The flag that decides who may respond.
+/// The flag that selects linearizable or serializable reads.
 pub(super) const CONSISTENCY: Flag =
-    Flag::text("consistency", "l", "Linearizable(l) or Serializable(s)");
+    Flag::text("consistency", "l", "l for linearizable reads, s for serializable (local) reads");
 
-/// Prints which consistency was chosen, and returns whether reads are serializable.
+/// Prints the chosen consistency, and returns whether reads are serializable.
 pub(super) fn consistency(call: &Call) -> Outcome<bool> {
     let (name, is_serializable) = match call.values.text("consistency") {
         "l" => ("linearizable", false),
@@ -58,7 +56,7 @@ pub(super) fn consistency(call: &Call) -> Outcome<bool> {
     Ok(is_serializable)
 }
 
-/// The failure of arguments that make no sense: the command's usage.
+/// A failure that prints the command's usage, for invalid arguments.
 pub(super) fn misused(call: &Call) -> Failure {
     Failure { code: failure::ERROR, text: help::usage(&[call.root, call.command]) }
 }
@@ -72,7 +70,7 @@ async fn range(call: &mut Call) -> Outcome {
     request.serializable = consistency(call)?;
     let method =
         if values.bool("stream") { rpc::kv::RANGE_STREAM.path() } else { rpc::kv::RANGE.path() };
-    let load = Load { methods: vec![method], kinds: 1, limits: limits(values)? };
+    let load = Load::of(method, limits(values)?);
     let is_paged = values.bool("paginate") && !values.bool("stream");
     let settings = Settings::of(call).await?;
     let measured = run(&settings, load, |share| {
@@ -86,21 +84,21 @@ async fn range(call: &mut Call) -> Outcome {
     show(call, &[Section::only("range", measured)])
 }
 
-/// The request that the flags and arguments mean.
+/// Builds the range request from the flags and arguments.
 fn request(values: &Values, args: &[Arg]) -> Outcome<pb::RangeRequest> {
     let is_paged = values.bool("paginate");
     let limit = values.int("limit").max(0);
     if is_paged && limit > 0 {
-        return Err(refused("--paginate and --limit are mutually exclusive"));
+        return Err(fail("--paginate and --limit are mutually exclusive"));
     }
     let (count_only, keys_only) = (values.bool("count-only"), values.bool("keys-only"));
     if count_only && keys_only {
-        return Err(refused("`--keys-only` and `--count-only` cannot be set at the same time"));
+        return Err(fail("`--keys-only` and `--count-only` cannot be set at the same time"));
     }
     let mut key: Bytes = args.first().cloned().unwrap_or_default().into();
     let mut range_end: Bytes = args.get(1).cloned().unwrap_or_default().into();
     if values.bool("prefix") {
-        range_end = prefix_end(&key);
+        range_end = prefix_end(&key).into();
         if key.is_empty() {
             key = Bytes::from_static(&[0]);
         }
@@ -109,19 +107,18 @@ fn request(values: &Values, args: &[Arg]) -> Outcome<pb::RangeRequest> {
     Ok(pb::RangeRequest { key, range_end, limit, count_only, keys_only, ..Default::default() })
 }
 
-/// The first key behind all with this prefix.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return end.into();
-        }
+/// Advances `request` to the page after `response`, at the revision of the first page. Returns
+/// false if the response has no keys.
+pub(crate) fn next_page(request: &mut pb::RangeRequest, response: &pb::RangeResponse) -> bool {
+    let Some(last) = response.kvs.last() else { return false };
+    request.key = [&last.key[..], &[0]].concat().into();
+    if request.revision == 0 {
+        request.revision = response.header.as_ref().map_or(0, |header| header.revision);
     }
-    Bytes::from_static(&[0])
+    true
 }
 
-/// The same request again and again.
+/// Repeats one encoded request.
 struct Ranges {
     message: Vec<u8>,
 }
@@ -129,24 +126,22 @@ struct Ranges {
 impl client::Work for Ranges {
     fn begin(&mut self, _: usize, _: u64, message: &mut Vec<u8>) -> client::Call {
         message.extend_from_slice(&self.message);
-        client::Call { method: 0, kind: 0, reads: false }
+        client::Call::SEND
     }
 }
 
-/// Lists of several pages, all at the revision of the first.
+/// Reads a range page by page. All pages use the revision of the first.
 struct Pages {
     request: pb::RangeRequest,
-    /// By client, the page that was requested last.
+    /// The most recent page request of each client.
     pages: Vec<pb::RangeRequest>,
 }
-
-const READ: client::Call = client::Call { method: 0, kind: 0, reads: true };
 
 impl client::Work for Pages {
     fn begin(&mut self, client: usize, _: u64, message: &mut Vec<u8>) -> client::Call {
         self.pages[client] = self.request.clone();
         message.extend(self.request.encode_to_vec());
-        READ
+        client::Call::READ
     }
 
     fn proceed(
@@ -156,14 +151,12 @@ impl client::Work for Pages {
         message: &mut Vec<u8>,
     ) -> Result<Option<client::Call>, String> {
         let response: pb::RangeResponse = client::decode(response)?;
-        let Some(last) = response.kvs.last().filter(|_| response.more) else { return Ok(None) };
         let page = &mut self.pages[client];
-        page.key = [&last.key[..], &[0]].concat().into();
-        if page.revision == 0 {
-            page.revision = response.header.map_or(0, |header| header.revision);
+        if !response.more || !next_page(page, &response) {
+            return Ok(None);
         }
         message.extend(page.encode_to_vec());
-        Ok(Some(READ))
+        Ok(Some(client::Call::READ))
     }
 }
 
@@ -173,14 +166,7 @@ mod tests {
     use client::Work as _;
 
     #[test]
-    fn a_prefix_ends_before_the_next_one() {
-        assert_eq!(prefix_end(b"a/"), "a0");
-        assert_eq!(prefix_end(&[1, 255, 255]), &[2][..]);
-        assert_eq!(prefix_end(&[255]), &[0][..]);
-    }
-
-    #[test]
-    fn pages_go_on_behind_the_last_key_at_one_revision() {
+    fn pages_continue_after_the_last_key_at_one_revision() {
         let request = pb::RangeRequest { key: "a".into(), limit: 2, ..Default::default() };
         let mut work = Pages { request: request.clone(), pages: vec![request] };
         work.begin(0, 0, &mut Vec::new());

@@ -1,7 +1,8 @@
-//! `stm`: transactions that read keys, write some of them, and begin again after a conflict.
+//! `stm`: transactions that read keys, write some of them, and retry after a conflict.
 //!
-//! *Contract.* `client/v3/concurrency/stm.go` of etcd v3.7. The crate `recipes` does more for an
-//! application (nothing is lost or done twice), which is not what is measured here; its lock is.
+//! *Contract.* `client/v3/concurrency/stm.go` of etcd v3.7. The STM of the crate `recipes` is not
+//! used, because its exactly-once guarantee costs extra work that etcd's tool does not measure. Its
+//! lock is used.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use std::time::{Duration, Instant, SystemTime};
 use base::Rng;
 use bytes::Bytes;
 use cli::command::{Call, Command};
-use cli::failure::Outcome;
-use cli::flag::{Flag, Kind, Values};
+use cli::failure::{Outcome, fail};
+use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
@@ -19,10 +20,10 @@ use proto::{mvccpb, v3lockpb};
 use recipes::{Lock, Session};
 use tonic::Status;
 
-use super::events::{Context, Tasks, count_result};
 use super::range::misused;
-use super::{count, limits, rng};
-use crate::global::{Settings, refused};
+use super::tasks::{Context, Tasks};
+use super::{RATE, VALUE_SIZE, count, int, limits, rng};
+use crate::global::{Settings, text_of};
 use crate::pace::Pace;
 use crate::report::{Section, show};
 use crate::tally::Tally;
@@ -30,42 +31,36 @@ use crate::template::{key, value};
 
 pub(crate) static STM: Command = Command {
     name: "stm",
-    short: "Benchmark STM",
+    short: "Measure read-modify-write transactions that retry after a conflict",
+    example: "{tool} stm --clients 10 --keys 100 --keys-per-txn 4 --isolation s",
     flags: &[
         Flag::text(
             "isolation",
             "r",
-            "Read Committed (c), Repeatable Reads (r), Serializable (s), or Snapshot (ss)",
+            "Isolation level: c (read committed), r (repeatable read), s (serializable), ss \
+             (serializable snapshot)",
         ),
-        Flag::new("keys", Kind::Int, "1", "Total unique keys accessible by the benchmark"),
-        Flag::new("total", Kind::Int, "10000", "Total number of completed STM transactions"),
-        Flag::new("keys-per-txn", Kind::Int, "1", "Number of keys to access per transaction"),
-        Flag::new(
-            "txn-wr-percent",
-            Kind::Int,
-            "50",
-            "Percentage of keys to overwrite per transaction",
-        ),
+        int("keys", "1", "Number of distinct keys to choose from"),
+        int("total", "10000", "Number of transactions to complete"),
+        int("keys-per-txn", "1", "Keys that each transaction reads"),
+        int("txn-wr-percent", "50", "Share of those keys that it also writes, in percent"),
         Flag::text(
             "stm-locker",
             "stm",
-            "Wrap STM transaction with a custom locking mechanism (stm, lock-client, lock-rpc)",
+            "Lock around each transaction: stm (none), lock-client (client-side recipe), lock-rpc \
+             (the server's Lock service)",
         ),
-        Flag::new("val-size", Kind::Int, "8", "Value size of each STM put request"),
-        Flag::int(
-            "rate",
-            "Maximum STM transactions per second (0 is no limit). With a rate, latency counts from \
-             when a transaction was due: stalls of the server are not hidden",
-        ),
+        VALUE_SIZE,
+        RATE,
     ],
     run: Some(|call| Box::pin(stm(call))),
     ..Command::EMPTY
 };
 
-/// Bytes of a key.
+/// The size of each key.
 const KEY_BYTES: usize = 16;
 const LOCK: &str = "stmlock";
-/// How long a lock outlives its holder.
+/// The TTL of the session that holds the lock.
 const TTL: Duration = Duration::from_secs(60);
 
 async fn stm(call: &mut Call) -> Outcome {
@@ -79,8 +74,7 @@ async fn stm(call: &mut Call) -> Outcome {
         let rng = Rng::new(seed.wrapping_add(context.number as u64));
         run(context, Arc::clone(&plan), Arc::clone(&pace), rng)
     })?;
-    let mut tally = Tally::default();
-    tasks.all().await?.iter().for_each(|one| tally.merge(one));
+    let tally = tasks.all().await?;
     show(call, &[Section::new("stm", tally, began, start.elapsed())])
 }
 
@@ -99,31 +93,31 @@ enum Locker {
     Rpc,
 }
 
-/// What each transaction does.
+/// The parameters of the transactions, from the flags.
 struct Plan {
     isolation: Isolation,
     locker: Locker,
     keys: u64,
-    keys_of_txn: u64,
-    writes_of_txn: usize,
+    keys_per_txn: u64,
+    writes_per_txn: usize,
     value_size: i64,
 }
 
 impl Plan {
     fn of(call: &Call) -> Outcome<Plan> {
-        let values: &Values = &call.values;
-        let (keys, keys_of_txn) = (values.int("keys"), values.int("keys-per-txn"));
+        let values = &call.values;
+        let (keys, keys_per_txn) = (values.int("keys"), values.int("keys-per-txn"));
         if keys <= 0 {
-            return Err(refused(&format!("expected positive --keys, got ({keys})")));
+            return Err(fail(format!("expected positive --keys, got ({keys})")));
         }
         let percent = values.int("txn-wr-percent");
         if !(0..=100).contains(&percent) {
             let reason = format!("expected [0, 100] --txn-wr-percent, got ({percent})");
-            return Err(refused(&reason));
+            return Err(fail(reason));
         }
-        if !(0..=keys).contains(&keys_of_txn) {
-            return Err(refused(&format!(
-                "expected --keys-per-txn between 0 and {keys}, got ({keys_of_txn})"
+        if !(0..=keys).contains(&keys_per_txn) {
+            return Err(fail(format!(
+                "expected --keys-per-txn between 0 and {keys}, got ({keys_per_txn})"
             )));
         }
         let isolation = match values.text("isolation") {
@@ -137,7 +131,7 @@ impl Plan {
             "stm" => Locker::None,
             "lock-client" => Locker::Client,
             "lock-rpc" => Locker::Rpc,
-            other => return Err(refused(&format!("unexpected stm locker {other:?}"))),
+            other => return Err(fail(format!("unexpected stm locker {other:?}"))),
         };
         let value_size = values.int("val-size");
         value(value_size, &mut Rng::new(0))?;
@@ -145,29 +139,30 @@ impl Plan {
             isolation,
             locker,
             keys: keys.cast_unsigned(),
-            keys_of_txn: count(values, "keys-per-txn")?,
-            writes_of_txn: (keys_of_txn * percent / 100) as usize,
+            keys_per_txn: count(values, "keys-per-txn")?,
+            writes_per_txn: (keys_per_txn * percent / 100) as usize,
             value_size,
         })
     }
 
-    /// The keys of a transaction, and what it writes to the first of them.
+    /// Picks the random keys of a transaction, and new values for the first `writes_per_txn` of
+    /// them.
     fn draw(&self, rng: &mut Rng) -> (Vec<Bytes>, Vec<Bytes>) {
         let mut numbers = BTreeSet::new();
-        while (numbers.len() as u64) < self.keys_of_txn {
+        while (numbers.len() as u64) < self.keys_per_txn {
             numbers.insert(rng.below(self.keys));
         }
         let keys = numbers.into_iter().map(|number| key(number, KEY_BYTES).into()).collect();
-        let values = (0..self.writes_of_txn)
+        let values = (0..self.writes_per_txn)
             .map(|_| value(self.value_size, rng).unwrap_or_default().into())
             .collect();
         (keys, values)
     }
 }
 
-/// A client: transactions one after the other.
+/// Runs one client, which executes transactions one after another.
 async fn run(
-    context: Context<Tally>,
+    context: Context,
     plan: Arc<Plan>,
     pace: Arc<Pace>,
     mut rng: Rng,
@@ -178,7 +173,7 @@ async fn run(
         Locker::Client | Locker::Rpc => {
             let Context { channel, endpoint, .. } = &client.context;
             let mut client = recipes::Client::over(channel.clone());
-            if let Some(user) = endpoint.user() {
+            if let Some(user) = &endpoint.user {
                 client = client.with_user(&user.name, &user.password);
             }
             Some(Session::open(&client, TTL).await.map_err(failed)?)
@@ -191,8 +186,10 @@ async fn run(
         }
         let began = turn.due.unwrap_or_else(Instant::now);
         let (keys, values) = client.plan.draw(&mut rng);
-        let result = client.locked(session.as_ref(), &keys, &values).await;
-        count_result(&mut tally, pace.began(), began, &result);
+        match client.locked(session.as_ref(), &keys, &values).await {
+            Ok(()) => tally.add(began.saturating_duration_since(pace.began()), began.elapsed()),
+            Err(status) => tally.fail(&text_of(&status)),
+        }
     }
     if let Some(session) = session {
         session.close().await;
@@ -206,14 +203,14 @@ fn failed(error: recipes::Error) -> Status {
 }
 
 struct Client {
-    context: Context<Tally>,
+    context: Context,
     plan: Arc<Plan>,
 }
 
 type Read = (Bytes, Option<mvccpb::KeyValue>);
 
 impl Client {
-    /// Runs a transaction, under the lock if there is one.
+    /// Runs a transaction, under the lock that `--stm-locker` selects.
     async fn locked(
         &self,
         session: Option<&Session>,
@@ -240,7 +237,7 @@ impl Client {
         }
     }
 
-    /// Reads all keys and writes the first ones, until nothing comes between.
+    /// Reads all keys and writes the first `values.len()` of them. Retries after a conflict.
     async fn transact(&self, keys: &[Bytes], values: &[Bytes]) -> Result<(), Status> {
         loop {
             let (mut reads, mut first): (Vec<Read>, i64) = (Vec::new(), 0);
@@ -269,18 +266,18 @@ impl Client {
         matches!(self.plan.isolation, Isolation::Serializable | Isolation::Snapshot)
     }
 
-    /// The transaction that writes if the isolation allows it.
+    /// Builds the final transaction: the writes, guarded by the checks of the isolation level.
     fn commit(&self, reads: &[Read], values: &[Bytes], first: i64) -> pb::TxnRequest {
         let writes = reads.iter().zip(values).map(|((key, _), value)| (key, value));
         let mut compare = Vec::new();
         if self.plan.isolation != Isolation::ReadCommitted {
             compare.extend(reads.iter().map(|(key, read)| {
                 let revision = read.as_ref().map_or(0, |kv| kv.mod_revision);
-                compared(key, CompareResult::Equal, revision)
+                compare_mod(key, CompareResult::Equal, revision)
             }));
         }
         if self.plan.isolation == Isolation::Snapshot {
-            let unchanged = |(key, _)| compared(key, CompareResult::Less, first + 1);
+            let unchanged = |(key, _)| compare_mod(key, CompareResult::Less, first + 1);
             compare.extend(writes.clone().map(unchanged));
         }
         let put = |(key, value): (&Bytes, &Bytes)| {
@@ -292,8 +289,8 @@ impl Client {
     }
 }
 
-/// A condition about when a key was changed last.
-fn compared(key: &Bytes, result: CompareResult, revision: i64) -> pb::Compare {
+/// A comparison of a key's mod revision.
+pub(crate) fn compare_mod(key: &Bytes, result: CompareResult, revision: i64) -> pb::Compare {
     pb::Compare {
         result: result.into(),
         target: CompareTarget::Mod.into(),

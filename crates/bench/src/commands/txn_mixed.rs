@@ -1,18 +1,17 @@
-//! `txn-mixed`: transactions that read and transactions that write.
+//! `txn-mixed`: a mix of read transactions and write transactions.
 
 use base::Rng;
 use cli::command::{Call, Command};
-use cli::failure::Outcome;
+use cli::failure::{Outcome, fail};
 use cli::flag::{Flag, Kind};
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 
 use super::range::{CONSISTENCY, consistency};
-use super::txn_put::RATE;
-use super::{limits, rng};
+use super::{KEY_SIZE, KEY_SPACE, RATE, TOTAL, VALUE_SIZE, int, limits, rng};
 use crate::client;
-use crate::global::{Settings, refused};
+use crate::global::Settings;
 use crate::load::{Load, Measured, run};
 use crate::report::{Section, show};
 use crate::template::{Template, key_space, value};
@@ -20,52 +19,45 @@ use crate::template::{Template, key_space, value};
 pub(crate) static TXN_MIXED: Command = Command {
     name: "txn-mixed",
     usage: "key [end-range]",
-    short: "Benchmark a mixed load of txn-put & txn-range.",
+    short: "Measure a mix of transactions that read all keys and transactions that write one",
+    example: "{tool} txn-mixed --clients 50 --rw-ratio 4 --key-space-size 1000",
     flags: &[
-        Flag::new("key-size", Kind::Int, "8", "Key size of mixed txn"),
-        Flag::new("val-size", Kind::Int, "8", "Value size of mixed txn"),
+        KEY_SIZE,
+        VALUE_SIZE,
         RATE,
-        Flag::new("total", Kind::Int, "10000", "Total number of txn requests"),
-        Flag::text(
-            "end-key",
-            "",
-            "Read operation range end key. By default, we do full range query with the default \
-             limit of 1000.",
-        ),
-        Flag::new("limit", Kind::Int, "1000", "Read operation range result limit"),
-        Flag::new("key-space-size", Kind::Int, "1", "Maximum possible keys"),
+        TOTAL,
+        Flag::text("end-key", "", "Accepted for compatibility; reads always cover all keys"),
+        int("limit", "1000", "Return at most this many keys for each read"),
+        KEY_SPACE,
         CONSISTENCY,
-        Flag::new("rw-ratio", Kind::Float, "1", "Read/write ops ratio"),
+        Flag::new("rw-ratio", Kind::Float, "1", "Average number of reads for each write"),
     ],
     run: Some(|call| Box::pin(txn_mixed(call))),
     ..Command::EMPTY
 };
-
-const READ: client::Call = client::Call { method: 0, kind: 0, reads: false };
-const WRITE: client::Call = client::Call { method: 0, kind: 1, reads: false };
 
 async fn txn_mixed(call: &mut Call) -> Outcome {
     let values = &call.values;
     let (space, key_size) = key_space(values.int("key-space-size"), values.int("key-size"))?;
     let ratio = values.float("rw-ratio");
     if ratio.is_nan() || ratio < 0.0 {
-        return Err(refused(&format!("expected positive --rw-ratio, got ({ratio})")));
+        return Err(fail(format!("expected positive --rw-ratio, got ({ratio})")));
     }
     let mut rng = rng();
     let write = Template::txn(key_size, &value(values.int("val-size"), &mut rng)?, 1);
     let limits = limits(values)?;
     let serializable = consistency(call)?;
-    // etcd's tool reads all keys, whatever its arguments and `--end-key` are.
+    // Read all keys, because etcd's tool also ignores its arguments and `--end-key`.
     let (key, range_end) = (vec![0].into(), vec![0].into());
     let limit = values.int("limit");
     let range = pb::RangeRequest { key, range_end, limit, serializable, ..Default::default() };
     let operation = pb::RequestOp { request: Some(Request::RequestRange(range)) };
     let read = pb::TxnRequest { success: vec![operation], ..Default::default() }.encode_to_vec();
-    // One more than the share of reads in a million.
+    // Convert the ratio of reads to writes into reads per million requests.
     let reads = if ratio.is_infinite() { MILLION } else { (ratio / (1.0 + ratio) * 1e6) as u64 };
 
     let settings = Settings::of(call).await?;
-    let load = Load { methods: vec![rpc::kv::TXN.path()], kinds: 2, limits };
+    let load = Load { methods: [rpc::kv::TXN.path()].into(), kinds: 2, limits };
     let Measured { tallies, began, total } = run(&settings, load, |_| {
         let rng = Rng::new(rng.next_u64());
         Box::new(Mixed { read: read.clone(), write: write.clone(), space, reads, rng })
@@ -86,12 +78,12 @@ async fn txn_mixed(call: &mut Call) -> Outcome {
 
 const MILLION: u64 = 1_000_000;
 
-/// Reads and writes by chance.
+/// Chooses at random between a read and a write.
 struct Mixed {
     read: Vec<u8>,
     write: Template,
     space: u64,
-    /// Of a million turns.
+    /// The number of reads per million requests.
     reads: u64,
     rng: Rng,
 }
@@ -100,9 +92,9 @@ impl client::Work for Mixed {
     fn begin(&mut self, _: usize, turn: u64, message: &mut Vec<u8>) -> client::Call {
         if self.rng.below(MILLION) < self.reads {
             message.extend_from_slice(&self.read);
-            return READ;
+            return client::Call::SEND;
         }
         self.write.write([turn % self.space], message);
-        WRITE
+        client::Call { kind: 1, ..client::Call::SEND }
     }
 }

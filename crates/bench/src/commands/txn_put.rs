@@ -1,51 +1,44 @@
 //! `txn-put`: writes keys in transactions.
 
 use cli::command::{Call, Command};
-use cli::failure::Outcome;
-use cli::flag::{Flag, Kind};
+use cli::failure::{Outcome, fail};
 
-use super::{count, limits, rng};
+use super::{KEY_SIZE, KEY_SPACE, RATE, TOTAL, VALUE_SIZE, count, int, limits, rng};
 use crate::client;
-use crate::global::{Settings, refused};
+use crate::global::Settings;
 use crate::load::{Load, run};
 use crate::report::{Section, show};
 use crate::template::{Template, key_space, value};
 
 pub(crate) static TXN_PUT: Command = Command {
     name: "txn-put",
-    short: "Benchmark txn-put",
+    short: "Measure transactions that consist of puts",
+    example: "{tool} txn-put --clients 50 --txn-ops 10 --key-space-size 1000",
     flags: &[
-        Flag::new("key-size", Kind::Int, "8", "Key size of txn put"),
-        Flag::new("val-size", Kind::Int, "8", "Value size of txn put"),
-        Flag::new("txn-ops", Kind::Int, "1", "Number of puts per txn"),
+        KEY_SIZE,
+        VALUE_SIZE,
+        int("txn-ops", "1", "Puts in each transaction; at most --key-space-size"),
         RATE,
-        Flag::new("total", Kind::Int, "10000", "Total number of txn requests"),
-        Flag::new("key-space-size", Kind::Int, "1", "Maximum possible keys"),
+        TOTAL,
+        KEY_SPACE,
     ],
     run: Some(|call| Box::pin(txn_put(call))),
     ..Command::EMPTY
 };
-
-/// The flag that makes a load an open loop.
-pub(super) const RATE: Flag = Flag::int(
-    "rate",
-    "Maximum txns per second (0 is no limit). With a rate, latency counts from when a txn was due: \
-     stalls of the server are not hidden",
-);
 
 async fn txn_put(call: &mut Call) -> Outcome {
     let values = &call.values;
     let (space, key_size) = key_space(values.int("key-space-size"), values.int("key-size"))?;
     let operations = count(values, "txn-ops")?;
     if operations > space {
-        return Err(refused(&format!(
+        return Err(fail(format!(
             "expected --txn-ops no larger than --key-space-size, got txn-ops({operations}) \
              key-space-size({space})"
         )));
     }
     let value = value(values.int("val-size"), &mut rng())?;
     let template = Template::txn(key_size, &value, operations as usize);
-    let load = Load { methods: vec![rpc::kv::TXN.path()], kinds: 1, limits: limits(values)? };
+    let load = Load::of(rpc::kv::TXN.path(), limits(values)?);
     let settings = Settings::of(call).await?;
     let measured =
         run(&settings, load, |_| Box::new(Txns { template: template.clone(), operations, space }))
@@ -53,7 +46,7 @@ async fn txn_put(call: &mut Call) -> Outcome {
     show(call, &[Section::only("txn-put", measured).spaced()])
 }
 
-/// Transactions that write the keys one after the other.
+/// Generates transactions that cycle through the key space in order.
 struct Txns {
     template: Template,
     operations: u64,
@@ -65,6 +58,6 @@ impl client::Work for Txns {
         let first = turn.wrapping_mul(self.operations);
         let keys = (0..self.operations).map(|index| first.wrapping_add(index) % self.space);
         self.template.write(keys, message);
-        client::Call { method: 0, kind: 0, reads: false }
+        client::Call::SEND
     }
 }

@@ -4,52 +4,41 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use base::Rng;
 use bytes::Bytes;
 use cli::command::{Call, Command};
-use cli::failure::Outcome;
-use cli::flag::{Flag, Kind, Values};
+use cli::failure::{Outcome, fail};
+use cli::flag::{Flag, Values};
 use proto::etcdserverpb as pb;
 use tonic::Status;
 
-use super::events::{Context, Tasks, create_each, first_error};
-use super::{count, rng};
+use super::tasks::{Context, Tasks, create_each};
+use super::{KEY_SPACE, PUT_TOTAL, SEQUENTIAL, STREAMS, count, int, rng};
 use crate::client;
-use crate::global::{Settings, refused};
+use crate::global::Settings;
 use crate::load::{Load, run};
 use crate::pace::Limits;
 use crate::report::{Section, show};
 use crate::tally::Tally;
 use crate::template::{key, key_space};
 
-const LONG: &str = "Benchmark watch tests the performance of processing watch requests and
-sending events to watchers. It tests the sending performance by
-changing the value of the watched keys with concurrent put
-requests.
-
-During the test, each watcher watches (--total/--watchers) keys
-
-(a watcher might watch on the same key multiple times if
---watched-key-total is small).
-
-Each key is watched by (--total/--watched-key-total) watchers.
-
-The latency of an event counts from when its put was sent.
-";
-
 pub(crate) static WATCH: Command = Command {
     name: "watch",
-    short: "Benchmark watch",
-    long: LONG,
+    short: "Measure the creation of watchers and the delivery of their events",
+    long: "\
+Measure the creation of watchers and the delivery of their events.
+
+First creates --streams times --watch-per-stream watchers, spread evenly over the watched keys.
+Then writes those keys in turn. The latency of an event is measured from when its put was sent.",
+    example: "{tool} watch --streams 10 --watch-per-stream 100 --put-total 1000 --put-rate 100",
     flags: &[
-        Flag::new("streams", Kind::Int, "10", "Total watch streams"),
-        Flag::new("watch-per-stream", Kind::Int, "100", "Total watchers per stream"),
-        Flag::new("watched-key-total", Kind::Int, "1", "Total number of keys to be watched"),
-        Flag::int("put-rate", "Number of keys to put per second"),
-        Flag::new("put-total", Kind::Int, "1000", "Number of put requests"),
-        Flag::new("key-size", Kind::Int, "32", "Key size of watch request"),
-        Flag::new("key-space-size", Kind::Int, "1", "Maximum possible keys"),
-        Flag::bool("sequential-keys", "Use sequential keys"),
+        STREAMS,
+        int("watch-per-stream", "100", "Watchers on each stream"),
+        int("watched-key-total", "1", "Number of keys to draw from the key space and watch"),
+        Flag::int("put-rate", "Puts a second; 0 is unlimited"),
+        PUT_TOTAL,
+        int("key-size", "32", "Size of each key in bytes"),
+        KEY_SPACE,
+        SEQUENTIAL,
     ],
     run: Some(|call| Box::pin(watch(call))),
     ..Command::EMPTY
@@ -64,16 +53,15 @@ async fn watch(call: &mut Call) -> Outcome {
     let mut tasks = Tasks::start(&settings, plan.streams, move |context| {
         watch_keys(context, Arc::clone(&tasks), epoch)
     })?;
-    let created = merged(tasks.all().await?);
+    let created = tasks.all().await?;
     let made = Section::new("watch-make", created, began, epoch.elapsed());
 
     let (put_began, put_epoch) = (SystemTime::now(), Instant::now());
-    let limits = Limits { total: Some(plan.puts), rate, ..Limits::default() };
-    let load = Load { methods: vec![rpc::kv::PUT.path()], kinds: 1, limits };
+    let load = Load::of(rpc::kv::PUT.path(), Limits::of(plan.puts, rate));
     let measured =
         run(&settings, load, |_| Box::new(TimedPuts { keys: plan.keys.clone(), epoch })).await?;
-    first_error(&measured.tallies)?;
-    let events = merged(tasks.all().await?);
+    measured.check("put")?;
+    let events = tasks.all().await?;
     let put = Section::new("watch-put", events, put_began, put_epoch.elapsed());
     show(
         call,
@@ -81,10 +69,10 @@ async fn watch(call: &mut Call) -> Outcome {
     )
 }
 
-/// Which keys are watched and written.
+/// The watchers and puts of a run, from the flags.
 struct Plan {
     streams: usize,
-    watchers_of_stream: usize,
+    watchers_per_stream: usize,
     keys: Arc<[Bytes]>,
     puts: u64,
 }
@@ -92,29 +80,29 @@ struct Plan {
 impl Plan {
     fn of(values: &Values) -> Outcome<Plan> {
         let (space, size) = key_space(values.int("key-space-size"), values.int("key-size"))?;
-        let mut rng: Rng = rng();
+        let mut rng = rng();
         let is_sequential = values.bool("sequential-keys");
         let numbers = (0..count(values, "watched-key-total")?)
             .map(|index| if is_sequential { index % space } else { rng.below(space) });
         let keys: Arc<[Bytes]> = numbers.map(|number| key(number, size).into()).collect();
         if keys.is_empty() {
-            return Err(refused("expected positive --watched-key-total, got (0)"));
+            return Err(fail("expected positive --watched-key-total, got (0)"));
         }
         Ok(Plan {
             streams: count(values, "streams")? as usize,
-            watchers_of_stream: count(values, "watch-per-stream")? as usize,
+            watchers_per_stream: count(values, "watch-per-stream")? as usize,
             keys,
             puts: count(values, "put-total")?,
         })
     }
 
-    /// The keys of the watchers of a stream.
+    /// The key of each watcher on a stream.
     fn watched(&self, stream: usize) -> impl Iterator<Item = &Bytes> {
-        let first = stream * self.watchers_of_stream;
-        (first..first + self.watchers_of_stream).map(|index| &self.keys[index % self.keys.len()])
+        let first = stream * self.watchers_per_stream;
+        (first..first + self.watchers_per_stream).map(|index| &self.keys[index % self.keys.len()])
     }
 
-    /// How many events a stream gets.
+    /// The number of events that a stream will receive.
     fn events(&self, stream: usize) -> u64 {
         let count = self.keys.len() as u64;
         let mut puts: HashMap<&Bytes, u64> = HashMap::new();
@@ -126,12 +114,8 @@ impl Plan {
     }
 }
 
-/// Creates the watchers of a stream, reports how long that took, and then the events.
-async fn watch_keys(
-    context: Context<Tally>,
-    plan: Arc<Plan>,
-    epoch: Instant,
-) -> Result<(), Status> {
+/// Runs one stream. Reports the latencies of creating its watchers, and then those of its events.
+async fn watch_keys(context: Context, plan: Arc<Plan>, epoch: Instant) -> Result<(), Status> {
     let create = |key: &Bytes| pb::WatchCreateRequest { key: key.clone(), ..Default::default() };
     let creates = plan.watched(context.number).map(create).collect();
     let mut tally = Tally::default();
@@ -147,7 +131,8 @@ async fn watch_keys(
             let now = epoch.elapsed();
             for event in &response.events {
                 let value = event.kv.as_ref().map_or(&[][..], |kv| &kv.value);
-                // Others may write the key, too.
+                // A value written by another program has no valid timestamp, and counts with zero
+                // latency.
                 let sent = sent_at(value).filter(|sent| *sent <= now).unwrap_or(now);
                 tally.add(sent, now.saturating_sub(sent));
             }
@@ -158,19 +143,13 @@ async fn watch_keys(
     Ok(())
 }
 
-fn merged(tallies: Vec<Tally>) -> Tally {
-    let mut sum = Tally::default();
-    tallies.iter().for_each(|tally| sum.merge(tally));
-    sum
-}
-
-/// Puts whose values are the time at which they are sent.
+/// Generates puts whose value is the time at which they are sent.
 struct TimedPuts {
     keys: Arc<[Bytes]>,
     epoch: Instant,
 }
 
-/// When a value of [`TimedPuts`] was sent, from the epoch on.
+/// Decodes a value of [`TimedPuts`]: its send time, relative to the epoch of the run.
 fn sent_at(value: &[u8]) -> Option<Duration> {
     Some(Duration::from_nanos(u64::from_be_bytes(*value.first_chunk()?)))
 }
@@ -181,9 +160,9 @@ impl client::Work for TimedPuts {
         let key = self.keys[turn as usize % self.keys.len()].clone();
         let value = Bytes::copy_from_slice(&nanos.to_be_bytes());
         let put = pb::PutRequest { key, value, ..Default::default() };
-        // A vector has room for everything.
+        // Encoding into a `Vec` cannot fail.
         let _ = prost::Message::encode(&put, message);
-        client::Call { method: 0, kind: 0, reads: false }
+        client::Call::SEND
     }
 }
 
@@ -195,8 +174,8 @@ mod tests {
     fn every_stream_knows_how_many_events_there_are() {
         let keys = [0, 1, 0].map(|number| Bytes::from(key(number, 4)));
         let plan =
-            Plan { streams: 2, watchers_of_stream: 2, keys: keys.into_iter().collect(), puts: 7 };
-        // Puts go to the first key 3 + 2 times and to the other one twice.
+            Plan { streams: 2, watchers_per_stream: 2, keys: keys.into_iter().collect(), puts: 7 };
+        // The first key gets 3 + 2 puts, and the second key gets 2.
         assert_eq!((plan.events(0), plan.events(1)), (5 + 2, 5 + 5));
     }
 }

@@ -6,30 +6,30 @@ use std::time::Duration;
 
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
-use cli::flag::{Flag, Kind};
 use prost::Message;
 use proto::etcdserverpb as pb;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::count;
-use super::events::{Context, Tasks, Watchers};
+use super::tasks::{Context, Tasks, Watchers};
+use super::{count, int};
 use crate::client;
 use crate::endpoint::Endpoint;
-use crate::global::{Settings, fail};
+use crate::global::{Settings, rpc_failure};
 use crate::load::{Load, run};
 use crate::pace::Limits;
 use crate::report::{Section, show};
+use crate::tally::Tally;
 
 pub(crate) static WATCH_GET: Command = Command {
     name: "watch-get",
-    short: "Benchmark watch with get",
-    long: "Benchmark for serialized key gets with many unsynced watchers",
+    short: "Measure serializable reads while many watchers catch up with old events",
+    example: "{tool} watch-get --watchers 10000 --streams 10",
     flags: &[
-        Flag::new("watchers", Kind::Int, "10000", "Total number of watchers"),
-        Flag::new("streams", Kind::Int, "1", "Total number of watcher streams"),
-        Flag::new("events", Kind::Int, "8", "Number of events per watcher"),
+        int("watchers", "10000", "Number of watchers across all streams"),
+        int("streams", "1", "Number of watch streams"),
+        int("events", "8", "Old events that each watcher has to catch up with"),
     ],
     run: Some(|call| Box::pin(watch_get(call))),
     ..Command::EMPTY
@@ -37,7 +37,7 @@ pub(crate) static WATCH_GET: Command = Command {
 
 const KEY: &[u8] = b"watchkey";
 
-/// How long the first get is waited for, if the watchers have everything before.
+/// How long to wait for the first get if the watchers have already caught up.
 const FIRST_GET_MAX: Duration = Duration::from_secs(1);
 
 async fn watch_get(call: &mut Call) -> Outcome {
@@ -46,9 +46,9 @@ async fn watch_get(call: &mut Call) -> Outcome {
     let streams = (count(values, "streams")? as usize).clamp(1, watchers.max(1));
     let events = count(values, "events")?;
     let mut settings = Settings::of(call).await?;
-    let start_revision = write_events(&settings.endpoints[0], events).await.map_err(fail)?;
+    let start_revision = write_events(&settings.endpoints[0], events).await.map_err(rpc_failure)?;
 
-    let mut tasks = Tasks::start(&settings, streams, move |context: Context<()>| async move {
+    let mut tasks = Tasks::start(&settings, streams, move |context: Context| async move {
         let count = (context.number..watchers).step_by(streams).len();
         let key = KEY.into();
         let create = pb::WatchCreateRequest { key, start_revision, ..Default::default() };
@@ -57,14 +57,14 @@ async fn watch_get(call: &mut Call) -> Outcome {
         while missing > 0 {
             missing = missing.saturating_sub(watchers.next().await?.events.len() as u64);
         }
-        context.report(());
+        context.report(Tally::default());
         Ok(())
     })?;
 
     (settings.clients, settings.connections) = (1, 1);
     let limits = Limits::default();
     let stop = limits.stop.clone();
-    let load = Load { methods: vec![rpc::kv::RANGE.path()], kinds: 1, limits };
+    let load = Load::of(rpc::kv::RANGE.path(), limits);
     let range = pb::RangeRequest { key: "abc".into(), serializable: true, ..Default::default() };
     let answered = Arc::new(Notify::new());
     let message = range.encode_to_vec();
@@ -74,7 +74,8 @@ async fn watch_get(call: &mut Call) -> Outcome {
     });
     let watched = async {
         let watched = tasks.all().await;
-        // A few watchers have everything before the first get has its connection.
+        // A few watchers may catch up before the get client has connected. Wait for one get, so
+        // that the report is not empty.
         drop(timeout(FIRST_GET_MAX, answered.notified()).await);
         stop.store(true, Ordering::Relaxed);
         watched
@@ -84,7 +85,7 @@ async fn watch_get(call: &mut Call) -> Outcome {
     show(call, &[Section::only("watch-get", measured?).headed("Get during watch summary:\n")])
 }
 
-/// Writes the key so often, and returns the revision of the first time.
+/// Writes the watched key `count` times, and returns the revision of the first write.
 async fn write_events(endpoint: &Endpoint, count: u64) -> Result<i64, Status> {
     let client = endpoint.client()?;
     let mut first = 0;
@@ -102,7 +103,7 @@ async fn write_events(endpoint: &Endpoint, count: u64) -> Result<i64, Status> {
 struct Gets {
     message: Vec<u8>,
     has_begun: bool,
-    /// Notified after the first response.
+    /// Notified once the first response has arrived.
     answered: Arc<Notify>,
 }
 
@@ -112,6 +113,6 @@ impl client::Work for Gets {
             self.answered.notify_one();
         }
         message.extend_from_slice(&self.message);
-        client::Call { method: 0, kind: 0, reads: false }
+        client::Call::SEND
     }
 }

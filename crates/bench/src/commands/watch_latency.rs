@@ -1,4 +1,4 @@
-//! `watch-latency`: measures how long after a put its watchers have the event.
+//! `watch-latency`: measures the delay between a put's response and its watch events.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,13 +6,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
-use cli::flag::{Flag, Kind};
+use cli::flag::Flag;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use tonic::Status;
 
-use super::events::{Context, Tasks, create_each, first_error};
-use super::{count, rng};
+use super::tasks::{Context, Tasks, create_each};
+use super::{PUT_TOTAL, STREAMS, count, int, rng};
 use crate::client;
 use crate::global::Settings;
 use crate::load::{Load, run};
@@ -23,17 +23,16 @@ use crate::template::value;
 
 pub(crate) static WATCH_LATENCY: Command = Command {
     name: "watch-latency",
-    short: "Benchmark watch latency",
-    long: "Benchmarks the latency for watches by measuring\n\tthe latency between writing to a key \
-           and receiving the\n\tassociated watch response.",
+    short: "Measure the delay between a put's response and its watch events",
+    example: "{tool} watch-latency --streams 10 --watchers-per-stream 100 --put-rate 100",
     flags: &[
-        Flag::new("streams", Kind::Int, "10", "Total watch streams"),
-        Flag::new("watchers-per-stream", Kind::Int, "10", "Total watchers per stream"),
-        Flag::bool("prevkv", "PrevKV enabled on watch requests"),
-        Flag::new("put-total", Kind::Int, "1000", "Total number of put requests"),
-        Flag::new("put-rate", Kind::Int, "100", "Number of keys to put per second"),
-        Flag::new("key-size", Kind::Int, "32", "Key size of watch response"),
-        Flag::new("val-size", Kind::Int, "32", "Value size of watch response"),
+        STREAMS,
+        int("watchers-per-stream", "10", "Watchers on each stream"),
+        Flag::bool("prevkv", "Include the previous value in each event"),
+        PUT_TOTAL,
+        int("put-rate", "100", "Puts a second; 0 is unlimited"),
+        int("key-size", "32", "Size of the watched key in bytes"),
+        int("val-size", "32", "Size of each value in bytes"),
     ],
     run: Some(|call| Box::pin(watch_latency(call))),
     ..Command::EMPTY
@@ -65,17 +64,15 @@ async fn watch_latency(call: &mut Call) -> Outcome {
     })?;
     tasks.all().await?;
     let (began, start) = (SystemTime::now(), Instant::now());
-    // One client writes, whatever the number of those that watch.
+    // A single client writes, regardless of `--clients`.
     (settings.clients, settings.connections) = (1, 1);
-    let limits = Limits { total: Some(puts), rate, ..Limits::default() };
-    let load = Load { methods: vec![rpc::kv::PUT.path()], kinds: 1, limits };
+    let load = Load::of(rpc::kv::PUT.path(), Limits::of(puts, rate));
     let work = |_: &_| -> Box<dyn client::Work> {
         Box::new(Puts { message: put.encode_to_vec(), ends: Arc::clone(&ends), turn: 0 })
     };
     let measured = run(&settings, load, work).await?;
-    first_error(&measured.tallies)?;
-    let mut events = Tally::default();
-    tasks.all().await?.iter().for_each(|tally| events.merge(tally));
+    measured.check("put")?;
+    let events = tasks.all().await?;
     let watch = Section::new("watch-latency-watch", events, began, start.elapsed());
     show(
         call,
@@ -86,16 +83,16 @@ async fn watch_latency(call: &mut Call) -> Outcome {
     )
 }
 
-/// When each put had its response; 0: not yet.
+/// The time at which each put's response arrived, in nanoseconds since `epoch`; 0 until it arrives.
 struct Ends {
     epoch: Instant,
     nanos: Vec<AtomicU64>,
 }
 
-/// Creates watchers, reports that, and then reports the latencies of their events. An event that is
-/// there before the put's response has none.
+/// Runs one stream. Reports once when its watchers exist, and then the latencies of their events.
+/// An event that arrives before the put's response counts with zero latency.
 async fn watch_key(
-    context: Context<Tally>,
+    context: Context,
     creates: Vec<pb::WatchCreateRequest>,
     ends: Arc<Ends>,
 ) -> Result<(), Status> {
@@ -103,7 +100,7 @@ async fn watch_key(
     let watchers = create_each(&context, creates, |_, _| ()).await?;
     context.report(Tally::default());
     let mut tally = Tally::default();
-    // By watcher, the puts whose events it has had.
+    // The number of events that each watcher has received, which is the index of its next put.
     let mut next = std::collections::HashMap::<i64, usize>::new();
     let mut missing = count * ends.nanos.len();
     if let Some(mut watchers) = watchers {
@@ -124,7 +121,7 @@ async fn watch_key(
     Ok(())
 }
 
-/// The same put again and again, whose ends are noted.
+/// Repeats one put, and records when each response arrives.
 struct Puts {
     message: Vec<u8>,
     ends: Arc<Ends>,
@@ -135,7 +132,7 @@ impl client::Work for Puts {
     fn begin(&mut self, _: usize, turn: u64, message: &mut Vec<u8>) -> client::Call {
         self.turn = turn;
         message.extend_from_slice(&self.message);
-        client::Call { method: 0, kind: 0, reads: true }
+        client::Call::READ
     }
 
     fn proceed(

@@ -1,12 +1,13 @@
-//! `kubernetes`: the load of API servers, as they send it for a cluster of so many nodes.
+//! `kubernetes`: simulates the requests that Kubernetes API servers send for a cluster of a given
+//! size.
 //!
 //! ```text
-//!  fill       all leases and pods are created
-//!  load       renewals, pods that come and go, reads, lists in pages      each kind by itself
-//!  meanwhile  each API server watches leases and pods                     events by their delay
+//!  fill       create all node leases and pods
+//!  load       renewals, pod changes, gets, paged lists      latency is measured for each kind
+//!  meanwhile  each API server watches leases and pods       the delay of events is measured
 //! ```
 //!
-//! *Invariants.* Only keys under [`PREFIX`] are touched; they are deleted before and after.
+//! *Invariants.* Only keys under [`PREFIX`] are touched. They are deleted before and after the run.
 //!
 //! *Contract.* `k8s.io/apiserver` v0.37: `pkg/storage/etcd3/store.go` and `watcher.go`.
 
@@ -16,60 +17,61 @@ mod work;
 
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use base::key::prefix_end;
 use cli::command::{Call, Command};
-use cli::failure::Outcome;
+use cli::failure::{Outcome, fail};
 use cli::flag::{Flag, Kind};
 use cli::output::print;
 use proto::etcdserverpb as pb;
 use tonic::Status;
 
-use crate::commands::{count, prefix_end};
+use crate::commands::{count, int};
 use crate::endpoint::Endpoint;
-use crate::global::{Settings, fail, refused};
+use crate::global::{Settings, rpc_failure};
 use crate::load::{Load, Measured, run};
 use crate::pace::Limits;
 use crate::report::{Section, show};
 use objects::{Objects, PREFIX};
-use work::{Fill, Mix, RENEWAL, turns_of_renewal};
+use work::{Fill, Mix, RENEWAL, turns_per_renewal};
 
 pub(crate) static KUBERNETES: Command = Command {
     name: "kubernetes",
-    short: "Benchmark the load of Kubernetes' API servers",
-    long: "Sends what API servers send for a cluster of --nodes: node leases are renewed by\n\
-           transactions, pods are created, updated and deleted, keys are read, and lists come in\n\
-           pages, while watchers get every change. Keys are under /quorate-bench/ and are deleted\n\
-           at the end.",
+    short: "Simulate the API servers of a Kubernetes cluster",
+    long: "\
+Simulate the API servers of a Kubernetes cluster.
+
+Renews node leases, creates, updates and deletes pods, and sends gets and paged lists, while
+each API server watches all changes. --clients defaults to 128 here, and --conns to 16. All keys
+are under /quorate-bench/kubernetes/ and are deleted at the end. etcd's tool does not have this
+command.",
+    example: "\
+# Latency at the normal load of 5000 nodes
+{tool} kubernetes --nodes 5000 --rate 500",
     flags: &[
-        Flag::new("nodes", Kind::Int, "1000", "Nodes, each with a lease"),
-        Flag::new("pods-per-node", Kind::Int, "10", "Pods of a node"),
-        Flag::new("pod-size", Kind::Int, "4096", "Bytes of a pod"),
-        Flag::new(
-            "api-servers",
-            Kind::Int,
-            "2",
-            "API servers, each with a watch of every resource",
-        ),
-        Flag::bool("only-renewals", "Send nothing but renewals of node leases"),
-        Flag::new("duration", Kind::Duration, "30s", "How long requests are sent"),
+        int("nodes", "1000", "Number of nodes, each with a lease object"),
+        int("pods-per-node", "10", "Number of pods on each node"),
+        int("pod-size", "4096", "Size of each pod object in bytes"),
+        int("api-servers", "2", "Number of API servers, each of which watches every resource"),
+        Flag::bool("only-renewals", "Send only node lease renewals"),
+        Flag::new("duration", Kind::Duration, "30s", "How long to send requests"),
         Flag::int(
             "rate",
-            "Renewals per second, a tenth of the nodes in a healthy cluster (0 is no limit). With \
-             a rate, latency counts from when a request was due: stalls of the server are not \
-             hidden",
+            "Lease renewals a second, with latency measured from when each request is due; a real \
+             cluster sends a tenth of --nodes; 0 is unlimited",
         ),
     ],
     run: Some(|call| Box::pin(kubernetes(call))),
     ..Command::EMPTY
 };
 
-/// Clients and connections, unless flags give others.
+/// The default of `--clients` for this command. `CONNECTIONS` is the default of `--conns`.
 const CLIENTS: usize = 128;
 const CONNECTIONS: usize = 16;
-/// A node renews its lease so often.
+/// The seconds between two lease renewals of a node.
 const RENEWAL_INTERVAL: f64 = 10.0;
-/// The percentiles of the table.
+/// The percentiles that the table shows.
 const PERCENTS: [f64; 5] = [50.0, 90.0, 99.0, 99.9, 99.99];
 
 async fn kubernetes(call: &mut Call) -> Outcome {
@@ -77,12 +79,12 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     let nodes = count(values, "nodes")?;
     let pods = count(values, "pods-per-node")?.saturating_mul(nodes);
     if !(1..=OBJECTS_MAX).contains(&nodes) || !(1..=OBJECTS_MAX).contains(&pods) {
-        return Err(refused(&format!("expected from 1 to {OBJECTS_MAX} nodes and pods")));
+        return Err(fail(format!("expected from 1 to {OBJECTS_MAX} nodes and pods")));
     }
     let pod_size = count(values, "pod-size")?.min(POD_BYTES_MAX) as usize;
     let api_servers = count(values, "api-servers")? as usize;
     let only_renewals = values.bool("only-renewals");
-    let rate = count(values, "rate")?.saturating_mul(turns_of_renewal(only_renewals));
+    let rate = count(values, "rate")?.saturating_mul(turns_per_renewal(only_renewals));
     let length = Some(values.duration("duration"));
     let mut settings = Settings::of(call).await?;
     if !values.changed("clients") {
@@ -91,11 +93,11 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     if !values.changed("conns") {
         settings.connections = CONNECTIONS;
     }
-    // Each client has nodes and pods of its own.
+    // Each client needs at least one node and one pod of its own.
     settings.clients = settings.clients.min(nodes.min(pods) as usize);
 
     let endpoint = settings.endpoints[0].clone();
-    delete_all(&endpoint).await.map_err(fail)?;
+    delete_all(&endpoint).await.map_err(rpc_failure)?;
     let objects = Arc::new(Objects::new(nodes as usize, pods as usize, pod_size));
     fill(&settings, &objects).await?;
     let mut watchers = watchers::start(&settings, api_servers, objects.epoch)?;
@@ -103,45 +105,39 @@ async fn kubernetes(call: &mut Call) -> Outcome {
 
     let began = Instant::now();
     let limits = Limits { rate, length, ..Limits::default() };
-    let load = Load { methods: work::METHODS.to_vec(), kinds: work::KINDS.len(), limits };
+    let load = Load { methods: work::METHODS.into(), kinds: work::KINDS.len(), limits };
     let clients = settings.clients;
     let measured = run(&settings, load, |share| {
         Box::new(Mix::new(Arc::clone(&objects), share.clients.clone(), clients, only_renewals))
     })
     .await?;
-    watchers::end(&endpoint).await.map_err(fail)?;
+    watchers::end(&endpoint).await.map_err(rpc_failure)?;
     let mut sections = sections(measured);
-    let mut events = crate::tally::Tally::default();
-    watchers.all().await?.iter().for_each(|tally| events.merge(tally));
+    let events = watchers.all().await?;
     let (start, total) = (sections[0].began, began.elapsed());
     sections.push(Section::new("watch event", events, start, total));
-    delete_all(&endpoint).await.map_err(fail)?;
+    delete_all(&endpoint).await.map_err(rpc_failure)?;
     if values.bool("json") {
         return show(call, &sections);
     }
     print(table(&sections).as_bytes())
 }
 
-/// More leases or pods are a mistake.
+/// The upper limit for the number of nodes, and for the number of pods.
 const OBJECTS_MAX: u64 = 10_000_000;
-/// etcd accepts requests of 1.5 MiB.
+/// The largest pod size. It stays below etcd's default request limit of 1.5 MiB.
 const POD_BYTES_MAX: u64 = 1 << 20;
 
 /// Creates all leases and pods.
 async fn fill(settings: &Settings, objects: &Arc<Objects>) -> Outcome {
-    let limits = Limits { total: Some(objects.count() as u64), ..Limits::default() };
-    let load = Load { methods: vec![rpc::kv::TXN.path()], kinds: 1, limits };
-    let measured =
-        run(settings, load, |share| Box::new(Fill::new(Arc::clone(objects), share.clients.len())))
-            .await?;
-    match measured.tallies[0].errors.keys().next() {
-        Some(error) => Err(refused(&format!("failed to create an object: {error}"))),
-        None => Ok(()),
-    }
+    let load = Load::of(rpc::kv::TXN.path(), Limits::of(objects.count() as u64, 0));
+    run(settings, load, |share| Box::new(Fill::new(Arc::clone(objects), share.clients.len())))
+        .await?
+        .check("create an object")
 }
 
 async fn delete_all(endpoint: &Endpoint) -> Result<(), Status> {
-    let (key, range_end) = (PREFIX.into(), prefix_end(PREFIX.as_bytes()));
+    let (key, range_end) = (PREFIX.into(), prefix_end(PREFIX.as_bytes()).into());
     let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
     endpoint.client()?.unary(&rpc::kv::DELETE_RANGE, &request).await.map(drop)
 }
@@ -152,7 +148,7 @@ fn sections(measured: Measured) -> Vec<Section> {
     kinds.map(|(name, tally)| Section::new(name, tally, began, total)).collect()
 }
 
-/// A line for each kind.
+/// Formats the results as a table with one row for each kind of request.
 fn table(sections: &[Section]) -> String {
     let renewals = sections[RENEWAL].rate();
     let nodes = renewals * RENEWAL_INTERVAL;
@@ -162,7 +158,7 @@ fn table(sections: &[Section]) -> String {
         let _ = write!(out, "{:>10}", format!("{percent}%"));
     }
     let _ = writeln!(out, "{:>10}{:>8}", "slowest", "errors");
-    let millis = |seconds: f64| Duration::from_secs_f64(seconds).as_secs_f64() * 1000.0;
+    let millis = |seconds: f64| seconds * 1000.0;
     for section in sections {
         let latencies = &section.tally.latencies;
         let (count, rate) = (latencies.count(), section.rate());
@@ -188,7 +184,7 @@ fn table(sections: &[Section]) -> String {
 mod tests {
     use super::*;
     use crate::tally::Tally;
-    use std::time::SystemTime;
+    use std::time::{Duration, SystemTime};
 
     #[test]
     fn every_kind_has_a_line() {

@@ -1,38 +1,40 @@
-//! The leases and pods of the cluster that is played, with the revisions that API servers know.
+//! The node leases and pods of the simulated cluster, with the last known revision of each.
 //!
-//! *Invariants.* An object is changed by one client at a time, so that its revision is that of the
-//! last response.
+//! *Invariants.* Only one client changes an object at a time, so the last response has the object's
+//! current revision.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use proto::etcdserverpb::compare::CompareResult;
 use proto::etcdserverpb::request_op::Request;
 
-/// All keys begin with it.
+use crate::commands::compare_mod;
+
+/// The prefix of all keys.
 pub(super) const PREFIX: &str = "/quorate-bench/kubernetes/";
-/// What watchers of a resource watch.
+/// The key prefix of each resource type, below `PREFIX`. Each has its own watch.
 pub(super) const RESOURCES: [&str; 2] = ["leases/", "pods/"];
-/// Pods of a namespace; lists are of one.
-pub(super) const PODS_OF_NAMESPACE: usize = 100;
-/// Bytes of a node's lease.
+/// The number of pods in a namespace. A list request reads one namespace.
+pub(super) const PODS_PER_NAMESPACE: usize = 100;
+/// The size of a node's lease object.
 const LEASE_BYTES: usize = 400;
-/// What API servers write before each protobuf.
+/// The magic bytes that API servers put before each protobuf value.
 const MAGIC: &[u8; 4] = b"k8s\0";
 
-/// Leases come first, then pods.
+/// All objects, numbered with the node leases first and the pods after them.
 pub(super) struct Objects {
-    /// Values have the time since then at which they were sent.
+    /// Each value contains its send time, relative to this instant.
     pub(super) epoch: Instant,
     nodes: usize,
     pod_size: usize,
-    /// 0: the object does not exist.
+    /// The mod revision of each object, or 0 if it does not exist.
     revisions: Vec<AtomicI64>,
 }
 
-/// What a transaction does if the object is as it was.
+/// The change that a transaction makes if the object's revision is as expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Write,
@@ -56,10 +58,7 @@ impl Objects {
     pub(super) fn key(&self, object: usize) -> Bytes {
         match object.checked_sub(self.nodes) {
             None => format!("{PREFIX}leases/kube-node-lease/node-{object:07}").into(),
-            Some(pod) => {
-                let namespace = namespace_of(pod);
-                format!("{namespace}pod-{pod:08}").into()
-            }
+            Some(pod) => format!("{}pod-{pod:08}", namespace_of(pod)).into(),
         }
     }
 
@@ -71,17 +70,11 @@ impl Objects {
         value.into()
     }
 
-    /// The transaction of an API server: a change on condition that nobody else has changed it,
-    /// else a read.
+    /// Builds a transaction as an API server does: change the object if its revision is as
+    /// expected, and otherwise read it.
     pub(super) fn transaction(&self, object: usize, change: Change) -> pb::TxnRequest {
         let (key, revision) = (self.key(object), self.revisions[object].load(Ordering::Relaxed));
-        let compare = pb::Compare {
-            result: CompareResult::Equal.into(),
-            target: CompareTarget::Mod.into(),
-            key: key.clone(),
-            target_union: Some(TargetUnion::ModRevision(revision)),
-            ..Default::default()
-        };
+        let compare = compare_mod(&key, CompareResult::Equal, revision);
         let read = pb::RangeRequest { key: key.clone(), ..Default::default() };
         let change = match change {
             Change::Write => {
@@ -98,8 +91,8 @@ impl Objects {
         pb::TxnRequest { compare: vec![compare], success: one(change), failure }
     }
 
-    /// Notes the outcome of a transaction; false: the object was another, and it has to be sent
-    /// again.
+    /// Records the object's revision from a response. Returns false after a conflict, in which case
+    /// the transaction must be retried.
     pub(super) fn note(&self, object: usize, change: Change, response: &pb::TxnResponse) -> bool {
         use pb::response_op::Response;
         let revision = match (response.succeeded, change) {
@@ -117,12 +110,12 @@ impl Objects {
     }
 }
 
-/// The prefix of a pod's namespace.
+/// The key prefix of a pod's namespace.
 pub(super) fn namespace_of(pod: usize) -> String {
-    format!("{PREFIX}pods/namespace-{:06}/", pod / PODS_OF_NAMESPACE)
+    format!("{PREFIX}pods/namespace-{:06}/", pod / PODS_PER_NAMESPACE)
 }
 
-/// When a value was sent.
+/// Decodes the send time from a value.
 pub(super) fn sent_at(value: &[u8]) -> Option<Duration> {
     let time = value.strip_prefix(MAGIC)?.first_chunk()?;
     Some(Duration::from_nanos(u64::from_be_bytes(*time)))
@@ -130,6 +123,8 @@ pub(super) fn sent_at(value: &[u8]) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use proto::etcdserverpb::compare::TargetUnion;
+
     use super::*;
 
     #[test]

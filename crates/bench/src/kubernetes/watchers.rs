@@ -1,35 +1,32 @@
-//! The watches of API servers, and how long after a write they have its event.
+//! The watches of the simulated API servers, which measure the delay from a write to its event.
 
 use std::time::Instant;
 
+use base::key::prefix_end;
 use cli::failure::Outcome;
 use proto::etcdserverpb as pb;
 use tonic::Status;
 
 use super::objects::{PREFIX, RESOURCES, sent_at};
-use crate::commands::{Context, Tasks, Watchers, prefix_end};
+use crate::commands::{Context, Tasks, Watchers};
 use crate::endpoint::Endpoint;
 use crate::global::Settings;
 use crate::tally::Tally;
 
-/// The last key that is written under each resource.
+/// The sentinel key that is written last under each resource, and ends its watchers.
 const END: &str = "~end";
 
-/// Starts a watch of every resource for each API server. Each reports when it watches, and with the
-/// last event what it has measured.
-pub(super) fn start(
-    settings: &Settings,
-    api_servers: usize,
-    epoch: Instant,
-) -> Outcome<Tasks<Tally>> {
+/// Starts one watch for each API server and resource. Each task reports twice: when its watch
+/// exists, and with its measurements when it sees the sentinel key.
+pub(super) fn start(settings: &Settings, api_servers: usize, epoch: Instant) -> Outcome<Tasks> {
     let count = api_servers * RESOURCES.len();
     Tasks::start(settings, count, move |context| watch(context, epoch))
 }
 
-async fn watch(context: Context<Tally>, epoch: Instant) -> Result<(), Status> {
+async fn watch(context: Context, epoch: Instant) -> Result<(), Status> {
     let prefix = format!("{PREFIX}{}", RESOURCES[context.number % RESOURCES.len()]);
     let create = pb::WatchCreateRequest {
-        range_end: prefix_end(prefix.as_bytes()),
+        range_end: prefix_end(prefix.as_bytes()).into(),
         key: prefix.into(),
         prev_kv: true,
         progress_notify: true,
@@ -49,7 +46,7 @@ async fn watch(context: Context<Tally>, epoch: Instant) -> Result<(), Status> {
                 context.report(tally);
                 return Ok(());
             }
-            // A deletion has no value, and so no time.
+            // A delete event has no value, and therefore no send time.
             if let Some(sent) = sent_at(&kv.value).filter(|sent| *sent <= now) {
                 tally.add(sent.saturating_sub(began), now.saturating_sub(sent));
             }
@@ -57,7 +54,7 @@ async fn watch(context: Context<Tally>, epoch: Instant) -> Result<(), Status> {
     }
 }
 
-/// Writes the last events.
+/// Writes the sentinel keys, which end the watchers.
 pub(super) async fn end(endpoint: &Endpoint) -> Result<(), Status> {
     let client = endpoint.client()?;
     for resource in RESOURCES {

@@ -1,16 +1,17 @@
-//! What the clients of API servers do, turn by turn.
+//! Generates the requests of the simulated API servers.
 
 use std::sync::Arc;
 
 use base::Rng;
+use base::key::prefix_end;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
 use super::objects::{Change, Objects, namespace_of};
 use crate::client::{Call, Work, decode};
-use crate::commands::prefix_end;
+use crate::commands::next_page;
 
-/// The kinds of requests, as the table names them.
+/// The names of the request kinds, as shown in the table.
 pub(super) const KINDS: [&str; 6] =
     ["renewal", "pod created", "pod updated", "pod deleted", "get", "list"];
 pub(super) const RENEWAL: usize = 0;
@@ -20,37 +21,38 @@ const DELETED: usize = 3;
 const GET: usize = 4;
 const LIST: usize = 5;
 
-/// What calls name by its position.
+/// The gRPC methods used, indexed by `TXN` and `RANGE`.
 pub(super) const METHODS: [&str; 2] = [rpc::kv::TXN.path(), rpc::kv::RANGE.path()];
 const TXN: usize = 0;
 const RANGE: usize = 1;
 
-/// Of a hundred turns: renewals, changes of pods, and gets; the rest are lists. Two API servers
-/// that were counted sent 65 transactions, 33 reads and 2 lists.
+/// The percentages of renewals, pod changes and gets; the rest are lists. Two real API servers were
+/// measured at 65 % transactions, 33 % gets and 2 % lists.
 const RENEWALS: u64 = 50;
 const CHANGES: u64 = 15;
 const GETS: u64 = 33;
 
-/// Turns for each renewal.
-pub(super) const fn turns_of_renewal(only_renewals: bool) -> u64 {
+/// The average number of requests for each renewal.
+pub(super) const fn turns_per_renewal(only_renewals: bool) -> u64 {
     if only_renewals { 1 } else { 100 / RENEWALS }
 }
 
-/// The changes of a pod: another one takes its name, and is bound, started, ready.
-const LIFE_OF_POD: [(Change, usize); 5] = [
+/// The cycle of changes to a pod: it is deleted, recreated, and then updated as bound, started and
+/// ready.
+const POD_CYCLE: [(Change, usize); 5] = [
     (Change::Delete, DELETED),
     (Change::Write, CREATED),
     (Change::Write, UPDATED),
     (Change::Write, UPDATED),
     (Change::Write, UPDATED),
 ];
-/// Keys in a page of a list.
+/// The number of keys in one page of a list.
 const PAGE: i64 = 50;
 
-/// Creates all objects, one a turn.
+/// Creates all objects, one in each turn.
 pub(super) struct Fill {
     objects: Arc<Objects>,
-    /// By client, what it creates now.
+    /// The object that each client is creating.
     current: Vec<usize>,
 }
 
@@ -79,49 +81,50 @@ impl Work for Fill {
     }
 }
 
-/// A client with nodes and pods of its own.
+/// A client, which owns a disjoint subset of the nodes and pods.
 struct Client {
-    /// Its number among all clients.
+    /// The index of this client across all connections.
     number: usize,
-    /// How many leases it has renewed, and how often it has changed a pod.
+    /// The number of lease renewals so far. `pods` counts the pod changes.
     leases: usize,
     pods: usize,
     current: Current,
 }
 
-/// The request under way.
+/// A client's in-flight request.
 enum Current {
     Change(usize, Change, Call),
     Get,
     List(pb::RangeRequest),
 }
 
-/// The load of API servers.
+/// Generates the mix of requests on one connection.
 pub(super) struct Mix {
     objects: Arc<Objects>,
     clients: Vec<Client>,
-    /// Of all connections.
+    /// The number of clients across all connections.
     count: usize,
-    /// Of a hundred turns.
+    /// The percentage of requests that are renewals.
     renewals: u64,
 }
 
 impl Mix {
-    /// For these of `count` clients. Nodes may do nothing but renew their leases.
+    /// Creates the mix for the clients in `numbers`, out of `count` clients in total.
     pub(super) fn new(
         objects: Arc<Objects>,
         numbers: Vec<usize>,
         count: usize,
         only_renewals: bool,
     ) -> Mix {
-        // Not all begin with the same change.
+        // Start each client at a different point in the pod cycle.
         let client = |number| Client { number, leases: 0, pods: number, current: Current::Get };
         let clients = numbers.into_iter().map(client).collect();
         let renewals = if only_renewals { 100 } else { RENEWALS };
         Mix { objects, clients, count, renewals }
     }
 
-    /// The next object of a client among `total` that begin at `first`.
+    /// Picks the next object of client `number` among the `total` objects that start at `first`. A
+    /// client owns every `count`-th object and cycles through them.
     fn next(&self, number: usize, changed: usize, first: usize, total: usize) -> usize {
         let own = (total - number).div_ceil(self.count);
         first + number + changed % own * self.count
@@ -133,21 +136,21 @@ impl Mix {
         (self.next(number, leases, 0, self.objects.nodes()), Change::Write, RENEWAL)
     }
 
-    /// One pod after the other goes, comes again and is updated.
+    /// Takes the client's pods through the cycle of changes, one pod after another.
     fn change_pod(&mut self, client: usize) -> (usize, Change, usize) {
         let Client { number, pods, .. } = self.clients[client];
         self.clients[client].pods += 1;
         let nodes = self.objects.nodes();
         let total = self.objects.count() - nodes;
-        let pod = self.next(number, pods / LIFE_OF_POD.len(), nodes, total);
-        let (change, kind) = LIFE_OF_POD[pods % LIFE_OF_POD.len()];
+        let pod = self.next(number, pods / POD_CYCLE.len(), nodes, total);
+        let (change, kind) = POD_CYCLE[pods % POD_CYCLE.len()];
         (pod, change, kind)
     }
 }
 
 impl Work for Mix {
     fn begin(&mut self, client: usize, turn: u64, message: &mut Vec<u8>) -> Call {
-        // By chance, so that no client always has the same kind.
+        // Pick the kind at random, so that no client always sends the same kind.
         let share = Rng::new(turn).below(100);
         let pods = self.objects.count() - self.objects.nodes();
         let pod = (turn / 7) as usize % pods;
@@ -163,7 +166,7 @@ impl Work for Mix {
             return Call { method: RANGE, kind: GET, reads: false };
         } else {
             let namespace = namespace_of(pod);
-            let range_end = prefix_end(namespace.as_bytes());
+            let range_end = prefix_end(namespace.as_bytes()).into();
             let key = namespace.into();
             let range = pb::RangeRequest { key, range_end, limit: PAGE, ..Default::default() };
             message.extend(range.encode_to_vec());
@@ -193,14 +196,9 @@ impl Work for Mix {
             }
             Current::List(range) => {
                 let response: pb::RangeResponse = decode(response)?;
-                // API servers go on by the number of keys that are left.
-                let has_more = response.count > response.kvs.len() as i64;
-                let Some(last) = response.kvs.last().filter(|_| has_more) else {
+                // API servers decide from `count`, not from `more`, whether to fetch another page.
+                if response.count <= response.kvs.len() as i64 || !next_page(range, &response) {
                     return Ok(None);
-                };
-                range.key = [&last.key[..], &[0]].concat().into();
-                if range.revision == 0 {
-                    range.revision = response.header.map_or(0, |header| header.revision);
                 }
                 message.extend(range.encode_to_vec());
                 Ok(Some(Call { method: RANGE, kind: LIST, reads: true }))
@@ -214,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turns_have_their_shares_and_clients_their_objects() {
+    fn the_mix_has_its_percentages_and_each_object_has_one_owner() {
         let objects = Arc::new(Objects::new(10, 25, 20));
         let clients = |numbers| Mix::new(Arc::clone(&objects), numbers, 4, false);
         let mut mixes = [clients(vec![0, 2]), clients(vec![1, 3])];

@@ -1,33 +1,33 @@
-//! Loads against a server of a few lines, which stalls or hangs up.
+//! Tests of loads against a minimal server that stalls or closes its connection.
 
 use super::*;
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-use cli::target::Target;
+use rpc::Target;
 
 use http2::frame::{HEAD_BYTES, Head, Kind, PREFACE, flag, write_settings};
 
 use crate::client::Call;
 use crate::endpoint::Endpoint;
 
-/// `grpc-status: 0`, which the client is not to remember.
+/// The header `grpc-status: 0`, encoded without adding it to the HPACK table.
 const STATUS_OK: &[u8] = b"\x00\x0bgrpc-status\x010";
 
-/// Serves connections one after the other; `answer` gets the number of each request, and decides
-/// whether it is answered or the connection closed.
+/// Serves connections one at a time. `answer` receives the number of each request, and returns true
+/// to respond or false to close the connection.
 fn serve(answer: impl Fn(u32) -> bool + Send + 'static) -> Endpoint {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address").to_string();
     std::thread::spawn(move || {
         let mut requests = 0;
         for stream in listener.incoming().flatten() {
-            // Its end is the client's, or wanted.
+            // An error only means that the client has closed the connection.
             let _ = serve_one(stream, &mut requests, &answer);
         }
     });
-    Endpoint::new(Target::of(&address, false), None, Duration::from_secs(5))
+    Endpoint::new(Target::new(&address, None), Duration::from_secs(5))
 }
 
 fn serve_one(
@@ -73,7 +73,7 @@ impl Work for Empty {
 
 async fn measured(endpoint: Endpoint, clients: usize, limits: Limits) -> Tally {
     let settings = Settings { endpoints: vec![endpoint], clients, connections: 1, threads: 1 };
-    let load = Load { methods: vec!["/a.B/C"], kinds: 1, limits };
+    let load = Load::of("/a.B/C", limits);
     let measured = run(&settings, load, |_| Box::new(Empty)).await.expect("a server");
     measured.tallies.into_iter().next().expect("a kind")
 }
@@ -112,13 +112,13 @@ async fn a_connection_that_breaks_is_opened_again() {
 }
 
 #[tokio::test]
-async fn a_server_that_has_gone_ends_the_load() {
+async fn an_unreachable_server_fails_the_load() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address").to_string();
     drop(listener);
-    let endpoints = vec![Endpoint::new(Target::of(&address, false), None, Duration::from_secs(5))];
+    let endpoints = vec![Endpoint::new(Target::new(&address, None), Duration::from_secs(5))];
     let settings = Settings { endpoints, clients: 2, connections: 2, threads: 1 };
-    let load = Load { methods: vec!["/a.B/C"], kinds: 1, limits: Limits::default() };
+    let load = Load::of("/a.B/C", Limits::default());
     let failure = run(&settings, load, |_| Box::new(Empty)).await.err().expect("a failure");
     assert_eq!(failure.text, format!("Error: {address}: connection refused\n"));
 }

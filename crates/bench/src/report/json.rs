@@ -1,4 +1,4 @@
-//! All measurements of a command as one JSON object.
+//! Formats all measurements of a command as one JSON object.
 
 use std::time::SystemTime;
 
@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::{PERCENTS, Section};
 
-/// The object, in a line.
+/// The JSON object for a command, on a single line.
 pub(super) fn object(command: &str, sections: &[Section]) -> String {
     let results: Vec<Value> = sections.iter().map(section).collect();
     format!("{}\n", json!({ "command": command, "results": results }))
@@ -26,9 +26,9 @@ fn section(section: &Section) -> Value {
         .map(|second| {
             json!({
                 "requests": second.count,
-                "fastest": second.least.as_secs_f64(),
+                "fastest": second.min.as_secs_f64(),
                 "average": second.average().as_secs_f64(),
-                "slowest": second.greatest.as_secs_f64(),
+                "slowest": second.max.as_secs_f64(),
             })
         })
         .collect();

@@ -1,7 +1,6 @@
-//! Prints what was measured, so that a program that reads the output of etcd's `benchmark` reads
-//! this one.
+//! Prints the measurements, in a format that parsers of etcd's `benchmark` output can read.
 //!
-//! *Contract.* `pkg/report` of etcd v3.7. The percentile 99.99 comes in addition.
+//! *Contract.* `pkg/report` of etcd v3.7, with the 99.99th percentile added.
 
 mod json;
 mod perfdash;
@@ -22,9 +21,9 @@ const PERCENTS: [f64; 9] = [10.0, 25.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9, 99.9
 /// The measurements of one kind of request.
 pub(crate) struct Section {
     pub(crate) name: String,
-    /// Text before the summary.
+    /// The text to print before the summary.
     pub(crate) before: String,
-    /// Text after it.
+    /// The text to print after the summary.
     pub(crate) after: &'static str,
     pub(crate) tally: Tally,
     pub(crate) began: SystemTime,
@@ -32,34 +31,34 @@ pub(crate) struct Section {
 }
 
 impl Section {
-    /// One that stands alone.
+    /// A section without surrounding text.
     pub(crate) fn new(name: &str, tally: Tally, began: SystemTime, total: Duration) -> Section {
         Section { name: name.to_owned(), before: String::new(), after: "", tally, began, total }
     }
 
-    /// The only kind of a load.
+    /// The section of a load that has only one kind of request.
     pub(crate) fn only(name: &str, measured: Measured) -> Section {
         let Measured { tallies, began, total } = measured;
         Section::new(name, tallies.into_iter().next().unwrap_or_default(), began, total)
     }
 
-    /// The same with a text before the summary.
+    /// Sets the text before the summary.
     pub(crate) fn headed(self, before: impl Into<String>) -> Section {
         Section { before: before.into(), ..self }
     }
 
-    /// The same with an empty line at the end.
+    /// Adds an empty line after the summary.
     pub(crate) fn spaced(self) -> Section {
         Section { after: "\n", ..self }
     }
 
-    /// Requests without an error in a second.
+    /// The number of successful requests per second.
     pub(crate) fn rate(&self) -> f64 {
         self.tally.latencies.count() as f64 / self.total.as_secs_f64().max(1e-9)
     }
 }
 
-/// Prints a line that has no effect on the measurements; not where programs read the output.
+/// Prints an informational line, unless the output is JSON.
 pub(crate) fn note(call: &Call, line: &str) -> Outcome {
     if call.values.bool("json") {
         return Ok(());
@@ -67,7 +66,7 @@ pub(crate) fn note(call: &Call, line: &str) -> Outcome {
     print(format!("{line}\n").as_bytes())
 }
 
-/// Prints the measurements of a command in the format that the flags request.
+/// Prints the measurements of a command in the format that the flags select.
 pub(crate) fn show(call: &Call, sections: &[Section]) -> Outcome {
     let values = &call.values;
     if values.bool("json") {

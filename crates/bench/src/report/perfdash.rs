@@ -1,30 +1,27 @@
-//! The file that Kubernetes' dashboard of performance reads.
+//! Writes a report for perfdash, the performance dashboard of Kubernetes.
 //!
 //! *Contract.* `pkg/report/perfdash.go` of etcd v3.7.
 
 use std::path::PathBuf;
-use std::time::SystemTime;
 
 use base::go;
-use cli::failure::Outcome;
+use base::time::Timestamp;
+use cli::failure::{Outcome, fail};
 use serde_json::json;
 
 use super::Section;
-use crate::global::refused;
 
-/// Writes the file, and returns the line that reports where it is.
+/// Writes the report file, and returns the message that names its path.
 pub(super) fn write(section: &Section) -> Outcome<String> {
     let directory = std::env::var_os("ARTIFACTS").filter(|given| !given.is_empty());
     let directory = PathBuf::from(directory.unwrap_or_else(|| "./_artifacts".into()));
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let stamp = go::timestamp(now, 0);
-    let seconds = stamp.split('.').next().unwrap_or(&stamp);
-    let path = directory.join(format!("EtcdAPI_benchmark_{}_{seconds}Z.json", section.name));
+    let now = Timestamp::now();
+    let path = directory.join(format!("EtcdAPI_benchmark_{}_{now:.0}.json", section.name));
     let written = std::fs::create_dir_all(&directory)
         .and_then(|()| std::fs::write(&path, format!("{:#}", document(section))));
     match written {
         Ok(()) => Ok(format!("Successfully created a JSON perf report at {}\n", path.display())),
-        Err(error) => Err(refused(&format!("{}: {}", path.display(), go::error_text(&error)))),
+        Err(error) => Err(fail(format!("{}: {}", path.display(), go::error_text(&error)))),
     }
 }
 
@@ -47,7 +44,7 @@ fn document(section: &Section) -> serde_json::Value {
 mod tests {
     use super::*;
     use crate::tally::Tally;
-    use std::time::Duration;
+    use std::time::{Duration, SystemTime};
 
     #[test]
     fn percentiles_are_in_milliseconds() {

@@ -1,4 +1,4 @@
-//! Summaries for people, laid out as `benchmark` does.
+//! Formats measurements as text, in the layout of etcd's `benchmark`.
 
 use std::fmt::Write as _;
 use std::time::SystemTime;
@@ -8,12 +8,12 @@ use base::go;
 use super::{PERCENTS, Section};
 use crate::histogram::Histogram;
 
-/// Rows of the histogram beside the first.
+/// The number of equal steps in the printed histogram, which has one more row than steps.
 const ROWS: usize = 10;
-/// The longest bar.
+/// The length of the longest bar, in characters.
 const BAR_MAX: u64 = 40;
 
-/// The summary of one kind of request.
+/// Formats the summary of one kind of request.
 pub(super) fn summary(section: &Section, is_precise: bool, has_samples: bool) -> String {
     let number = |value: f64| if is_precise { shortest(value) } else { format!("{value:.4}") };
     let latencies = &section.tally.latencies;
@@ -54,8 +54,8 @@ pub(super) fn summary(section: &Section, is_precise: bool, has_samples: bool) ->
     out
 }
 
-/// Latencies in equal steps from the least to the greatest; how many are not above each but above
-/// the one before; and the length of the bar.
+/// The rows of the printed histogram, in equal steps from the fastest to the slowest latency. Each
+/// row has its upper bound, its number of requests, and the length of its bar.
 fn rows(latencies: &Histogram) -> Vec<(f64, u64, usize)> {
     let (fastest, slowest) = (latencies.fastest(), latencies.slowest());
     let step = (slowest - fastest) / ROWS as f64;
@@ -76,21 +76,21 @@ fn rows(latencies: &Histogram) -> Vec<(f64, u64, usize)> {
     rows
 }
 
-/// A line for each second.
+/// Appends one CSV line for each second of the run.
 fn samples(out: &mut String, section: &Section) {
     let began = section.began.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
     out.push_str("\nSample in one second (unix latency throughput):\n");
     out.push_str("UNIX-SECOND,MIN-LATENCY-MS,AVG-LATENCY-MS,MAX-LATENCY-MS,AVG-THROUGHPUT\n");
     for (index, second) in section.tally.seconds.iter().enumerate() {
         let [least, average, greatest] =
-            [second.least, second.average(), second.greatest].map(go::format_duration);
+            [second.min, second.average(), second.max].map(go::format_duration);
         let at = began + index as u64;
         let _ = writeln!(out, "{at},{least},{average},{greatest},{}", second.count);
     }
     out.push('\n');
 }
 
-/// A number as Go's `%g` prints it.
+/// Formats a number as Go's `%g` does.
 fn shortest(value: f64) -> String {
     let text = format!("{value:e}");
     let Some((digits, exponent)) = text.split_once('e') else { return text };

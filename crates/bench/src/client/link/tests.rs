@@ -1,4 +1,4 @@
-//! A client against a server that is a list of frames.
+//! Tests of [`Link`] against a scripted server.
 
 use super::*;
 
@@ -6,14 +6,14 @@ use http2::frame::{Reason, write_goaway, write_reset};
 
 const PATHS: [&str; 1] = ["/a.B/C"];
 
-/// A server without I/O: the frames that it sends, and what it has received.
+/// A server without I/O: its pending frames, and how much of the client's output it has read.
 struct Server {
     out: Vec<u8>,
     seen: usize,
 }
 
 impl Server {
-    /// A connection after the handshake.
+    /// Creates a connection and completes the handshake.
     fn connect(slots: usize, settings: &[(u16, u32)]) -> (Link, Server) {
         let mut link = Link::new(Heads::new(&PATHS, false, "host:1", None), slots);
         assert!(link.out.starts_with(PREFACE) && !link.is_ready);
@@ -26,7 +26,7 @@ impl Server {
         (link, server)
     }
 
-    /// Gives all frames to the client, byte by byte, and returns the requests that ended.
+    /// Feeds the pending frames to the client byte by byte, and returns the completed requests.
     fn send(&mut self, link: &mut Link) -> Vec<Done> {
         let mut done = Vec::new();
         let mut waiting = Vec::new();
@@ -39,7 +39,7 @@ impl Server {
         done
     }
 
-    /// The frames that the client has sent since: type, stream, flags and length.
+    /// The type, stream, flags and length of each frame that the client sent since the last call.
     fn received(&mut self, link: &Link) -> Vec<(Kind, u32, u8, usize)> {
         let mut frames = Vec::new();
         while let Some(head) = link.out[self.seen..].first_chunk() {
@@ -55,7 +55,7 @@ impl Server {
         self.out.extend_from_slice(payload);
     }
 
-    /// A response: its fields, a message, and the trailers.
+    /// Queues a response: headers, one message, and trailers.
     fn respond(&mut self, stream: u32, message: &[u8], trailers: &[u8]) {
         self.frame(Kind::Headers, flag::END_HEADERS, stream, &[0x88]);
         let body = [&[0, 0, 0, 0, message.len() as u8], message].concat();
@@ -64,7 +64,7 @@ impl Server {
     }
 }
 
-/// A field that the client does not put into its table, or does.
+/// Encodes a literal header field. A `first` byte of 0x40 adds it to the HPACK table; 0 does not.
 fn field(first: u8, name: &str, value: &str) -> Vec<u8> {
     let parts: [&[u8]; 5] =
         [&[first], &[name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()];
@@ -79,7 +79,7 @@ fn ended(slot: usize, error: Option<&str>) -> Done {
 fn requests_end_with_their_status() {
     let (mut link, mut server) = Server::connect(2, &[]);
     let (known, named) = (field(0x40, "grpc-status", "0"), field(0, "grpc-status", "0"));
-    // Put into the table twice, named by its number, and written out.
+    // The trailers are added to the table twice, then sent by index twice, then sent as a literal.
     for (round, trailers) in [&known[..], &known, &[0xbe], &[0xbe], &named].iter().enumerate() {
         let streams = [4 * round as u32 + 1, 4 * round as u32 + 3];
         link.begin(0, 0, true, b"one");
@@ -89,7 +89,7 @@ fn requests_end_with_their_status() {
         assert_eq!(sent[1], (Kind::Data, streams[0], flag::END_STREAM, 8));
         server.respond(streams[1], b"unread", trailers);
         server.respond(streams[0], b"read", trailers);
-        // It was reset after its end, which does no harm.
+        // A reset after the end of a stream is ignored.
         write_reset(&mut server.out, streams[1], Reason::NO_ERROR);
         assert_eq!(server.send(&mut link), [ended(1, None), ended(0, None)]);
         assert_eq!((link.response(0), link.response(1)), (&b"read"[..], &b""[..]));
@@ -97,7 +97,7 @@ fn requests_end_with_their_status() {
 }
 
 #[test]
-fn errors_have_the_words_of_the_go_client() {
+fn errors_are_worded_as_in_the_go_client() {
     let (mut link, mut server) = Server::connect(1, &[]);
     let status =
         |number, text| [field(0, "grpc-status", number), field(0, "grpc-message", text)].concat();
@@ -109,11 +109,11 @@ fn errors_have_the_words_of_the_go_client() {
         ),
         (status("8", "100%25 full%"), "rpc error: code = ResourceExhausted desc = 100% full%"),
         (vec![0x8d], "rpc error: code = Unknown desc = HTTP status code 404"),
-        (vec![0x88], "rpc error: code = Internal desc = a response without a status"),
+        (vec![0x88], "rpc error: code = Internal desc = the response has no grpc-status"),
     ] {
         let stream = link.next_stream;
         link.begin(0, 0, false, b"");
-        // The list comes in two frames.
+        // Split the header block over two frames.
         let (first, rest) = list.split_at(list.len() / 2);
         server.frame(Kind::Headers, flag::END_STREAM, stream, first);
         server.frame(Kind::Continuation, flag::END_HEADERS, stream, rest);
@@ -174,7 +174,7 @@ fn a_slow_stream_does_not_hold_up_the_others() {
     for _ in 0..20 {
         let stream = link.next_stream;
         link.begin(1, 0, false, b"");
-        // Its number may have been left out for the slow one's.
+        // The client skips a stream ID whose table entry the slow stream occupies.
         let sent = server.received(&link).last().map_or(stream, |frame| frame.1);
         server.respond(sent, b"", &field(0, "grpc-status", "0"));
         assert_eq!(server.send(&mut link), [ended(1, None)]);

@@ -1,4 +1,4 @@
-//! Summaries with known numbers.
+//! Tests of the text summary with known latencies.
 
 use super::*;
 
@@ -16,11 +16,11 @@ fn section(micros: impl IntoIterator<Item = u64>) -> Section {
 }
 
 #[test]
-fn a_summary_is_laid_out_as_by_etcds_tool() {
+fn a_summary_has_the_layout_of_etcds_tool() {
     let mut section =
         section([1000, 1900, 2900, 3900, 4900, 5900, 6900, 7900, 8900, 11_000, 11_000, 11_000]);
     section.tally.fail("etcdserver: too many requests");
-    // But for the numbers these lines are what `benchmark --sample` prints.
+    // Apart from the numbers, these lines are the output of `benchmark --sample`.
     let expected = "
 Summary:
   Total:\t2.0000 secs.

@@ -1,12 +1,13 @@
-//! Tasks with clients of their own, spread over connections and threads; and streams of watchers.
+//! Concurrent tasks that each have an `rpc` client, spread over connections and threads; and watch
+//! streams for those tasks.
 //!
-//! *Invariants.* The tasks of a connection run on the thread that serves it.
+//! *Invariants.* A task runs on the thread that serves its connection.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::go;
-use cli::failure::Outcome;
+use cli::failure::{Outcome, fail};
 use net::Executors;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -17,51 +18,52 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use crate::endpoint::Endpoint;
-use crate::global::{Settings, fail, refused, text_of};
+use crate::global::{Settings, rpc_failure};
+use crate::tally::Tally;
 
-/// A message above this is a mistake.
+/// The size limit for watch responses. It is the largest that gRPC clients allow.
 const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// What a task needs.
+/// The connection and identity of one task.
 #[derive(Clone)]
-pub(crate) struct Context<T> {
-    /// Which of the tasks it is.
+pub(crate) struct Context {
+    /// The index of this task.
     pub(crate) number: usize,
     pub(crate) endpoint: Endpoint,
     pub(crate) channel: Channel,
-    /// Sends over the channel.
+    /// A client that uses `channel`.
     pub(crate) client: rpc::Client,
-    reports: mpsc::UnboundedSender<Result<T, Status>>,
+    reports: mpsc::UnboundedSender<Result<Tally, Status>>,
 }
 
-impl<T> Context<T> {
-    /// Sends a result to whoever started the tasks.
-    pub(crate) fn report(&self, result: T) {
-        // Nobody wants it any more when another task has failed.
+impl Context {
+    /// Sends a result to the owner of the [`Tasks`].
+    pub(crate) fn report(&self, result: Tally) {
+        // The receiver is gone if another task has failed.
         let _ = self.reports.send(Ok(result));
     }
 }
 
-/// Tasks under way; they end with it.
-pub(crate) struct Tasks<T> {
+/// A group of running tasks. Dropping the group stops them.
+pub(crate) struct Tasks {
     count: usize,
     executors: Option<Executors>,
-    reports: mpsc::UnboundedReceiver<Result<T, Status>>,
+    reports: mpsc::UnboundedReceiver<Result<Tally, Status>>,
 }
 
-impl<T: Send + 'static> Tasks<T> {
-    /// Starts so many tasks on the connections that the flags allow.
+impl Tasks {
+    /// Starts `count` tasks, spread over the connections and threads that `settings` allows.
     pub(crate) fn start<F>(
         settings: &Settings,
         count: usize,
-        task: impl Fn(Context<T>) -> F + Send + Sync + 'static,
-    ) -> Outcome<Tasks<T>>
+        task: impl Fn(Context) -> F + Send + Sync + 'static,
+    ) -> Outcome<Tasks>
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let connections = settings.connections.min(count).max(1);
         let executors = Executors::start_named("bench", settings.threads.min(connections))
-            .map_err(|error| refused(&go::error_text(&error)))?;
+            .map_err(|error| fail(go::error_text(&error)))?;
         let (sender, reports) = mpsc::unbounded_channel();
         let task = Arc::new(task);
         for connection in 0..connections {
@@ -74,18 +76,12 @@ impl<T: Send + 'static> Tasks<T> {
                 };
                 for number in (connection..count).step_by(connections) {
                     let (endpoint, channel) = (endpoint.clone(), channel.clone());
-                    let client = endpoint.client_over(channel.clone());
+                    let (client, errors) = (endpoint.client_over(channel.clone()), reports.clone());
                     let reports = reports.clone();
-                    let running = task(Context {
-                        number,
-                        endpoint,
-                        channel,
-                        client,
-                        reports: reports.clone(),
-                    });
+                    let running = task(Context { number, endpoint, channel, client, reports });
                     tokio::spawn(async move {
                         if let Err(status) = running.await {
-                            let _ = reports.send(Err(status));
+                            let _ = errors.send(Err(status));
                         }
                     });
                 }
@@ -94,20 +90,20 @@ impl<T: Send + 'static> Tasks<T> {
         Ok(Tasks { count, executors: Some(executors), reports })
     }
 
-    /// The next report of each task. Every task must have reported as often as the others before.
-    pub(crate) async fn all(&mut self) -> Outcome<Vec<T>> {
+    /// Waits for one more report from each task, and merges them. The tasks must report in
+    /// lockstep, because reports are only counted.
+    pub(crate) async fn all(&mut self) -> Outcome<Tally> {
         let mut all = Vec::with_capacity(self.count);
         while all.len() < self.count {
-            match self.reports.recv().await {
-                Some(report) => all.push(report.map_err(fail)?),
-                None => return Err(refused("a thread has ended")),
-            }
+            let report = self.reports.recv().await;
+            let report = report.ok_or_else(|| fail("a client thread exited unexpectedly"))?;
+            all.push(report.map_err(rpc_failure)?);
         }
-        Ok(all)
+        Ok(all.iter().sum())
     }
 }
 
-impl<T> Drop for Tasks<T> {
+impl Drop for Tasks {
     fn drop(&mut self) {
         if let Some(executors) = self.executors.take() {
             executors.stop();
@@ -115,20 +111,22 @@ impl<T> Drop for Tasks<T> {
     }
 }
 
-/// A stream with watchers.
+/// A watch stream, which carries one or more watchers.
 pub(crate) struct Watchers {
     requests: mpsc::UnboundedSender<pb::WatchRequest>,
     responses: Responses<pb::WatchResponse>,
 }
 
 impl Watchers {
-    /// Opens a stream, and requests watchers without waiting for them; at least one.
-    pub(crate) async fn open<T>(
-        context: &Context<T>,
+    /// Opens a stream and requests the given watchers, without waiting for them to be created.
+    /// `creates` must not be empty.
+    pub(crate) async fn open(
+        context: &Context,
         creates: impl IntoIterator<Item = pb::WatchCreateRequest>,
     ) -> Result<Watchers, Status> {
         let (requests, receiver) = mpsc::unbounded_channel();
-        // A member sends nothing, not even the head of its response, before the first watcher.
+        // Queue the requests first: a member sends nothing, not even response headers, until it has
+        // a watch request.
         for create in creates {
             let _ = requests.send(request(create));
         }
@@ -138,24 +136,24 @@ impl Watchers {
         Ok(Watchers { requests, responses })
     }
 
-    /// Creates one more watcher. The stream must not have any event under way.
+    /// Creates one more watcher. Events that arrive meanwhile are discarded.
     pub(crate) async fn create(&mut self, create: pb::WatchCreateRequest) -> Result<(), Status> {
         let _ = self.requests.send(request(create));
         self.created().await
     }
 
-    /// Waits until a watcher has been created.
+    /// Waits until the member confirms a new watcher.
     pub(crate) async fn created(&mut self) -> Result<(), Status> {
         while !self.next().await?.created {}
         Ok(())
     }
 
-    /// The next response. That a watcher is cancelled is an error.
+    /// Returns the next response. A cancelled watcher is an error.
     pub(crate) async fn next(&mut self) -> Result<pb::WatchResponse, Status> {
         match self.responses.message().await? {
             Some(response) if response.canceled => Err(Status::cancelled(response.cancel_reason)),
             Some(response) => Ok(response),
-            None => Err(Status::unavailable("a watch has ended")),
+            None => Err(Status::unavailable("the server closed a watch stream")),
         }
     }
 }
@@ -164,10 +162,10 @@ fn request(create: pb::WatchCreateRequest) -> pb::WatchRequest {
     pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-/// Opens a stream with these watchers one after the other, and returns how long each took, from
-/// the beginning of the run.
-pub(crate) async fn create_each<T>(
-    context: &Context<T>,
+/// Opens a stream and creates the watchers one at a time. `took` receives the start time and the
+/// duration of each creation. Returns `None` if `creates` is empty.
+pub(crate) async fn create_each(
+    context: &Context,
     creates: Vec<pb::WatchCreateRequest>,
     mut took: impl FnMut(Instant, Duration),
 ) -> Result<Option<Watchers>, Status> {
@@ -181,25 +179,4 @@ pub(crate) async fn create_each<T>(
         took(began, began.elapsed());
     }
     Ok(watchers)
-}
-
-/// The first error of a load on which others depend.
-pub(crate) fn first_error(tallies: &[crate::tally::Tally]) -> Outcome {
-    match tallies.iter().flat_map(|tally| tally.errors.keys()).next() {
-        Some(error) => Err(refused(&format!("failed to put: {error}"))),
-        None => Ok(()),
-    }
-}
-
-/// Counts the result of a request.
-pub(crate) fn count_result<T>(
-    tally: &mut crate::tally::Tally,
-    run_began: Instant,
-    began: Instant,
-    result: &Result<T, Status>,
-) {
-    match result {
-        Ok(_) => tally.add(began.saturating_duration_since(run_began), began.elapsed()),
-        Err(status) => tally.fail(&text_of(status)),
-    }
 }
