@@ -1,8 +1,9 @@
 //! Limits the damage of a panic to the connection or request that caused it.
 //!
-//! The process's panic hook asks [`is_contained`]. If so, it logs the panic and lets it unwind to
-//! here; otherwise it exits. Only code that serves a single client is run this way: a task that
-//! the whole member depends on must not disappear silently.
+//! The process's panic hook calls [`is_contained`]. For a contained panic, the hook logs the panic
+//! and lets it unwind to this module; for any other panic, the process exits. Only code that serves
+//! a single client is run this way, because a task that the whole member depends on must not
+//! disappear silently.
 
 use std::cell::Cell;
 use std::future::poll_fn;

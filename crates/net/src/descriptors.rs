@@ -14,24 +14,24 @@ use thiserror::Error;
 use crate::executors::cores;
 use crate::listener::Gate;
 
-/// Descriptors of one runtime: its poller, a duplicate of it, a waker, and the pipe of signals.
+/// The file descriptors of one runtime: its poller and a duplicate, a waker, and the signal pipe.
 const PER_EXECUTOR: usize = 4;
 
-/// The limit allows one executor for this many descriptors, so executors take 1/64 of it at most.
+/// One executor is allowed per this many descriptors, so executors use at most 1/64 of the limit.
 const LIMIT_PER_EXECUTOR: usize = 64 * PER_EXECUTOR;
 
 /// Descriptors that etcd never gives to clients. Two thirds of them are for incoming connections of
 /// other members; the rest is for files, listeners and outgoing connections.
 const RESERVED: usize = 150;
 
-/// Connections to the peer ports, out of the reserve, so that clients cannot keep members out.
+/// The reserved descriptors for peer connections, so that clients cannot lock out other members.
 const PEER_CONNECTIONS_MIN: usize = 100;
 
-/// From this limit on, the peer ports and the member itself get more than the reserve.
+/// At or above this descriptor limit, peers and the member itself get more than the reserve.
 const HIGH_LIMIT: usize = 16_384;
 
-/// Connections to the peer ports under a high limit. An etcd member opens one for every lease
-/// renewal that it forwards at the same time.
+/// The maximum number of peer connections under a high descriptor limit. An etcd member opens one
+/// connection for each lease renewal that it forwards concurrently.
 const PEER_CONNECTIONS_MAX: usize = 2_048;
 
 /// Further descriptors for files and outgoing connections under a high limit.
@@ -40,10 +40,10 @@ const HEADROOM: usize = 512;
 /// Connections to the peer ports that are reserved for raft: eight for each of eight other members.
 const RAFT_CONNECTIONS: usize = 64;
 
-/// Connections of clients that the overhead never takes away.
+/// The number of client connections that remain allowed however large the overhead is.
 const CLIENTS_MIN: usize = 16;
 
-/// How many executors serve clients: one for each core, as far as the limit allows.
+/// The number of executors that serve clients: one per core, if the descriptor limit allows.
 pub fn executors() -> usize {
     executors_within(limit(), cores())
 }
@@ -62,8 +62,8 @@ fn limit() -> usize {
     limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
 }
 
-/// The descriptors that are open now, inherited ones included, and those of the executors for
-/// clients and for peers. Without `/proc`, the open ones come out of the reserve.
+/// Counts the open descriptors, inherited ones included, plus those that the client and peer
+/// executors will need. Without `/proc`, open descriptors are not counted and use up the reserve.
 fn overhead() -> usize {
     let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
     open + (executors() + 1) * PER_EXECUTOR
@@ -78,19 +78,19 @@ pub struct TooFewDescriptors {
     limit: usize,
 }
 
-/// How the connections that the limit of descriptors allows are shared.
+/// The connection limits, derived from the file descriptor limit.
 #[derive(Debug, Clone)]
 pub struct Gates {
-    /// Connections of clients.
+    /// The limit on client connections.
     pub clients: Gate,
-    /// Connections of other members.
+    /// The limit on connections from other members.
     pub peers: Gate,
-    /// Those of them that carry other requests than raft's, so that they cannot keep raft out.
+    /// The limit on peer connections with non-raft requests, so that they cannot starve raft.
     pub questions: Gate,
 }
 
 impl Gates {
-    /// Divides the limit of a process that has yet to start its executors.
+    /// Divides the descriptor limit. Must be called before the executors are started.
     pub fn from_descriptor_limit() -> Result<Self, TooFewDescriptors> {
         Self::of_limit(limit(), overhead())
     }

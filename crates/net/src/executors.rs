@@ -1,4 +1,4 @@
-//! One single-threaded runtime a core: work that starts on an executor stays there.
+//! Runs one single-threaded runtime per core. A task stays on the executor that started it.
 //!
 //! Measured: a server that responds at once costs 6-8 us a request on a single-threaded runtime and
 //! 9-10 us on the work-stealing one.
@@ -20,7 +20,7 @@ use crate::wakes::WakeQueue;
 #[derive(Debug, Clone)]
 pub struct Executor {
     runtime: Handle,
-    /// When the probe that has not run yet was started.
+    /// The start time of the pending probe task, if there is one.
     probed: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -35,8 +35,8 @@ impl Executor {
         drop(self.runtime.spawn(contain::future(work)));
     }
 
-    /// How long the probe that an earlier call has started is waiting to run. If it has run, starts
-    /// another and returns zero.
+    /// Returns how long the probe task of an earlier call has been waiting to run. If no probe is
+    /// pending, starts a new one and returns zero.
     pub fn stalled_for(&self) -> Duration {
         let mut probed = self.probed.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(started) = *probed {
@@ -59,23 +59,18 @@ pub struct Executors {
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// How many cores there are.
+/// The number of CPU cores available to the process.
 pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 impl Executors {
-    /// Starts one for each core, as far as the limit of open files allows.
-    pub fn start_per_core() -> io::Result<Self> {
-        Self::start(crate::descriptors::executors())
-    }
-
-    /// Starts `count` of them, at least one.
+    /// Starts `count` executors, but at least one.
     pub fn start(count: usize) -> io::Result<Self> {
         Self::start_named("lane", count)
     }
 
-    /// The same; threads are named `name-0` and so on.
+    /// Like [`Self::start`], with threads named `name-0`, `name-1` and so on.
     pub fn start_named(name: &str, count: usize) -> io::Result<Self> {
         let (stop, stopped) = watch::channel(false);
         let (mut executors, mut threads) = (Vec::new(), Vec::new());
@@ -87,7 +82,7 @@ impl Executors {
             threads.push(thread.spawn(move || {
                 runtime.block_on(async move {
                     drop(tokio::spawn(Arc::<WakeQueue>::default().run()));
-                    // An error means that the sender is gone, which is a stop too.
+                    // An error means that the sender was dropped, which also stops the executor.
                     drop(stopped.wait_for(|stop| *stop).await);
                 });
                 runtime.shutdown_background();
@@ -101,17 +96,12 @@ impl Executors {
         &self.executors[self.next.fetch_add(1, Ordering::Relaxed) % self.executors.len()]
     }
 
-    /// All of them.
+    /// All executors.
     pub fn all(&self) -> &[Executor] {
         &self.executors
     }
 
-    /// How many there are.
-    pub fn count(&self) -> usize {
-        self.executors.len()
-    }
-
-    /// Ends every executor; what still runs on them is dropped. Must not be called on an executor.
+    /// Stops every executor and drops its remaining tasks. Must not be called on an executor.
     pub fn stop(&self) {
         let _ = self.stop.send(true);
         for thread in

@@ -1,16 +1,16 @@
-//! Opens and guards connections.
+//! Opens, accepts, limits and encrypts network connections.
 //!
 //! ```text
 //!  Listener ── accept ──► Gate (how many) ──► Executors: one single-threaded runtime a core,
 //!   tcp, unix                                  a connection stays on its executor for life
-//!                                                └─ Accepted::open: TLS, where there is some
+//!                                                └─ Accepted::open: TLS, if configured
 //!
-//!  Dialer ── a proxy? ── the name's addresses in a race ──► TLS, where the URL asks for it
+//!  Dialer ── proxy, if any ── race of the host's addresses ──► TLS, if the URL requires it
 //!
-//!  dns: where members are, by SRV records; places: whether two lists of URLs are the same
+//!  dns: finds members by SRV records; places: compares two lists of URLs by their addresses
 //! ```
 //!
-//! *Absent.* Requests and protocols on a connection: they are `server`'s and `peer`'s.
+//! *Absent.* The protocols that run on a connection; they are in the `server` and `peer` crates.
 
 pub mod contain;
 pub mod descriptors;

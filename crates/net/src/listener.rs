@@ -16,18 +16,18 @@ use crate::stream::{RemoteAddress, Stream, timed_out};
 use crate::tls::{self, Refused, RemoteIdentity};
 use crate::url::Url;
 
-/// Connections the kernel may hold for us before they are accepted. The kernel lowers this to
-/// `net.core.somaxconn`, which is the value that Go asks for.
+/// The size of the kernel's accept queue. The kernel lowers this to `net.core.somaxconn`, which is
+/// the value that Go requests.
 const BACKLOG: u32 = 65_535;
 
-/// The pause after an accept that failed for a reason which may pass.
+/// The pause after `accept` fails with a temporary error.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long a connection is idle before the first TCP keepalive probe, and the time between probes,
 /// as in etcd.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How an address is bound.
+/// The socket options of a listener.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BindOptions {
     /// Several processes may listen on one port (`SO_REUSEPORT`).
@@ -43,14 +43,14 @@ pub struct BindError {
     reason: String,
 }
 
-/// A bound address.
+/// A listening TCP or Unix socket.
 #[derive(Debug)]
 pub struct Listener {
     socket: Socket,
     address: String,
     tls: Option<Arc<tls::Server>>,
-    /// Connections without TLS are taken beside those with it.
-    takes_plain: bool,
+    /// Whether a TLS listener also accepts plaintext connections.
+    accepts_plain: bool,
 }
 
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl Listener {
     fn bind_tcp(url: &Url, options: BindOptions) -> Result<Self, BindError> {
         let fail = |address: String, reason: String| BindError { network: "tcp", address, reason };
         let given = url.authority().to_owned();
-        // An empty host is every address of the machine.
+        // An empty host means all addresses of the machine.
         let asked = if url.host().is_empty() { format!("[::]{given}") } else { given.clone() };
         let address = asked
             .to_socket_addrs()
@@ -88,9 +88,9 @@ impl Listener {
                 set_ipv6_v6only(&socket, false)?;
                 socket
             };
-            // Connections inherit it: those whose client has vanished end eventually.
+            // Accepted connections inherit keepalive, so they close if the client vanishes.
             keep_alive(&socket);
-            // As Go's library has it by itself, so that --socket-reuse-address adds nothing.
+            // Go always sets this option, so `--socket-reuse-address` changes nothing.
             socket.set_reuseaddr(true)?;
             if options.reuse_port {
                 socket.set_reuseport(true)?;
@@ -98,8 +98,8 @@ impl Listener {
             socket.bind(address)?;
             socket.listen(BACKLOG)
         };
-        // Every address of the machine, whichever family was written: as in Go, one socket is for
-        // both, unless the kernel has no IPv6.
+        // As in Go, a wildcard address of either family binds one dual-stack socket, unless the
+        // kernel has no IPv6.
         let is_all = address.ip().is_unspecified();
         let both = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
         let listener = match if is_all { bind(both) } else { bind(address) } {
@@ -111,59 +111,43 @@ impl Listener {
         let listener = listener
             .map_err(|error| fail(address.to_string(), format!("bind: {}", error_text(&error))))?;
         let address = listener.local_addr().unwrap_or(address).to_string();
-        Ok(Self { socket: Socket::Tcp(listener), address, tls: None, takes_plain: false })
+        Ok(Self { socket: Socket::Tcp(listener), address, tls: None, accepts_plain: false })
     }
 
     fn bind_unix(url: &Url) -> Result<Self, BindError> {
         let path = url.socket_path();
-        // What an earlier process left; one that is in use is not noticed, as with etcd.
-        match std::fs::remove_file(&path) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => {
-                return Err(BindError {
-                    network: "unix",
-                    address: path,
-                    reason: error_text(&error),
-                });
-            }
-        }
-        match UnixListener::bind(&path) {
-            Ok(listener) => {
-                let socket = Socket::Unix(listener);
-                Ok(Self { socket, address: path, tls: None, takes_plain: false })
-            }
-            Err(error) => {
-                let reason = format!("bind: {}", error_text(&error));
-                Err(BindError { network: "unix", address: path, reason })
-            }
-        }
+        // Remove a stale socket file. Like etcd, do not check whether it is still in use.
+        let fail = |reason| BindError { network: "unix", address: path.clone(), reason };
+        remove_if_present(path.as_ref()).map_err(|error| fail(error_text(&error)))?;
+        let listener = UnixListener::bind(&path)
+            .map_err(|error| fail(format!("bind: {}", error_text(&error))))?;
+        Ok(Self { socket: Socket::Unix(listener), address: path, tls: None, accepts_plain: false })
     }
 
-    /// Secures its connections with TLS.
+    /// Makes the listener require TLS.
     pub fn with_tls(mut self, tls: Arc<tls::Server>) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// Connections without TLS are taken, too: the first byte distinguishes them.
+    /// Also accepts plaintext connections. The first byte distinguishes them from TLS.
     pub fn with_plain(mut self) -> Self {
-        self.takes_plain = true;
+        self.accepts_plain = true;
         self
     }
 
-    /// Whether its connections are encrypted.
+    /// Whether the listener uses TLS.
     pub fn is_tls(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// Where it listens, with the port the system chose when 0 was asked for.
+    /// The bound address. If port 0 was requested, it has the port that the system chose.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// The next connection, and who made it. Errors of a single connection, and want of
-    /// descriptors, and of the network, are waited out.
+    /// Returns the next connection and its remote address. Retries after errors that concern a
+    /// single connection, a lack of descriptors, or the network.
     pub async fn accept(&self) -> io::Result<(Accepted, RemoteAddress)> {
         loop {
             let accepted = match &self.socket {
@@ -177,18 +161,26 @@ impl Listener {
             };
             match accepted {
                 Ok((raw, peer)) => {
-                    let (tls, takes_plain) = (self.tls.clone(), self.takes_plain);
-                    return Ok((Accepted { raw, peer, tls, takes_plain }, peer));
+                    let (tls, accepts_plain) = (self.tls.clone(), self.accepts_plain);
+                    return Ok((Accepted { raw, peer, tls, accepts_plain }, peer));
                 }
-                Err(error) if is_of_one_connection(&error) => {}
-                Err(error) if is_passing(&error) => tokio::time::sleep(ACCEPT_PAUSE).await,
+                Err(error) if affects_one_connection(&error) => {}
+                Err(error) if is_temporary(&error) => tokio::time::sleep(ACCEPT_PAUSE).await,
                 Err(error) => return Err(error),
             }
         }
     }
 }
 
-/// Turns on TCP keepalive. As in Go, an option that the system lacks is no error.
+/// Removes a file. A missing file is not an error.
+pub(crate) fn remove_if_present(path: &std::path::Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Turns on TCP keepalive. As in Go, options that the system does not support are ignored.
 pub(crate) fn keep_alive(socket: &TcpSocket) {
     let _unsupported = socket.set_keepalive(true);
     let _unsupported = set_tcp_keepidle(socket, KEEPALIVE_INTERVAL);
@@ -204,13 +196,13 @@ impl Drop for Listener {
     }
 }
 
-/// A connection that belongs to no runtime yet, and of which nothing was read.
+/// An accepted connection that is not yet registered with a runtime and has not been read.
 #[derive(Debug)]
 pub struct Accepted {
     raw: Raw,
     peer: RemoteAddress,
     tls: Option<Arc<tls::Server>>,
-    takes_plain: bool,
+    accepts_plain: bool,
 }
 
 #[derive(Debug)]
@@ -220,8 +212,8 @@ enum Raw {
 }
 
 impl Accepted {
-    /// Gives the connection to the runtime this is called in, and shakes hands where the listener
-    /// has TLS: there is no other way to its bytes. The identity is that of a connection with TLS.
+    /// Registers the connection with the current runtime, and performs the handshake if the
+    /// listener uses TLS. This is the only way to get the stream. Only TLS yields an identity.
     pub async fn open(self) -> Result<(Stream, Option<RemoteIdentity>), Refused> {
         let stream = match self.raw {
             Raw::Tcp(stream) => Stream::Tcp(tokio::net::TcpStream::from_std(stream)?),
@@ -229,9 +221,9 @@ impl Accepted {
         };
         match self.tls {
             None => Ok((stream, None)),
-            Some(_) if self.takes_plain && !begins_tls(&stream).await? => Ok((stream, None)),
+            Some(_) if self.accepts_plain && !begins_tls(&stream).await? => Ok((stream, None)),
             Some(tls) => {
-                // In a box, so that connections without TLS do not carry room for it.
+                // Box the handshake future, so that plaintext connections do not pay for its size.
                 let (stream, identity) = Box::pin(tls.accept(stream, self.peer)).await?;
                 Ok((stream, Some(identity)))
             }
@@ -239,58 +231,46 @@ impl Accepted {
     }
 }
 
-/// Whether the first byte, which is left where it is, is that of a handshake.
+/// Peeks at the first byte to see whether the client begins a TLS handshake.
 async fn begins_tls(stream: &Stream) -> Result<bool, Refused> {
     const HANDSHAKE: u8 = 22;
     let first = tokio::time::timeout(tls::HANDSHAKE_TIMEOUT, stream.first_byte()).await;
     Ok(first.map_err(|_| timed_out()).flatten()? == Some(HANDSHAKE))
 }
 
-/// The kernel knows no IPv6, or has it switched off.
+/// Whether `error` means that IPv6 is unsupported or disabled in the kernel.
 fn is_without_ipv6(error: &io::Error) -> bool {
-    let code = error.raw_os_error();
-    [Errno::AFNOSUPPORT, Errno::PROTONOSUPPORT, Errno::ADDRNOTAVAIL]
-        .iter()
-        .any(|errno| Some(errno.raw_os_error()) == code)
+    let errors = [Errno::AFNOSUPPORT, Errno::PROTONOSUPPORT, Errno::ADDRNOTAVAIL];
+    Errno::from_io_error(error).is_some_and(|errno| errors.contains(&errno))
 }
 
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn affects_one_connection(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted, InvalidInput};
     matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted | InvalidInput)
 }
 
-/// Whether a later call may do better: want of a resource, or what accept(2) passes on of the
-/// network and of firewalls.
-fn is_passing(error: &io::Error) -> bool {
+/// Whether `accept` may succeed later: the error is a lack of resources, or a network or firewall
+/// error that accept(2) passes on.
+fn is_temporary(error: &io::Error) -> bool {
     use rustix::io::Errno as E;
-    let code = error.raw_os_error();
-    let shortages = [E::MFILE, E::NFILE, E::NOBUFS, E::NOMEM];
-    let networks = [
-        E::NETDOWN,
-        E::PROTO,
-        E::NOPROTOOPT,
-        E::HOSTDOWN,
-        E::NONET,
-        E::HOSTUNREACH,
-        E::OPNOTSUPP,
-        E::NETUNREACH,
-        E::PERM,
-        E::TIMEDOUT,
-    ];
-    shortages.iter().chain(&networks).any(|passing| code == Some(passing.raw_os_error()))
+    let Some(errno) = E::from_io_error(error) else { return false };
+    let resources = [E::MFILE, E::NFILE, E::NOBUFS, E::NOMEM];
+    let routing = [E::NETDOWN, E::HOSTDOWN, E::NONET, E::HOSTUNREACH, E::NETUNREACH];
+    let protocol = [E::PROTO, E::NOPROTOOPT, E::OPNOTSUPP, E::PERM, E::TIMEDOUT];
+    resources.contains(&errno) || routing.contains(&errno) || protocol.contains(&errno)
 }
 
-/// How many connections a listener may have open.
+/// Limits the number of open connections of a listener.
 #[derive(Debug, Clone)]
 pub struct Gate(Arc<Semaphore>);
 
 impl Gate {
-    /// A gate for so many connections.
+    /// Creates a gate that admits `places` connections at a time.
     pub fn of(places: usize) -> Self {
         Self(Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS))))
     }
 
-    /// A permit, if one is free.
+    /// Takes a permit if one is free.
     pub fn try_enter(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.0).try_acquire_owned().ok()
     }
@@ -342,7 +322,7 @@ mod tests {
     #[test]
     fn errors_of_the_network_are_waited_out() {
         use rustix::io::Errno;
-        let is_waited = |errno: Errno| is_passing(&io::Error::from(errno));
+        let is_waited = |errno: Errno| is_temporary(&io::Error::from(errno));
         for errno in [Errno::MFILE, Errno::NETDOWN, Errno::PERM, Errno::HOSTUNREACH] {
             assert!(is_waited(errno), "{errno}");
         }

@@ -1,7 +1,7 @@
-//! Compares the URLs that a member advertises with those that its cluster has for it.
+//! Compares the URLs that a member advertises with the URLs that its cluster lists for it.
 //!
-//! *Invariants.* Names are compared by the addresses they have; `localhost` stays a name, and so
-//! does one that has no address now: it may get it later.
+//! *Invariants.* Host names are compared by their resolved addresses. `localhost` is compared as a
+//! name, and so is a name that does not resolve yet, because it may resolve later.
 //!
 //! *Contract.* `VerifyBootstrap` of `server/config/config.go` and `pkg/netutil` of etcd v3.7,
 //! texts included.
@@ -13,10 +13,11 @@ use base::go::quoted_list;
 
 use crate::Url;
 
-/// Called with each URL whose host is replaced by an address, and the address.
+/// A callback that receives each resolved URL and its address.
 pub type OnResolved<'a> = &'a mut dyn FnMut(&Url, &str);
 
-/// Fails unless both lists, sorted, have the same addresses. The error is how they differ.
+/// Checks that two sorted lists of URLs resolve to the same addresses. The error describes the
+/// difference.
 pub fn same_places(one: &[Url], other: &[Url], on_resolved: OnResolved<'_>) -> Result<(), String> {
     if one == other {
         return Ok(());
@@ -31,8 +32,8 @@ pub fn same_places(one: &[Url], other: &[Url], on_resolved: OnResolved<'_>) -> R
     }
 }
 
-/// Fails unless a member advertises the addresses that the initial cluster has under its name. Both
-/// lists are sorted.
+/// Checks that a member advertises the addresses that `--initial-cluster` lists under its name.
+/// Both lists must be sorted.
 pub fn check_advertised(
     name: &str,
     in_cluster: &[Url],
@@ -45,7 +46,7 @@ pub fn check_advertised(
         let missing: BTreeSet<String> = missing.map(|url| format!("{prefix}{url}")).collect();
         missing.into_iter().collect::<Vec<_>>().join(",")
     };
-    // As it was given, with repetitions.
+    // Show the URLs as the user gave them, including duplicates.
     let given = |prefix: &str| {
         advertised.iter().map(|url| format!("{prefix}{url}")).collect::<Vec<_>>().join(",")
     };
@@ -75,7 +76,7 @@ fn resolved(urls: &[Url], on_resolved: OnResolved<'_>) -> Vec<String> {
             return url.to_string();
         }
         let found = url.authority().to_socket_addrs().ok();
-        // Several addresses of one name count as one; IPv4 first, as in a listener.
+        // Pick one address per name, preferring IPv4 as a listener does.
         match found.and_then(|found| found.min_by_key(SocketAddr::is_ipv6)) {
             Some(address) => {
                 let address = address.to_string();

@@ -1,4 +1,4 @@
-//! One connection, whatever it runs on.
+//! A connection over TCP, a Unix socket or TLS, behind one type.
 
 use std::fmt;
 use std::io;
@@ -11,24 +11,24 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsStream;
 
-/// A connection that was accepted.
+/// An accepted or dialled connection.
 #[derive(Debug)]
 pub enum Stream {
-    /// TCP.
+    /// A TCP connection.
     Tcp(TcpStream),
-    /// A socket file.
+    /// A Unix socket connection.
     Unix(UnixStream),
-    /// TLS over one of the others.
+    /// TLS on top of another stream.
     Tls(Box<TlsStream<Self>>),
 }
 
 impl Stream {
-    /// Whether the handshake of TLS has settled on HTTP/2.
+    /// Whether the TLS handshake negotiated HTTP/2.
     pub fn is_http2(&self) -> bool {
         matches!(self, Self::Tls(stream) if stream.get_ref().1.alpn_protocol() == Some(b"h2"))
     }
 
-    /// Waits for the next byte without consuming it; none at the end.
+    /// Waits for the next byte without consuming it. Returns `None` at the end of the stream.
     pub(crate) async fn first_byte(&self) -> io::Result<Option<u8>> {
         let mut first = [0];
         let count = match self {
@@ -43,7 +43,7 @@ impl Stream {
                     looked => break looked?,
                 }
             },
-            // The handshake has consumed it.
+            // The TLS handshake has already consumed the first byte.
             Self::Tls(_) => 0,
         };
         Ok((count > 0).then_some(first[0]))
@@ -55,7 +55,7 @@ pub(crate) fn timed_out() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")
 }
 
-/// The address of the other end.
+/// The address of the remote end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemoteAddress {
     /// A TCP address.

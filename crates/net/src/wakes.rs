@@ -1,4 +1,4 @@
-//! Wakes many tasks of an executor by one system call.
+//! Wakes many tasks of an executor with one system call.
 //!
 //! ```text
 //!  task on an executor ─► TaskWaker::current ─► Wakes::push ─┐  (any thread)
@@ -6,8 +6,8 @@
 //!       └──── woken by its own thread ◄── WakeQueue ◄── Wakes::send
 //! ```
 //!
-//! Measured: waking a task of another thread's runtime writes to an event descriptor each time,
-//! even while that thread is busy. That is more than all other work for a read in a cluster.
+//! Waking a task on another thread's runtime writes to an eventfd each time, even while that thread
+//! is busy. Measured in a cluster, this costs more than all other work for a read.
 //!
 //! *Invariants.* A task that was pushed is woken at the latest when its `Wakes` are dropped.
 
@@ -25,14 +25,14 @@ pub(crate) struct WakeQueue(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// At most as many as the executor has tasks that wait.
+    /// The length is bounded by the number of waiting tasks on the executor.
     tasks: Vec<Waker>,
-    /// Of [`WakeQueue::run`], while the queue is empty.
+    /// The waker of [`WakeQueue::run`], set while the queue is empty.
     reader: Option<Waker>,
 }
 
 impl WakeQueue {
-    /// Wakes the tasks of the present thread's executor, for as long as that lives.
+    /// Wakes queued tasks on the current thread's executor, until the executor stops.
     pub(crate) async fn run(self: Arc<Self>) {
         CURRENT.set(Some(Arc::clone(&self)));
         std::future::poll_fn(|context| self.poll(context)).await;
@@ -66,27 +66,27 @@ impl WakeQueue {
     }
 }
 
-/// Whether the present thread is one of [`crate::Executors`]: its tasks stay on it.
+/// Whether the current thread belongs to [`crate::Executors`], whose tasks never change threads.
 pub fn is_on_executor() -> bool {
     CURRENT.with_borrow(Option::is_some)
 }
 
-/// Wakes a task, and knows its executor.
+/// A task's waker, together with the wake queue of the task's executor.
 #[derive(Debug)]
 pub struct TaskWaker {
     waker: Waker,
-    /// `None` outside of [`crate::Executors`].
+    /// The executor's queue; `None` if the task does not run on [`crate::Executors`].
     queue: Option<Arc<WakeQueue>>,
 }
 
 impl TaskWaker {
-    /// For the task that is being polled.
+    /// Returns the waker of the task that is being polled.
     pub fn current(context: &Context<'_>) -> Self {
         let queue = CURRENT.with_borrow(Clone::clone);
         Self { waker: context.waker().clone(), queue }
     }
 
-    /// Whether it wakes the task that is being polled.
+    /// Whether this waker wakes the task that is being polled.
     pub fn will_wake(&self, context: &Context<'_>) -> bool {
         self.waker.will_wake(context.waker())
     }
@@ -102,7 +102,7 @@ impl TaskWaker {
 pub struct Wakes(Vec<(Arc<WakeQueue>, Vec<Waker>)>);
 
 impl Wakes {
-    /// Adds a task. It is woken at once when it is on no executor.
+    /// Adds a task to the batch. A task that is not on an executor is woken immediately.
     pub fn push(&mut self, task: TaskWaker) {
         let TaskWaker { waker, queue } = task;
         let Some(queue) = queue else { return waker.wake() };
@@ -112,17 +112,17 @@ impl Wakes {
         }
     }
 
-    /// How many wait to be woken.
+    /// The number of tasks in the batch.
     pub fn len(&self) -> usize {
         self.0.iter().map(|(_, tasks)| tasks.len()).sum()
     }
 
-    /// Whether none waits.
+    /// Whether the batch is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Wakes all that were added.
+    /// Wakes all tasks in the batch.
     pub fn send(&mut self) {
         for (queue, tasks) in self.0.drain(..) {
             queue.push(tasks);
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
     use crate::Executors;
 
-    /// Waits until it is woken once, and passes on its waker before.
+    /// Sends the task's waker to `wakers`, and then waits until the task is woken once.
     fn wait(wakers: mpsc::Sender<TaskWaker>) -> impl Future<Output = ()> {
         let mut is_registered = false;
         std::future::poll_fn(move |context| {

@@ -1,12 +1,12 @@
-//! Opens connections to a URL: bare or with TLS, by way of a proxy where the environment names one,
-//! from one address of this machine if that is asked for.
+//! Opens connections to a URL, with or without TLS. Uses a proxy if the environment names one, and
+//! can bind to a chosen local address.
 //!
 //! ```text
-//!  Dialer::dial ─► proxy? ─► race: the addresses of a name ─► tunnel, where there is TLS ─► TLS
+//!  Dialer::dial ─► proxy? ─► race: the addresses of a name ─► tunnel, if needed ─► TLS
 //! ```
 //!
-//! *Invariants.* Reaching an address and the handshake have separate timeouts: a slow handshake
-//! does not make a member unreachable.
+//! *Invariants.* Connecting and the TLS handshake have separate timeouts, so a slow handshake does
+//! not make a member unreachable.
 //!
 //! *Contract.* `http.Transport` and `net.Dialer` of Go as `client/pkg/transport` of etcd v3.7 uses
 //! them.
@@ -29,10 +29,10 @@ use crate::stream::Stream;
 use crate::tls::Client;
 use crate::url::Url;
 
-/// The name that a certificate must have behind a socket file, unless another one is given.
+/// The default name that a server's certificate must have when the server is on a Unix socket.
 const SOCKET_HOST: &str = "localhost";
 
-/// How long it may take to reach an address where the caller bounds the total time.
+/// The connect timeout for callers that limit the total time themselves.
 const REACH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Opens connections with TLS for `https` and `unixs`, and without it for the others. The TLS
@@ -44,22 +44,22 @@ pub struct Dialer {
     proxies: Arc<Proxies>,
 }
 
-/// A connection that was opened.
+/// An open outgoing connection.
 #[derive(Debug)]
 pub struct Dialled {
-    /// To the server, or to a proxy.
+    /// The stream to the server, or to the forwarding proxy.
     pub stream: Stream,
     /// The proxy that forwards requests, if there is one: they must then name the full URL.
     pub forwarder: Option<Forwarder>,
 }
 
 impl Dialer {
-    /// With the certificates of `client`, from the address `local` if it is given.
+    /// Creates a dialer that uses the certificates of `client` and binds to `local`, if given.
     pub fn new(client: Arc<Client>, local: Option<IpAddr>) -> Self {
         Self { client, local, proxies: Arc::default() }
     }
 
-    /// The same by way of these proxies.
+    /// Makes the dialer connect through `proxies`.
     pub fn with_proxies(self, proxies: Proxies) -> Self {
         Self { proxies: Arc::new(proxies), ..self }
     }
@@ -73,8 +73,8 @@ impl Dialer {
         (proxy.kind != Kind::Socks).then(|| proxy.forwarder())
     }
 
-    /// A connection for HTTP requests to where `url` points. An address must be reached within
-    /// `reach`; TLS has its own time beside that.
+    /// Opens a connection to `url` for HTTP requests. `reach` is the connect timeout; the TLS
+    /// handshake has a separate timeout.
     pub async fn dial(&self, url: &Url, reach: Duration) -> io::Result<Dialled> {
         let url = url.dialled();
         let is_tls = url.scheme().is_tls();
@@ -93,8 +93,8 @@ impl Dialer {
         Ok(Dialled { stream, forwarder: None })
     }
 
-    /// TLS, where the URL asks for it, with a server whose certificate must be for `host`, or else
-    /// for the URL's own.
+    /// Performs the TLS handshake if the URL's scheme requires it. The server's certificate must be
+    /// valid for `host`, which defaults to the URL's host.
     async fn secured(&self, stream: Stream, url: &Url, host: Option<&str>) -> io::Result<Stream> {
         if !url.scheme().is_tls() {
             return Ok(stream);
@@ -112,8 +112,8 @@ impl Dialer {
     }
 }
 
-/// A connection for gRPC to where `url` points: by a dialler, to a server whose certificate must be
-/// for `host` if that is given, or without TLS where there is none. The caller bounds the time.
+/// Opens a connection to `url` for gRPC. Without a `dialer`, TLS is not used. `host` overrides the
+/// name that the server's certificate must have. The caller must apply a timeout.
 pub async fn connect(dialer: Option<&Dialer>, url: &Url, host: Option<&str>) -> io::Result<Stream> {
     match dialer {
         None => connect_through(url, &Proxies::of_environment()).await,
@@ -124,8 +124,8 @@ pub async fn connect(dialer: Option<&Dialer>, url: &Url, host: Option<&str>) -> 
     }
 }
 
-/// gRPC goes through the proxy for `https` also without TLS. A proxy that wants TLS itself gets
-/// plain text, as from gRPC for Go.
+/// Connects for gRPC, which uses the `https` proxy even without TLS. As in grpc-go, the connection
+/// to the proxy itself never uses TLS.
 async fn connect_through(url: &Url, proxies: &Proxies) -> io::Result<Stream> {
     if url.scheme().is_unix() {
         return connect_unix(url).await;

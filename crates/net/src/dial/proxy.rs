@@ -1,4 +1,4 @@
-//! Which proxy the environment names for an address.
+//! Selects the proxy for an address from the environment variables.
 //!
 //! *Contract.* `golang.org/x/net/http/httpproxy`, which Go's `http.ProxyFromEnvironment` uses.
 
@@ -20,25 +20,25 @@ pub(super) enum Kind {
     Socks,
 }
 
-/// A proxy.
+/// The address and the credentials of a proxy server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Proxy {
     pub(super) kind: Kind,
     /// `host:port`.
     pub(super) address: String,
-    /// Name and password, with a colon between them.
+    /// The credentials, as `name:password`.
     pub(super) user: Option<String>,
 }
 
 /// A proxy that forwards plain requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Forwarder {
-    /// The value of `Proxy-Authorization`, if it wants one.
+    /// The value of the `Proxy-Authorization` header, if the proxy has credentials.
     pub authorization: Option<String>,
 }
 
 impl Proxy {
-    /// Reads `host:port` or a URL; what cannot be read is no proxy.
+    /// Parses `host:port` or a URL. Returns `None` for invalid text.
     fn parse(text: &str) -> Option<Self> {
         let read = |text: &str| {
             Parts::read(text)
@@ -66,7 +66,7 @@ impl Proxy {
 
     pub(super) fn authorization(&self) -> Option<String> {
         let user = self.user.as_ref()?;
-        // A name without a password has an empty one.
+        // A user name without a password is sent with an empty password.
         let colon = if user.contains(':') { "" } else { ":" };
         Some(format!("Basic {}", STANDARD.encode(format!("{user}{colon}"))))
     }
@@ -76,41 +76,37 @@ impl Proxy {
     }
 }
 
-/// What is reached without a proxy.
+/// An entry of `NO_PROXY`: destinations that are reached without a proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Direct {
-    /// Addresses whose first bits are these.
+    /// A network, given by an address and a prefix length.
     Network(IpAddr, u32),
     Address(IpAddr, String),
-    /// Names that end so; with the name itself or without.
+    /// Host names that end in `suffix`, and the domain itself if `includes_domain` is set.
     Domain {
         suffix: String,
         port: String,
-        is_itself: bool,
+        includes_domain: bool,
     },
 }
 
-/// The proxies of a process.
+/// The proxy settings of a process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Proxies {
     http: Option<Proxy>,
     https: Option<Proxy>,
     direct: Vec<Direct>,
     is_all_direct: bool,
-    /// Nothing is reached without the proxy, this machine included.
+    /// Whether every destination goes through the proxy, including localhost.
     is_for_all: bool,
 }
 
 impl Proxies {
-    /// One proxy for everything, by `host:port` or a URL; `None` when that is neither.
+    /// Uses one proxy, given as `host:port` or a URL, for all traffic. `None` if `text` is invalid.
     pub fn of_url(text: &str) -> Option<Self> {
         let proxy = Proxy::parse(text)?;
-        Some(Self {
-            http: Some(proxy.clone()),
-            https: Some(proxy),
-            is_for_all: true,
-            ..Self::default()
-        })
+        let (http, https) = (Some(proxy.clone()), Some(proxy));
+        Some(Self { http, https, is_for_all: true, ..Self::default() })
     }
 
     /// The proxies of `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, or of the same names in lower
@@ -126,7 +122,7 @@ impl Proxies {
                 .find_map(|name| variable(name).filter(|value| !value.is_empty()))
         };
         let proxy = |name: &str| given(name).and_then(|text| Proxy::parse(&text));
-        // In a program that a web server starts, clients of that server can set this one.
+        // In a CGI program, remote clients can set `HTTP_PROXY` through a header, so ignore it.
         let is_cgi = given("REQUEST_METHOD").is_some();
         let http = if is_cgi { None } else { proxy("HTTP_PROXY") };
         let mut proxies = Self { http, https: proxy("HTTPS_PROXY"), ..Self::default() };
@@ -140,7 +136,7 @@ impl Proxies {
         proxies
     }
 
-    /// The proxy on the way to `host:port`; this machine is never behind one.
+    /// Returns the proxy for `host:port`. Localhost bypasses proxies from the environment.
     pub(super) fn of(&self, is_tls: bool, authority: &str) -> Option<&Proxy> {
         let proxy = if is_tls { &self.https } else { &self.http }.as_ref()?;
         if self.is_for_all {
@@ -149,10 +145,10 @@ impl Proxies {
         let (host, port) = split_host_port(authority)?;
         let host = host.to_ascii_lowercase();
         let address = host.parse::<IpAddr>().ok();
-        let is_here = host == "localhost" || address.is_some_and(|address| address.is_loopback());
+        let is_local = host == "localhost" || address.is_some_and(|address| address.is_loopback());
         let is_direct = self.is_all_direct
-            || is_here
-            || self.direct.iter().any(|direct| direct.holds(&host, port, address));
+            || is_local
+            || self.direct.iter().any(|direct| direct.matches(&host, port, address));
         (!is_direct).then_some(proxy)
     }
 }
@@ -162,8 +158,8 @@ impl Direct {
         if let Some((network, bits)) = word.split_once('/')
             && let (Ok(network), Ok(bits)) = (network.parse::<IpAddr>(), bits.parse())
         {
-            let is_fine = bits <= if network.is_ipv4() { 32 } else { 128 };
-            return is_fine.then_some(Self::Network(network, bits));
+            let is_valid = bits <= if network.is_ipv4() { 32 } else { 128 };
+            return is_valid.then_some(Self::Network(network, bits));
         }
         let (host, port) = split_host_port(word).unwrap_or((word, ""));
         if host.is_empty() {
@@ -173,37 +169,33 @@ impl Direct {
             return Some(Self::Address(address, port.to_owned()));
         }
         let host = host.strip_prefix('*').filter(|rest| rest.starts_with('.')).unwrap_or(host);
-        let is_itself = !host.starts_with('.');
-        let suffix = if is_itself { format!(".{host}") } else { host.to_owned() };
-        Some(Self::Domain { suffix, port: port.to_owned(), is_itself })
+        let includes_domain = !host.starts_with('.');
+        let suffix = if includes_domain { format!(".{host}") } else { host.to_owned() };
+        Some(Self::Domain { suffix, port: port.to_owned(), includes_domain })
     }
 
-    fn holds(&self, host: &str, port: &str, address: Option<IpAddr>) -> bool {
+    fn matches(&self, host: &str, port: &str, address: Option<IpAddr>) -> bool {
         match self {
             Self::Network(network, bits) => {
                 address.is_some_and(|address| is_within(address, *network, *bits))
             }
             Self::Address(known, of) => address == Some(*known) && (of.is_empty() || of == port),
-            Self::Domain { suffix, port: of, is_itself } => {
-                let is_it = host.ends_with(suffix.as_str()) || *is_itself && host == &suffix[1..];
-                is_it && (of.is_empty() || of == port)
+            Self::Domain { suffix, port: of, includes_domain } => {
+                let is_match =
+                    host.ends_with(suffix.as_str()) || *includes_domain && host == &suffix[1..];
+                is_match && (of.is_empty() || of == port)
             }
         }
     }
 }
 
 fn is_within(address: IpAddr, network: IpAddr, bits: u32) -> bool {
-    match (address, network) {
-        (IpAddr::V4(address), IpAddr::V4(network)) => {
-            let differs = u32::from(address) ^ u32::from(network);
-            differs.leading_zeros() >= bits
-        }
-        (IpAddr::V6(address), IpAddr::V6(network)) => {
-            let differs = u128::from(address) ^ u128::from(network);
-            differs.leading_zeros() >= bits
-        }
-        _ => false,
-    }
+    let common_bits = match (address, network) {
+        (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
+        (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
+        _ => return false,
+    };
+    common_bits >= bits
 }
 
 #[cfg(test)]

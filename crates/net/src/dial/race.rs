@@ -1,8 +1,8 @@
-//! Reaches one of the addresses that a name has: those of one family in turn, and from a short
-//! while later those of the other family beside them.
+//! Connects to one of the addresses of a host name ("Happy Eyeballs"). The addresses of the first
+//! IP family are tried in order; after a short delay, the other family is tried concurrently.
 //!
-//! A name often has an IPv6 address where IPv6 is not routed: packets vanish, and waiting for them
-//! to the end would leave no time for the other addresses.
+//! A name often has an IPv6 address although IPv6 is not routed. Packets are then dropped, and
+//! waiting for the full timeout would leave no time for the other addresses.
 //!
 //! *Contract.* `Dialer.DialContext` of Go's `net`.
 
@@ -19,13 +19,13 @@ use crate::dns;
 use crate::listener::keep_alive;
 use crate::stream::{Stream, timed_out};
 
-/// How long the first family is tried alone (RFC 6555).
+/// How long the first IP family is tried before the second is started (RFC 6555).
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 
-/// The least that one address gets of the time for all, while there is so much.
+/// The minimum timeout for one address, unless less time remains in total.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
-/// A connection to `authority`, from `local` if that is given.
+/// Connects to `authority`, binding to `local` if given.
 pub(super) async fn connect(
     authority: &str,
     local: Option<IpAddr>,
@@ -33,26 +33,26 @@ pub(super) async fn connect(
 ) -> io::Result<Stream> {
     let until = Instant::now() + within;
     let found = timeout_at(until, dns::addresses(authority)).await.map_err(|_| timed_out())??;
-    let is_of = |address: &SocketAddr| local.is_none_or(|ip| ip.is_ipv4() == address.is_ipv4());
-    let found: Vec<SocketAddr> = found.into_iter().filter(is_of).collect();
+    let is_usable = |address: &SocketAddr| local.is_none_or(|ip| ip.is_ipv4() == address.is_ipv4());
+    let found: Vec<SocketAddr> = found.into_iter().filter(is_usable).collect();
     let Some(first) = found.first().copied() else {
         let text = format!("{authority}: no suitable address found");
         return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, text));
     };
     let (primary, other): (Vec<_>, Vec<_>) =
         found.into_iter().partition(|address| address.is_ipv4() == first.is_ipv4());
-    let attempt = |address, until| timed(one(address, local), until);
+    let attempt = |address, until| timed(connect_to(address, local), until);
     let stream = race(&primary, &other, until, &attempt).await?;
     let _unsupported = stream.set_nodelay(true);
     Ok(Stream::Tcp(stream))
 }
 
-async fn one(address: SocketAddr, local: Option<IpAddr>) -> io::Result<TcpStream> {
+async fn connect_to(address: SocketAddr, local: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if let Some(local) = local {
         socket.bind(SocketAddr::new(local, 0))?;
     }
-    // So that a long wait for a response notices when the other machine is gone.
+    // Keepalive lets a long wait for a response detect that the remote machine is down.
     keep_alive(&socket);
     socket.connect(address).await
 }
@@ -61,7 +61,7 @@ async fn timed<T>(attempt: impl Future<Output = io::Result<T>>, until: Instant) 
     timeout_at(until, attempt).await.unwrap_or_else(|_| Err(timed_out()))
 }
 
-/// The result of the first attempt that succeeds; else the error of the first family.
+/// Returns the first successful connection, or else the error of the primary IP family.
 async fn race<T, F: Future<Output = io::Result<T>>>(
     primary: &[SocketAddr],
     other: &[SocketAddr],
@@ -96,7 +96,7 @@ async fn race<T, F: Future<Output = io::Result<T>>>(
     }
 }
 
-/// Tries one address after the other; each gets its share of the time that is left.
+/// Tries the addresses in order, giving each an equal share of the remaining time.
 async fn in_turn<T, F: Future<Output = io::Result<T>>>(
     addresses: &[SocketAddr],
     until: Instant,
@@ -110,7 +110,7 @@ async fn in_turn<T, F: Future<Output = io::Result<T>>>(
         let share = (left / others).max(ATTEMPT_MIN).min(left);
         match attempt(*address, now + share).await {
             Ok(reached) => return Ok(reached),
-            // The first reason is that of the address which was wanted most.
+            // Report the first error, because it belongs to the preferred address.
             Err(error) => failed = failed.or(Some(error)),
         }
     }
@@ -126,8 +126,8 @@ mod tests {
     const V6: &str = "[2001:db8::1]:1";
     const V4: &str = "192.0.2.1:1";
 
-    /// Which address is reached when some are silent, refuse, or take longer than the fallback
-    /// delay.
+    /// Returns the address that wins when some addresses are silent, refuse the connection, or take
+    /// longer than the fallback delay.
     async fn reached(silent: &[&str], refusing: &[&str], slow: &[&str]) -> String {
         let addresses = |texts: &[&str]| -> Vec<SocketAddr> {
             texts.iter().map(|text| text.parse().unwrap()).collect()

@@ -1,4 +1,4 @@
-//! Has a proxy open a tunnel to a server.
+//! Opens a tunnel to a server through an HTTP or SOCKS proxy.
 //!
 //! *Contract.* RFC 9110, section 9.3.6 (`CONNECT`); RFC 1928 and 1929 (SOCKS 5).
 
@@ -15,10 +15,10 @@ use crate::url::split_host_port;
 /// How long a proxy may take to connect.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Bytes of the head of a proxy's response.
+/// The maximum size of the status line and headers of a proxy's response.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// From now on what is written to the stream goes to `authority`.
+/// Asks the proxy for a tunnel to `authority`, and returns the tunnelled stream.
 pub(super) async fn open(mut stream: Stream, proxy: &Proxy, authority: &str) -> io::Result<Stream> {
     let opened = async {
         match proxy.kind {
@@ -41,11 +41,11 @@ async fn by_http(stream: &mut Stream, proxy: &Proxy, authority: &str) -> io::Res
         format!("CONNECT {authority} HTTP/1.1\r\nHost: {authority}\r\n{authorization}\r\n");
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
-    // Byte by byte: what follows the head is the server's.
+    // Read one byte at a time, because the bytes after the headers belong to the server.
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         if head.len() >= HEAD_BYTES_MAX {
-            return Err(io::Error::other("the head of the answer is too long"));
+            return Err(io::Error::other("the response headers are too long"));
         }
         head.push(stream.read_u8().await?);
     }
@@ -85,9 +85,10 @@ async fn by_socks(stream: &mut Stream, proxy: &Proxy, authority: &str) -> io::Re
             return Err(refused("username/password authentication failed"));
         }
     }
-    let (host, port) = split_host_port(authority).ok_or_else(|| refused("no port"))?;
-    let port: u16 = port.parse().map_err(|_| refused("no port"))?;
-    // By name: the proxy may resolve names that are unknown here.
+    let (host, port) =
+        split_host_port(authority).ok_or_else(|| refused("the address has no valid port"))?;
+    let port: u16 = port.parse().map_err(|_| refused("the address has no valid port"))?;
+    // Send the host name, because the proxy may resolve names that this machine cannot.
     let head = [VERSION, 1, 0, 3, short(host)?];
     stream.write_all(&[&head[..], host.as_bytes(), &port.to_be_bytes()].concat()).await?;
     let mut response = [0; 4];
@@ -111,7 +112,7 @@ mod tests {
 
     use super::*;
 
-    /// What is sent to a proxy that responds with these bytes in turn, and the outcome.
+    /// Runs against a mock proxy that sends `responses`. Returns the bytes sent and the outcome.
     async fn open_through(
         kind: Kind,
         user: Option<&str>,

@@ -1,5 +1,5 @@
-//! Almost valid responses of servers. How to run these for longer, and a failure again: see the
-//! crate `fuzz`.
+//! Fuzzes the DNS parsers with almost valid input. The `fuzz` crate explains how to run longer and
+//! how to reproduce a failure.
 
 use fuzz::{Verdict, fuzz, mutate, mutate_text};
 use simple_dns::rdata::{A, CNAME, PTR, RData, SRV, TXT};
@@ -55,13 +55,11 @@ fn answers_are_read_or_refused() {
         }
         let response = question.read(number, &bytes);
         if let Some(Response::Records(records)) = &response {
-            let hosts: Vec<_> = match records {
-                Records::Services(services) if is_service => {
-                    services.iter().map(|srv| format!("{}:{}", srv.host, srv.port)).collect()
-                }
-                Records::Names(names) if !is_service => names.clone(),
-                other => panic!("not asked for: {other:?}"),
-            };
+            let Records { services, names, addresses } = records;
+            let has_others = if is_service { !names.is_empty() } else { !services.is_empty() };
+            assert!(!has_others && addresses.is_empty(), "not asked for: {records:?}");
+            let services = services.iter().map(|srv| format!("{}:{}", srv.host, srv.port));
+            let hosts: Vec<_> = services.chain(names.iter().cloned()).collect();
             assert!(!hosts.is_empty() && hosts.len() <= RECORDS_MAX);
             for host in hosts {
                 let text = format!("http://{}:1", host.split(':').next().expect("one"));

@@ -1,5 +1,6 @@
-//! The messages: a question for records, and its response.
+//! Encodes DNS queries and parses their responses.
 
+use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use simple_dns::rdata::RData;
@@ -7,39 +8,39 @@ use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, RCODE, TYPE};
 
 use super::Srv;
 
-/// Records that a response may have; no cluster has so many members.
+/// The maximum id of records in a response. No cluster has this many members.
 pub(super) const RECORDS_MAX: usize = 256;
 
-/// Bytes of a header, and of the smallest question and record after it.
+/// The size of a DNS header, and the minimum size of a question or record.
 const HEADER_BYTES: usize = 12;
 const ITEM_BYTES_MIN: usize = 5;
 
-/// The response of a server.
+/// The parsed response of a DNS server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Response {
     Records(Records),
-    /// The name has no such records, or is unknown.
+    /// The name does not exist, or has no records of the requested type.
     Nothing,
-    /// It was truncated.
+    /// The response was truncated, so the query must be repeated over TCP.
     Truncated,
-    /// The server failed.
+    /// The DNS server reported an error.
     Failed,
-    /// It cannot be parsed, or has more records than is allowed.
+    /// The response cannot be parsed, or has too many records.
     Malformed,
 }
 
-/// Records of the kind that was asked for, and at least one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Records {
-    /// In the order in which they are to be tried.
-    Services(Vec<Srv>),
-    /// Hosts to which an address belongs.
-    Names(Vec<String>),
-    /// Addresses of a host.
-    Addresses(Vec<IpAddr>),
+/// The records of a response. Only the list of the requested type is filled.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Records {
+    /// SRV records, in the order in which they should be tried.
+    pub(super) services: Vec<Srv>,
+    /// The host names of an IP address.
+    pub(super) names: Vec<String>,
+    /// The IP addresses of a host.
+    pub(super) addresses: Vec<IpAddr>,
 }
 
-/// A question for the records of a name.
+/// A DNS query for one type of record of one name.
 #[derive(Debug, Clone)]
 pub(super) struct Question {
     name: Name<'static>,
@@ -47,17 +48,17 @@ pub(super) struct Question {
 }
 
 impl Question {
-    /// Where a service is. None when the text cannot be a name.
+    /// A query for SRV records. Returns `None` if `name` is not a valid DNS name.
     pub(super) fn services(name: &str) -> Option<Self> {
         Self::new(name, TYPE::SRV)
     }
 
-    /// Whose an address is.
+    /// A reverse query for the host names of `address`.
     pub(super) fn pointer(address: IpAddr) -> Option<Self> {
         Self::new(&pointer(address), TYPE::PTR)
     }
 
-    /// The IPv4 addresses of a host, or its IPv6 addresses.
+    /// A query for the IPv4 or the IPv6 addresses of a host.
     pub(super) fn addresses(name: &str, is_ipv4: bool) -> Option<Self> {
         Self::new(name, if is_ipv4 { TYPE::A } else { TYPE::AAAA })
     }
@@ -74,107 +75,83 @@ impl Question {
 
     fn is(&self, asked: &simple_dns::Question<'_>) -> bool {
         let own = self.question();
-        // Names are compared as the DNS does, whatever the case of their letters.
+        // DNS names are compared case-insensitively.
         (&asked.qname, asked.qtype, asked.qclass) == (&own.qname, own.qtype, own.qclass)
     }
 
-    /// The question as it is sent.
-    pub(super) fn message(&self, number: u16) -> Vec<u8> {
-        let mut packet = Packet::new_query(number);
+    /// Encodes the query with the given ID.
+    pub(super) fn message(&self, id: u16) -> Vec<u8> {
+        let mut packet = Packet::new_query(id);
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
         packet.questions.push(self.question());
-        // A name was checked when it was made, and nothing else can be too long.
+        // Encoding cannot fail: the name was validated, and no other field can be too long.
         packet.build_bytes_vec().unwrap_or_default()
     }
 
-    /// Parses a response; none when it belongs to another question.
-    pub(super) fn read(&self, number: u16, bytes: &[u8]) -> Option<Response> {
+    /// Parses a response. Returns `None` if the response belongs to another query.
+    pub(super) fn read(&self, id: u16, bytes: &[u8]) -> Option<Response> {
         let header = bytes.first_chunk::<HEADER_BYTES>()?;
         let word = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
         let flags = PacketFlag::from_bits_truncate(word(2));
-        if word(0) != number || !flags.contains(PacketFlag::RESPONSE) {
+        if word(0) != id || !flags.contains(PacketFlag::RESPONSE) {
             return None;
         }
         if flags.contains(PacketFlag::TRUNCATION) {
             return Some(Response::Truncated);
         }
-        // Before memory is allocated for the counts of the header.
-        let promised: usize = [4, 6, 8, 10].iter().map(|at| usize::from(word(*at))).sum();
-        if promised.saturating_mul(ITEM_BYTES_MIN) > bytes.len() - HEADER_BYTES {
+        // Check the header's record counts before the parser allocates memory for them.
+        let item_count: usize = [4, 6, 8, 10].iter().map(|at| usize::from(word(*at))).sum();
+        if item_count.saturating_mul(ITEM_BYTES_MIN) > bytes.len() - HEADER_BYTES {
             return Some(Response::Malformed);
         }
         let Ok(packet) = Packet::parse(bytes) else { return Some(Response::Malformed) };
         match packet.questions.as_slice() {
             [asked] if self.is(asked) => {}
-            // Some servers leave the question out of a refusal.
+            // Some servers omit the question from an error response.
             [] if packet.rcode() != RCODE::NoError => {}
             _ => return None,
         }
         Some(match packet.rcode() {
-            RCODE::NoError if self.kind == TYPE::PTR => names(&packet),
-            RCODE::NoError if self.kind != TYPE::SRV => addresses(&packet),
-            RCODE::NoError => services(&packet),
+            RCODE::NoError => self.records(&packet),
             RCODE::NameError => Response::Nothing,
             _ => Response::Failed,
         })
     }
-}
 
-/// The SRV records of a response, whatever alias they stand under.
-fn services(packet: &Packet<'_>) -> Response {
-    let service = |data: &RData<'_>| {
-        let RData::SRV(srv) = data else { return None };
-        let (priority, weight, port) = (srv.priority, srv.weight, srv.port);
-        Some(host(&srv.target).map(|host| Srv { priority, weight, port, host }))
-    };
-    collect(packet, service, |mut records| {
-        records.sort_by(|a, b| {
-            let rank = |srv: &Srv| (srv.priority, std::cmp::Reverse(srv.weight));
-            rank(a).cmp(&rank(b)).then_with(|| (&a.host, a.port).cmp(&(&b.host, b.port)))
-        });
-        Records::Services(records)
-    })
-}
-
-/// The PTR records of a response, whatever alias they stand under.
-fn names(packet: &Packet<'_>) -> Response {
-    let name = |data: &RData<'_>| {
-        let RData::PTR(pointer) = data else { return None };
-        Some(host(&pointer.0))
-    };
-    collect(packet, name, Records::Names)
-}
-
-/// The addresses of a response, whatever alias they stand under.
-fn addresses(packet: &Packet<'_>) -> Response {
-    let address = |data: &RData<'_>| match data {
-        RData::A(found) => Some(Some(IpAddr::V4(Ipv4Addr::from(found.address)))),
-        RData::AAAA(found) => Some(Some(IpAddr::V6(Ipv6Addr::from(found.address)))),
-        _ => None,
-    };
-    collect(packet, address, Records::Addresses)
-}
-
-/// The records of which `read` makes something. It makes `None` of other kinds, and `Some(None)`
-/// of one with a host that cannot be.
-fn collect<T>(
-    packet: &Packet<'_>,
-    read: impl Fn(&RData<'_>) -> Option<Option<T>>,
-    finish: impl FnOnce(Vec<T>) -> Records,
-) -> Response {
-    let found: Vec<_> = packet.answers.iter().filter_map(|record| read(&record.rdata)).collect();
-    let is_odd = !found.is_empty();
-    let records: Vec<T> = found.into_iter().flatten().collect();
-    if records.len() > RECORDS_MAX || (records.is_empty() && is_odd) {
-        return Response::Malformed;
+    /// Extracts the records of the requested type, including those under an alias. Records with an
+    /// invalid host name are skipped; if no other record remains, the response is malformed.
+    fn records(&self, packet: &Packet<'_>) -> Response {
+        let (mut found, mut has_records) = (Records::default(), false);
+        for answer in &packet.answers {
+            match (&answer.rdata, self.kind) {
+                (RData::SRV(srv), TYPE::SRV) => {
+                    let (priority, weight, port) = (srv.priority, srv.weight, srv.port);
+                    let service =
+                        host(&srv.target).map(|host| Srv { priority, weight, port, host });
+                    found.services.extend(service);
+                }
+                (RData::PTR(pointer), TYPE::PTR) => found.names.extend(host(&pointer.0)),
+                (RData::A(v4), TYPE::A | TYPE::AAAA) => {
+                    found.addresses.push(Ipv4Addr::from(v4.address).into())
+                }
+                (RData::AAAA(v6), TYPE::A | TYPE::AAAA) => {
+                    found.addresses.push(Ipv6Addr::from(v6.address).into())
+                }
+                _ => continue,
+            }
+            has_records = true;
+        }
+        let rank = |srv: &Srv| (srv.priority, Reverse(srv.weight), srv.host.clone(), srv.port);
+        found.services.sort_by_cached_key(rank);
+        match found.services.len() + found.names.len() + found.addresses.len() {
+            0 if !has_records => Response::Nothing,
+            1..=RECORDS_MAX => Response::Records(found),
+            _ => Response::Malformed,
+        }
     }
-    if records.is_empty() {
-        return Response::Nothing;
-    }
-    Response::Records(finish(records))
 }
 
-/// `1.0.0.127.in-addr.arpa` and the like.
+/// The name for a reverse lookup, such as `1.0.0.127.in-addr.arpa`.
 pub(super) fn pointer(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => {
@@ -189,8 +166,8 @@ pub(super) fn pointer(address: IpAddr) -> String {
     }
 }
 
-/// The name of a host; none when it has characters that no host has, or no label: the service is
-/// decidedly not there.
+/// Converts a DNS name to a host name. Returns `None` if the name has invalid characters, or is the
+/// root name, which means that the service is not available.
 fn host(name: &Name<'_>) -> Option<String> {
     let label = |label: &simple_dns::Label<'_>| {
         let bytes = label.as_ref();

@@ -1,14 +1,14 @@
-//! Looks SRV and PTR records up in the DNS, and addresses where the system's resolver gives up.
+//! Looks up SRV and PTR records, and also addresses when the system's resolver fails temporarily.
 //!
 //! ```text
-//!  name ─► Settings: which names to try ─► each server in turn: UDP, and TCP for a
+//!  name ─► Settings: candidate names    ─► each server in turn: UDP, and TCP for a
 //!          (resolv.conf)                    truncated response ─► message: parsed, in order
 //! ```
 //!
-//! *Invariants.* 1. Every question ends: a server has `timeout` for a response, all servers are
-//! asked `attempts` times. 2. A response counts only from the server that was asked, with the
-//! number and the question that were sent. 3. A host that is returned has only letters, digits,
-//! hyphens and underscores.
+//! *Invariants.* 1. Every lookup terminates: each server has `timeout` to respond and is tried
+//! `attempts` times. 2. A response is accepted only from the queried server, and only if its ID and
+//! question match the query. 3. Returned host names contain only letters, digits, hyphens and
+//! underscores between the dots.
 //!
 //! *Absent.* `/etc/hosts` and other sources of addresses, which the system's resolver knows;
 //! caches; DNSSEC; larger datagrams (EDNS): a response above 512 bytes comes by TCP.
@@ -37,51 +37,44 @@ use crate::url::split_host_port;
 /// The longest datagram that is read: without EDNS no server sends more than 512 bytes.
 const DATAGRAM_BYTES_MAX: usize = 4_096;
 
-/// Where a service is.
+/// An SRV record: the location of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Srv {
-    /// Lower is to be tried first.
+    /// Records with a lower priority are tried first.
     pub priority: u16,
-    /// Higher is to be chosen more often among those of one priority.
+    /// Among records of equal priority, those with a higher weight are preferred.
     pub weight: u16,
-    /// The port.
+    /// The port of the service.
     pub port: u16,
-    /// The host, without the dot at its end.
+    /// The host name, without the trailing dot.
     pub host: String,
 }
 
-/// No records.
+/// A DNS lookup failed or found no records.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("lookup {name} on {server}: {reason}")]
 pub struct LookupError {
-    /// The name that was asked for.
+    /// The name that was looked up.
     pub name: String,
-    /// The server that was asked last.
+    /// The last server that was queried.
     pub server: String,
-    /// Why it failed.
+    /// The cause of the failure.
     pub reason: String,
-    /// The DNS knows that there are none; otherwise it could not be asked.
+    /// True if the DNS reported that no such records exist; false if the lookup itself failed.
     pub is_missing: bool,
 }
 
-/// The result of one question.
-enum Found {
-    Records(Records),
-    /// The DNS has no such records.
-    Nothing,
-}
-
-/// The addresses of `host:port` as the system knows them. Where its resolver gives up for now,
-/// which some do as soon as the server of one search domain fails, the DNS is asked here.
+/// Resolves `host:port` with the system's resolver. Some resolvers report a temporary failure as
+/// soon as the server of one search domain fails; in that case the DNS is queried directly.
 pub async fn addresses(authority: &str) -> io::Result<Vec<SocketAddr>> {
     let error = match lookup_host(authority).await {
         Ok(found) => return Ok(found.collect()),
         Err(error) => error,
     };
-    // There is no kind for this error, so the texts of glibc and musl are searched for.
+    // This error has no `ErrorKind`, so match the messages of glibc and musl.
     let text = error.to_string();
-    let is_passing = ["emporary failure", "ry again"].iter().any(|part| text.contains(part));
-    let asked = split_host_port(authority).filter(|_| is_passing);
+    let is_temporary = ["emporary failure", "ry again"].iter().any(|part| text.contains(part));
+    let asked = split_host_port(authority).filter(|_| is_temporary);
     let Some((host, port)) = asked.and_then(|(host, port)| Some((host, port.parse().ok()?))) else {
         return Err(error);
     };
@@ -90,12 +83,12 @@ pub async fn addresses(authority: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(found.into_iter().map(|address| SocketAddr::new(address, port)).collect())
 }
 
-/// Asks the DNS.
+/// A DNS client.
 #[derive(Debug, Clone)]
 pub struct Resolver(Settings);
 
 impl Resolver {
-    /// A resolver with these settings.
+    /// Creates a resolver with these settings.
     pub fn new(settings: Settings) -> Self {
         Self(settings)
     }
@@ -104,14 +97,11 @@ impl Resolver {
     pub async fn srv(&self, name: &str) -> Result<Vec<Srv>, LookupError> {
         let candidates = self.0.candidates(name);
         let questions = candidates.iter().filter_map(|name| Question::services(name));
-        match self.look(name, questions).await? {
-            Records::Services(services) => Ok(services),
-            _ => unreachable!("another kind was asked for"),
-        }
+        Ok(self.lookup(name, questions).await?.services)
     }
 
-    /// Where the members of a domain are for clients, each with the scheme of its URL, the secure
-    /// ones first.
+    /// Looks up the client endpoints of the members in `domain`, each with its URL scheme. The
+    /// `https` endpoints come first.
     ///
     /// *Contract.* `GetClient` in `client/pkg/srv/srv.go` of etcd v3.7.
     pub async fn members(
@@ -134,12 +124,9 @@ impl Resolver {
         }
     }
 
-    /// The names of the hosts whose address this is.
+    /// Looks up the host names of `address` (a reverse lookup).
     pub async fn names_of(&self, address: IpAddr) -> Result<Vec<String>, LookupError> {
-        match self.look(&address.to_string(), Question::pointer(address)).await? {
-            Records::Names(names) => Ok(names),
-            _ => unreachable!("another kind was asked for"),
-        }
+        Ok(self.lookup(&address.to_string(), Question::pointer(address)).await?.names)
     }
 
     /// The addresses of a host.
@@ -149,9 +136,8 @@ impl Resolver {
             let candidates = self.0.candidates(host);
             let questions: Vec<_> =
                 candidates.iter().filter_map(|name| Question::addresses(name, is_ipv4)).collect();
-            match self.look(host, questions).await {
-                Ok(Records::Addresses(addresses)) => found.extend(addresses),
-                Ok(_) => unreachable!("another kind was asked for"),
+            match self.lookup(host, questions).await {
+                Ok(records) => found.extend(records.addresses),
                 Err(error) => failed = failed.or(Some(error)),
             }
         }
@@ -161,8 +147,8 @@ impl Resolver {
         }
     }
 
-    /// The records of the first question that has any; all of them are about `name`.
-    async fn look(
+    /// Returns the records of the first query that finds any. `name` is used in the error.
+    async fn lookup(
         &self,
         name: &str,
         questions: impl IntoIterator<Item = Question>,
@@ -174,23 +160,23 @@ impl Resolver {
             is_missing,
         };
         let mut nothing = (self.0.servers.first().copied(), "no such host".to_owned());
-        // A search domain whose server fails does not rule out the next one.
+        // If the server of one search domain fails, still try the next domain.
         let mut failed = None;
         for question in questions {
             match self.ask_all(&question).await {
-                Ok((_, Found::Records(records))) => return Ok(records),
-                Ok((server, Found::Nothing)) => nothing.0 = Some(server),
+                Ok((_, Some(records))) => return Ok(records),
+                Ok((server, None)) => nothing.0 = Some(server),
                 Err(error) => failed = failed.or(Some(error)),
             }
         }
         Err(failed.map_or_else(|| fail(nothing, true), |error| fail(error, false)))
     }
 
-    /// Asks one server after the other until one knows.
+    /// Queries the servers in order until one responds. `None` means that there are no records.
     async fn ask_all(
         &self,
         question: &Question,
-    ) -> Result<(SocketAddr, Found), (Option<SocketAddr>, String)> {
+    ) -> Result<(SocketAddr, Option<Records>), (Option<SocketAddr>, String)> {
         let mut last = (None, "no such host".to_owned());
         for _ in 0..self.0.attempts {
             for server in &self.0.servers {
@@ -206,67 +192,57 @@ impl Resolver {
     }
 }
 
-/// One question to one server.
-async fn ask(server: SocketAddr, question: &Question) -> io::Result<Found> {
-    let number = number();
-    let asked = question.message(number);
-    let mut response = by_udp(server, question, number, &asked).await?;
+/// Sends one query to one server. `None` means that there are no such records.
+async fn ask(server: SocketAddr, question: &Question) -> io::Result<Option<Records>> {
+    let id = random_id();
+    let mut response = by_udp(server, question, id).await?;
     if response == Response::Truncated {
-        response = by_tcp(server, question, number, &asked).await?;
+        response = by_tcp(server, question, id).await?;
     }
     match response {
-        Response::Records(records) => Ok(Found::Records(records)),
-        Response::Nothing => Ok(Found::Nothing),
-        Response::Truncated => Err(io::Error::other("the answer is cut by TCP, too")),
+        Response::Records(records) => Ok(Some(records)),
+        Response::Nothing => Ok(None),
+        Response::Truncated => Err(io::Error::other("the response is truncated even over TCP")),
         Response::Failed => Err(io::Error::other("server misbehaving")),
         Response::Malformed => Err(io::Error::other("cannot unmarshal DNS message")),
     }
 }
 
-async fn by_udp(
-    server: SocketAddr,
-    question: &Question,
-    number: u16,
-    asked: &[u8],
-) -> io::Result<Response> {
+async fn by_udp(server: SocketAddr, question: &Question, id: u16) -> io::Result<Response> {
     let own: SocketAddr = match server {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
     let socket = UdpSocket::bind(own).await?;
-    // From now on the kernel passes on what this server sends, and nothing else.
+    // Connecting makes the kernel drop datagrams from any other sender.
     socket.connect(server).await?;
-    socket.send(asked).await?;
+    socket.send(&question.message(id)).await?;
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
-    // Ends with the time that the caller gives.
+    // The caller's timeout ends this loop.
     loop {
         let received = socket.recv(&mut buffer).await?;
-        // A late response to another question, or a forged one: the right one may still come.
-        if let Some(response) = question.read(number, &buffer[..received]) {
+        // Ignore late or forged responses, because the right one may still arrive.
+        if let Some(response) = question.read(id, &buffer[..received]) {
             return Ok(response);
         }
     }
 }
 
-async fn by_tcp(
-    server: SocketAddr,
-    question: &Question,
-    number: u16,
-    asked: &[u8],
-) -> io::Result<Response> {
+async fn by_tcp(server: SocketAddr, question: &Question, id: u16) -> io::Result<Response> {
     let mut stream = TcpStream::connect(server).await?;
-    let length = u16::try_from(asked.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes()[..], asked].concat()).await?;
+    let query = question.message(id);
+    let length = u16::try_from(query.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes()[..], &query].concat()).await?;
     let length = stream.read_u16().await?;
-    // At most 64 KiB, which the length's own size bounds.
+    // The 16-bit length limits this allocation to 64 KiB.
     let mut response = vec![0; usize::from(length)];
     stream.read_exact(&mut response).await?;
-    Ok(question.read(number, &response).unwrap_or(Response::Malformed))
+    Ok(question.read(id, &response).unwrap_or(Response::Malformed))
 }
 
-/// A query id that cannot be guessed, as far as 16 bits go.
-fn number() -> u16 {
-    // The low bits of a keyed hash, with a key from the system's generator.
+/// Returns an unpredictable query ID.
+fn random_id() -> u16 {
+    // Use the low bits of a hash whose key comes from the system's random generator.
     (RandomState::new().hash_one(0) & u64::from(u16::MAX)) as u16
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// The configuration of the system's resolver.
 pub const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// What is taken from the file at most.
+/// Limits on the values that are read from `resolv.conf`.
 const SERVERS_MAX: usize = 3;
 const SEARCH_MAX: usize = 6;
 const NDOTS_MAX: usize = 15;
@@ -19,18 +19,18 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 
 const PORT: u16 = 53;
 
-/// The servers to ask, and how.
+/// The DNS servers to query, and the options of the resolver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Asked in this order.
+    /// The servers, in the order in which they are queried.
     pub servers: Vec<SocketAddr>,
-    /// What to append to short names.
+    /// The search domains, which are appended to short names.
     pub search: Vec<String>,
-    /// A name with so many dots is tried as it is first.
+    /// A name with at least this many dots is first tried without a search domain.
     pub ndots: usize,
-    /// For one response of one server.
+    /// The timeout for one response from one server.
     pub timeout: Duration,
-    /// How often all servers are asked.
+    /// How many times each server is tried.
     pub attempts: u32,
 }
 
@@ -48,14 +48,14 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Reads a file in the form of [`RESOLV_CONF`]; without one the defaults hold.
+    /// Reads a file in the format of [`RESOLV_CONF`]. If the file is missing, the defaults apply.
     pub fn read(path: impl AsRef<Path>) -> Self {
         let bytes = std::fs::read(path).unwrap_or_default();
         let bytes = &bytes[..bytes.len().min(FILE_BYTES_MAX)];
         Self::parse(&String::from_utf8_lossy(bytes))
     }
 
-    /// Reads such a text. As in every resolver, what cannot be read is passed over.
+    /// Parses the text of a `resolv.conf`. Like other resolvers, it skips invalid lines.
     pub fn parse(text: &str) -> Self {
         let mut settings = Self::default();
         let mut servers = Vec::new();
@@ -65,7 +65,7 @@ impl Settings {
                 Some("nameserver") => {
                     servers.extend(words.next().and_then(server));
                 }
-                // The last one of these counts.
+                // The last `domain` or `search` line wins.
                 Some("domain") => settings.search = domains(words.take(1)),
                 Some("search") => settings.search = domains(words),
                 Some("options") => words.for_each(|word| settings.set(word)),
@@ -92,7 +92,7 @@ impl Settings {
         }
     }
 
-    /// The names to ask for, in order.
+    /// Returns the full names to query for `name`, in order.
     pub(super) fn candidates(&self, name: &str) -> Vec<String> {
         if let Some(absolute) = name.strip_suffix('.') {
             return vec![absolute.to_owned()];
@@ -105,22 +105,16 @@ impl Settings {
     }
 }
 
-/// A server's address; one that holds on a single link names its interface after a percent sign.
+/// Parses a server's address. A link-local address names its interface after a percent sign.
 fn server(word: &str) -> Option<SocketAddr> {
     let Some((address, zone)) = word.split_once('%') else {
         return Some((word.parse::<IpAddr>().ok()?, PORT).into());
     };
     let index = zone.parse().ok().or_else(|| {
-        let is_name = !zone.is_empty() && !zone.contains('/');
-        let index = is_name.then(|| std::fs::read_to_string(interface_index(zone)).ok()).flatten();
-        index?.trim().parse().ok()
+        let name = Some(zone).filter(|zone| !zone.is_empty() && !zone.contains('/'))?;
+        std::fs::read_to_string(format!("/sys/class/net/{name}/ifindex")).ok()?.trim().parse().ok()
     });
     Some(SocketAddrV6::new(address.parse().ok()?, PORT, 0, index?).into())
-}
-
-/// Where Linux shows the number of an interface.
-fn interface_index(name: &str) -> String {
-    format!("/sys/class/net/{name}/ifindex")
 }
 
 fn domains<'a>(words: impl Iterator<Item = &'a str>) -> Vec<String> {

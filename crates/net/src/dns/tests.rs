@@ -1,4 +1,4 @@
-//! A resolver against servers that respond well, badly or not at all.
+//! Tests the resolver against mock servers that respond correctly, incorrectly or not at all.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,7 +16,7 @@ fn srv(priority: u16, port: u16, host: &str) -> RData<'_> {
     RData::SRV(SRV { priority, weight: 0, port, target: Name::new_unchecked(host) })
 }
 
-/// The reply to `asked` with these records.
+/// Builds the reply to the query `asked` with these records.
 fn reply(asked: &[u8], records: Vec<RData<'_>>, set: impl FnOnce(&mut Packet<'_>)) -> Vec<u8> {
     let asked = Packet::parse(asked).expect("a question");
     let mut reply = Packet::new_reply(asked.id());
@@ -37,7 +37,7 @@ fn resolver(servers: &[SocketAddr]) -> Resolver {
     })
 }
 
-/// A server that responds to every datagram with what `responses` makes of it.
+/// Starts a mock server that answers each query with the datagrams that `responses` returns.
 async fn server(responses: impl Fn(&[u8]) -> Vec<Vec<u8>> + Send + 'static) -> SocketAddr {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = socket.local_addr().expect("an address");

@@ -1,4 +1,4 @@
-//! The bundle of authorities: a file of the operator, or the machine's own.
+//! Loads the trusted certificate authorities (CAs) from a configured file or from the system.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +13,7 @@ use super::{Note, Report, TlsError, pem};
 
 type Bundle = Vec<CertificateDer<'static>>;
 
-/// Where Linux distributions keep the machine's authorities; Go looks there, too.
+/// The paths of the system's CA bundle in Linux distributions. Go searches the same paths.
 const MACHINE_FILES: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -23,18 +23,18 @@ const MACHINE_FILES: [&str; 6] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// And where they keep them one by one.
+/// The directories in which Linux distributions keep one file per CA.
 const MACHINE_DIRECTORIES: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
 
-/// Files of such directories that are read.
+/// The maximum number of files that are read from the CA directories.
 const MACHINE_ENTRIES_MAX: usize = 10_000;
 
-/// The authorities that are trusted, read again when they change.
+/// The trusted CAs. They are reloaded when their file changes.
 pub(super) struct Authority {
     source: Source,
     purpose: Purpose,
     algorithms: Algorithms,
-    /// The current bundle, and what was made of it; none before the first use.
+    /// The current bundle and the trust store built from it; `None` before the first use.
     now: Mutex<Option<(Arc<Bundle>, Arc<Trust>)>>,
     report: Report,
 }
@@ -45,7 +45,7 @@ enum Source {
 }
 
 impl Authority {
-    /// Reads the file; without one, the machine's authorities are trusted.
+    /// Reads the CA file. If `path` is empty, the system's CAs are trusted.
     pub(super) fn open(
         path: &str,
         purpose: Purpose,
@@ -60,15 +60,15 @@ impl Authority {
         }
         let reloaded = Reloaded::new(vec![path.to_owned()], |contents| parse(&contents.concat()));
         if reloaded.read().value?.is_empty() {
-            return Err(TlsError(format!("{path}: there is no certificate in it")));
+            return Err(TlsError(format!("{path}: the file contains no certificate")));
         }
         let authority = authority(Source::File(path.to_owned(), reloaded));
         authority.current();
         Ok(authority)
     }
 
-    /// Who is trusted now. A file that cannot be read, or that became empty,
-    /// changes nothing.
+    /// Returns the current trust store. If the file has become unreadable or empty, the previous
+    /// CAs remain trusted.
     pub(super) fn current(&self) -> Arc<Trust> {
         let mut now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
         let bundle = match &self.source {
@@ -77,20 +77,17 @@ impl Authority {
                 let read = reloaded.read();
                 let had_some = now.as_ref().is_some_and(|(before, _)| !before.is_empty());
                 let value = match read.value {
-                    // It is being written, or was lost; an empty bundle would refuse all
-                    // connections.
+                    // The file is being rewritten or was emptied. Using an empty bundle would
+                    // reject all connections.
                     Ok(bundle) if bundle.is_empty() && had_some => {
-                        Err(TlsError("there is no certificate in it".to_owned()))
+                        Err(TlsError("the file contains no certificate".to_owned()))
                     }
                     value => value,
                 };
-                if let (Err(error), true) = (&value, read.is_news) {
+                if let (Err(error), true) = (&value, read.has_changed) {
                     (self.report)(Note {
-                        msg: "failed to reload trusted CA file; going on with the former one",
-                        fields: vec![
-                            ("trusted-ca-file", path.clone()),
-                            ("error", error.to_string()),
-                        ],
+                        msg: "failed to reload trusted CA file; keeping the previous certificates",
+                        fields: vec![("trusted-ca-file", path.clone()), ("error", error.0.clone())],
                     });
                 }
                 value.ok()
@@ -98,13 +95,13 @@ impl Authority {
         };
         let time = UnixTime::now();
         let bundle = match (bundle, now.as_ref()) {
-            // A file that broke before it was read here: no authority is trusted.
+            // If the file became invalid before this first read, no CA is trusted.
             (found, None) => found.unwrap_or_default(),
             (found, Some((before, trust))) => {
                 let is_same = found
                     .as_ref()
                     .is_none_or(|found| Arc::ptr_eq(found, before) || found == before);
-                if is_same && !trust.is_over(time) {
+                if is_same && !trust.is_stale(time) {
                     return Arc::clone(trust);
                 }
                 found.unwrap_or_else(|| Arc::clone(before))
@@ -118,16 +115,16 @@ impl Authority {
 }
 
 fn parse(pem: &[u8]) -> Result<Bundle, TlsError> {
-    pem::certificates(pem).map_err(|()| TlsError("x509: malformed certificate".to_owned()))
+    pem::certificates(pem).map_err(|()| TlsError::malformed_certificate())
 }
 
-/// The authorities of the machine; none when it has no files of them.
+/// Loads the system's CAs. The bundle is empty if the system has no CA files.
 fn machine_bundle() -> Bundle {
     let given = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     read_machine(given("SSL_CERT_FILE").as_deref(), given("SSL_CERT_DIR").as_deref())
 }
 
-/// The first file that can be read, and every file of the directories.
+/// Loads the first readable bundle file, and every file in the CA directories.
 fn read_machine(file: Option<&str>, directories: Option<&str>) -> Bundle {
     let files = file.map_or(MACHINE_FILES.to_vec(), |file| vec![file]);
     let first = files.iter().find_map(|path| file::contents(path).ok()).unwrap_or_default();
@@ -139,17 +136,17 @@ fn read_machine(file: Option<&str>, directories: Option<&str>) -> Bundle {
     for entry in entries.filter_map(Result::ok).take(MACHINE_ENTRIES_MAX) {
         let path = entry.path();
         let Some(pem) = path.to_str().and_then(|path| file::contents(path).ok()) else { continue };
-        // Distributions link each certificate under the hash of its name, too.
+        // Skip duplicates: distributions also link each certificate under the hash of its name.
         let new = pem::readable_certificates(&pem).into_iter();
         bundle.extend(new.filter(|der| known.insert(der.to_vec())));
     }
     bundle
 }
 
-/// Something that is made of the authorities, and made anew when they are others.
-pub(super) struct Derived<T>(Mutex<Option<Made<T>>>);
+/// Caches a value that is built from the trust store, and rebuilds it when the store changes.
+pub(super) struct Derived<T>(Mutex<Option<Cached<T>>>);
 
-struct Made<T> {
+struct Cached<T> {
     trust: Option<Arc<Trust>>,
     value: Arc<T>,
 }
@@ -159,24 +156,20 @@ impl<T> Derived<T> {
         Self(Mutex::new(None))
     }
 
-    /// What belongs to `trust`.
+    /// Returns the cached value for `trust`, or builds it with `make`.
     pub(super) fn get<E>(
         &self,
         trust: Option<Arc<Trust>>,
         make: impl FnOnce(Option<&Arc<Trust>>) -> Result<T, E>,
     ) -> Result<Arc<T>, E> {
         let mut made = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(made) = made.as_ref() {
-            let is_same = match (&made.trust, &trust) {
-                (Some(before), Some(now)) => Arc::ptr_eq(before, now),
-                (before, now) => before.is_none() && now.is_none(),
-            };
-            if is_same {
-                return Ok(Arc::clone(&made.value));
-            }
+        if let Some(made) = made.as_ref()
+            && made.trust.as_ref().map(Arc::as_ptr) == trust.as_ref().map(Arc::as_ptr)
+        {
+            return Ok(Arc::clone(&made.value));
         }
         let value = Arc::new(make(trust.as_ref())?);
-        *made = Some(Made { trust, value: Arc::clone(&value) });
+        *made = Some(Cached { trust, value: Arc::clone(&value) });
         Ok(value)
     }
 }
@@ -210,7 +203,7 @@ mod tests {
         assert!(read_machine(Some("/nonexistent"), Some("/nonexistent")).is_empty());
     }
 
-    /// A machine may start with a wrong clock, which is set later.
+    /// A machine may boot with a wrong clock that is corrected later.
     #[test]
     fn a_bundle_is_judged_anew_when_the_clock_is_set_right() {
         let root = tempfile::tempdir().unwrap();
@@ -224,7 +217,7 @@ mod tests {
         let authority = Authority::open(path, Purpose::Client, &algorithms, report).unwrap();
         let today = authority.current();
         assert!(Arc::ptr_eq(&today, &authority.current()), "nothing has changed");
-        // The file is the same, and was read in a year in which the certificate is over.
+        // Pretend that the same file was loaded in a year in which the certificate has expired.
         let bundle = vec![made.der().clone()];
         let year_5000 = UnixTime::since_unix_epoch(std::time::Duration::from_secs(95_617_584_000));
         let wrong = Arc::new(Trust::new(&bundle, Purpose::Client, algorithms, year_5000));

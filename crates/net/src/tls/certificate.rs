@@ -1,4 +1,4 @@
-//! What is read of a certificate beside its signature.
+//! Reads the names, purposes and constraints of an X.509 certificate.
 
 use std::net::IpAddr;
 
@@ -12,8 +12,8 @@ use x509_parser::oid_registry::{
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::X509Version;
 
-/// The extensions that decide what a certificate is good for.
-const DECISIVE: [Oid<'static>; 5] = [
+/// The extensions that restrict how a certificate may be used.
+const RESTRICTING_EXTENSIONS: [Oid<'static>; 5] = [
     OID_X509_EXT_BASIC_CONSTRAINTS,
     OID_X509_EXT_EXTENDED_KEY_USAGE,
     OID_X509_EXT_KEY_USAGE,
@@ -21,20 +21,20 @@ const DECISIVE: [Oid<'static>; 5] = [
     OID_X509_EXT_SUBJECT_ALT_NAME,
 ];
 
-/// What a certificate is used for.
+/// Whether a certificate authenticates a client or a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Client,
     Server,
 }
 
-/// Parses a certificate that fills `der`.
+/// Parses a certificate, and rejects trailing bytes.
 pub(super) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     let (rest, certificate) = X509Certificate::from_der(der).ok()?;
     rest.is_empty().then_some(certificate)
 }
 
-/// Whether the certificate may be used for this: it lists no purposes, or this one.
+/// Whether the certificate allows `purpose`. A certificate that lists no purposes allows all.
 pub(super) fn is_for(certificate: &X509Certificate<'_>, purpose: Purpose) -> bool {
     match certificate.extended_key_usage() {
         Ok(None) => true,
@@ -50,7 +50,7 @@ pub(super) fn is_for(certificate: &X509Certificate<'_>, purpose: Purpose) -> boo
     }
 }
 
-/// Whether the certificate may sign others. Version 1 cannot forbid it.
+/// Whether the certificate may sign other certificates. X.509 version 1 cannot forbid that.
 pub(super) fn can_issue(certificate: &X509Certificate<'_>) -> bool {
     let is_authority = match certificate.basic_constraints() {
         Ok(Some(constraints)) => constraints.value.ca,
@@ -65,19 +65,19 @@ pub(super) fn can_issue(certificate: &X509Certificate<'_>) -> bool {
     is_authority && may_sign
 }
 
-/// Whether the certificate may sign only those that sign no others.
-pub(super) fn signs_leaves_alone(certificate: &X509Certificate<'_>) -> bool {
+/// Whether the certificate may sign only leaf certificates, not intermediate CAs.
+pub(super) fn signs_only_leaves(certificate: &X509Certificate<'_>) -> bool {
     let constraints = certificate.basic_constraints().ok().flatten();
     constraints.is_some_and(|constraints| constraints.value.path_len_constraint == Some(0))
 }
 
-/// Whether what decides about a certificate can be read. What cannot would count as missing, and a
-/// certificate without it may do more.
+/// Whether all restricting extensions can be parsed. An unparsable extension would be treated as
+/// missing, which would give the certificate more rights.
 pub(super) fn is_readable(certificate: &X509Certificate<'_>) -> bool {
-    // Of two extensions of one kind the parser returns neither.
+    // If an extension occurs twice, the parser returns neither copy.
     certificate.tbs_certificate.extensions_map().is_ok()
         && certificate.extensions().iter().all(|extension| match extension.parsed_extension() {
-            ParsedExtension::ParseError { .. } => !DECISIVE.contains(&extension.oid),
+            ParsedExtension::ParseError { .. } => !RESTRICTING_EXTENSIONS.contains(&extension.oid),
             ParsedExtension::SubjectAlternativeName(names) => {
                 names.general_names.iter().all(|name| match name {
                     GeneralName::IPAddress(bytes) => address(bytes).is_some(),
@@ -89,13 +89,13 @@ pub(super) fn is_readable(certificate: &X509Certificate<'_>) -> bool {
         })
 }
 
-/// Whether the certificate constrains the names of those below it.
+/// Whether the certificate restricts the names in the certificates that it signs.
 pub(super) fn is_constrained(certificate: &X509Certificate<'_>) -> bool {
     !matches!(certificate.name_constraints(), Ok(None))
 }
 
-/// Whether something in the certificate must be understood, and is not.
-pub(super) fn is_beyond_us(certificate: &X509Certificate<'_>) -> bool {
+/// Whether the certificate has a critical extension that this module does not handle.
+pub(super) fn has_unknown_critical_extension(certificate: &X509Certificate<'_>) -> bool {
     let is_known = |parsed: &ParsedExtension<'_>| {
         matches!(
             parsed,
@@ -113,7 +113,7 @@ pub(super) fn is_beyond_us(certificate: &X509Certificate<'_>) -> bool {
         .any(|extension| extension.critical && !is_known(extension.parsed_extension()))
 }
 
-/// Splits off a sequence at the beginning of DER: its contents, and what follows it.
+/// Splits off the leading DER sequence. Returns its contents and the remaining bytes.
 pub(super) fn sequence(der: &[u8]) -> Option<(&[u8], &[u8])> {
     const SEQUENCE: u8 = 0x30;
     let (&[tag, first], rest) = der.split_first_chunk::<2>()?;
@@ -132,7 +132,7 @@ pub(super) fn sequence(der: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(length)
 }
 
-/// Who a certificate is for.
+/// The names and addresses that a certificate was issued for.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Subject {
     pub(super) common_name: String,
@@ -142,16 +142,9 @@ pub(super) struct Subject {
 
 impl Subject {
     pub(super) fn of(certificate: &X509Certificate<'_>) -> Self {
-        let mut subject = Self {
-            common_name: certificate
-                .subject()
-                .iter_common_name()
-                .last()
-                .and_then(|name| name.as_str().ok())
-                .unwrap_or_default()
-                .to_owned(),
-            ..Self::default()
-        };
+        let common_name = certificate.subject().iter_common_name().last();
+        let common_name = common_name.and_then(|name| name.as_str().ok()).unwrap_or_default();
+        let mut subject = Self { common_name: common_name.to_owned(), ..Self::default() };
         let names = certificate.subject_alternative_name();
         for name in names.ok().flatten().map_or(&[][..], |names| &names.value.general_names) {
             match name {
@@ -163,7 +156,7 @@ impl Subject {
         subject
     }
 
-    /// Why the certificate is not for `host`, in Go's words.
+    /// Returns Go's error text for a certificate that is not valid for `host`.
     pub(super) fn mismatch(&self, host: &str) -> String {
         let is_address = host.parse::<IpAddr>().is_ok();
         let names: Vec<_> = match is_address {
@@ -193,10 +186,10 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     bytes.try_into().map(four).or_else(|_| bytes.try_into().map(sixteen)).ok()
 }
 
-/// Whether the certificate is for this name or address.
+/// Whether the certificate is valid for this host name or IP address.
 pub(super) fn covers(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let Ok(parsed) = rustls::server::ParsedCertificate::try_from(certificate) else {
-        // Version 1 has no names that count.
+        // An X.509 version 1 certificate has no subject alternative names.
         return false;
     };
     let host = host.strip_suffix('.').unwrap_or(host);

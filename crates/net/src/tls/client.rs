@@ -1,4 +1,4 @@
-//! The dialling side.
+//! The client side of TLS.
 
 use std::io;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use super::verifier::{Allowed, Servers};
 use super::{HANDSHAKE_TIMEOUT, Report, Settings, TlsError};
 use crate::stream::Stream;
 
-/// Makes connections to servers secure, and refuses servers that are not trusted.
+/// Performs TLS handshakes with servers, and rejects servers that are not trusted.
 pub struct Client {
-    /// None when there is no certificate to present.
+    /// The client certificate, or `None` if there is no certificate to present.
     keys: Option<Arc<Keys>>,
-    /// None when any server is trusted.
+    /// The trusted CAs, or `None` if every server is trusted.
     authority: Option<Authority>,
     allowed: Allowed,
     server_name: String,
@@ -39,8 +39,8 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
-    /// Reads all files, and fails if one of them is broken. `protocols` are what a server may
-    /// choose from; with none, nothing is negotiated.
+    /// Reads all files, and fails if one is invalid. `protocols` are offered to the server through
+    /// ALPN; if the list is empty, no protocol is negotiated.
     pub fn new(
         settings: &Settings,
         algorithms: &Algorithms,
@@ -54,7 +54,7 @@ impl Client {
             let open =
                 |files, side| Keys::open(files, side, Arc::clone(provider), Arc::clone(report));
             let own = (settings.cert_file.as_str(), settings.key_file.as_str());
-            // The server's own certificate must be sound even where another one is presented.
+            // Validate the server certificate even if a separate client certificate is used.
             let presented = open(own, Side::Client)?;
             keys = Some(Arc::new(match settings.client_cert_file.as_str() {
                 "" => presented,
@@ -100,19 +100,19 @@ impl Client {
         Ok(config)
     }
 
-    /// Performs the handshake with the server that was dialled as `host`, in bounded time.
+    /// Performs the handshake, with a timeout, with the server that was dialled as `host`.
     pub async fn connect(&self, stream: Stream, host: &str) -> io::Result<Stream> {
         let name = if self.server_name.is_empty() { host } else { &self.server_name };
         let name = name.strip_suffix('.').unwrap_or(name);
         let name = ServerName::try_from(name.to_owned()).map_err(|_| {
-            let text = format!("tls: {name:?} is neither a name nor an address");
+            let text = format!("tls: {name:?} is not a valid host name or IP address");
             io::Error::new(io::ErrorKind::InvalidInput, text)
         })?;
         let config = self.config().map_err(io::Error::other)?;
         let handshake = TlsConnector::from(config).connect(name, stream);
         let timed_out =
             || io::Error::new(io::ErrorKind::TimedOut, "net/http: TLS handshake timeout");
-        let shaken = timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| timed_out())?;
-        Ok(Stream::Tls(Box::new(shaken.map_err(reworded)?.into())))
+        let result = timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| timed_out())?;
+        Ok(Stream::Tls(Box::new(result.map_err(reworded)?.into())))
     }
 }

@@ -1,4 +1,4 @@
-//! A value that is read from files, and read again when they change.
+//! Caches a value that is parsed from files, and reloads it when the files change.
 
 use std::fs;
 use std::io::Read as _;
@@ -9,15 +9,14 @@ use std::time::{Duration, SystemTime};
 use super::TlsError;
 use base::go::error_text;
 
-/// Bytes of a file of certificates, keys or revocations.
+/// The maximum size of a certificate, key or revocation list file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// A file that changed this short a time ago may change again without a visible difference.
+/// A file that changed within this time may change again without its timestamp changing.
 const RECENT: Duration = Duration::from_secs(2);
 
-/// The metadata by which a change of a file is noticed. The time is that of the kernel's own note
-/// of a change: tools that copy files set the other one, of the last writing, to whatever it was
-/// elsewhere.
+/// The metadata that reveals a change of a file. It uses ctime, because tools that copy files
+/// preserve the mtime of the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Stamp {
     changed_seconds: i64,
@@ -31,15 +30,15 @@ impl Stamp {
         let seconds = u64::try_from(self.changed_seconds).unwrap_or_default();
         let nanoseconds = u32::try_from(self.changed_nanoseconds).unwrap_or_default();
         let changed = SystemTime::UNIX_EPOCH + Duration::new(seconds, nanoseconds);
-        // A time to come is that of a clock that was set back, and would make it young for long.
+        // A future time means that the clock was set back. It must not count as recent for long.
         now.duration_since(changed).is_ok_and(|age| age < RECENT)
     }
 }
 
-/// What makes a value of the contents of the files.
+/// A function that parses the contents of the files.
 type Parse<T> = dyn Fn(&[Vec<u8>]) -> Result<T, TlsError> + Send + Sync;
 
-/// The value of some files.
+/// A value that is parsed from files and reloaded when they change.
 pub(super) struct Reloaded<T> {
     paths: Vec<String>,
     parse: Box<Parse<T>>,
@@ -52,11 +51,11 @@ struct Last<T> {
     value: Result<Arc<T>, TlsError>,
 }
 
-/// What reading gave.
+/// The result of [`Reloaded::read`].
 pub(super) struct Read<T> {
     pub(super) value: Result<Arc<T>, TlsError>,
-    /// Whether it is another value, or another failure, than the time before.
-    pub(super) is_news: bool,
+    /// Whether the value or the error differs from that of the previous read.
+    pub(super) has_changed: bool,
 }
 
 impl<T> Reloaded<T> {
@@ -67,7 +66,7 @@ impl<T> Reloaded<T> {
         Self { paths, parse: Box::new(parse), last: Mutex::new(None) }
     }
 
-    /// The value of the files as they are now.
+    /// Returns the current value, parsing the files again if they may have changed.
     pub(super) fn read(&self) -> Read<T> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let stamps = self.paths.iter().map(|path| stamp(path)).collect::<Result<Vec<_>, _>>();
@@ -77,19 +76,19 @@ impl<T> Reloaded<T> {
             && !stamps.is_empty()
             && last.stamps == stamps
         {
-            return Read { value: last.value.clone(), is_news: false };
+            return Read { value: last.value.clone(), has_changed: false };
         }
         let now = SystemTime::now();
         let may_change_unseen = stamps.iter().any(|stamp| stamp.is_recent(now));
         let contents = self.paths.iter().map(|path| contents(path)).collect::<Result<Vec<_>, _>>();
         let value = contents.and_then(|contents| (self.parse)(&contents)).map(Arc::new);
-        let is_news = match (last.as_ref(), &value) {
+        let has_changed = match (last.as_ref(), &value) {
             (Some(Last { value: Err(before), .. }), Err(now)) => before != now,
             (Some(last), Ok(_)) => last.value.is_err() || last.stamps != stamps,
             _ => true,
         };
         *last = Some(Last { stamps, may_change_unseen, value: value.clone() });
-        Read { value, is_news }
+        Read { value, has_changed }
     }
 }
 
@@ -103,7 +102,7 @@ fn stamp(path: &str) -> std::io::Result<Stamp> {
     })
 }
 
-/// What a file holds.
+/// Reads a whole file, with Go's error texts.
 pub(super) fn contents(path: &str) -> Result<Vec<u8>, TlsError> {
     let read = || -> std::io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
@@ -116,7 +115,7 @@ pub(super) fn contents(path: &str) -> Result<Vec<u8>, TlsError> {
         }
         Ok(bytes) => Ok(bytes),
         Err(error) => {
-            // A directory can be opened, and nothing more.
+            // In Go, opening a directory succeeds and only reading it fails.
             let at_reading = error.kind() == std::io::ErrorKind::IsADirectory;
             let step = if at_reading { "read" } else { "open" };
             Err(TlsError(format!("{step} {path}: {}", error_text(&error))))
@@ -141,8 +140,8 @@ mod tests {
         };
         let first = write("one");
         assert!(first.is_recent(SystemTime::now()));
-        assert!(!first.is_recent(long_ago), "what is to come is not young");
-        // The clock of the file system ticks slowly.
+        assert!(!first.is_recent(long_ago), "a future time is not recent");
+        // File system timestamps are coarse, so write until the stamp changes.
         while write("two") == first {
             std::thread::yield_now();
         }

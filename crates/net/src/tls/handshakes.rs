@@ -1,80 +1,75 @@
-//! Handshakes under way: one too many ends the oldest.
+//! Limits the number of concurrent TLS handshakes. At the limit, a new one cancels the oldest.
 //!
-//! A handshake takes milliseconds when both ends take part, so the oldest is the least likely to
-//! become a connection. Waiting for a slot instead would let clients that only open connections
-//! delay all others.
+//! A handshake takes milliseconds when both ends cooperate, so the oldest is the least likely to
+//! succeed. Waiting for a free slot instead would let clients that only open connections delay all
+//! other clients.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// The handshakes that are under way.
+/// The set of handshakes in progress.
 #[derive(Debug, Clone)]
-pub(super) struct Handshakes(Arc<Shared>);
-
-#[derive(Debug)]
-struct Shared {
+pub(super) struct Handshakes {
     max: usize,
-    open: Mutex<Open>,
+    open: Arc<Mutex<Open>>,
 }
 
 #[derive(Debug, Default)]
 struct Open {
     next: u64,
-    /// A sender that is dropped ends its handshake.
+    /// Dropping a sender cancels its handshake.
     handshakes: BTreeMap<u64, oneshot::Sender<()>>,
-}
-
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// The slot of one handshake.
 #[derive(Debug)]
 pub(super) struct Slot {
     number: u64,
-    shared: Arc<Shared>,
+    handshakes: Handshakes,
     ended: oneshot::Receiver<()>,
 }
 
 impl Handshakes {
     pub(super) fn new(max: usize) -> Self {
-        Self(Arc::new(Shared { max: max.max(1), open: Mutex::default() }))
+        Self { max: max.max(1), open: Arc::default() }
     }
 
-    /// Takes a slot for a handshake.
+    fn lock(&self) -> MutexGuard<'_, Open> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes a slot for a handshake, cancelling the oldest handshake if no slot is free.
     pub(super) fn enter(&self) -> Slot {
         let (sender, ended) = oneshot::channel();
-        let mut open = self.0.lock();
-        if open.handshakes.len() >= self.0.max {
+        let mut open = self.lock();
+        if open.handshakes.len() >= self.max {
             open.handshakes.pop_first();
         }
         let number = open.next;
         open.next += 1;
         open.handshakes.insert(number, sender);
-        Slot { number, shared: Arc::clone(&self.0), ended }
+        Slot { number, handshakes: self.clone(), ended }
     }
 
-    /// How many there are.
+    /// The number of handshakes in progress.
     #[cfg(test)]
     pub(super) fn count(&self) -> usize {
-        self.0.lock().handshakes.len()
+        self.lock().handshakes.len()
     }
 }
 
 impl Slot {
     /// Waits until another handshake takes the slot.
     pub(super) async fn lost(&mut self) {
-        // Nothing is ever sent.
+        // No value is ever sent; the receiver completes when the sender is dropped.
         drop((&mut self.ended).await);
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.shared.lock().handshakes.remove(&self.number);
+        self.handshakes.lock().handshakes.remove(&self.number);
     }
 }

@@ -1,4 +1,4 @@
-//! A certificate and its key, as they are presented.
+//! Loads and reloads the certificate and private key that are presented in a handshake.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,7 +13,7 @@ use rustls::sign::CertifiedKey;
 use super::file::Reloaded;
 use super::{Note, Report, TlsError, certificate, pem};
 
-/// Which side presents it; the words of etcd's lines.
+/// The side that presents a certificate. It selects the wording of etcd's log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
     Server,
@@ -27,12 +27,12 @@ pub(super) struct Keys {
     key_file: String,
     side: Side,
     report: Report,
-    /// Why the files could not be used the last time that they could not.
+    /// The most recent error from loading the files.
     failure: Mutex<String>,
 }
 
 impl Keys {
-    /// Reads the files, and fails unless they belong together.
+    /// Reads the certificate and the key, and fails if they do not match.
     pub(super) fn open(
         (cert_file, key_file): (&str, &str),
         side: Side,
@@ -49,13 +49,13 @@ impl Keys {
         Ok(Self { files, cert_file, key_file, side, report, failure: Mutex::default() })
     }
 
-    /// What to present now.
+    /// Returns the current certificate and key. Each new load error is reported once.
     pub(super) fn current(&self) -> Result<Arc<CertifiedKey>, TlsError> {
         let read = self.files.read();
         if let Err(error) = &read.value {
             *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = error.to_string();
         }
-        if let (Err(error), true) = (&read.value, read.is_news) {
+        if let (Err(error), true) = (&read.value, read.has_changed) {
             let is_missing = error.0.ends_with("no such file or directory");
             let msg = match (self.side, is_missing) {
                 (Side::Server, true) => "failed to find peer cert files",
@@ -75,7 +75,7 @@ impl Keys {
         read.value
     }
 
-    /// Why the files could not be used the last time that they could not.
+    /// Returns the most recent error from loading the files.
     pub(super) fn failure(&self) -> String {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -107,7 +107,7 @@ impl ResolvesClientCert for Keys {
     }
 }
 
-/// Puts a certificate and its key together, with Go's errors.
+/// Parses a certificate chain and its private key, with Go's error texts.
 fn pair(
     certificate: &[u8],
     key: &[u8],
@@ -119,14 +119,13 @@ fn pair(
     let first = chain.first().ok_or_else(|| no_certificate(certificate))?;
     if pem::is_encrypted_key(key) {
         return Err(TlsError(
-            "tls: failed to parse private key: it is encrypted, and there is nobody to ask for its \
-             password; store it without one (openssl pkey -in KEY -out NEW)"
+            "tls: failed to parse private key: it is encrypted, which is not supported; remove the \
+             password (openssl pkey -in KEY -out NEW)"
                 .to_owned(),
         ));
     }
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| no_key(key))?;
-    let parsed = certificate::parse(first)
-        .ok_or_else(|| TlsError("x509: malformed certificate".to_owned()))?;
+    let parsed = certificate::parse(first).ok_or_else(TlsError::malformed_certificate)?;
     let key = provider
         .key_provider
         .load_private_key(key)
@@ -150,14 +149,13 @@ fn labels(pem: &[u8]) -> Vec<String> {
 fn no_certificate(pem: &[u8]) -> TlsError {
     let found = labels(pem);
     let reason = match found.as_slice() {
-        [] => "failed to find any PEM data in certificate input".to_owned(),
         [one] if one.ends_with("PRIVATE KEY") => {
             "failed to find certificate PEM data in certificate input, but did find a private key; \
              PEM inputs may have been switched"
                 .to_owned()
         }
-        // A block that cannot be read counts for nothing.
-        found if found.iter().any(|label| label == "CERTIFICATE") => {
+        // Go treats a PEM block that cannot be decoded as absent.
+        found if found.is_empty() || found.iter().any(|label| label == "CERTIFICATE") => {
             "failed to find any PEM data in certificate input".to_owned()
         }
         found => format!(

@@ -1,25 +1,28 @@
-//! TLS: the certificates that a member presents and trusts, and its reports of refused connections.
+//! TLS: the certificates that a member presents and trusts, and its reports of rejected
+//! connections.
 //!
 //! ```text
 //!  Settings ─┬─► Server::accept ─► ClientHello ─► handshake ─► revoked? address? ─► Stream
 //!            └─► Client::connect ────────────────► handshake ─────────────────────► Stream
 //!                     │
-//!                Reloaded: certificate and key, authorities, revocations, looked at each time
+//!                Reloaded: certificate and key, CAs and revocations, checked for changes each time
 //! ```
 //!
-//! *Invariants.* 1. A [`Server`] gives a stream away only when every demand of its settings is met;
-//! sessions are never resumed, so that a certificate which is revoked or no longer trusted opens no
-//! new connection. 2. A file that changes is read again before the next handshake; a broken one
-//! ends no process: a certificate or a list of revocations that cannot be read refuses connections,
-//! and authorities stay as they were. 3. A handshake has [`HANDSHAKE_TIMEOUT`], and at most
-//! [`HANDSHAKES_MAX`] are under way on one kind of port: one more ends the oldest, so that clients
-//! which only open connections delay no others.
+//! *Invariants.*
+//! 1. A [`Server`] returns a stream only if the client passes every configured check. Sessions are
+//!    never resumed, so a revoked or no longer trusted certificate cannot open a new connection.
+//! 2. A changed file is reloaded before the next handshake, and an invalid file never stops the
+//!    process. While the certificate or the revocation list is invalid, connections are rejected.
+//!    While the CA file is invalid, the previous CAs remain trusted.
+//! 3. A handshake times out after [`HANDSHAKE_TIMEOUT`], and at most [`HANDSHAKES_MAX`] run at once
+//!    on one kind of port. One more cancels the oldest, so that clients which only open connections
+//!    cannot delay others.
 //!
-//! *Absent.* Log lines: see [`Note`] and [`Refused`]. Resumption, and cipher suites without
-//! forward secrecy or authenticated encryption, which rustls does not have.
+//! *Absent.* Logging: callers log [`Note`] and [`Refused`]. Session resumption. Cipher suites
+//! without forward secrecy or authenticated encryption, which rustls does not have.
 //!
-//! *Contract.* `client/pkg/transport` and `client/pkg/tlsutil` of etcd v3.7, and of Go's
-//! `crypto/x509` what decides whether a certificate is believed.
+//! *Contract.* `client/pkg/transport` and `client/pkg/tlsutil` of etcd v3.7, and the certificate
+//! verification of Go's `crypto/x509`.
 
 mod authority;
 mod certificate;
@@ -55,59 +58,65 @@ pub use server::Server;
 /// How long a handshake may take.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Handshakes of clients that may be under way on one kind of port.
+/// The maximum number of concurrent handshakes on one kind of port.
 pub const HANDSHAKES_MAX: usize = 1024;
 
-/// TLS cannot be set up; the text has the reason, in etcd's words.
+/// TLS cannot be set up. The text gives the reason, in etcd's wording where etcd has one.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct TlsError(pub(crate) String);
 
-/// The common name of the first certificate of a file; empty where it has none.
+impl TlsError {
+    fn malformed_certificate() -> Self {
+        Self("x509: malformed certificate".to_owned())
+    }
+}
+
+/// Returns the common name of the first certificate in a file, or an empty string.
 pub fn common_name(cert_file: &str) -> Result<String, TlsError> {
     let certificates = pem::certificates(&file::contents(cert_file)?).unwrap_or_default();
     let first = certificates.first().and_then(|der| certificate::parse(der));
     Ok(first.map(|first| certificate::Subject::of(&first).common_name).unwrap_or_default())
 }
 
-/// Something the operator should read.
+/// A message for the operator, which the caller should log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
-    /// The message.
+    /// The log message.
     pub msg: &'static str,
-    /// Names and values.
+    /// The log fields, as names and values.
     pub fields: Vec<(&'static str, String)>,
 }
 
-/// Where notes go.
+/// A callback that logs a [`Note`].
 pub type Report = Arc<dyn Fn(Note) + Send + Sync>;
 
-/// TLS as an operator describes it. Paths are empty when they were not given.
+/// The TLS configuration. A path is empty if it was not given.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// What is presented to clients, and to servers if there is nothing else for them.
+    /// The certificate presented to clients, and to servers if `client_cert_file` is empty.
     pub cert_file: String,
     /// The key of `cert_file`.
     pub key_file: String,
-    /// What is presented to servers.
+    /// The certificate presented to servers.
     pub client_cert_file: String,
     /// The key of `client_cert_file`.
     pub client_key_file: String,
     /// Whether clients must have a certificate.
     pub client_cert_auth: bool,
-    /// Who may sign certificates. Clients must have one as soon as this is given.
+    /// The file of trusted CAs. Setting it also requires clients to have a certificate.
     pub trusted_ca_file: String,
-    /// Which certificates are revoked.
+    /// The certificate revocation list.
     pub crl_file: String,
-    /// One of these must be the common name of a certificate, if there are any.
+    /// If not empty, a certificate's common name must be in this list.
     pub allowed_cns: Vec<String>,
-    /// The same for names and addresses.
+    /// If not empty, a certificate must be valid for one of these host names or addresses.
     pub allowed_hostnames: Vec<String>,
-    /// Whether a client's certificate must be for the address that it calls from.
+    /// Whether a client's certificate must be valid for the address that it connects from.
     pub checks_client_address: bool,
-    /// The name that servers must have; empty for the one that is dialled.
+    /// The name that a server's certificate must have. If empty, the dialled host is used.
     pub server_name: String,
-    /// Whether any server is trusted, because all of them have self-signed certificates.
+    /// Whether every server is trusted, because the members use self-signed certificates.
     pub trusts_any_server: bool,
 }
 
@@ -122,7 +131,7 @@ impl Settings {
         self.client_cert_auth || !self.trusted_ca_file.is_empty()
     }
 
-    /// Fails unless files and lists fit together.
+    /// Rejects incomplete or contradictory settings.
     fn check(&self) -> Result<(), TlsError> {
         if self.cert_file.is_empty() || self.key_file.is_empty() {
             return Err(TlsError(format!(

@@ -1,9 +1,9 @@
-//! Versions and cipher suites by the names that operators give them: Go's.
+//! Parses TLS versions and cipher suites from the names that Go uses for them.
 
 use std::fmt;
 use std::sync::Arc;
 
-use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+use rustls::crypto::aws_lc_rs::{ALL_CIPHER_SUITES, default_provider};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
@@ -12,14 +12,14 @@ use super::TlsError;
 /// A version of TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// 1.2.
+    /// TLS 1.2.
     Tls12,
-    /// 1.3.
+    /// TLS 1.3.
     Tls13,
 }
 
 impl Version {
-    /// Reads a version; nothing for an empty text.
+    /// Parses a version. Returns `None` for an empty string.
     pub fn parse(text: &str) -> Result<Option<Self>, TlsError> {
         match text {
             "" => Ok(None),
@@ -41,39 +41,8 @@ impl fmt::Display for Version {
     }
 }
 
-/// The suites of TLS 1.2 that there are here; those of 1.3 are not chosen by operators.
-const SUITES: [(&str, SupportedCipherSuite); 8] = [
-    (
-        "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
-        cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
-    ),
-    (
-        "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
-        cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
-    ),
-    ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", cipher_suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256),
-    ("TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", cipher_suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384),
-    (
-        "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
-        cipher_suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
-    ),
-    (
-        "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
-        cipher_suite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
-    ),
-    // As older lists write the two before.
-    (
-        "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305",
-        cipher_suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
-    ),
-    (
-        "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305",
-        cipher_suite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
-    ),
-];
-
-/// What Go knows and rustls does not offer: no forward secrecy, CBC, RC4, 3DES; and the suites of
-/// TLS 1.3, which are always on.
+/// The suites that Go knows but that cannot be selected here. rustls lacks those without forward
+/// secrecy and those with CBC, RC4 or 3DES, and the TLS 1.3 suites are always enabled.
 const OTHER_SUITES: [&str; 19] = [
     "TLS_AES_128_GCM_SHA256",
     "TLS_AES_256_GCM_SHA384",
@@ -96,11 +65,16 @@ const OTHER_SUITES: [&str; 19] = [
     "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256",
 ];
 
+/// Finds a TLS 1.2 suite by name. The TLS 1.3 suites are not configurable.
 fn find(name: &str) -> Option<SupportedCipherSuite> {
-    SUITES.iter().find(|(known, _)| *known == name).map(|(_, suite)| *suite)
+    // Go also accepts the older names of the ChaCha20 suites, which lack the hash.
+    let hash = if name.ends_with("_POLY1305") { "_SHA256" } else { "" };
+    let name = format!("{name}{hash}");
+    let mut suites = ALL_CIPHER_SUITES.iter().copied().filter(|suite| suite.tls13().is_none());
+    suites.find(|suite| suite.suite().as_str() == Some(name.as_str()))
 }
 
-/// Fails for an unknown name; returns those that Go has and this program does not.
+/// Fails for an unknown suite name. Returns the names that Go knows but that are ignored here.
 pub fn check_ciphers(names: &[String]) -> Result<Vec<String>, TlsError> {
     let mut missing = Vec::new();
     for name in names {
@@ -121,7 +95,7 @@ pub struct Algorithms {
 }
 
 impl Algorithms {
-    /// From lists and limits; empty is everything, and the least version is 1.2.
+    /// An empty `ciphers` allows every suite. The versions default to 1.2 through 1.3.
     pub fn new(
         ciphers: &[String],
         min: Option<Version>,
@@ -153,7 +127,7 @@ impl Algorithms {
         Ok(Self { provider: Arc::new(provider), versions })
     }
 
-    /// Which signatures are understood.
+    /// The supported signature algorithms.
     pub(super) fn signatures(&self) -> WebPkiSupportedAlgorithms {
         self.provider.signature_verification_algorithms
     }

@@ -1,5 +1,5 @@
-//! Reads blocks of PEM as etcd does: what a block is called does not matter where its contents are
-//! a certificate.
+//! Reads certificates from PEM. Like etcd, it also accepts the alternative labels of a certificate
+//! block.
 //!
 //! *Contract.* `NewCertPool` of `client/pkg/tlsutil` of etcd v3.7; `AppendCertsFromPEM` of Go's
 //! `crypto/x509` for the machine's own authorities.
@@ -9,20 +9,17 @@ use rustls::pki_types::pem::PemObject as _;
 
 use super::certificate::{self, sequence};
 
-const BEGIN: &[u8] = b"-----BEGIN ";
-const END: &[u8] = b"-----END ";
+/// Alternative PEM labels of a certificate, written by `openssl -trustout` and by old OpenSSL.
+const OTHER_LABELS: [&str; 2] = ["TRUSTED CERTIFICATE", "X509 CERTIFICATE"];
 
-/// Other names of a certificate: what OpenSSL writes with `-trustout`, and what it wrote long ago.
-const OTHER_LABELS: [&[u8]; 2] = [b"TRUSTED CERTIFICATE-----", b"X509 CERTIFICATE-----"];
-
-/// The certificates of a text; fails when a block that should be one is none.
+/// Parses all certificates in `pem`. Fails if a certificate block is invalid.
 pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, ()> {
     let pem = relabelled(pem);
     let blocks = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>();
     blocks.map_err(drop)?.iter().map(|der| readable(der).ok_or(())).collect()
 }
 
-/// The certificates of a text; what cannot be read is passed over.
+/// Parses the certificates in `pem`, skipping invalid blocks.
 pub(super) fn readable_certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
     let pem = relabelled(pem);
     CertificateDer::pem_slice_iter(&pem)
@@ -31,39 +28,26 @@ pub(super) fn readable_certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> 
         .collect()
 }
 
-/// The certificate at the beginning, without the trusted uses that OpenSSL appends.
+/// Returns the leading certificate, without the trust settings that OpenSSL may append.
 fn readable(der: &[u8]) -> Option<CertificateDer<'static>> {
     let (_, after) = sequence(der)?;
     let der = &der[..der.len() - after.len()];
     certificate::parse(der).map(|_| CertificateDer::from(der.to_vec()))
 }
 
-/// The text with the ordinary name at every block that has another one.
+/// Replaces the alternative labels with `CERTIFICATE`.
 fn relabelled(pem: &[u8]) -> Vec<u8> {
-    let mut text = Vec::with_capacity(pem.len());
-    let mut rest = pem;
-    while let Some((first, after)) = rest.split_first() {
-        let begun = [BEGIN, END].into_iter().find(|mark| rest.starts_with(mark));
-        let named = begun.and_then(|mark| {
-            let label = OTHER_LABELS.iter().find(|label| rest[mark.len()..].starts_with(label))?;
-            Some((mark, mark.len() + label.len()))
-        });
-        match named {
-            Some((mark, length)) => {
-                text.extend_from_slice(mark);
-                text.extend_from_slice(b"CERTIFICATE-----");
-                rest = &rest[length..];
-            }
-            None => {
-                text.push(*first);
-                rest = after;
-            }
+    let mut text = String::from_utf8_lossy(pem).into_owned();
+    for label in OTHER_LABELS {
+        for mark in ["-----BEGIN", "-----END"] {
+            text =
+                text.replace(&format!("{mark} {label}-----"), &format!("{mark} CERTIFICATE-----"));
         }
     }
-    text
+    text.into_bytes()
 }
 
-/// Whether a text of PEM holds a private key that needs a password.
+/// Whether `pem` contains a password-protected private key.
 pub(super) fn is_encrypted_key(pem: &[u8]) -> bool {
     let text = String::from_utf8_lossy(pem);
     text.contains("-----BEGIN ENCRYPTED PRIVATE KEY-----")

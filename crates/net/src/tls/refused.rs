@@ -1,11 +1,12 @@
-//! Why a connection was refused, in Go's words; and the identity behind one that was not.
+//! The outcome of a TLS handshake: the client's identity, or the rejection in Go's wording.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
-use base::calendar::DateTime;
 use base::go::error_text;
+use base::time::from_unix;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 
@@ -14,18 +15,18 @@ use super::certificate::Subject;
 /// The verified identity at the other end of a connection with TLS.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RemoteIdentity {
-    /// The common name of the certificate that was verified; nothing when none was asked for.
+    /// The common name of the verified certificate; `None` if no certificate was required.
     pub common_name: Option<Arc<str>>,
 }
 
 /// Why a connection was refused.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Refused {
-    /// What is wrong.
+    /// The reason for the rejection.
     pub text: String,
-    /// Whether the other end went away before anything was wrong.
+    /// Whether the client simply closed the connection.
     pub is_eof: bool,
-    /// The name that the client asked for.
+    /// The server name that the client requested (SNI).
     pub server_name: String,
     /// The addresses and names of the client's certificate, when it was trusted.
     pub names: Option<(Vec<IpAddr>, Vec<String>)>,
@@ -49,7 +50,7 @@ impl From<io::Error> for Refused {
         let Some(inner) = inner(&error) else {
             return Self::new(error_text(&error));
         };
-        let refused = Self::new(words(inner));
+        let refused = Self::new(go_text(inner));
         let Some((_, Some(names))) = cause(inner) else { return refused };
         let (mut addresses, mut dns_names) = (Vec::new(), Vec::new());
         for name in names {
@@ -62,11 +63,11 @@ impl From<io::Error> for Refused {
     }
 }
 
-/// A refusal with a text of our own, and whose certificate it was. The other end gets the alert
-/// `bad certificate`, as from Go.
+/// Builds a handshake error with a custom text and, optionally, the certificate's subject. The
+/// remote end receives the alert `bad certificate`, as it would from Go.
 ///
-/// rustls decides by the kind of an error which alert the other end gets. This kind stands for that
-/// alert and has room for texts: the first one is ours, and after an empty one come the names.
+/// rustls derives the alert from the error variant. `NotValidForNameContext` gives that alert and
+/// can carry strings: first our text, then an empty separator, then the subject's names.
 pub(super) fn refusal(text: impl Into<String>, subject: Option<Subject>) -> Error {
     let mut presented = vec![text.into()];
     if let Some(Subject { addresses, dns_names, .. }) = subject {
@@ -78,14 +79,14 @@ pub(super) fn refusal(text: impl Into<String>, subject: Option<Subject>) -> Erro
     Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented })
 }
 
-/// An error of a server's certificate, with the alert for that server: Go sends only `bad
-/// certificate`.
+/// Converts an error in a server's certificate, so that the server receives `bad certificate`, the
+/// only alert that Go sends for it.
 pub(super) fn of_server(error: Error) -> Error {
-    refusal(words(&error), None)
+    refusal(go_text(&error), None)
 }
 
-/// The same for a client's certificate: Go has separate alerts for an unknown authority and for
-/// what is not valid now.
+/// Converts an error in a client's certificate. Go sends specific alerts for an unknown CA and for
+/// a certificate outside its validity period, and `bad certificate` otherwise.
 pub(super) fn of_client(error: Error) -> Error {
     use CertificateError as C;
     match &error {
@@ -97,7 +98,7 @@ pub(super) fn of_client(error: Error) -> Error {
             | C::NotValidYetContext { .. }
             | C::NotValidForNameContext { .. },
         ) => error,
-        _ => refusal(words(&error), None),
+        _ => refusal(go_text(&error), None),
     }
 }
 
@@ -105,39 +106,33 @@ fn inner(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// The text of [`refusal`], and what came with it.
+/// Extracts the text and the names from an error that [`refusal`] built.
 fn cause(error: &Error) -> Option<(&str, Option<&[String]>)> {
-    match error {
-        Error::InvalidCertificate(CertificateError::NotValidForNameContext {
-            presented, ..
-        }) => match presented.as_slice() {
-            [text, _, names @ ..] => Some((text, Some(names))),
-            [text] => Some((text, None)),
-            [] => None,
-        },
-        _ => None,
-    }
+    let Error::InvalidCertificate(error) = error else { return None };
+    let CertificateError::NotValidForNameContext { presented, .. } = error else { return None };
+    let (text, rest) = presented.split_first()?;
+    Some((text, rest.get(1..)))
 }
 
-/// A failed handshake of a dialler, in Go's words.
+/// Rewrites the error of a client-side handshake in Go's wording.
 pub(super) fn reworded(error: io::Error) -> io::Error {
     match inner(&error) {
-        Some(inner) => io::Error::new(error.kind(), words(inner)),
+        Some(inner) => io::Error::new(error.kind(), go_text(inner)),
         None => error,
     }
 }
 
-/// An error of rustls in Go's words, as far as they have them both.
-pub(super) fn words(error: &Error) -> String {
+/// Returns Go's text for a rustls error, if Go has an equivalent error.
+pub(super) fn go_text(error: &Error) -> String {
     if let Some((text, _)) = cause(error) {
         return text.to_owned();
     }
     match error {
         Error::InvalidCertificate(error) => {
-            format!("tls: failed to verify certificate: {}", certificate_words(error))
+            format!("tls: failed to verify certificate: {}", certificate_text(error))
         }
         Error::NoCertificatesPresented => "tls: client didn't provide a certificate".to_owned(),
-        Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_words(*alert)),
+        Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_text(*alert)),
         Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => {
             "tls: first record does not look like a TLS handshake".to_owned()
         }
@@ -148,7 +143,7 @@ pub(super) fn words(error: &Error) -> String {
             PeerIncompatible::Tls12NotOffered
             | PeerIncompatible::Tls12NotOfferedOrEnabled
             | PeerIncompatible::SupportedVersionsExtensionRequired
-            // Clients have sent it since TLS 1.2.
+            // Only clients older than TLS 1.2 omit this extension.
             | PeerIncompatible::SignatureAlgorithmsExtensionRequired
             | PeerIncompatible::ServerDoesNotSupportTls12Or13,
         ) => "tls: client offered only unsupported versions".to_owned(),
@@ -159,8 +154,8 @@ pub(super) fn words(error: &Error) -> String {
     }
 }
 
-fn certificate_words(error: &CertificateError) -> String {
-    let clock = |time: UnixTime| format!("{}Z", DateTime(time.as_secs()));
+fn certificate_text(error: &CertificateError) -> String {
+    let clock = |time: UnixTime| from_unix(Duration::from_secs(time.as_secs()));
     let out_of_time = "x509: certificate has expired or is not yet valid";
     match error {
         CertificateError::BadEncoding => "x509: malformed certificate".to_owned(),
@@ -184,8 +179,8 @@ fn certificate_words(error: &CertificateError) -> String {
     }
 }
 
-/// What Go calls an alert.
-fn alert_words(alert: AlertDescription) -> &'static str {
+/// Go's name for a TLS alert.
+fn alert_text(alert: AlertDescription) -> &'static str {
     use AlertDescription as A;
     match alert {
         A::CloseNotify => "close notify",

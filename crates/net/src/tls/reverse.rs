@@ -1,11 +1,11 @@
-//! The names of an address: from `/etc/hosts`, else by DNS.
+//! Looks up the host names of an address in `/etc/hosts`, and then in the DNS.
 
 use std::fs;
 use std::net::IpAddr;
 
 use crate::dns::{RESOLV_CONF, Resolver, Settings};
 
-/// The names that this address leads to, without the dot at their end. The caller bounds the time.
+/// Returns the host names of `address`, without trailing dots. The caller must apply a timeout.
 pub(super) async fn names_of(address: IpAddr) -> Result<Vec<String>, String> {
     let local = in_hosts(&fs::read_to_string("/etc/hosts").unwrap_or_default(), address);
     if !local.is_empty() {
@@ -18,8 +18,8 @@ pub(super) async fn names_of(address: IpAddr) -> Result<Vec<String>, String> {
 fn in_hosts(hosts: &str, address: IpAddr) -> Vec<String> {
     let names = |line: &str| -> Option<Vec<String>> {
         let mut words = line.split('#').next()?.split_whitespace();
-        let is_it = words.next()?.parse::<IpAddr>().ok()? == address;
-        is_it.then(|| words.map(str::to_owned).collect())
+        let is_match = words.next()?.parse::<IpAddr>().ok()? == address;
+        is_match.then(|| words.map(str::to_owned).collect())
     };
     hosts.lines().filter_map(names).flatten().collect()
 }

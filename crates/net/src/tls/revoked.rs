@@ -1,5 +1,6 @@
-//! The list of revoked certificates. As in etcd it counts by serial number alone, and neither its
-//! signature nor its age is asked for: it is a file of the operator, like the authorities.
+//! Checks certificates against a revocation list (CRL). As in etcd, only serial numbers are
+//! compared. The list's signature and age are not checked, because the operator supplies the file,
+//! like the CA file.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::{TlsError, certificate};
 /// Serial numbers without leading zeros.
 type Serials = BTreeSet<Vec<u8>>;
 
-/// A file of revocations, read again when it changes.
+/// A revocation list that is reloaded when its file changes.
 pub(super) struct Revoked(Reloaded<Serials>);
 
 impl Revoked {
@@ -23,12 +24,11 @@ impl Revoked {
         Self(Reloaded::new(vec![path.to_owned()], |contents| parse(&contents.concat())))
     }
 
-    /// Fails if one of the certificates is revoked, or if that cannot be known.
+    /// Fails if a certificate in `chain` is revoked, or if the list cannot be read.
     pub(super) fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), TlsError> {
         let serials: Arc<Serials> = self.0.read().value?;
         for der in chain {
-            let parsed = certificate::parse(der)
-                .ok_or_else(|| TlsError("x509: malformed certificate".to_owned()))?;
+            let parsed = certificate::parse(der).ok_or_else(TlsError::malformed_certificate)?;
             let serial = trim(parsed.raw_serial());
             if serials.contains(serial) {
                 let serial = hexadecimal(serial);
@@ -44,25 +44,19 @@ fn trim(serial: &[u8]) -> &[u8] {
     &serial[first..]
 }
 
-/// How a list in PEM begins.
+/// The marker that identifies a PEM file.
 const PEM_BEGIN: &[u8] = b"-----BEGIN";
 
-/// Reads DER, as etcd does; or PEM, as most tools write it, with every list that is there.
+/// Parses one list in DER, as etcd does, or any number of lists in PEM, which most tools write.
 pub(super) fn parse(contents: &[u8]) -> Result<Serials, TlsError> {
     let malformed = || TlsError("x509: malformed crl".to_owned());
     if !contents.windows(PEM_BEGIN.len()).any(|window| window == PEM_BEGIN) {
         return serials(contents).ok_or_else(malformed);
     }
     let lists = CertificateRevocationListDer::pem_slice_iter(contents);
-    let lists: Vec<_> = lists.collect::<Result<_, _>>().map_err(|_| malformed())?;
-    if lists.is_empty() {
-        return Err(malformed());
-    }
-    let mut all = Serials::new();
-    for list in lists {
-        all.append(&mut serials(&list).ok_or_else(malformed)?);
-    }
-    Ok(all)
+    let lists: Option<Vec<Serials>> = lists.map(|list| serials(&list.ok()?)).collect();
+    let lists = lists.filter(|lists| !lists.is_empty()).ok_or_else(malformed)?;
+    Ok(lists.into_iter().flatten().collect())
 }
 
 /// The serial numbers of one list.

@@ -1,4 +1,4 @@
-//! Whether a client connects from an address that its certificate names.
+//! Checks that a client connects from an address that its certificate names.
 
 use std::net::IpAddr;
 
@@ -7,8 +7,9 @@ use rustls::pki_types::CertificateDer;
 use super::certificate::{self, Subject};
 use super::reverse;
 
-/// Fails unless the certificate names no address at all, or this one: as itself, or by a name
-/// that leads to it or that it leads to.
+/// Checks the certificate's subject alternative names (SANs) against the address `from`. A
+/// certificate without SANs passes. Otherwise an IP SAN must equal the address, or a DNS SAN must
+/// match it by a forward or reverse lookup.
 pub(super) async fn check(
     leaf: &CertificateDer<'_>,
     subject: &Subject,
@@ -39,7 +40,7 @@ pub(super) async fn check(
 async fn is_named(address: IpAddr, names: &[String]) -> Result<bool, String> {
     let (wildcards, plain): (Vec<_>, Vec<_>) =
         names.iter().map(String::as_str).partition(|name| name.starts_with("*."));
-    let mut trouble = None;
+    let mut last_error = None;
     match reverse::names_of(address).await {
         Ok(found) => {
             let is_match = |found: &String| {
@@ -50,7 +51,7 @@ async fn is_named(address: IpAddr, names: &[String]) -> Result<bool, String> {
                 return Ok(true);
             }
         }
-        Err(error) => trouble = Some(error),
+        Err(error) => last_error = Some(error),
     }
     for name in plain {
         match tokio::net::lookup_host((name, 0)).await {
@@ -59,8 +60,8 @@ async fn is_named(address: IpAddr, names: &[String]) -> Result<bool, String> {
                     return Ok(true);
                 }
             }
-            Err(error) => trouble = Some(format!("lookup {name}: {error}")),
+            Err(error) => last_error = Some(format!("lookup {name}: {error}")),
         }
     }
-    trouble.map_or(Ok(false), Err)
+    last_error.map_or(Ok(false), Err)
 }

@@ -1,39 +1,40 @@
-//! The certificate that a member makes for itself: `--auto-tls` and `--peer-auto-tls`.
+//! Generates the self-signed certificate for `--auto-tls` and `--peer-auto-tls`.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf, absolute};
 use std::time::{Duration, SystemTime};
 
-use base::calendar::DateTime;
 use base::go::error_text;
+use base::time::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose, PKCS_ECDSA_P521_SHA512, SanType,
 };
 
 use super::{Note, Report, Settings, TlsError};
+use crate::listener::remove_if_present;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// A certificate cannot express an end beyond this many years.
+/// The maximum validity, because X.509 cannot express a date after the year 9999.
 const YEARS_MAX: u64 = 7_000;
 
-/// A certificate to be made, or to be found where it was made before.
+/// The parameters of a self-signed certificate. Existing files are reused.
 #[derive(Debug, Clone, Copy)]
 pub struct SelfMade<'a> {
-    /// Where `cert.pem` and `key.pem` are.
+    /// The directory of `cert.pem` and `key.pem`.
     pub directory: &'a Path,
-    /// The hosts it is for: names and addresses.
+    /// The host names and IP addresses that the certificate is valid for.
     pub hosts: &'a [String],
-    /// How long it is good.
+    /// The validity period in years.
     pub years: u64,
 }
 
 impl SelfMade<'_> {
-    /// Makes the files unless both are there. Does not check what is in them.
+    /// Generates the certificate and key unless both files exist. Existing files are not validated.
     pub fn settings(&self, report: &Report) -> Result<Settings, TlsError> {
         if self.years == 0 {
             let error = "selfSignedCertValidity is invalid,it should be greater than 0";
@@ -63,13 +64,10 @@ impl SelfMade<'_> {
         let now = SystemTime::now();
         let years = u32::try_from(self.years.min(YEARS_MAX)).unwrap_or(u32::MAX);
         let end = now + YEAR * years;
-        let seconds = end.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+        let not_after = Timestamp::try_from(end).unwrap_or_default();
         report(Note {
             msg: "automatically generate certificates",
-            fields: vec![(
-                "certificate-validity-bound-not-after",
-                format!("{}Z", DateTime(seconds)),
-            )],
+            fields: vec![("certificate-validity-bound-not-after", format!("{not_after:.0}"))],
         });
         let mut name = DistinguishedName::new();
         name.push(DnType::OrganizationName, "etcd");
@@ -96,9 +94,9 @@ impl SelfMade<'_> {
         directory.map_err(|error| {
             TlsError(format!("mkdir {}: {}", self.directory.display(), error_text(&error)))
         })?;
-        // One that was left alone would not fit the new key. The other comes last, so that a
-        // member that ends in between makes both anew.
-        remove(cert).map_err(|error| {
+        // Remove the old certificate, which would not match the new key. The new certificate is
+        // written last, so that a member that crashes in between regenerates both files.
+        remove_if_present(cert).map_err(|error| {
             TlsError(format!("remove {}: {}", cert.display(), error_text(&error)))
         })?;
         write(key, &pair.serialize_pem(), 0o600)?;
@@ -110,12 +108,12 @@ impl SelfMade<'_> {
     }
 }
 
-/// Writes a file completely or not at all, and a new one that no other process has open.
+/// Writes a file atomically. The file is newly created, so no other process has it open.
 fn write(path: &Path, contents: &str, mode: u32) -> Result<(), TlsError> {
     let write = || {
         let new = path.with_extension("pem.tmp");
-        // A process that ended too early may have left one.
-        remove(&new)?;
+        // A crashed process may have left a temporary file.
+        remove_if_present(&new)?;
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
         file.write_all(contents.as_bytes())?;
         file.sync_all()?;
@@ -123,12 +121,4 @@ fn write(path: &Path, contents: &str, mode: u32) -> Result<(), TlsError> {
         path.parent().map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
     };
     write().map_err(|error| TlsError(format!("open {}: {}", path.display(), error_text(&error))))
-}
-
-/// Removes a file if it is there.
-fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }

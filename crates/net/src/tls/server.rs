@@ -1,4 +1,4 @@
-//! The accepting side.
+//! The server side of TLS.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +20,13 @@ use super::verifier::{Allowed, Clients};
 use super::{HANDSHAKE_TIMEOUT, Report, Settings, TlsError, san};
 use crate::stream::{RemoteAddress, Stream};
 
-/// The error of rustls when our certificate cannot be read.
+/// The error text of rustls when the server's own certificate cannot be loaded.
 const NOTHING_PRESENTED: &str = "no server certificate chain resolved";
 
-/// Makes connections of clients secure, and refuses those that may not be served.
+/// Performs TLS handshakes with clients, and rejects clients that fail the configured checks.
 pub struct Server {
     keys: Arc<Keys>,
-    /// None where clients need no certificate.
+    /// The trusted CAs, or `None` if clients need no certificate.
     authority: Option<Authority>,
     revoked: Option<Arc<Revoked>>,
     allowed: Allowed,
@@ -45,9 +45,9 @@ impl std::fmt::Debug for Server {
 }
 
 impl Server {
-    /// Reads all files, and fails if one of them is broken. `protocols` are what a client may
-    /// choose from; with none, what it offers is not looked at. At most `handshakes_max`
-    /// are under way at once.
+    /// Reads all files, and fails if one is invalid. Clients may choose from `protocols` through
+    /// ALPN; if the list is empty, their offer is ignored. At most `handshakes_max` handshakes run
+    /// at once.
     pub fn new(
         settings: &Settings,
         algorithms: &Algorithms,
@@ -60,7 +60,7 @@ impl Server {
         let open = |files, side| Keys::open(files, side, Arc::clone(&provider), Arc::clone(report));
         let keys = open((&settings.cert_file, &settings.key_file), Side::Server)?;
         if !settings.client_cert_file.is_empty() {
-            // Only looked at: a member that is going to dial must be able to.
+            // Validate the client certificate now, because the member will need it to dial.
             open((&settings.client_cert_file, &settings.client_key_file), Side::Client)?;
         }
         let authority = settings.demands_certificates().then(|| {
@@ -84,7 +84,7 @@ impl Server {
         Ok(server)
     }
 
-    /// What to do with a new connection.
+    /// Returns the rustls configuration for a new connection.
     fn config(&self) -> Result<Arc<ServerConfig>, TlsError> {
         let trust = self.authority.as_ref().map(Authority::current);
         let made = self.config.get(trust, |trust| self.make_config(trust));
@@ -109,7 +109,7 @@ impl Server {
         Ok(config)
     }
 
-    /// Performs the handshake, in bounded time, and checks the client's identity.
+    /// Performs the handshake, with a timeout, and checks the client's identity.
     pub async fn accept(
         &self,
         stream: Stream,
@@ -118,12 +118,12 @@ impl Server {
         let mut slot = self.handshakes.enter();
         let handshake = timeout(self.handshake_timeout, self.handshake(stream));
         let (stream, server_name) = tokio::select! {
-            // First, so that a handshake without its slot costs no more signatures.
+            // Poll the slot first, so that a cancelled handshake computes no more signatures.
             biased;
             () = slot.lost() => return Err(Refused::new("too many handshakes are under way")),
-            shaken = handshake => shaken.unwrap_or_else(|_| Err(Refused::new("i/o timeout")))?,
+            result = handshake => result.unwrap_or_else(|_| Err(Refused::new("i/o timeout")))?,
         };
-        // The rest may take longer: the client has presented its certificate.
+        // Release the slot: the remaining checks may be slow, and the handshake is complete.
         drop(slot);
         let identity = self.check_identity(&stream, peer).await;
         let identity = identity.map_err(|refused| Refused { server_name, ..refused })?;
@@ -148,7 +148,7 @@ impl Server {
         }
     }
 
-    /// The further checks of a verified certificate.
+    /// Checks the client's address and the revocation list, after the chain has been verified.
     async fn check_identity(
         &self,
         stream: &tokio_rustls::server::TlsStream<Stream>,
@@ -156,7 +156,7 @@ impl Server {
     ) -> Result<RemoteIdentity, Refused> {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let Some(leaf) = chain.first() else {
-            // rustls has refused it already; this is a second check.
+            // rustls already rejects a missing certificate; check again as a safeguard.
             return match self.authority {
                 None => Ok(RemoteIdentity::default()),
                 Some(_) => Err(Refused::new("tls: client didn't provide a certificate")),
@@ -166,14 +166,14 @@ impl Server {
         let subject = subject.ok_or_else(|| Refused::new("x509: malformed certificate"))?;
         let refused = |text: String| Refused::new(text).with_subject(subject.clone());
         if let (true, RemoteAddress::Tcp(address)) = (self.checks_client_address, peer) {
-            // A resolver that does not answer must not hold the connection for ever.
+            // An unresponsive DNS server must not keep the connection open forever.
             let checked = timeout(HANDSHAKE_TIMEOUT, san::check(leaf, &subject, address.ip()));
             let checked = checked.await.unwrap_or_else(|_| Err("i/o timeout".to_owned()));
             checked.map_err(refused)?;
         }
         if let Some(revoked) = &self.revoked {
             let (revoked, chain) = (Arc::clone(revoked), chain.to_vec());
-            // A long list takes long to read, and there are other connections on this executor.
+            // Parsing a long list is slow, and must not block this executor's other connections.
             let checked = tokio::task::spawn_blocking(move || revoked.check(&chain)).await;
             let checked = checked.map_err(|error| refused(error.to_string()))?;
             checked.map_err(|error| refused(error.to_string()))?;

@@ -1,5 +1,5 @@
-//! Certificates of every kind at both ends; in modules below, files that change, and handshakes.
-//! That the outcomes are etcd's is shown in `compat/tls_test.go`, side by side.
+//! Tests certificate verification on both sides. The submodules test changing files and handshakes.
+//! `compat/tls_test.go` compares the outcomes with etcd's.
 
 mod files;
 mod fixture;
@@ -64,7 +64,7 @@ async fn a_certificate_of_another_authority_is_refused_whatever_the_authority_is
 }
 
 #[tokio::test]
-async fn a_certificate_counts_in_its_time_alone() {
+async fn a_certificate_is_accepted_only_in_its_validity_period() {
     let pki = Pki::new();
     let mut expired = leaf();
     expired.not_after = date_time_ymd(2020, 1, 1);
@@ -80,18 +80,18 @@ async fn a_certificate_counts_in_its_time_alone() {
 }
 
 #[tokio::test]
-async fn an_authority_counts_in_its_time_and_for_its_purposes_alone() {
+async fn a_ca_must_be_valid_and_allow_the_purpose() {
     let pki = Pki::new();
     let mut expired = authority_params("expired root");
     expired.not_after = date_time_ymd(2020, 1, 1);
     let mut narrow = authority_params("narrow root");
     narrow.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let mut lay = authority_params("lay root");
-    lay.is_ca = IsCa::ExplicitNoCa;
-    let mut mute = authority_params("mute root");
-    mute.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    let mut not_a_ca = authority_params("not_a_ca root");
+    not_a_ca.is_ca = IsCa::ExplicitNoCa;
+    let mut cannot_sign = authority_params("cannot_sign root");
+    cannot_sign.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     for (params, expected) in
-        [(expired, OUT_OF_TIME), (narrow, PURPOSE), (lay, UNKNOWN), (mute, UNKNOWN)]
+        [(expired, OUT_OF_TIME), (narrow, PURPOSE), (not_a_ca, UNKNOWN), (cannot_sign, UNKNOWN)]
     {
         let root = CertifiedIssuer::self_signed(params, key()).expect("an authority");
         pki.write("ca.pem", root.pem() + &pki.root.pem());
@@ -109,7 +109,7 @@ async fn an_authority_counts_in_its_time_and_for_its_purposes_alone() {
 }
 
 #[tokio::test]
-async fn an_authority_signs_no_names_but_those_it_may() {
+async fn name_constraints_are_enforced() {
     let pki = Pki::new();
     let mut params = authority_params("named root");
     params.name_constraints = Some(NameConstraints {
@@ -141,7 +141,7 @@ async fn a_chain_is_followed_when_the_client_brings_it_along() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_its_own_authority_is_believed_when_it_is_in_the_bundle() {
+async fn a_self_signed_certificate_is_trusted_if_it_is_in_the_bundle() {
     let pki = Pki::new();
     let mut params = leaf();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -152,13 +152,13 @@ async fn a_certificate_that_is_its_own_authority_is_believed_when_it_is_in_the_b
     assert_eq!(pki.connect("own").await.refusal(), UNKNOWN);
     pki.write("ca.pem", pki.root.pem() + &own.pem());
     assert!(pki.connect("own").await.is_served());
-    // And one that is an authority below ours.
+    // A leaf that is marked as a CA is also accepted if the trusted CA signed it.
     pki.issue("deputy", params);
     assert!(pki.connect("deputy").await.is_served());
 }
 
 #[tokio::test]
-async fn a_certificate_for_servers_makes_no_client_and_the_other_way_round() {
+async fn extended_key_usage_is_enforced() {
     let pki = Pki::new();
     let mut server_only = leaf();
     server_only.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -180,7 +180,7 @@ async fn a_certificate_for_servers_makes_no_client_and_the_other_way_round() {
 }
 
 #[tokio::test]
-async fn a_dialler_believes_a_server_only_under_the_name_it_dialled() {
+async fn a_client_checks_the_server_name() {
     let pki = Pki::new();
     let server = pki.server(&pki.settings("good")).expect("settings");
     let settings = pki.settings("good");
@@ -229,7 +229,7 @@ async fn names_and_hosts_that_are_not_allowed_are_refused() {
         if !is_served {
             assert_eq!(outcome.refusal(), "client certificate authentication failed");
         }
-        // They hold for servers that are dialled, too.
+        // The allow lists also apply to the servers that a member dials.
         let dialler = Settings { client_cert_auth: true, ..settings };
         let server = pki.server(&pki.settings("good")).expect("settings");
         let outcome = handshake(&server, &pki.client(&dialler), "127.0.0.1").await;
@@ -316,7 +316,7 @@ async fn a_certificate_whose_names_cannot_be_read_is_refused() {
 }
 
 #[tokio::test]
-async fn an_authority_for_leaves_alone_vouches_for_no_other_authority() {
+async fn a_path_length_of_zero_forbids_intermediate_cas() {
     let pki = Pki::new();
     let name = || GeneralSubtree::DnsName("m.example".to_owned());
     let constrained =
@@ -366,7 +366,7 @@ fn all_authorities_of_the_bundle_are_named_to_clients() {
     assert_eq!(names, subjects);
 }
 
-/// A machine may start with a wrong clock, which is set later.
+/// A machine may boot with a wrong clock that is corrected later.
 #[test]
 fn authorities_are_looked_at_anew_when_the_clock_is_set_back() {
     use rustls::pki_types::UnixTime;
@@ -385,7 +385,7 @@ fn authorities_are_looked_at_anew_when_the_clock_is_set_back() {
     let algorithms = Algorithms::new(&[], None, None).unwrap();
     let trust =
         |now| Trust::new(std::slice::from_ref(&root), Purpose::Client, algorithms.clone(), now);
-    assert!(trust(at(2042)).is_over(at(2026)), "it was left out as expired");
-    assert!(!trust(at(2026)).is_over(at(2030)));
-    assert!(trust(at(2026)).is_over(at(2041)) && trust(at(2026)).is_over(at(2019)));
+    assert!(trust(at(2042)).is_stale(at(2026)), "it was left out as expired");
+    assert!(!trust(at(2026)).is_stale(at(2030)));
+    assert!(trust(at(2026)).is_stale(at(2041)) && trust(at(2026)).is_stale(at(2019)));
 }

@@ -1,14 +1,14 @@
-//! Whether a chain of certificates leads to an authority that is trusted.
+//! Verifies that a certificate chain leads to a trusted certificate authority (CA).
 //!
 //! ```text
 //!  leaf ─┬─ is itself in the bundle ───────────┐
-//!        ├─ signed by one of the bundle ───────┼─► its time, its purpose
-//!        └─ signed by another ─► webpki, over the certificates that came along
+//!        ├─ signed by one of the bundle ───────┼─► check validity and purpose
+//!        └─ signed by another ─► webpki, with the intermediates that were sent
 //! ```
 //!
-//! The two short ways are Go's own rules, which webpki does not share: `openssl req -x509` makes
-//! leaves that are authorities, other recipes make version 1, and etcd accepts both. An authority
-//! counts only in its own time and for its own purposes, which webpki leaves to its caller.
+//! The first two paths follow Go's rules, which webpki does not share: `openssl req -x509` creates
+//! leaves that are marked as CAs, other tools create X.509 version 1, and etcd accepts both. This
+//! module also checks each CA's validity period and purposes, which webpki leaves to its caller.
 
 use std::sync::Arc;
 
@@ -22,34 +22,35 @@ use super::certificate::{self, Purpose, sequence};
 use super::names::Algorithms;
 use super::refused::refusal;
 
-/// What webpki calls an authority that signed a name which it may not sign, and Go's words for it.
+/// webpki's name for a violated name constraint, followed by Go's error text for it.
 const NAME_CONSTRAINT: &str = "NameConstraintViolation";
 const FOREIGN_NAME: &str = "tls: failed to verify certificate: x509: a root or intermediate \
                             certificate is not authorized to sign for this name";
 
-/// The authorities that are trusted at some time.
+/// The CAs that are trusted during a period of time.
 pub(super) struct Trust {
     bundle: Vec<Root>,
-    /// Those that may vouch for a purpose now.
+    /// The CAs that are currently valid for the purpose, and may sign intermediate CAs.
     anchors: Anchors,
-    /// Those of them that may sign no other authority, which webpki does not ask of its anchors.
-    short: Anchors,
+    /// The valid CAs that may sign only leaves. webpki does not check this limit on its anchors.
+    leaf_only: Anchors,
     algorithms: Algorithms,
     purpose: Purpose,
-    /// The moments between which the same authorities are valid. A clock may be set back, too.
-    good: std::ops::Range<i64>,
+    /// The period, in Unix seconds, in which the set of valid CAs stays the same. It has a start
+    /// because the clock may be set back.
+    valid_during: std::ops::Range<i64>,
 }
 
-/// A certificate of the bundle, and the name by which others call it their issuer.
+/// A certificate of the bundle, with its subject name for matching issuers.
 struct Root {
     der: CertificateDer<'static>,
     subject: Vec<u8>,
 }
 
-/// Authorities as webpki has them.
+/// A set of CAs as webpki's trust anchors.
 struct Anchors {
     store: Arc<RootCertStore>,
-    /// None where servers are verified, or when there is no authority.
+    /// The client verifier. `None` when verifying servers, or if there is no CA.
     clients: Option<Arc<dyn ClientCertVerifier>>,
 }
 
@@ -74,7 +75,7 @@ impl Anchors {
         if self.store.is_empty() {
             return Err(unknown);
         }
-        let judged = match purpose {
+        let result = match purpose {
             Purpose::Client => {
                 let Some(clients) = &self.clients else { return Err(unknown) };
                 clients.verify_client_cert(leaf, intermediates, now).map(|_| ())
@@ -87,13 +88,13 @@ impl Anchors {
                 algorithms.signatures().all,
             ),
         };
-        judged.map_err(|error| match error {
+        result.map_err(|error| match error {
             Error::InvalidCertificate(CertificateError::Other(other))
                 if other.to_string() == NAME_CONSTRAINT =>
             {
                 refusal(FOREIGN_NAME, None)
             }
-            // A namesake of an authority signed it, or it is no leaf to webpki.
+            // Another CA with the same name signed the leaf, or webpki rejects it as a leaf.
             Error::InvalidCertificate(
                 CertificateError::BadSignature | CertificateError::Other(_),
             ) => unknown,
@@ -110,8 +111,8 @@ impl Trust {
         now: UnixTime,
     ) -> Self {
         let seconds = seconds(now);
-        let (mut store, mut short) = (RootCertStore::empty(), RootCertStore::empty());
-        let mut good = i64::MIN..i64::MAX;
+        let (mut store, mut leaf_only) = (RootCertStore::empty(), RootCertStore::empty());
+        let mut valid_during = i64::MIN..i64::MAX;
         let mut bundle = Vec::with_capacity(certificates.len());
         for der in certificates {
             let Some(root) = certificate::parse(der) else { continue };
@@ -120,30 +121,30 @@ impl Trust {
             let validity = root.validity();
             for edge in [validity.not_before.timestamp(), validity.not_after.timestamp() + 1] {
                 if edge > seconds {
-                    good.end = good.end.min(edge);
+                    valid_during.end = valid_during.end.min(edge);
                 } else {
-                    good.start = good.start.max(edge);
+                    valid_during.start = valid_during.start.max(edge);
                 }
             }
-            let is_fit = check(&root, purpose, now).is_ok() && certificate::can_issue(&root);
-            if is_fit {
-                let is_short = certificate::signs_leaves_alone(&root);
-                let store = if is_short { &mut short } else { &mut store };
-                // One that webpki cannot read vouches only for its own leaves.
+            let is_usable = check(&root, purpose, now).is_ok() && certificate::can_issue(&root);
+            if is_usable {
+                let is_leaf_only = certificate::signs_only_leaves(&root);
+                let store = if is_leaf_only { &mut leaf_only } else { &mut store };
+                // A CA that webpki cannot parse is trusted only for the leaves that it signed.
                 drop(store.add(der.clone()));
             }
         }
         let anchors = Anchors::new(store, purpose, &algorithms);
-        let short = Anchors::new(short, purpose, &algorithms);
-        Self { bundle, anchors, short, algorithms, purpose, good }
+        let leaf_only = Anchors::new(leaf_only, purpose, &algorithms);
+        Self { bundle, anchors, leaf_only, algorithms, purpose, valid_during }
     }
 
-    /// Whether other authorities may be valid by now.
-    pub(super) fn is_over(&self, now: UnixTime) -> bool {
-        !self.good.contains(&seconds(now))
+    /// Whether the set of valid CAs may have changed since this store was built.
+    pub(super) fn is_stale(&self, now: UnixTime) -> bool {
+        !self.valid_during.contains(&seconds(now))
     }
 
-    /// The names of all authorities, for a client that has several certificates.
+    /// The subject names of all CAs, which help a client to choose among its certificates.
     pub(super) fn subjects(&self) -> Vec<DistinguishedName> {
         self.bundle.iter().map(|root| root.subject.clone().into()).collect()
     }
@@ -155,23 +156,24 @@ impl Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        // webpki reads no more of a leaf than it needs.
+        // Parse the whole leaf here, because webpki reads only the parts that it needs.
         let parsed = certificate::parse(leaf)
             .filter(certificate::is_readable)
             .ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
-        let near = self.vouched(leaf, &parsed, now);
-        match near {
+        let direct = self.verify_direct(leaf, &parsed, now);
+        match direct {
             Some(Ok(())) => Ok(()),
             Some(Err(error)) if intermediates.is_empty() => Err(error),
-            near => {
-                let far = self.verify_far(leaf, intermediates, now);
-                far.map_err(|error| near.and_then(Result::err).unwrap_or(error))
+            direct => {
+                let chain = self.verify_chain(leaf, intermediates, now);
+                chain.map_err(|error| direct.and_then(Result::err).unwrap_or(error))
             }
         }
     }
 
-    /// The result by the bundle itself; none when it has no authority for this certificate.
-    fn vouched(
+    /// Verifies a leaf that is in the bundle or was signed directly by a CA in the bundle. Returns
+    /// `None` for any other leaf.
+    fn verify_direct(
         &self,
         leaf: &CertificateDer<'_>,
         parsed: &X509Certificate<'_>,
@@ -180,10 +182,10 @@ impl Trust {
         if self.bundle.iter().any(|root| root.der == *leaf) {
             return Some(check(parsed, self.purpose, now));
         }
-        let mut judgement = None;
+        let mut outcome = None;
         let issuer = parsed.issuer().as_raw();
-        let namesakes = self.bundle.iter().filter(|root| root.subject == issuer);
-        for root in namesakes.filter_map(|root| certificate::parse(&root.der)) {
+        let same_name = self.bundle.iter().filter(|root| root.subject == issuer);
+        for root in same_name.filter_map(|root| certificate::parse(&root.der)) {
             let is_issuer = certificate::can_issue(&root)
                 && !certificate::is_constrained(&root)
                 && is_signed(leaf, parsed, &root, self.algorithms.signatures().all);
@@ -195,27 +197,23 @@ impl Trust {
             if checked.is_ok() {
                 return Some(checked);
             }
-            judgement = Some(checked);
+            outcome = Some(checked);
         }
-        judgement
+        outcome
     }
 
-    /// By way of other certificates, or under an authority with constraints on names.
-    fn verify_far(
+    /// Verifies a leaf with webpki, which handles intermediate CAs and name constraints.
+    fn verify_chain(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
         let kind = (self.purpose, &self.algorithms);
-        let error = match self.anchors.verify(leaf, intermediates, kind, now) {
-            Ok(()) => return Ok(()),
-            Err(error) => error,
-        };
-        let short = self.short.verify(leaf, &[], kind, now);
-        short.map_err(|short| match short {
+        let Err(error) = self.anchors.verify(leaf, intermediates, kind, now) else { return Ok(()) };
+        self.leaf_only.verify(leaf, &[], kind, now).map_err(|other| match other {
             Error::InvalidCertificate(CertificateError::UnknownIssuer) => error,
-            short => short,
+            other => other,
         })
     }
 }
@@ -230,7 +228,7 @@ fn seconds(now: UnixTime) -> i64 {
     i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
 }
 
-/// Fails unless the certificate is in its time, for this purpose, and completely understood.
+/// Checks the certificate's extensions, validity period and purpose.
 fn check(certificate: &X509Certificate<'_>, purpose: Purpose, now: UnixTime) -> Result<(), Error> {
     let validity = certificate.validity();
     let (not_before, not_after) = (validity.not_before.timestamp(), validity.not_after.timestamp());
@@ -240,7 +238,7 @@ fn check(certificate: &X509Certificate<'_>, purpose: Purpose, now: UnixTime) -> 
     };
     let error = if !certificate::is_readable(certificate) {
         CertificateError::BadEncoding
-    } else if certificate::is_beyond_us(certificate) {
+    } else if certificate::has_unknown_critical_extension(certificate) {
         CertificateError::UnhandledCriticalExtension
     } else if seconds(now) < not_before {
         CertificateError::NotValidYetContext { time: now, not_before: moment(not_before) }

@@ -16,7 +16,7 @@ use super::names::Algorithms;
 use super::refused::{of_client, of_server, refusal};
 use super::trust::{self, Trust};
 
-/// The names of which a certificate must have one.
+/// The allow lists for a certificate's common name and host names.
 #[derive(Debug, Clone)]
 pub(super) struct Allowed {
     common_names: Vec<String>,
@@ -105,7 +105,7 @@ impl ClientCertVerifier for Clients {
 /// Verifies servers.
 #[derive(Debug)]
 pub(super) struct Servers {
-    /// Any server is accepted when there is none.
+    /// The trusted CAs. If `None`, every server is accepted.
     pub(super) trust: Option<Arc<Trust>>,
     pub(super) allowed: Allowed,
     pub(super) algorithms: Algorithms,
@@ -156,8 +156,8 @@ impl ServerCertVerifier for Servers {
     }
 }
 
-/// Whether the other end has the key of the certificate. rustls's own functions read the complete
-/// certificate for it, and know no version 1.
+/// Checks that the remote end owns the certificate's private key. The functions of rustls cannot be
+/// used, because they reject X.509 version 1.
 fn verify_signature(
     algorithms: &Algorithms,
     message: &[u8],
@@ -174,7 +174,7 @@ fn verify_signature(
     }
     let mapped = signatures.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
     let Some((_, candidates)) = mapped else { return Err(unoffered) };
-    // A scheme of TLS 1.3 stands for one algorithm, its first; before, for several.
+    // In TLS 1.3 a scheme means only its first algorithm; in TLS 1.2 it may mean several.
     let count = if is_tls13 { 1 } else { candidates.len() };
     let is_signed = candidates
         .iter()
@@ -186,7 +186,7 @@ fn verify_signature(
     }
 }
 
-/// RSA without PSS signs no handshake of TLS 1.3.
+/// Whether TLS 1.3 allows this signature scheme. It forbids RSA without PSS.
 fn is_of_tls13(scheme: SignatureScheme) -> bool {
     use SignatureScheme as S;
     matches!(

@@ -1,4 +1,4 @@
-//! Files: those that are broken, that change, and that a member makes itself.
+//! Tests invalid, changing and self-generated TLS files.
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
@@ -68,7 +68,7 @@ async fn files_that_are_replaced_hold_for_the_next_connection() {
     let client = pki.client(&pki.settings("good"));
     assert!(handshake(&server, &client, "127.0.0.1").await.is_served());
 
-    // Another authority, then certificates of it.
+    // Replace the CA, and then the certificate with one that the new CA signed.
     let other = authority("other");
     let before = pki.root.pem();
     pki.write("ca.pem", other.pem());
@@ -76,13 +76,13 @@ async fn files_that_are_replaced_hold_for_the_next_connection() {
     pki.issue_by("good", leaf(), &other);
     assert!(handshake(&server, &client, "127.0.0.1").await.is_served());
 
-    // A bundle that cannot be read changes nothing, and is reported once.
+    // An unreadable CA file changes nothing, and is reported once.
     pki.write("ca.pem", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
     assert!(handshake(&server, &client, "127.0.0.1").await.is_served());
     assert!(handshake(&server, &client, "127.0.0.1").await.is_served());
-    let msg = "failed to reload trusted CA file; going on with the former one";
+    let msg = "failed to reload trusted CA file; keeping the previous certificates";
     assert_eq!(pki.reported(), [msg, msg], "the server's, the client's");
-    // Nor does an empty one.
+    // An empty CA file changes nothing either.
     pki.write("ca.pem", "");
     assert!(handshake(&server, &client, "127.0.0.1").await.is_served());
     assert!(handshake(&server, &client, "127.0.0.1").await.is_served());
@@ -91,7 +91,7 @@ async fn files_that_are_replaced_hold_for_the_next_connection() {
     assert!(!handshake(&server, &client, "127.0.0.1").await.is_served());
     pki.write("ca.pem", other.pem());
 
-    // A certificate without its key refuses all, until the key is back.
+    // A mismatched key rejects all connections until the right key is restored.
     let original = std::fs::read(pki.path("good-key.pem")).expect("a key");
     pki.write("good-key.pem", key().serialize_pem());
     for _ in 0..2 {
@@ -113,13 +113,13 @@ async fn a_file_that_is_overwritten_in_place_is_seen() {
     let pki = Pki::new();
     let server = pki.server(&pki.settings("good")).expect("settings");
     let client = pki.client(&pki.settings("good"));
-    // Not recognisable by its length.
+    // Pad both files, so that the size does not reveal the change.
     let padded = |pem: String| format!("{pem:\n<1000}");
     let (ours, other) = (padded(pki.root.pem()), padded(authority("other").pem()));
     let moment = std::time::SystemTime::now();
     for (contents, is_served) in [(&ours, true), (&other, false), (&ours, true)] {
         std::fs::write(pki.path("ca.pem"), contents).expect("written");
-        // Nor by its time: clocks of file systems tick slowly.
+        // Keep the mtime equal too, as a coarse file system clock would.
         let file = std::fs::File::options().append(true).open(pki.path("ca.pem"));
         file.expect("a file").set_modified(moment).expect("a time");
         assert_eq!(handshake(&server, &client, "127.0.0.1").await.is_served(), is_served);
@@ -209,7 +209,7 @@ async fn a_member_makes_its_certificate_once_and_diallers_believe_it() {
     assert_eq!(std::fs::read(&settings.cert_file).expect("a certificate"), pem);
     let expected = ["automatically generate certificates", "created cert file", "created key file"];
     assert_eq!(pki.reported(), expected);
-    // A key that others could read is not written over, but replaced.
+    // A world-readable key is replaced by a new file instead of being overwritten.
     std::fs::remove_file(&settings.cert_file).expect("removed");
     let open = std::fs::Permissions::from_mode(0o644);
     std::fs::set_permissions(&settings.key_file, open).expect("set");
@@ -238,7 +238,7 @@ async fn authorities_are_demanded_under_any_name_and_a_key_without_a_password() 
         pki.write(name, contents);
         let refused = pki.server(&trusting(name)).expect_err("no authority");
         let path = pki.path(name);
-        assert_eq!(refused.to_string(), format!("{path}: there is no certificate in it"));
+        assert_eq!(refused.to_string(), format!("{path}: the file contains no certificate"));
     }
     pki.write("trusted", pki.root.pem().replace(" CERTIFICATE", " TRUSTED CERTIFICATE"));
     let server = pki.server(&trusting("trusted")).expect("it is a certificate");

@@ -1,4 +1,4 @@
-//! Certificates of all kinds, and handshakes between two ends.
+//! Test helpers that issue certificates and run handshakes.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
@@ -41,7 +41,7 @@ pub(super) fn key() -> KeyPair {
     KeyPair::generate().expect("a key")
 }
 
-/// A certificate for both sides, for 127.0.0.1 and m.example, by the name of etcd.
+/// A client and server certificate for 127.0.0.1 and m.example, with the common name "etcd".
 pub(super) fn leaf() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "etcd");
@@ -67,7 +67,7 @@ impl Pki {
         PathBuf::from(self.directory.path()).join(name).display().to_string()
     }
 
-    /// Replaces a file as careful tools do: another one takes its name.
+    /// Replaces a file atomically by renaming a new file over it.
     pub(super) fn write(&self, name: &str, contents: impl AsRef<[u8]>) {
         let (new, path) = (self.path("new"), self.path(name));
         fs::write(&new, contents).expect("written");
@@ -104,7 +104,7 @@ impl Pki {
         list.signed_by(&self.root).expect("a list")
     }
 
-    /// Settings with the certificate NAME and our authority.
+    /// Settings that present the certificate `name` and trust the test CA.
     pub(super) fn settings(&self, name: &str) -> Settings {
         Settings {
             cert_file: self.path(&format!("{name}.pem")),
@@ -131,7 +131,7 @@ impl Pki {
         Client::new(settings, &any(), &[], &self.report()).expect("settings for a client")
     }
 
-    /// The handshake of a client with the certificate NAME at a server with the good one.
+    /// Connects a client with the certificate `name` to a server with a valid certificate.
     pub(super) async fn connect(&self, name: &str) -> Outcome {
         let server = self.server(&self.settings("good")).expect("settings for a server");
         handshake(&server, &self.client(&self.settings(name)), "127.0.0.1").await
@@ -172,7 +172,7 @@ pub(super) async fn handshake(server: &Server, client: &Client, host: &str) -> O
     handshake_from(server, client, host, [127, 0, 0, 1].into()).await
 }
 
-/// A client that seems to connect from `address` dials `host`.
+/// Runs a handshake in which the client appears to connect from `address` and dials `host`.
 pub(super) async fn handshake_from(
     server: &Server,
     client: &Client,

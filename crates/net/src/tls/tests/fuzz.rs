@@ -1,5 +1,5 @@
-//! Certificates and lists of revocations, almost right. How to run these for longer, and a failure
-//! again: see the crate `fuzz`.
+//! Fuzzes the parsers with almost valid certificates and revocation lists. The `fuzz` crate
+//! explains how to run longer and how to reproduce a failure.
 
 use fuzz::{Verdict, fuzz, mutate};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -28,7 +28,7 @@ fn nothing_but_the_certificate_that_was_signed_is_believed() {
         certificate::covers(&leaf, "m.example");
         let others = [root.der().clone(), leaf.clone()];
         let verdict = Verdict::of(&trust.verify(&leaf, &others, now));
-        // Only the signed part must be the same: what is around it may be encoded in other ways.
+        // Only the signed part must be unchanged; the envelope has several valid encodings.
         let is_same = contents(&der) == contents(&signed);
         assert!(verdict == Verdict::Refused || is_same, "{der:02x?}");
         Ok(verdict)

@@ -1,4 +1,4 @@
-//! Handshakes: what is negotiated, what is proved, and those that stall.
+//! Tests negotiation, proof of key ownership, and stalled handshakes.
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -44,7 +44,7 @@ async fn a_client_shows_its_certificate_each_time_whatever_it_remembers() {
             let connect = async {
                 let name = "m.example".try_into().expect("a name");
                 let mut stream = connector.connect(name, far).await.expect("a handshake");
-                // A session ticket would come with it.
+                // Read a byte, so that any session ticket is received too.
                 stream.read_u8().await.expect("read");
                 stream.get_ref().1.handshake_kind()
             };
@@ -121,10 +121,10 @@ async fn versions_and_ciphers_bound_what_is_spoken() {
         (speak(&[aes], None, old), speak(&[aes], None, old), None),
         (speak(&[chacha], None, old), speak(&[aes, chacha], None, old), None),
         (speak(&[aes], None, old), speak(&[chacha], None, old), Some(none)),
-        // Suites of 1.3 are not chosen.
+        // The cipher list does not restrict TLS 1.3.
         (speak(&[aes], None, None), speak(&[chacha], None, None), None),
         (speak(&[rsa_only], None, None), speak(&[], None, None), None),
-        // Nothing of 1.2 is left.
+        // No supported TLS 1.2 suite remains, so TLS 1.3 is used.
         (speak(&["TLS_RSA_WITH_AES_128_CBC_SHA"], None, None), speak(&[], None, None), None),
     ] {
         let (here, there) = (here.expect("algorithms"), there.expect("algorithms"));
@@ -237,7 +237,7 @@ async fn a_displaced_handshake_does_not_continue() {
             }
         }
         drop(far);
-        // Until the first one is woken to continue.
+        // Give the runtime time to wake the first handshake.
         tokio::time::sleep(Duration::from_millis(1)).await;
         let refused = first.await.expect_err("refused");
         assert_eq!(refused.text, "too many handshakes are under way");
