@@ -1,13 +1,12 @@
-//! The queue of future events: by time, and in the order in which they were planned where times are
-//! equal.
+//! The queue of future events, ordered by time and then by the order of scheduling.
 //!
-//! *Absent.* Cancelling events: their receiver ignores those that are void.
+//! *Absent.* Cancellation. The receiver of an event ignores it if it is obsolete.
 
 use std::collections::BTreeMap;
 
 use base::Moment;
 
-/// Events to come.
+/// The scheduled events.
 #[derive(Debug)]
 pub(crate) struct Agenda<E> {
     events: BTreeMap<(Moment, u64), E>,
@@ -21,13 +20,13 @@ impl<E> Default for Agenda<E> {
 }
 
 impl<E> Agenda<E> {
-    /// Plans an event.
+    /// Schedules `event` for the time `at`.
     pub(crate) fn plan(&mut self, at: Moment, event: E) {
         self.planned += 1;
         self.events.insert((at, self.planned), event);
     }
 
-    /// The next event and its moment.
+    /// Removes and returns the next event and its time.
     pub(crate) fn next(&mut self) -> Option<(Moment, E)> {
         self.events.pop_first().map(|((at, _), event)| (at, event))
     }

@@ -12,12 +12,12 @@ use std::time::Duration;
 use base::{Clock, Moment};
 use parking_lot::Mutex;
 
-/// What the wall clock showed when the run began, in milliseconds since 1970.
+/// The wall clock at the start of a run, in milliseconds since 1970.
 const BEGINNING_UNIX_MS: u64 = 1_700_000_000_000;
 
 const MILLION: u128 = 1_000_000;
 
-/// The run's own time. Clones are the same time.
+/// The true time of a run. Clones share the same time.
 #[derive(Debug, Clone, Default)]
 pub struct Time(Arc<AtomicU64>);
 
@@ -27,18 +27,18 @@ impl Time {
         Moment::from_nanos(self.0.load(Ordering::Relaxed))
     }
 
-    /// Advances it to `at`; earlier moments are ignored.
+    /// Advances the time to `at`. An earlier time is ignored.
     pub fn advance_to(&self, at: Moment) {
         self.0.fetch_max(at.as_nanos(), Ordering::Relaxed);
     }
 }
 
-/// A linear piece of a clock: at `from` of the run's time it showed `shown`.
+/// A linear segment of a clock, which showed `shown` at the true time `from`.
 #[derive(Debug, Clone, Copy)]
 struct Piece {
     from: u64,
     shown: u64,
-    /// How many parts per million it is fast (or slow).
+    /// How many parts per million the clock runs fast; negative if it runs slow.
     drift_ppm: i64,
 }
 
@@ -68,7 +68,7 @@ impl Skewed {
         Self { time: time.clone(), piece: Mutex::new(piece) }
     }
 
-    /// Moves it ahead, as when a machine was suspended.
+    /// Moves the clock ahead, as after the machine was suspended.
     pub fn jump(&self, ahead: Duration) {
         let mut piece = self.piece.lock();
         let now = self.time.now().as_nanos();
@@ -76,7 +76,7 @@ impl Skewed {
         *piece = Piece { from: now, shown, ..*piece };
     }
 
-    /// At which moment of the run's time this clock shows `local`; now, when that has passed.
+    /// Returns the true time at which this clock shows `local`, or now if that has passed.
     pub fn when(&self, local: Moment) -> Moment {
         let piece = *self.piece.lock();
         let passed = u128::from(local.as_nanos().saturating_sub(piece.shown));

@@ -1,4 +1,4 @@
-//! What a run has covered: one without faults proves little.
+//! Counts the faults and situations that a run has exercised. A run without faults proves little.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,10 +12,10 @@ macro_rules! marks {
         }
 
         impl Mark {
-            /// All of them.
+            /// All marks.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
-            /// Its text in reports.
+            /// The mark's label in reports.
             pub const fn text(self) -> &'static str {
                 match self {
                     $(Self::$name => $text,)+
@@ -30,26 +30,26 @@ marks! {
     Started => "members started",
     /// A process was killed between two operations of its disk.
     Killed => "processes killed",
-    /// The power went.
-    PowerLost => "powers lost",
-    /// The power of all members went at once.
-    Blackout => "powers of whole clusters lost",
-    /// While a member was opening its files.
+    /// A member lost power.
+    PowerLost => "power losses",
+    /// All members lost power at once.
+    Blackout => "power losses of the whole cluster",
+    /// A member crashed while opening its files.
     CrashWhileStarting => "crashes while starting",
-    /// While a snapshot was coming in.
-    CrashWhileReceiving => "crashes while a snapshot comes in",
+    /// A member crashed while receiving a snapshot.
+    CrashWhileReceiving => "crashes while receiving a snapshot",
     /// A member stopped as requested.
     StoppedGracefully => "graceful stops",
-    /// A member ended because its disk failed.
-    StoppedByDisk => "stops for a failed disk",
+    /// A member exited because its disk failed.
+    StoppedByDisk => "exits after a disk failure",
     /// A process was suspended.
     Paused => "processes suspended",
-    /// A disk did not answer.
+    /// A disk stalled.
     DiskStalled => "disks stalled",
-    /// A leader gave leadership away because its disk did not answer.
-    HandedOver => "leaderships given away by a stalled disk",
+    /// A leader transferred leadership because its disk stalled.
+    HandedOver => "leadership transfers after a disk stall",
     /// A leader gave leadership to a better placed member.
-    Relocated => "leaderships given to better placed members",
+    Relocated => "leadership transfers to better placed members",
     /// A disk was full.
     DiskFull => "disks full",
     /// A sync failed.
@@ -64,99 +64,99 @@ marks! {
     DamageRefused => "damaged logs refused",
     /// A clock jumped.
     ClockJumped => "clocks jumped",
-    /// Applying was slow.
-    SlowApply => "slow appliers",
+    /// A member applied entries slowly for a while.
+    SlowApply => "periods of slow applying",
     /// A message was lost.
     MessageLost => "messages lost",
-    /// A message came twice.
+    /// A message was delivered twice.
     MessageRepeated => "messages repeated",
-    /// A message was overtaken.
-    MessageReordered => "messages overtaken",
+    /// A message was overtaken by later messages.
+    MessageReordered => "messages reordered",
     /// A connection broke.
     ConnectionBroken => "connections broken",
     /// A member was cut off.
     CutBothWays => "members cut off",
     /// A member was cut off in one direction.
     CutOneWay => "members cut off one way",
-    /// Some links were cut.
+    /// Some links of a member were cut.
     CutPartly => "members cut off in part",
-    /// A leader was cut off while it handed leadership over.
-    LeaderDeserted => "leaders cut off while they hand over",
-    /// Links were mended.
-    Mended => "networks mended",
+    /// A leader was isolated during a leadership transfer.
+    LeaderIsolatedDuringTransfer => "leaders cut off during a transfer",
+    /// All cut links were restored.
+    Mended => "network repairs",
     /// A leader was elected.
     LeaderChanged => "leader changes",
-    /// Leadership was to be moved.
+    /// A leadership transfer was requested.
     TransferAsked => "transfers of leadership",
-    /// A snapshot left.
+    /// A snapshot was sent.
     SnapshotSent => "snapshots sent",
     /// A snapshot was installed.
     SnapshotInstalled => "snapshots installed",
-    /// A change of the members was asked for.
-    ChangeAsked => "changes of members asked for",
-    /// A change was refused by the strict checks.
-    ChangeForbidden => "changes of members forbidden",
-    /// A change was refused by the state.
-    ChangeRefused => "changes of members refused",
-    /// A change is in force.
-    Changed => "changes of members",
-    /// A member was removed, and ended.
+    /// A membership change was requested.
+    ChangeAsked => "membership changes requested",
+    /// A membership change was rejected by the strict reconfiguration check.
+    ChangeForbidden => "membership changes rejected as unsafe",
+    /// A membership change was rejected when it was applied.
+    ChangeRefused => "membership changes rejected when applied",
+    /// A membership change took effect.
+    Changed => "membership changes",
+    /// A member was removed and exited.
     Removed => "members removed",
-    /// A compaction.
+    /// A compaction succeeded.
     Compacted => "compactions",
     /// A watcher was canceled by a compaction.
-    WatchCompacted => "watchers overtaken by a compaction",
-    /// A compaction while a watcher was catching up.
-    CompactedUnderWatch => "compactions while somebody watches",
-    /// A watcher went on where another stream ended.
+    WatchCompacted => "watchers canceled by a compaction",
+    /// A compaction succeeded while a watch stream was open.
+    CompactedUnderWatch => "compactions with an open watch",
+    /// A watcher resumed where its previous stream ended.
     WatchResumed => "watches resumed",
-    /// A watcher received its progress.
-    WatchProgress => "watchers told of their progress",
+    /// A watcher received a progress notification.
+    WatchProgress => "watch progress notifications",
     /// A lease expired.
     LeaseExpired => "leases expired",
     /// A lease was renewed.
     LeaseRenewed => "leases renewed",
     /// A linearizable read was answered.
     ReadAnswered => "linearizable reads",
-    /// One that needed no round because there is one member only.
-    ReadAlone => "reads of one alone",
-    /// A request had no effect because of who asked.
-    Barred => "requests refused for who asked",
+    /// A linearizable read needed no quorum round, because the cluster has one member.
+    ReadAlone => "reads in a single-member cluster",
+    /// A request was rejected by auth when it was applied.
+    DeniedByAuth => "requests rejected by auth",
     /// A serializable read was answered.
     ReadSerializable => "serializable reads",
     /// A call was acknowledged.
     Acknowledged => "calls acknowledged",
     /// The outcome of a call is unknown.
-    Unknown => "calls of unknown fate",
+    Unknown => "calls with an unknown outcome",
     /// A call was refused.
     Refused => "calls refused",
     /// A majority made progress without the others.
-    MajorityAlone => "majorities that went on alone",
+    MajorityAlone => "majorities that progressed without the minority",
 }
 
-/// How often what was seen.
+/// How often each mark occurred.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Coverage(BTreeMap<Mark, u64>);
 
 impl Coverage {
-    /// Counts one.
+    /// Counts one occurrence of `mark`.
     pub fn add(&mut self, mark: Mark) {
         *self.0.entry(mark).or_default() += 1;
     }
 
-    /// Counts one if it is so.
-    pub fn add_if(&mut self, is_so: bool, mark: Mark) {
-        if is_so {
+    /// Counts one occurrence of `mark` if the condition holds.
+    pub fn add_if(&mut self, condition: bool, mark: Mark) {
+        if condition {
             self.add(mark);
         }
     }
 
-    /// How often.
+    /// The number of occurrences of `mark`.
     pub fn count(&self, mark: Mark) -> u64 {
         self.0.get(&mark).copied().unwrap_or(0)
     }
 
-    /// Adds what another run has seen.
+    /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Self) {
         for (mark, count) in &other.0 {
             *self.0.entry(*mark).or_default() += count;

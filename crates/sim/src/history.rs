@@ -1,8 +1,8 @@
-//! The history of a run: as clients saw it, and as an observer of all members' logs did.
+//! The history of a run, as seen by the clients and by an observer of all members' logs.
 //!
-//! *Invariants.* 1. Clients' parts have nothing that a real client could not know, but for the
-//! request's id, by which the observer finds it in the log. 2. Moments are those of the
-//! simulation's own clock, not of a member's.
+//! *Invariants.* 1. The clients' records contain only what a real client could know, plus the
+//! request ID that links a call to the log. 2. All times are true simulation times, not those of a
+//! member's clock.
 //!
 //! *Absent.* Any check: see `checkers`.
 
@@ -24,19 +24,19 @@ pub struct ClientId(pub u32);
 /// A call of a client.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Call {
-    /// A range, linearizable or (by its own field) serializable.
+    /// A range request, either linearizable or serializable.
     Range(RangeRequest),
-    /// A put.
+    /// A put request.
     Put(PutRequest),
-    /// A delete.
+    /// A delete request.
     DeleteRange(DeleteRangeRequest),
     /// A transaction; one that only reads does not go through the log.
     Txn(TxnRequest),
-    /// A compaction.
+    /// A compaction request.
     Compact(CompactionRequest),
-    /// A lease.
+    /// A lease grant.
     LeaseGrant(LeaseGrantRequest),
-    /// The end of a lease.
+    /// A lease revocation.
     LeaseRevoke(LeaseRevokeRequest),
 }
 
@@ -59,76 +59,76 @@ impl From<Call> for InternalRaftRequest {
 /// The outcome of a call for its client.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
-    /// It was answered. Of headers, only the revision is filled in.
+    /// The call succeeded. Only the revision is set in the response headers.
     Answered(Response),
-    /// The state refused it: it was applied without an effect.
+    /// The call was applied and failed, without an effect.
     Failed(ApplyError),
-    /// The answer proves that the call has no effect, now and in the future.
+    /// The response proves that the call has no effect, now or later.
     Refused,
     /// There was no answer, or the client gave up: the call may have an effect, even later.
     Unknown,
 }
 
-/// One call of one client. A client has one call under way at a time.
+/// One call of one client. A client has one call in flight at a time.
 #[derive(Debug, Clone)]
 pub struct Operation {
-    /// The client.
+    /// The client that sent the call.
     pub client: ClientId,
-    /// The member.
+    /// The member that received the call.
     pub member: MemberId,
-    /// When it was sent.
+    /// When the call was sent.
     pub invoked: Moment,
-    /// When the client knew its outcome, or gave up.
+    /// When the client learned the outcome or gave up.
     pub returned: Moment,
     /// The request.
     pub call: Call,
-    /// The outcome.
+    /// The outcome that the client saw.
     pub outcome: Outcome,
-    /// The id of its entry in the log. `None` for what does not go through the log.
+    /// The request ID in the log; `None` if the call does not go through the log.
     pub request: Option<RequestId>,
 }
 
-/// One watcher on a stream of its own, from its creation until its stream or its member ended. A
-/// resumed watch is another stream.
+/// One watcher on its own stream, from its creation until the stream or the member ended. A resumed
+/// watch is a new stream.
 #[derive(Debug, Clone)]
 pub struct Stream {
-    /// The client.
+    /// The watching client.
     pub client: ClientId,
-    /// The member.
+    /// The member that served the stream.
     pub member: MemberId,
-    /// The request.
+    /// The request that created the watcher.
     pub create: WatchCreateRequest,
-    /// Whether it resumes the stream before it of the same client: then its start is that one's
-    /// last revision and one more, and the two must fit without a gap.
+    /// Whether this stream resumes the same client's previous stream. If so, it starts one revision
+    /// after that stream's last, and there must be no gap between them.
     pub resumes: bool,
-    /// The responses, and when they came; fragments one by one.
+    /// The responses with their arrival times. Each fragment is a separate response.
     pub responses: Vec<(Moment, WatchResponse)>,
-    /// Up to which revision everything must have come: the stream was alive at the end of a run,
-    /// after a time in which nothing failed.
+    /// The revision up to which all events must have arrived. It is set if the stream was open at
+    /// the end of a run, after a period without faults.
     pub complete_to: Option<Revision>,
 }
 
 /// One answered keepalive.
 #[derive(Debug, Clone, Copy)]
 pub struct KeepAlive {
-    /// The client.
+    /// The client that sent the keepalive.
     pub client: ClientId,
     /// The member whose lessor answered.
     pub answered_by: MemberId,
-    /// The lease.
+    /// The lease that was renewed.
     pub lease: LeaseId,
-    /// When it was sent.
+    /// When the keepalive was sent.
     pub invoked: Moment,
-    /// When the answer was there.
+    /// When the response arrived.
     pub returned: Moment,
-    /// Seconds; 0 when there is no such lease.
+    /// The TTL in the response, in seconds; 0 if the lease was not found.
     pub ttl: i64,
-    /// The feature gate `FastLeaseKeepAlive` is on: the answering member need not have applied
-    /// everything that is committed.
+    /// Whether the feature gate `FastLeaseKeepAlive` is on. If so, the responding member need not
+    /// have applied all committed entries.
     pub is_fast: bool,
 }
 
-/// The observer's part.
+/// The replicated log, as recorded by the observer of all members.
 #[derive(Debug, Clone, Default)]
 pub struct Log {
     /// Every entry that any member has applied: all apply the same.
@@ -142,9 +142,9 @@ pub struct Log {
 /// The bounds of the members' clock errors.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ClockBounds {
-    /// Parts in a million by which a second of a member may be shorter or longer.
+    /// The maximum drift of a member's clock, in parts per million.
     pub drift_ppm: u64,
-    /// The sum of all jumps ahead, of all members.
+    /// The sum of all forward jumps of all members' clocks.
     pub jumps: Duration,
 }
 
@@ -157,7 +157,7 @@ pub struct History {
     pub streams: Vec<Stream>,
     /// Keepalives, in the order of their answers.
     pub keep_alives: Vec<KeepAlive>,
-    /// The observer's part.
+    /// The replicated log and the outcomes of its requests.
     pub log: Log,
     /// The bounds of clock errors.
     pub clocks: ClockBounds,

@@ -1,4 +1,4 @@
-//! Runs complete clusters in one thread from one seed, and checks everything.
+//! A deterministic simulator: runs whole clusters in one thread from a seed, and checks them.
 //!
 //! ```text
 //!  seed ─► Plan ─► World ─► members (node, workers, store, storage on sim_disk disks)
@@ -10,8 +10,8 @@
 //! *Invariants.* 1. The same seed gives the same run, event for event. 2. Members run the code that
 //! the server runs; only its caller and the timing differ.
 //!
-//! *Absent.* Sockets, threads, the wall clock (but for the runner, which stops in time), gRPC and
-//! HTTP: `compat/` has those.
+//! *Absent.* Sockets, threads, gRPC and HTTP, which `compat/` tests. The wall clock, except for the
+//! runner's time limit.
 
 mod agenda;
 pub mod checkers;

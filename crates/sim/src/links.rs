@@ -1,13 +1,13 @@
-//! Connections between members: the peer codec's own streams, cut into pieces on their way.
+//! Simulated connections between members. They use the real peer codec, and split its bytes.
 //!
 //! ```text
 //!  message ─► (lost, repeated, held back) ─► AppEncoder / MessageEncoder ─► bytes
 //!  bytes ─► (delayed; a broken connection loses what is under way) ─► decoder ─► message
 //! ```
 //!
-//! *Invariants.* 1. The bytes of one stream of one connection arrive in order, or the connection is
-//! broken: as with TCP. Only complete messages are lost, repeated or overtaken, before they are
-//! encoded; a message on the pipeline may be overtaken. 2. After a break both ends start again.
+//! *Invariants.* 1. As with TCP, the bytes of a stream arrive in order unless the connection
+//! breaks. Only whole messages are lost, repeated or reordered, before they are encoded; a
+//! reordered message travels on the pipeline. 2. After a break, both ends start afresh.
 //!
 //! *Absent.* The HTTP around the streams, and probing: `peer`'s own tests.
 
@@ -19,20 +19,20 @@ use peer::codec::{AppDecoder, AppEncoder, MessageDecoder, MessageEncoder};
 use prost::Message as _;
 use proto::raftpb::{Message, MessageType};
 
-/// One of the two streams of a connection.
+/// The channel that carries a message between two members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Channel {
-    /// Appends.
+    /// The stream for append messages.
     App,
-    /// Everything.
+    /// The stream for all other messages.
     Message,
-    /// A message alone: the pipeline of rafthttp.
+    /// A separate request for a single message, like rafthttp's pipeline.
     Post,
 }
 
 /// One direction between two members.
 struct Link {
-    /// The number of the connection: what was sent on one before is lost.
+    /// The connection's sequence number. Packets of an earlier connection are dropped.
     connection: u64,
     app_encoder: AppEncoder,
     app_decoder: AppDecoder,
@@ -53,16 +53,16 @@ impl Link {
     }
 }
 
-/// Bytes on their way.
+/// Encoded bytes in transit.
 #[derive(Debug, Clone)]
 pub(crate) struct Packet {
-    /// Which stream.
+    /// The channel that carries the packet.
     pub(crate) channel: Channel,
     connection: u64,
     bytes: BytesMut,
 }
 
-/// All connections.
+/// The connections between all members.
 #[derive(Default)]
 pub(crate) struct Links {
     links: BTreeMap<(MemberId, MemberId), Link>,
@@ -78,7 +78,7 @@ impl Links {
         })
     }
 
-    /// Encodes a message. It arrives at `earliest`, or with what was sent before on its stream.
+    /// Encodes a message. It arrives at `earliest`, but not before earlier messages of its stream.
     pub(crate) fn send(
         &mut self,
         from: MemberId,
@@ -103,7 +103,7 @@ impl Links {
         (*last, Packet { channel, connection: link.connection, bytes })
     }
 
-    /// Encodes a message that goes by itself: it may overtake, and be overtaken.
+    /// Encodes a message for the pipeline, where it may be reordered with other messages.
     pub(crate) fn send_apart(
         &mut self,
         from: MemberId,
@@ -117,10 +117,10 @@ impl Links {
         (arrives, Packet { channel: Channel::Post, connection, bytes })
     }
 
-    /// Decodes what has arrived, in pieces. Nothing when the connection was broken meanwhile.
+    /// Decodes a packet, split at a random point. Returns nothing if the connection has broken.
     ///
     /// # Panics
-    /// When what a member sent cannot be decoded.
+    /// If the packet cannot be decoded.
     pub(crate) fn arrive(
         &mut self,
         from: MemberId,
@@ -136,7 +136,7 @@ impl Links {
         if packet.channel == Channel::Post {
             let decoded = peer::codec::decode(packet.bytes.clone().freeze());
             let message = decoded
-                .unwrap_or_else(|error| panic!("{from} sent {to} what cannot be read: {error}"));
+                .unwrap_or_else(|error| panic!("{from} sent {to} an invalid message: {error}"));
             messages.push(message);
             return messages;
         }
@@ -151,7 +151,7 @@ impl Links {
                 match decoded {
                     Ok(Some(message)) => messages.push(message),
                     Ok(None) => break,
-                    Err(error) => panic!("{from} sent {to} what cannot be read: {error}"),
+                    Err(error) => panic!("{from} sent {to} an invalid message: {error}"),
                 }
             }
         }

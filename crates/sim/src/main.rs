@@ -1,8 +1,7 @@
-//! The simulator's command.
+//! The simulator's command line.
 //!
-//! Exit codes: 0 when every run ended well, 2 for unknown arguments, 3 when a member crashed, 4
-//! when a property was violated, 5 when a healthy cluster made no progress, 6 when coverage was too
-//! low.
+//! Exit codes: 0 if every run passed, 2 for invalid arguments, 3 if a member crashed, 4 if a
+//! property was violated, 5 if a healthy cluster made no progress, 6 if coverage was too low.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
 
@@ -16,12 +15,12 @@ use sim::scenarios;
 use sim::tally::Tally;
 use sim::world::Failure;
 
-const USAGE: &str = "usage: sim SEED [--story]          one run; --story tells what happens in it
-       sim --seeds A..B [-j N]     those runs, N at a time
-       sim --for 60s [-j N]        runs from fresh seeds for a time
-       sim scenario NAME|ISSUE|all told runs instead of drawn ones
-       sim scenarios               their names
-       sim mutants [--sample]      deliberate bugs, to be found (built with --features mutants)";
+const USAGE: &str = "usage: sim SEED [--story]          run one seed; --story prints a trace
+       sim --seeds A..B [-j N]     run a range of seeds, N at a time
+       sim --for 60s [-j N]        run fresh seeds for the given time
+       sim scenario NAME|ISSUE|all run scripted scenarios
+       sim scenarios               list the scenarios
+       sim mutants [--sample]      check that deliberate bugs are found (needs --features mutants)";
 
 /// The command to run.
 enum Command {
@@ -41,7 +40,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    // A panic of a member is a result, and reported as one.
+    // Suppress the default panic output, because the report includes a member's panic.
     std::panic::set_hook(Box::new(|_| {}));
     match command {
         Command::One { seed, with_trace } => one(seed, with_trace),
@@ -62,7 +61,7 @@ fn parse(words: &[String]) -> Result<Command, String> {
     let (mut seed, mut range, mut within, mut with_trace) = (None, None, None, false);
     let (mut jobs, mut is_hunt, mut is_sample) = (1, false, false);
     while let Some(word) = words.next() {
-        let mut value = |what: &str| words.next().ok_or(format!("{word} wants {what}"));
+        let mut value = |what: &str| words.next().ok_or(format!("{word} needs {what}"));
         match word {
             "scenarios" => return Ok(Command::Scenarios),
             "scenario" => return Ok(Command::Scenario(value("a name")?.to_owned())),
@@ -85,7 +84,7 @@ fn parse(words: &[String]) -> Result<Command, String> {
     let (first, end) = match (range, within) {
         (Some(range), _) => range,
         (None, Some(_)) => (fresh_seed(), u64::MAX),
-        (None, None) => return Err("which seed?".to_owned()),
+        (None, None) => return Err("give a seed, --seeds or --for".to_owned()),
     };
     let seeds = Seeds { first, end, within, jobs, stops_at_failure: within.is_some() };
     Ok(Command::Many { seeds, demands_coverage: true })
@@ -111,7 +110,7 @@ fn seconds_of(word: &str) -> Result<Duration, String> {
     Ok(Duration::from_secs(number_of(number)? * unit))
 }
 
-/// The one draw that is not repeatable: it is printed.
+/// Derives a seed from the clock. It is printed, so that the runs can be repeated.
 fn fresh_seed() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(1, |since| since.as_secs() * 1_000_000)
@@ -154,7 +153,7 @@ fn many(seeds: Seeds, demands_coverage: bool) -> ExitCode {
     let Seeds { first, end, within, jobs, .. } = seeds;
     match within {
         None => println!("cargo run --release -p sim -- --seeds {first}..{end} -j {jobs}"),
-        Some(_) => println!("from seed {first} on; again, one: cargo run --release -p sim -- SEED"),
+        Some(_) => println!("first seed {first}; repeat with: cargo run --release -p sim -- SEED"),
     }
     let begun = Instant::now();
     let mut tally = Tally::default();
@@ -173,7 +172,7 @@ fn many(seeds: Seeds, demands_coverage: bool) -> ExitCode {
     }
     let missing = if demands_coverage { tally.missing() } else { Vec::new() };
     for line in &missing {
-        println!("too little was met: {line}");
+        println!("coverage is too low: {line}");
     }
     if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(6) }
 }
@@ -185,7 +184,7 @@ fn scenario(name: &str) -> ExitCode {
     };
     let chosen: Vec<_> = scenarios::all().filter(is_meant).collect();
     if chosen.is_empty() {
-        eprintln!("sim: there is no scenario {name:?}; `sim scenarios` tells all");
+        eprintln!("sim: unknown scenario {name:?}; `sim scenarios` lists them");
         return ExitCode::from(2);
     }
     let mut code = ExitCode::SUCCESS;
@@ -203,7 +202,7 @@ fn scenario(name: &str) -> ExitCode {
     code
 }
 
-/// Runs for each bug when only a sample is wanted. Half of the bugs must be found in as many.
+/// The number of runs per bug with `--sample`. It is enough to find about half of the bugs.
 #[cfg(feature = "mutants")]
 const SAMPLE_SEEDS: u64 = 20;
 
@@ -211,13 +210,21 @@ const SAMPLE_SEEDS: u64 = 20;
 fn mutants(is_sample: bool, jobs: usize) -> ExitCode {
     let seeds_max = if is_sample { SAMPLE_SEEDS } else { u64::MAX };
     let hunted = sim::mutants::hunt_all(seeds_max, jobs);
+    println!("evidence: | deliberate bug | found by run | runs allowed | detected as |");
+    println!("evidence: |---|---|---|---|");
     for one in &hunted {
         let name = one.mutant.name();
         match &one.found {
             Some((seed, failure)) => {
                 let tried = seed - sim::mutants::FIRST_SEED + 1;
                 let how: String = failure.to_string().chars().take(160).collect();
-                println!("evidence: {name}: found by run {tried} of {}: {how}", one.seeds_max);
+                println!("{name}: {how}");
+                let kind = match failure {
+                    Failure::Crash(_) => "crash".to_owned(),
+                    Failure::Safety(violation) => format!("safety ({})", violation.checker),
+                    Failure::Liveness(_) => "no progress".to_owned(),
+                };
+                println!("evidence: | {name} | {tried} | {} | {kind} |", one.seeds_max);
             }
             None if one.is_missed() => println!("{name}: NOT FOUND by {} runs", one.seeds),
             None => println!("{name}: not found by a sample of {} runs", one.seeds),
@@ -231,6 +238,6 @@ fn mutants(is_sample: bool, jobs: usize) -> ExitCode {
 
 #[cfg(not(feature = "mutants"))]
 fn mutants(_: bool, _: usize) -> ExitCode {
-    eprintln!("sim: there are no mutants here; build with --features mutants");
+    eprintln!("sim: this build has no mutants; build with --features mutants");
     ExitCode::from(2)
 }

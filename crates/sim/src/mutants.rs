@@ -1,13 +1,11 @@
-//! Mutation testing of the simulator: hunts deliberate bugs with the same runs and checkers as the
-//! product.
+//! Mutation testing of the simulator: checks that the ordinary runs and checkers find deliberate
+//! bugs (mutants).
 //!
-//! *Invariants.* 1. A mutated run is the run of the same seed, random or a scenario, with the same
-//! plan and the same checkers; only the bug differs. 2. The result of a hunt does not depend on how
-//! many run in parallel.
+//! *Invariants.* 1. A mutated run has the same seed, plan and checkers as the normal run; only the
+//! bug differs. 2. The result does not depend on the number of parallel jobs.
 //!
-//! *Absent.* The bugs themselves: [`base::mutant`] lists them, and they are in the code where they
-//! would have been made. Panics are findings here; [`std::panic::set_hook`] can suppress their
-//! output.
+//! *Absent.* The bugs themselves. [`base::mutant`] lists them, and each is in the code that it
+//! breaks. A panic counts as a finding; [`std::panic::set_hook`] can suppress its output.
 
 use std::ops::Range;
 
@@ -17,10 +15,10 @@ use crate::run::{self, Report};
 use crate::world::Failure;
 use crate::{runner, scenarios};
 
-/// The first seed of every hunt.
+/// The first seed that is tried for every mutant.
 pub const FIRST_SEED: u64 = 1;
 
-/// The number of runs in which each must be found.
+/// The number of runs within which each mutant must be found.
 pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::VoteTwice, 20),
     (Mutant::VoteForOlderLog, 50),
@@ -81,7 +79,7 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::StreamSendsLastAsCommit, 20),
 ];
 
-/// Those that random runs find too rarely, and the scenario in which each is hunted.
+/// The mutants that random runs find too rarely, each with the scenario that finds it.
 const SCENARIOS: &[(Mutant, &str)] = &[
     (Mutant::ChangeAfterSnapshot, "a snapshot's members count, not older changes"),
     (Mutant::AloneBeforeApplied, "a member left alone has what the removed one answered"),
@@ -90,21 +88,21 @@ const SCENARIOS: &[(Mutant, &str)] = &[
     (Mutant::RestartLeases, "with checkpoints, leases keep their time when the leader changes"),
 ];
 
-/// The result of a hunt.
+/// The result of searching for one mutant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hunted {
-    /// The bug.
+    /// The deliberate bug.
     pub mutant: Mutant,
-    /// The number of runs in which it must be found.
+    /// The number of runs within which the bug must be found.
     pub seeds_max: u64,
-    /// The runs that it was given.
+    /// The number of runs that this search was allowed.
     pub seeds: u64,
-    /// The seed that found it, and how; `None` when none did.
+    /// The seed that found the bug and its failure; `None` if the bug was not found.
     pub found: Option<(u64, Failure)>,
 }
 
 impl Hunted {
-    /// Whether the simulator has failed: the bug was not found in all the runs that it may need.
+    /// Whether the bug went undetected although it had its full number of runs.
     pub fn is_missed(&self) -> bool {
         self.found.is_none() && self.seeds >= self.seeds_max
     }
@@ -116,15 +114,15 @@ pub fn hunt(mutant: Mutant, seeds: Range<u64>) -> Option<(u64, Failure)> {
     mutant::with(mutant, || seeds.into_iter().find_map(|seed| Some((seed, run(seed).failure?))))
 }
 
-/// The scenario in which a bug is hunted, if it is not in random runs.
+/// The scenario that is used to find a mutant, or `None` if random runs are used.
 fn scenario_of(mutant: Mutant) -> Option<fn(u64) -> Report> {
     let (_, name) = SCENARIOS.iter().find(|(hunted, _)| *hunted == mutant)?;
     let scenario = scenarios::all().find(|scenario| scenario.name == *name);
     Some(scenario.unwrap_or_else(|| panic!("there is no scenario {name:?}")).run)
 }
 
-/// Hunts every bug, each in as many runs as it is [`EXPECTED`] to take, but no more than
-/// `seeds_max`; `jobs` of them at a time. In the order of that list.
+/// Searches for every mutant, `jobs` at a time, with its [`EXPECTED`] number of runs but at most
+/// `seeds_max`. The results are in the order of that list.
 pub fn hunt_all(seeds_max: u64, jobs: usize) -> Vec<Hunted> {
     runner::each(EXPECTED, jobs, |(mutant, needed)| {
         let seeds = needed.min(seeds_max);

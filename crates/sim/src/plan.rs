@@ -1,7 +1,7 @@
-//! What a seed decides before the run: the cluster, its parameters, the faults, and the load of the
-//! clients.
+//! The plan that a seed determines before a run: the cluster, its settings, the faults and the
+//! client load.
 //!
-//! *Invariants.* Every number of a run comes from here, or from the generator that follows.
+//! *Invariants.* Every random choice of a run comes from the plan or from the plan's seed.
 
 use std::time::Duration;
 
@@ -10,23 +10,23 @@ use storage::{bolt, wal};
 use store::StoreOptions;
 use worker::bootstrap::FileOptions;
 
-/// Voters that a cluster may begin with.
+/// The initial cluster sizes to choose from. Repeated sizes are more likely.
 const FOUNDERS: [u64; 12] = [1, 2, 3, 3, 3, 3, 3, 3, 3, 5, 5, 7];
 
-/// The settings of a member: small, so that everything happens often.
+/// The settings of a member. They are small, so that snapshots and new segments are frequent.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Bytes of a segment of the log.
+    /// The size of a log segment.
     pub segment_bytes: u64,
     /// Entries between two snapshots on disk.
     pub snapshot_count: u64,
-    /// Entries that are retained in memory behind them.
+    /// The number of entries that stay in memory before the last snapshot.
     pub catchup_entries: u64,
-    /// Segments and snapshot files that are retained.
+    /// The numbers of log segments and of snapshot files that are retained.
     pub retained: (usize, usize),
-    /// Rows in a slice of a compaction.
+    /// The number of rows in one slice of a compaction.
     pub compaction_batch: usize,
-    /// Bytes of pages in memory.
+    /// The size of the page cache.
     pub cache_bytes: usize,
     /// Whether the remaining time of leases is checkpointed in the log.
     pub checkpoints: bool,
@@ -35,7 +35,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Draws one.
+    /// Generates random settings.
     pub fn draw(rng: &mut Rng) -> Self {
         Self {
             segment_bytes: *rng.pick(&[16 << 10, 32 << 10, 64 << 10]),
@@ -49,7 +49,7 @@ impl Settings {
         }
     }
 
-    /// The options of its files.
+    /// The options for the member's log and database.
     pub fn files(&self) -> FileOptions {
         FileOptions {
             wal: wal::Options { segment_bytes: self.segment_bytes, sync: true },
@@ -61,14 +61,14 @@ impl Settings {
         }
     }
 
-    /// The options of its store.
+    /// The options for the member's store.
     pub fn store(&self, member: MemberId) -> StoreOptions {
         StoreOptions {
             member,
             quota_bytes: self.quota_bytes,
             compaction_batch: self.compaction_batch,
             learners_max: 1,
-            // All answers are computed everywhere, so that they can be compared.
+            // Every member computes every response, so that they can be compared.
             omits_foreign_ranges: false,
             defers_long_rows: false,
             serves_v2: false,
@@ -82,7 +82,7 @@ fn small(rng: &mut Rng, bound: u64) -> usize {
     usize::try_from(rng.below(bound)).unwrap_or(0)
 }
 
-/// The speed of a member's parts without faults.
+/// The speed of a member's workers when there are no faults.
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
     /// The longest time that a write of the log takes.
@@ -104,51 +104,51 @@ impl Pace {
     }
 }
 
-/// Mean times between faults of a kind; `None` for never.
+/// The mean time between faults of each kind; `None` disables the fault.
 #[derive(Debug, Clone, Default)]
 pub struct Faults {
-    /// A member's process is killed between two operations of its disk; sometimes the power goes.
+    /// A member is killed or loses power between two disk operations.
     pub crash: Option<Duration>,
-    /// Links are cut, one way or both, or mended.
+    /// Links are cut in one or both directions, or restored.
     pub cut: Option<Duration>,
-    /// A member is stopped as on a signal.
+    /// A member is stopped gracefully, as by a signal.
     pub stop: Option<Duration>,
     /// A member's process is suspended for a while.
     pub pause: Option<Duration>,
-    /// The members change.
+    /// A member is added, promoted or removed.
     pub change: Option<Duration>,
-    /// A disk does not respond for a while.
+    /// Leadership is transferred.
     pub transfer: Option<Duration>,
-    /// A disk does not answer for a while.
+    /// A disk stalls for a while.
     pub stall: Option<Duration>,
     /// A disk is full for a while.
     pub full: Option<Duration>,
-    /// A sync fails, and with it the machine.
+    /// A sync fails, and the machine may then lose power.
     pub sync_error: Option<Duration>,
-    /// A write fails, half done.
+    /// A write fails halfway.
     pub write_error: Option<Duration>,
-    /// A disk is damaged while its member is down.
-    pub rot: Option<Duration>,
+    /// A bit is flipped in the log of a stopped member, or in the database of a running member.
+    pub corruption: Option<Duration>,
     /// A clock jumps ahead.
     pub jump: Option<Duration>,
-    /// Applying takes long for a while.
+    /// A member applies entries slowly for a while.
     pub slow_apply: Option<Duration>,
-    /// The power of all members goes at once.
+    /// All members lose power at once.
     pub blackout: Option<Duration>,
 }
 
 /// The faults of a network.
 #[derive(Debug, Clone, Copy)]
 pub struct Network {
-    /// One message in so many is lost; 0 for none.
+    /// One in this many messages is lost; 0 for none.
     pub lose_one_in: u64,
-    /// One message in so many comes twice; 0 for none.
+    /// One in this many messages is delivered twice; 0 for none.
     pub repeat_one_in: u64,
-    /// One message in so many is held back and overtaken; 0 for none.
+    /// One in this many messages is delayed so that others overtake it; 0 for none.
     pub reorder_one_in: u64,
-    /// One message in so many finds its connection broken; 0 for none.
+    /// One in this many messages breaks its connection; 0 for none.
     pub reset_one_in: u64,
-    /// The longest delay of what is not held back.
+    /// The maximum delay of an ordinary message.
     pub delay: Duration,
 }
 
@@ -176,21 +176,21 @@ impl Network {
 /// The load of the clients.
 #[derive(Debug, Clone, Copy)]
 pub struct Load {
-    /// Clients that read and write keys.
+    /// The number of clients that read and write keys.
     pub clients: u32,
-    /// Clients that watch.
+    /// The number of clients that watch.
     pub watchers: u32,
-    /// Clients that keep leases alive.
+    /// The number of clients that keep leases alive.
     pub keepers: u32,
-    /// Calls of all clients together.
+    /// The total number of calls of all clients.
     pub calls: u64,
     /// The longest time between an answer and the next call of a client.
     pub think: Duration,
-    /// Keys that clients compete for.
+    /// The number of keys that clients compete for.
     pub keys: u64,
     /// Whether authentication is used.
     pub has_users: bool,
-    /// Whether the tree of the v2 API is changed, too.
+    /// Whether v2 keys are changed too.
     pub has_tree: bool,
 }
 
@@ -213,27 +213,27 @@ impl Load {
 /// The plan of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The seed of the generator for everything after this.
+    /// The seed for all random choices during the run.
     pub seed: u64,
-    /// Voters at the beginning.
+    /// The initial number of voters.
     pub founders: u64,
-    /// Members at once, at most.
+    /// The maximum cluster size.
     pub members_max: usize,
     /// Ticks of 100 ms without a leader before an election.
     pub election_ticks: u32,
     /// Whether candidates ask for pre-votes first.
     pub pre_vote: bool,
-    /// The settings of members; one is drawn for each.
+    /// The settings that are assigned to members in turn.
     pub settings: Vec<Settings>,
-    /// Their speed.
+    /// The worker speeds that are assigned to members in turn.
     pub paces: Vec<Pace>,
     /// The largest drift of clocks, in parts per million.
     pub drift_ppm: u64,
-    /// The faults.
+    /// The frequencies of faults.
     pub faults: Faults,
-    /// The network.
+    /// The faults of the network.
     pub network: Network,
-    /// The clients.
+    /// The client load.
     pub load: Load,
 }
 
@@ -241,7 +241,7 @@ pub struct Plan {
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
 
 impl Plan {
-    /// Draws the plan of `seed`.
+    /// Generates the plan for `seed`.
     pub fn draw(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let rng = &mut rng;
@@ -279,7 +279,7 @@ impl Plan {
             full: mean(&[0, 0, 0, 10]),
             sync_error: mean(&[0, 0, 0, 15]),
             write_error: mean(&[0, 0, 0, 15]),
-            rot: mean(&[0, 0, 3]),
+            corruption: mean(&[0, 0, 3]),
             jump: mean(&[0, 0, 10]),
             slow_apply: mean(&[0, 0, 5]),
             blackout: mean(&[0, 0, 0, 8]),

@@ -7,26 +7,26 @@ use crate::coverage::{Coverage, Mark};
 use crate::plan::Plan;
 use crate::world::{Failure, World};
 
-/// Time after which the phase with faults ends, done or not.
-const TROUBLE_TIME_MAX: Duration = Duration::from_secs(90);
+/// The maximum simulated duration of the phase with faults.
+const FAULT_PHASE_TIME_MAX: Duration = Duration::from_secs(90);
 
-/// Events after which it does.
-const TROUBLE_EVENTS_MAX: u64 = 1_500_000;
+/// The maximum number of events in the phase with faults.
+const FAULT_PHASE_EVENTS_MAX: u64 = 1_500_000;
 
 /// The result of a run.
 #[derive(Debug, Clone)]
 pub struct Report {
-    /// The seed.
+    /// The seed of the run.
     pub seed: u64,
     /// The failure, if there was one.
     pub failure: Option<Failure>,
-    /// The coverage.
+    /// The faults and situations that the run exercised.
     pub coverage: Coverage,
-    /// Calls that were answered.
+    /// The number of calls that were answered.
     pub acknowledged: u64,
     /// Simulated time.
     pub simulated: Duration,
-    /// Events that happened.
+    /// The number of events that were processed.
     pub events: u64,
     /// The digest, which a repetition must reproduce.
     pub digest: u64,
@@ -38,14 +38,14 @@ pub struct Report {
 pub fn run(seed: u64, with_trace: bool) -> Report {
     let mut world = World::new(Plan::draw(seed));
     world.trace = with_trace.then(Vec::new);
-    judge(seed, world, go_through)
+    judge(seed, world, run_to_end)
 }
 
-fn go_through(world: &mut World) -> Result<(), Failure> {
+fn run_to_end(world: &mut World) -> Result<(), Failure> {
     let begun = world.now();
     while !world.clients.is_idle()
-        && world.now() - begun < TROUBLE_TIME_MAX
-        && world.events() < TROUBLE_EVENTS_MAX
+        && world.now() - begun < FAULT_PHASE_TIME_MAX
+        && world.events() < FAULT_PHASE_EVENTS_MAX
     {
         if !world.step()? {
             break;

@@ -1,9 +1,8 @@
-//! Many runs, on a few threads, until there are enough or the time is over.
+//! Executes many runs on several threads, up to a seed limit or a time limit.
 //!
-//! *Invariants.* A run is the same on any thread: threads share nothing but the number of the next
-//! seed.
+//! *Invariants.* A run is the same on any thread, because threads share only the next seed.
 //!
-//! *Absent.* Printing: the command's.
+//! *Absent.* Printing, which the command line does.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc;
@@ -14,15 +13,15 @@ use crate::run::{Report, run};
 /// The runs to execute.
 #[derive(Debug, Clone, Copy)]
 pub struct Seeds {
-    /// The first.
+    /// The first seed.
     pub first: u64,
-    /// The one behind the last; `u64::MAX` for no end.
+    /// The exclusive end of the seed range; `u64::MAX` for no limit.
     pub end: u64,
-    /// After which time no other is started.
+    /// The time after which no new run is started.
     pub within: Option<Duration>,
-    /// How many in parallel.
+    /// The number of parallel runs.
     pub jobs: usize,
-    /// Whether the first failure ends it.
+    /// Whether to stop after the first failed run.
     pub stops_at_failure: bool,
 }
 
@@ -53,7 +52,7 @@ pub fn go(seeds: Seeds, mut take: impl FnMut(Report)) {
     });
 }
 
-/// Does the same with each of `all`, `jobs` in parallel. Returns the results in order.
+/// Calls `work` on each item of `all`, `jobs` at a time. Returns the results in order.
 pub fn each<T: Copy + Sync, R: Send>(
     all: &[T],
     jobs: usize,

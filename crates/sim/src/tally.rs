@@ -1,4 +1,4 @@
-//! The sum of many runs, and their minimal coverage.
+//! Sums the results of many runs, and checks their minimum coverage.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use crate::coverage::{Coverage, Mark};
 use crate::run::Report;
 
-/// Runs from which on rates are checked: less is too few.
+/// The minimum number of runs for checking coverage rates.
 const RUNS_MIN: u64 = 200;
 
-/// How often, at least, in a thousand runs. Set at about half of the usual rate.
+/// The minimum count of each mark per thousand runs, about half of the usual rate.
 const PER_THOUSAND_MIN: &[(Mark, u64)] = &[
     (Mark::Killed, 250),
     (Mark::PowerLost, 500),
@@ -50,7 +50,7 @@ const PER_THOUSAND_MIN: &[(Mark, u64)] = &[
     (Mark::MajorityAlone, 100),
 ];
 
-/// Acknowledged calls that the median run must have.
+/// The minimum number of acknowledged calls in the median run.
 const ACKNOWLEDGED_MEDIAN_MIN: u64 = 500;
 
 /// The sum of many runs.
@@ -81,29 +81,32 @@ impl Tally {
         sorted.get(sorted.len() / 2).copied().unwrap_or(0)
     }
 
-    /// The coverage.
+    /// Formats the coverage as a Markdown table of evidence lines.
     pub fn table(&self) -> String {
-        let mut table = String::new();
+        let mut table = String::from(
+            "evidence: | event | total | per 1000 runs | required per 1000 runs |\n\
+             evidence: |---|---|---|---|\n",
+        );
         for mark in Mark::ALL {
             let count = self.coverage.count(*mark);
             let rate = count * 1000 / self.runs().max(1);
             let least = PER_THOUSAND_MIN.iter().find(|(of, _)| of == mark);
-            let least = least.map_or(String::new(), |(_, least)| format!(" (at least {least})"));
+            let least = least.map_or(String::new(), |(_, least)| least.to_string());
             let text = mark.text();
             // Writing to a string cannot fail.
-            let _ = writeln!(table, "evidence: {text}: {count}, {rate} in 1000 runs{least}");
+            let _ = writeln!(table, "evidence: | {text} | {count} | {rate} | {least} |");
         }
         table
     }
 
-    /// In one line.
+    /// Summarizes the runs in one evidence line.
     pub fn sentence(&self, took: Duration, jobs: usize) -> String {
         let (hours, wall) = (self.simulated.as_secs_f64() / 3600.0, took.as_secs_f64());
         let runs = self.runs();
         let each = wall * jobs as f64 / runs.max(1) as f64;
         format!(
-            "evidence: {runs} runs, {} failed; {} calls acknowledged in the middle one; {hours:.1} \
-             hours simulated in {wall:.0} s, {:.0} in an hour; {each:.3} s of a processor for each",
+            "evidence: {runs} runs, {} failed; {} calls acknowledged in the median run; {hours:.1} \
+             hours simulated in {wall:.0} s, {:.0} times real time; {each:.3} s per run on one core",
             self.failures,
             self.median(),
             hours / (wall / 3600.0).max(f64::EPSILON),
@@ -119,18 +122,18 @@ impl Tally {
         let mut missing: Vec<String> = PER_THOUSAND_MIN
             .iter()
             .filter(|(mark, least)| {
-                // Rare marks vary: what may be chance is not reported.
+                // Allow two standard deviations, because the counts of rare marks vary by chance.
                 let expected = least * runs / 1000;
                 self.coverage.count(*mark) + 2 * expected.isqrt() < expected
             })
             .map(|(mark, least)| {
                 let count = self.coverage.count(*mark);
-                format!("{} in {runs} runs, {count}; {least} in 1000 are demanded", mark.text())
+                format!("{}: {count} in {runs} runs; {least} per 1000 are required", mark.text())
             })
             .collect();
         let median = self.median();
         if median < ACKNOWLEDGED_MEDIAN_MIN {
-            missing.push(format!("{median} calls acknowledged in the middle run"));
+            missing.push(format!("{median} calls acknowledged in the median run"));
         }
         missing
     }
@@ -163,7 +166,7 @@ mod tests {
         tally.add(&report(600, all));
         (0..999).for_each(|_| tally.add(&report(600, Coverage::default())));
         assert_eq!(tally.missing(), Vec::<String>::new());
-        // Twenty times as many runs: each is expected twenty times and more.
+        // With twenty times as many runs, even the rarest mark is expected at least twenty times.
         (0..19_000).for_each(|_| tally.add(&report(600, Coverage::default())));
         assert_eq!(tally.missing().len(), PER_THOUSAND_MIN.len());
         (0..20_003).for_each(|_| tally.add(&report(1, Coverage::default())));

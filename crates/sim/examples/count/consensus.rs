@@ -1,4 +1,4 @@
-//! Consensus: one follower, and a group of three.
+//! Raft hot paths: a single follower, and a group of three members.
 
 use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
@@ -8,9 +8,9 @@ use raft::{Config, Position, Raft, ReadMode, Restored, Role};
 use super::Operation;
 
 const MEMBERS: u64 = 3;
-/// All that is committed may be applied at once.
+/// The apply limit, large enough for all committed entries at once.
 const APPLY_BYTES_MAX: usize = 1 << 20;
-/// Rounds of messages in which a group comes to rest.
+/// The maximum rounds of message delivery before a group must be idle.
 const ROUNDS_MAX: usize = 100;
 
 fn member(id: u64) -> Raft {
@@ -22,10 +22,7 @@ fn member(id: u64) -> Raft {
         check_quorum: true,
         message_bytes_max: 1 << 20,
         inflight_messages_max: 512,
-        inflight_bytes_max: 0,
-        uncommitted_bytes_max: 0,
         read_mode: ReadMode::Safe,
-        disable_proposal_forwarding: false,
         disable_conf_change_validation: false,
         step_down_on_removal: false,
         gather: true,
@@ -40,7 +37,7 @@ fn member(id: u64) -> Raft {
     Raft::new(config, restored).expect("the parameters are good")
 }
 
-/// Does all that a member has ready, as if its disk took no time, and returns what it sends.
+/// Processes a member's ready state with an instant disk, and returns the messages that it sends.
 fn settle(raft: &mut Raft) -> Vec<Message> {
     let mut sent = Vec::new();
     while raft.has_ready() {
@@ -61,7 +58,7 @@ fn settle(raft: &mut Raft) -> Vec<Message> {
     sent
 }
 
-/// A follower takes an entry, which also commits the one before, and acknowledges it.
+/// A follower appends and acknowledges an entry, in a message that commits the previous entry.
 pub(super) fn follower(operations: u64) -> Operation {
     let mut raft = member(1);
     let append = |number: u64| {
@@ -95,7 +92,7 @@ pub(super) fn entry(index: u64) -> Entry {
     }
 }
 
-/// Three members take an entry, commit and apply it.
+/// Three members replicate, commit and apply one entry.
 pub(super) fn group(_: u64) -> Operation {
     let mut members: Vec<Raft> = (1..=MEMBERS).map(member).collect();
     members[0].campaign();
@@ -110,7 +107,7 @@ pub(super) fn group(_: u64) -> Operation {
     })
 }
 
-/// Carries messages until no member has any.
+/// Delivers messages until no member has any left to send.
 fn deliver(members: &mut [Raft]) {
     for _ in 0..ROUNDS_MAX {
         let messages: Vec<Message> = members.iter_mut().flat_map(settle).collect();
@@ -122,5 +119,5 @@ fn deliver(members: &mut [Raft]) {
             members[to].step(message).expect("a message of the group");
         }
     }
-    panic!("the group does not come to rest");
+    panic!("the group never stops sending messages");
 }

@@ -1,15 +1,15 @@
-//! Goes through the hot paths of a member, one in each run, for a program that counts
-//! instructions: `cargo xtask count`.
+//! Runs one hot path of a member per invocation, so that `cargo xtask count` can count its
+//! instructions.
 //!
 //! ```text
-//!  count            the names of the paths, one a line
-//!  count NAME       prepares a path, goes through it in `counted`, and prints how often
+//!  count            lists the hot paths, one per line
+//!  count NAME       prepares a path, runs it in `counted`, and prints the operation count
 //! ```
 //!
-//! *Invariants.* The same run executes the same instructions: inputs are numbered, files are on the
-//! simulated disk, and inside [`counted`] there is neither time nor another thread.
+//! *Invariants.* Every run executes the same instructions: inputs are numbered, files are on the
+//! simulated disk, and [`counted`] uses neither the clock nor other threads.
 //!
-//! *Absent.* Measurement. Whoever counts looks at what [`counted`] and all that it calls execute.
+//! *Absent.* The measurement itself. The caller counts the instructions of [`counted`].
 
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
@@ -20,19 +20,19 @@ mod wire;
 use std::ops::Range;
 use std::process::ExitCode;
 
-/// What is gone through once for each number: prepared, and then counted.
+/// A prepared operation, which is called once for each operation number.
 type Operation = Box<dyn FnMut(u64)>;
 
-/// A hot path.
+/// A hot path whose instructions are counted.
 struct HotPath {
     name: &'static str,
-    /// How often it is counted. Before that it is gone through [`WARM_UP`] times.
+    /// The number of counted operations. [`WARM_UP`] uncounted operations precede them.
     operations: u64,
-    /// Makes what the path needs for so many operations.
+    /// Prepares the inputs for the given number of operations.
     prepare: fn(operations: u64) -> Operation,
 }
 
-/// Operations that are not counted: what is done once for a process is done in them.
+/// The number of uncounted operations, which absorb one-time initialization.
 const WARM_UP: u64 = 20;
 
 const PATHS: [HotPath; 13] = [
@@ -51,7 +51,7 @@ const PATHS: [HotPath; 13] = [
     HotPath { name: "http2-request", operations: 500, prepare: wire::request },
 ];
 
-/// All that is counted happens in here. `cargo xtask count` knows the name.
+/// Runs the counted operations. `cargo xtask count` refers to this function by name.
 #[inline(never)]
 fn counted(operation: &mut dyn FnMut(u64), numbers: Range<u64>) {
     numbers.for_each(operation);
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     };
     let Some(path) = PATHS.iter().find(|path| path.name == name) else {
-        eprintln!("no path is called {name}");
+        eprintln!("unknown hot path {name}");
         return ExitCode::FAILURE;
     };
     let all = WARM_UP + path.operations;

@@ -1,4 +1,4 @@
-//! The log, the replicated state, reads and watchers.
+//! Storage hot paths: the log, applying, reads and watchers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use store::{Change, Store, StoreOptions, View};
 
 use super::{Operation, consensus};
 
-/// Keys that there are before anything is counted.
+/// The number of keys in the store before counting starts.
 const KEYS: u64 = 1_000;
 const WATCHERS: i64 = 100;
-/// Puts that one commit has.
+/// The number of puts in one database commit.
 const COMMITTED: u64 = 100;
 
 fn disk() -> Arc<SimDisk> {
     Arc::new(SimDisk::new(1))
 }
 
-/// An entry is written and synced.
+/// Appends one entry to the log and syncs it.
 pub(super) fn append(operations: u64) -> Operation {
     let options = wal::Options { segment_bytes: wal::SEGMENT_BYTES, sync: true };
     let mut log = Wal::create(disk(), Path::new("wal"), Bytes::new(), options).expect("a log");
@@ -43,7 +43,7 @@ fn key(number: u64) -> Bytes {
     Bytes::from(format!("/registry/pods/default/{:06}", number % KEYS))
 }
 
-/// The entry with a put, which is the first one for `KEYS` numbers.
+/// Builds a log entry with a put. The keys repeat after `KEYS` entries.
 fn put_entry(number: u64) -> Entry {
     let put = PutRequest { key: key(number), value: vec![b'v'; 256].into(), ..Default::default() };
     let header = Some(RequestHeader { id: number + 1, ..RequestHeader::default() });
@@ -56,7 +56,7 @@ fn apply(store: &mut Store, entry: &Entry) {
     assert!(applied.result.is_ok(), "{applied:?}");
 }
 
-/// A store with its database, which has all keys.
+/// Builds a store and its database, filled with `KEYS` keys.
 fn filled() -> (Database, Store) {
     let mut database = Database::open(&*disk(), Path::new("db"), bolt::Options::default())
         .expect("an empty database");
@@ -68,7 +68,7 @@ fn filled() -> (Database, Store) {
     (database, store)
 }
 
-/// A committed put changes the state, and is visible.
+/// Applies one committed put and makes it visible to readers.
 pub(super) fn put(operations: u64) -> Operation {
     let (database, mut store) = filled();
     let entries: Vec<Entry> = (KEYS..KEYS + operations).map(put_entry).collect();
@@ -78,7 +78,7 @@ pub(super) fn put(operations: u64) -> Operation {
     })
 }
 
-/// The database gets the rows of puts, and the file beside it the checksums of its pages.
+/// Commits a batch of puts to the database, including the page checksums.
 pub(super) fn commit(operations: u64) -> Operation {
     let disk = disk() as Arc<dyn Disk>;
     let options = bolt::Options::default();
@@ -116,23 +116,23 @@ fn range(request: RangeRequest, rows: usize) -> Operation {
     })
 }
 
-/// A read of one key from the database.
+/// Reads one key from the database.
 pub(super) fn range_of_one(_: u64) -> Operation {
     range(RangeRequest { key: key(KEYS / 2), ..RangeRequest::default() }, 1)
 }
 
-/// A read of all keys from the database.
+/// Reads all keys from the database.
 pub(super) fn range_of_all(_: u64) -> Operation {
     let end = Bytes::from_static(b"/registry/pods0");
     let request = RangeRequest { key: key(0), range_end: end, ..RangeRequest::default() };
     range(request, KEYS as usize)
 }
 
-/// A change goes to the streams of a hundred watchers, who take it.
+/// Delivers one change to a hundred watchers.
 pub(super) fn fan_out(operations: u64) -> Operation {
     let (database, store) = filled();
     let view = store.handle().view();
-    // Revision 1 is that of an empty store.
+    // An empty store is at revision 1, so the first change has revision 2.
     let first = Revision(2);
     let mut changes: Vec<Change> = Vec::new();
     let mut show = |change: &Change| changes.push(change.clone());

@@ -1,4 +1,4 @@
-//! Messages, and a client's connection.
+//! Wire hot paths: peer messages, client messages and HTTP/2.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use proto::raftpb::{Message, MessageType};
 
 use super::{Operation, consensus};
 
-/// An append of one entry, which continues the one before.
+/// Builds an append message with one entry that follows the previous message's entry.
 fn append(number: u64) -> Message {
     let index = 2 + number;
     Message {
@@ -32,7 +32,7 @@ fn append(number: u64) -> Message {
     }
 }
 
-/// An append is written for another member.
+/// Encodes an append message for a peer.
 pub(super) fn encode_append(operations: u64) -> Operation {
     let messages: Vec<Message> = (0..operations).map(append).collect();
     let (mut encoder, mut out) = (AppEncoder::new(), BytesMut::with_capacity(4_096));
@@ -43,7 +43,7 @@ pub(super) fn encode_append(operations: u64) -> Operation {
     })
 }
 
-/// An append is read from another member.
+/// Decodes an append message from a peer.
 pub(super) fn decode_append(operations: u64) -> Operation {
     let mut encoder = AppEncoder::new();
     let encode = |number| {
@@ -65,7 +65,7 @@ fn put() -> PutRequest {
     PutRequest { key, value, ..PutRequest::default() }
 }
 
-/// A client's put is read.
+/// Decodes a client's put request.
 pub(super) fn decode_put(_: u64) -> Operation {
     let encoded = Bytes::from(put().encode_to_vec());
     Box::new(move |_| {
@@ -74,7 +74,7 @@ pub(super) fn decode_put(_: u64) -> Operation {
     })
 }
 
-/// A put is written as an entry, and its response for the client.
+/// Encodes a put as a log entry, and encodes its response.
 pub(super) fn encode_put(_: u64) -> Operation {
     let put = put();
     Box::new(move |number| {
@@ -98,9 +98,9 @@ fn frame(kind: Kind, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The fields of a client's requests: all are put into the table by the first one.
+/// The HPACK headers of a request. The first request adds them all to the dynamic table.
 fn fields(is_first: bool) -> Vec<u8> {
-    // POST, http.
+    // The static table entries for `:method POST` and `:scheme http`.
     let mut list = vec![0x83, 0x86];
     if !is_first {
         list.extend([66, 65, 64, 63, 62].map(|number| 0x80 | number));
@@ -121,7 +121,7 @@ fn fields(is_first: bool) -> Vec<u8> {
     list
 }
 
-/// A client's call is read, and responded to.
+/// Receives one gRPC call over HTTP/2 and sends its response.
 pub(super) fn request(operations: u64) -> Operation {
     let limits = Limits {
         streams_max: 100,
@@ -131,7 +131,7 @@ pub(super) fn request(operations: u64) -> Operation {
         dialect: Dialect::GrpcGo { ping_interval_min: Duration::from_secs(5) },
     };
     let mut server = Connection::new(limits);
-    // Nothing here lasts: the time is the same for all.
+    // No timeout matters here, so every call uses the same instant.
     let now = Instant::now();
     server.receive(&[&PREFACE[..], &frame(Kind::Settings, 0, 0, &[])].concat(), now);
     let window = (1_u32 << 30).to_be_bytes();

@@ -1,36 +1,35 @@
-//! The bounds of queues.
+//! Checks that a member's queues are bounded.
 //!
-//! *Invariants checked.* What waits inside a member stays below named bounds, whatever goes wrong
-//! around it.
+//! *Invariants checked.* Each queue inside a member stays below its limit, whatever faults occur.
 //!
-//! *Absent.* Bytes that the allocator holds: `compat` and `xtask bench` measure those.
+//! *Absent.* Allocated bytes, which `compat` and `xtask bench` measure.
 
 use super::Violation;
 use crate::member::Member;
 
 const NAME: &str = "bounds";
 
-/// The inbox: what all clients and all members of a run can have under way.
+/// The inbox limit, which covers all requests and messages that can be in flight in a run.
 const INBOX_MAX: usize = 20_000;
 
-/// The log worker's queue: the node adds more while a write is under way, but never more than raft
-/// lets be under way.
+/// The limit of the log worker's queue. The queue grows during a write, but only as far as raft's
+/// flow control allows.
 const LOG_QUEUE_MAX: usize = 5_000;
 
-/// The apply worker's queue: batches of entries, a freeze, a publication and an installation.
+/// The limit of the apply queue: batches of entries, a freeze, a publication and an installation.
 const APPLY_QUEUE_MAX: usize = 8;
 
-/// The commit worker's queue: one commit is under way at a time.
+/// The limit of the commit queue. Only one commit runs at a time.
 const COMMIT_QUEUE_MAX: usize = 1;
 
 /// Checks a member's queues.
 pub fn check(member: &Member) -> Result<(), Violation> {
-    let names = ["inbox", "log lane", "apply lane", "commit lane"];
+    let names = ["inbox", "log queue", "apply queue", "commit queue"];
     let bounds = [INBOX_MAX, LOG_QUEUE_MAX, APPLY_QUEUE_MAX, COMMIT_QUEUE_MAX];
     for ((name, waiting), bound) in names.into_iter().zip(member.waiting()).zip(bounds) {
         if waiting > bound {
             let id = member.id;
-            let what = format!("{waiting} things wait in the {name} of member {id}");
+            let what = format!("{waiting} items are waiting in the {name} of member {id}");
             return Err(Violation::new(NAME, what));
         }
     }

@@ -1,37 +1,35 @@
-//! Leases: none expires early, none is renewed after its end, and none stays for good.
+//! Checks that no lease expires early, is renewed after its revocation, or lives forever.
 //!
-//! The rules follow from who answers. Only a leader that has applied an entry of its own term
-//! renews and expires leases; when it becomes primary, every lease restarts, with more than its
-//! time to live, unless the log has a checkpoint of what is left of it. From this:
+//! Only a leader that has applied an entry of its own term renews and expires leases. When it
+//! becomes the primary, every lease restarts with more than its TTL, unless the log has a
+//! checkpoint of the remaining time. Four rules follow:
 //!
-//! 1. *Early expiry.* The leader that proposes a revocation has had the lease since its grant, or
-//!    since it leads, and no client has renewed it for a full time to live, by the leader's clock.
-//!    That clock may be fast by the drift and by its jumps. So the first application of the
-//!    revocation is not earlier than the sending of the grant, or of any answered renewal, plus the
-//!    time to live less both. A revocation has only the id of its lease: one proposed for an
-//!    earlier lease of that id may hit its successor when its leader has not yet applied the
-//!    latter. That is excused only if the time of the earlier one was over, and both are close
+//! 1. *No early expiry.* A leader proposes a revocation only after a full TTL without a renewal, by
+//!    its own clock, which may be fast because of drift and jumps. So the revocation is first
+//!    applied no earlier than the sending of the grant or of any answered renewal, plus the TTL,
+//!    minus drift and jumps. A revocation carries only the lease ID, so one that was proposed for
+//!    an earlier lease may hit a later lease with the same ID that the leader has not applied yet.
+//!    That is allowed only if the earlier lease was due, and the grant and the revocation are close
 //!    together in the log of one term ([`LAG_ENTRIES_MAX`]).
-//! 2. *Renewal after the end.* A leader has applied every entry of former terms, and commits those
-//!    of its own term before any member applies them. Without the fast path it waits until it has
-//!    applied what is committed: so it renews no lease whose revocation was applied anywhere, or
-//!    acknowledged, before the request was sent. On the fast path it does not wait when it knows
-//!    the lease: only what it has applied itself counts. The answer to a renewal has the time to
-//!    live that was granted.
-//! 3. *Wrong refusal.* A member that does not know the lease waits as above before it answers so: a
-//!    lease whose grant was acknowledged before, and whose revocation was applied nowhere until the
-//!    answer, exists.
-//! 4. *Expiry.* In a time with one leader and without failures a lease ends not much later than
-//!    its time.
+//! 2. *No renewal after revocation.* A leader has applied every entry of earlier terms, and commits
+//!    those of its own term before any member applies them. On the normal path it waits until it
+//!    has applied all committed entries. So it never renews a lease whose revocation was applied
+//!    anywhere, or acknowledged, before the request was sent. On the fast path it does not wait if
+//!    it knows the lease, so only its own applied entries count. The response to a renewal has the
+//!    granted TTL.
+//! 3. *No false "not found".* A member that does not know a lease waits as in rule 2 before it says
+//!    so. A lease must be found if its grant was acknowledged before the request, and no member had
+//!    applied its revocation before the response.
+//! 4. *Timely expiry.* With a stable leader and no faults, a lease expires soon after its TTL.
 //!
-//! A leader that is replaced may not know it yet, and answer from its old state: clients of etcd
-//! see that, too. Such an answer is excused from 1 to 3: by a member that had applied no entry of
-//! the newest term when it was asked, while another had when it answered. But only for a while
-//! ([`STALE_LEADER_MAX`]): it must notice.
+//! A deposed leader may still answer from its old state, as in etcd. Rules 1 to 3 therefore ignore
+//! a response from a member that had applied no entry of the newest term when it was asked, if
+//! another member had by the time of the response. This exception lasts only for
+//! [`STALE_LEADER_MAX`], because the old leader must notice that it was deposed.
 //!
-//! *Relies on.* `applied` holds the first moment at which a member had applied an entry.
+//! *Relies on.* `applied` holds the first time at which each member had applied each entry.
 //!
-//! *Absent.* The remaining time that clients are told.
+//! *Absent.* The remaining TTL that `LeaseTimeToLive` reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -45,48 +43,50 @@ use crate::history::{Call, ClockBounds, History, KeepAlive, Log, Operation, Outc
 
 const CHECKER: &str = "leases";
 
-/// How long a replaced leader may take to notice it.
+/// How long a deposed leader may take to notice that it was deposed.
 pub const STALE_LEADER_MAX: Duration = Duration::from_secs(5);
 
-/// Entries that a leader may be behind with applying when it proposes a revocation.
+/// How many unapplied entries a leader may have when it proposes a revocation.
 pub const LAG_ENTRIES_MAX: u64 = 256;
 
-/// How much later than its time a lease may end: leases are scanned every half second, a revocation
-/// is proposed again after seven, and a new leader adds an election timeout.
+/// How long a lease may outlive its TTL. Leases are scanned every half second, a revocation is
+/// proposed again after seven seconds, and a new leader adds an election timeout.
 pub const EXPIRY_GRACE: Duration = Duration::from_secs(15);
 
-/// Checks all but [`check_expired`].
+/// Checks rules 1 to 3. [`check_expired`] checks rule 4.
 ///
 /// # Errors
-/// One of the promises above is broken, or the log cannot be read.
+/// A rule is violated, or the log cannot be read.
 pub fn check(history: &History) -> Result<(), Violation> {
     let logged = model::logged(&history.log)?;
     let known = Known::of(history, &logged);
     known.check().map_err(|what| Violation::new(CHECKER, what))
 }
 
-/// Checks at the end of a run that the remaining leases are legitimate, and that all others have
-/// ended: `remaining` is what members have at `now`. Nothing has failed and one member has led
-/// since `calm_since`.
+/// Checks at the end of a run that exactly the leases that are not yet due remain. `remaining`
+/// lists the leases that the members have at `now`. Since `fault_free_since` there must have been
+/// no fault and only one leader.
 ///
 /// # Errors
 /// A lease has outlived its time by more than [`EXPIRY_GRACE`], or members and log differ.
 pub fn check_expired(
     history: &History,
     now: Moment,
-    calm_since: Moment,
+    fault_free_since: Moment,
     remaining: &[LeaseId],
 ) -> Result<(), Violation> {
     let logged = model::logged(&history.log)?;
     let known = Known::of(history, &logged);
     let remaining: BTreeSet<LeaseId> = remaining.iter().copied().collect();
-    known.check_expired(now, calm_since, &remaining).map_err(|what| Violation::new(CHECKER, what))
+    known
+        .check_expired(now, fault_free_since, &remaining)
+        .map_err(|what| Violation::new(CHECKER, what))
 }
 
-/// A lease from its grant to its end; an id may have several, one after another.
+/// One lease from its grant to its revocation. An ID may be reused for several in turn.
 struct Life {
     granted: LogIndex,
-    /// When the grant was sent, or applied first when it was not a client's.
+    /// When the grant was sent, or when it was first applied if no client sent it.
     asked: Moment,
     /// When the grant was acknowledged.
     acknowledged: Option<Moment>,
@@ -97,8 +97,8 @@ struct Life {
 struct End {
     index: LogIndex,
     term: Term,
-    /// It was not a client's.
-    by_itself: bool,
+    /// Whether the lease expired, as opposed to being revoked by a client.
+    is_expiry: bool,
     /// When the revocation was acknowledged.
     acknowledged: Option<Moment>,
 }
@@ -106,11 +106,11 @@ struct End {
 struct Known<'a> {
     history: &'a History,
     lives: BTreeMap<LeaseId, Vec<Life>>,
-    /// When the first entry of a term was applied first, ascending terms.
+    /// When the first entry of each term was first applied, in ascending order of terms.
     terms: Vec<(Term, Moment)>,
-    /// When members had applied the first entry of a term.
+    /// When each member applied the first entry of each term.
     reached: BTreeMap<(MemberId, Term), Moment>,
-    /// When an entry was applied first.
+    /// When each entry was first applied by any member.
     first: BTreeMap<LogIndex, Moment>,
 }
 
@@ -141,7 +141,7 @@ impl<'a> Known<'a> {
         known
     }
 
-    /// Follows grants and revocations that succeeded.
+    /// Builds the lease lifetimes from the successful grants and revocations in the log.
     fn live(&mut self, log: &Log, logged: &[Logged]) {
         let operations: BTreeMap<RequestId, &Operation> = self
             .history
@@ -167,8 +167,8 @@ impl<'a> Known<'a> {
                 (Some(Call::LeaseRevoke(request)), Response::LeaseRevoke(_)) => {
                     let lives = self.lives.get_mut(&LeaseId(request.id));
                     if let Some(life) = lives.and_then(|lives| lives.last_mut()) {
-                        let (term, by_itself) = (entry.term, operation.is_none());
-                        life.ended = Some(End { index, term, by_itself, acknowledged });
+                        let (term, is_expiry) = (entry.term, operation.is_none());
+                        life.ended = Some(End { index, term, is_expiry, acknowledged });
                     }
                 }
                 _ => {}
@@ -195,7 +195,7 @@ impl<'a> Known<'a> {
         Ok(())
     }
 
-    /// Whether the answering member may have been replaced without knowing it.
+    /// Whether the responding member may have been a deposed leader that had not noticed yet.
     fn may_be_stale(&self, keep_alive: &KeepAlive) -> bool {
         let mut terms = self.terms.iter().rev();
         let newest = terms.find(|(_, applied)| *applied <= keep_alive.returned);
@@ -210,10 +210,10 @@ impl<'a> Known<'a> {
         all.filter(move |keep_alive| keep_alive.lease == id && keep_alive.ttl > 0)
     }
 
-    /// Rule 1, for one life.
+    /// Checks rule 1 (no early expiry) for one lease lifetime.
     fn not_early(&self, id: LeaseId, lives: &[Life], at: usize) -> Result<(), String> {
         let life = &lives[at];
-        let Some(end) = life.ended.as_ref().filter(|end| end.by_itself) else { return Ok(()) };
+        let Some(end) = life.ended.as_ref().filter(|end| end.is_expiry) else { return Ok(()) };
         let Some(&ended) = self.first.get(&end.index) else { return Ok(()) };
         let (since, why) = self.last_renewal(id, lives, at, ended);
         if ended + self.history.clocks.jumps >= since + least(life.seconds, self.history.clocks) {
@@ -234,12 +234,12 @@ impl<'a> Known<'a> {
         let (index, seconds) = (end.index, life.seconds);
         Err(format!(
             "lease {id} of {seconds} s, {why} sent at {since:?}, was revoked by entry {index} \
-             at {ended:?} already, without a client"
+             at {ended:?} before its TTL had passed"
         ))
     }
 
-    /// When the last request was sent that prolonged a life: its grant, or a renewal that was sent
-    /// before `end` and answered for this life.
+    /// Returns when the last request that extended a lease was sent: its grant, or a renewal that
+    /// was sent before `end` and answered within this lifetime.
     fn last_renewal(
         &self,
         id: LeaseId,
@@ -262,7 +262,7 @@ impl<'a> Known<'a> {
         }
     }
 
-    /// When a life was over for the member that answers a keepalive, at the latest.
+    /// The latest time by which the member that answers `keep_alive` must know of the revocation.
     fn gone(&self, life: &Life, keep_alive: &KeepAlive) -> Option<Moment> {
         let end = life.ended.as_ref()?;
         if keep_alive.is_fast {
@@ -272,7 +272,7 @@ impl<'a> Known<'a> {
         end.acknowledged.into_iter().chain(applied).min()
     }
 
-    /// Rule 2.
+    /// Checks rule 2: a renewed lease must not have been revoked before the request.
     fn not_gone(&self, keep_alive: &KeepAlive) -> Result<(), String> {
         let lives = self.lives.get(&keep_alive.lease).map_or(&[][..], Vec::as_slice);
         let is_possible = |life: &Life| {
@@ -283,10 +283,10 @@ impl<'a> Known<'a> {
         if lives.iter().any(is_possible) {
             return Ok(());
         }
-        Err(format!("no such lease was there to be renewed: {keep_alive:?}"))
+        Err(format!("no such lease existed, but it was renewed: {keep_alive:?}"))
     }
 
-    /// Rule 3.
+    /// Checks rule 3: a lease that was reported as missing must not have existed.
     fn not_there(&self, keep_alive: &KeepAlive) -> Result<(), String> {
         let lives = self.lives.get(&keep_alive.lease).map_or(&[][..], Vec::as_slice);
         for life in lives {
@@ -296,39 +296,39 @@ impl<'a> Known<'a> {
             if was_acknowledged && end.is_none_or(|end| *end > keep_alive.returned) {
                 let granted = life.granted;
                 return Err(format!(
-                    "the lease of entry {granted} was there, and not found: {keep_alive:?}"
+                    "the lease of entry {granted} existed, but was not found: {keep_alive:?}"
                 ));
             }
         }
         Ok(())
     }
 
-    /// Rule 4.
+    /// Checks rule 4: every lease that is overdue must have expired.
     fn check_expired(
         &self,
         now: Moment,
-        calm_since: Moment,
+        fault_free_since: Moment,
         remaining: &BTreeSet<LeaseId>,
     ) -> Result<(), String> {
         let mut unknown = remaining.clone();
         for (id, lives) in &self.lives {
             let Some(life) = lives.last().filter(|life| life.ended.is_none()) else { continue };
             if !unknown.remove(id) {
-                return Err(format!("lease {id} is gone, and the log does not say why"));
+                return Err(format!("lease {id} is gone, but the log has no revocation of it"));
             }
             let granted = self.first.get(&life.granted).copied().unwrap_or_default();
             let renewed = self.keep_alives(*id).map(|keep_alive| keep_alive.returned).max();
-            let begun = granted.max(calm_since).max(renewed.unwrap_or_default());
+            let begun = granted.max(fault_free_since).max(renewed.unwrap_or_default());
             let until = begun + most(life.seconds, self.history.clocks) + EXPIRY_GRACE;
             if now > until {
                 let seconds = life.seconds;
                 return Err(format!(
-                    "lease {id} of {seconds} s is still there at {now:?}, begun anew at {begun:?}"
+                    "lease {id} of {seconds} s still exists at {now:?}, last restarted at {begun:?}"
                 ));
             }
         }
         match unknown.first() {
-            Some(id) => Err(format!("lease {id} is there, and the log has ended it, or not begun")),
+            Some(id) => Err(format!("lease {id} exists, but was revoked or never granted")),
             None => Ok(()),
         }
     }
@@ -336,19 +336,19 @@ impl<'a> Known<'a> {
 
 fn drift(seconds: i64, clocks: ClockBounds) -> (Duration, Duration) {
     let nominal = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-    // Nanoseconds of 285 years times a million fit.
+    // No overflow: 285 years in nanoseconds times a million fits in a `u128`.
     let nanos = nominal.as_nanos() * u128::from(clocks.drift_ppm) / 1_000_000;
     (nominal, Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
 }
 
-/// The least time in which a fast clock counts that many seconds.
+/// The shortest real time in which a fast clock counts `seconds`.
 fn least(seconds: i64, clocks: ClockBounds) -> Duration {
     let (nominal, drift) = drift(seconds, clocks);
     nominal.saturating_sub(drift)
 }
 
-/// The most that a slow clock takes, rounded up: a second may be longer by twice the drift while
-/// that is below one half.
+/// An upper bound on the real time in which a slow clock counts `seconds`. For a drift below one
+/// half, a second is longer by at most twice the drift.
 fn most(seconds: i64, clocks: ClockBounds) -> Duration {
     let (nominal, drift) = drift(seconds, clocks);
     nominal + drift * 2

@@ -1,5 +1,6 @@
-//! Whether the calls can be put into one order that respects their times and explains every answer:
-//! the search of Wing and Gong (1993), with Lowe's cache of visited states (2017).
+//! Checks linearizability: searches for one order of the calls that respects their times and
+//! explains every response. This is the search of Wing and Gong (1993), with Lowe's cache of
+//! visited states (2017).
 //!
 //! ```text
 //!  time ──►  |── put ──|      |─ range ─|          candidates: called before the first return
@@ -7,13 +8,13 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. What has no effect is placed as soon as the model answers it as it was answered: an order
-//!    that places it later can be changed into one that places it now.
-//! 2. The log is only used for the outcome of calls whose client got no answer, and to choose which
-//!    of several candidates to try first. It cannot make a wrong history pass.
-//! 3. Which calls are placed decides the state: the answer to every change of a key has its
-//!    revision, and grants and revocations of a lease can only alternate. So the cache holds sets
-//!    of calls, as the sums of random words of 128 bits; two sets with one sum are as good as
+//! 1. A call without an effect is placed as soon as the model gives its observed response, because
+//!    any order that places it later can be changed into one that places it now.
+//! 2. The log only supplies the outcome of unanswered calls, and the order in which candidates are
+//!    tried. It cannot make a wrong history pass.
+//! 3. The set of placed calls determines the state, because the response to every change of a key
+//!    has its revision, and the grants and revocations of a lease can only alternate. So the cache
+//!    stores sets of calls, each as the XOR of random 128-bit words; a collision is practically
 //!    impossible.
 //!
 //! *Absent.* Serializable reads (see [`super::revisions`]).
@@ -27,25 +28,25 @@ use super::Violation;
 use super::model::{
     self, Logged, Model, agrees, header_revision, is_read, is_serializable, reports_changes,
 };
-use super::rights::is_barred;
+use super::rights::is_auth_error;
 use crate::history::{Call, History, Outcome};
 
 const CHECKER: &str = "linearizable";
 
-/// Sets of placed calls that are visited before the search gives up as undecided.
+/// The number of visited states after which the search gives up as undecided.
 pub const STATES_MAX: usize = 1 << 16;
 
-/// Neighbours that a violation lists.
+/// The maximum number of concurrent calls that a violation message lists.
 const NEIGHBOURS_MAX: usize = 4;
 
-/// The end of the list.
+/// The index that marks the end of the linked list of events.
 const NONE: usize = usize::MAX;
 
-/// Whether a linearizable order of the complete history exists.
+/// Checks that a linearizable order of the complete history exists.
 ///
 /// # Errors
-/// There is none, or it was not found within [`STATES_MAX`] states ("undecided"); a refused call
-/// had an effect; the log cannot be read.
+/// No such order exists, none was found within [`STATES_MAX`] states ("undecided"), a rejected call
+/// had an effect, or the log cannot be read.
 pub fn check(history: &History) -> Result<(), Violation> {
     check_within(history, STATES_MAX)
 }
@@ -56,20 +57,20 @@ fn check_within(history: &History, states_max: usize) -> Result<(), Violation> {
     Search::new(&items).run(states_max).map_err(|what| Violation::new(CHECKER, what))
 }
 
-/// An operation to be placed.
+/// An operation that must be placed in the linear order.
 struct Item<'a> {
     name: String,
     call: &'a Call,
     seen: Result<&'a Response, ApplyError>,
     invoked: Moment,
-    /// `None` when the client got no answer.
+    /// When the response arrived; `None` if the client got no response.
     returned: Option<Moment>,
-    /// The last one of the same client that returned: it comes before this one, even when its
-    /// return and this call are of one moment.
+    /// The same client's previous completed call. It must be placed before this one, even if its
+    /// response and this request have the same timestamp.
     after: Option<usize>,
-    /// Its index in the log; the highest one for what is not in the log.
+    /// The call's index in the log, or the maximum index if it is not in the log.
     hint: LogIndex,
-    /// The revisions in which it can be placed.
+    /// The revisions at which the call can be placed.
     at: At,
     has_effect: bool,
 }
@@ -77,9 +78,9 @@ struct Item<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum At {
     Any,
-    /// When this revision is the newest.
+    /// Only when this is the newest revision.
     Only(i64),
-    /// That, or one below: the answer to a revocation does not have the revision of its change.
+    /// At this revision or the one before, because a revocation may or may not delete keys.
     OrBelow(i64),
 }
 
@@ -127,7 +128,7 @@ fn items<'a>(history: &'a History, logged: &'a [Logged]) -> Result<Vec<Item<'a>>
             Outcome::Answered(response) => (Ok(response), Some(operation.returned)),
             Outcome::Failed(error) => (Err(*error), Some(operation.returned)),
             Outcome::Refused if logged.is_some_and(|seen| !seen.is_err_and(has_no_effect)) => {
-                let what = format!("{} was refused, but took place", name());
+                let what = format!("{} was refused, but took effect", name());
                 return Err(Violation::new(CHECKER, what));
             }
             Outcome::Refused => continue,
@@ -157,7 +158,7 @@ fn items<'a>(history: &'a History, logged: &'a [Logged]) -> Result<Vec<Item<'a>>
             has_effect,
         });
     }
-    // Requests of members themselves.
+    // Add the requests that members proposed themselves, such as lease expiries.
     for entry in logged.iter().filter(|entry| !named.contains(&entry.request)) {
         let (Some(call), Some(seen)) = (&entry.call, in_log(&entry.request)) else { continue };
         if !has_effect(call, seen) {
@@ -178,7 +179,7 @@ fn items<'a>(history: &'a History, logged: &'a [Logged]) -> Result<Vec<Item<'a>>
     Ok(items)
 }
 
-/// A call or a return, in a list from which both are removed when the call is placed.
+/// A call or a return in a linked list. Both are unlinked when the call is placed.
 struct Event {
     item: usize,
     is_return: bool,
@@ -186,18 +187,18 @@ struct Event {
     after: usize,
 }
 
-/// A choice in the search.
+/// A choice point of the backtracking search.
 struct Frame {
-    /// The candidates not tried yet, the next one last.
+    /// The untried candidates; the next one to try is last.
     left: Vec<usize>,
-    /// The state in which they are candidates; `None` when none is left.
+    /// The model state at this choice point; `None` if no candidate is left.
     state: Option<Model>,
-    /// How many were placed.
+    /// The number of calls that were placed before this choice point.
     placed: usize,
     sum: u128,
 }
 
-/// The best attempt so far.
+/// The attempt that placed the most calls, for the violation message.
 struct Deepest {
     placed: usize,
     blocked: usize,
@@ -208,12 +209,12 @@ struct Deepest {
 struct Search<'a> {
     items: &'a [Item<'a>],
     words: Vec<u128>,
-    /// Calls and returns of what has returned, by time. The first one is no event.
+    /// The calls and returns of completed operations, by time. Index 0 is the list head.
     events: Vec<Event>,
     /// The positions of an item's call and return in the list.
-    stands: Vec<(usize, usize)>,
-    /// Those that never returned, by the revisions in which they can be placed.
-    endless: BTreeMap<i64, Vec<usize>>,
+    positions: Vec<(usize, usize)>,
+    /// The unanswered calls, by the revisions at which they can be placed.
+    unanswered: BTreeMap<i64, Vec<usize>>,
     is_placed: Vec<bool>,
     /// The placed items, in order.
     trail: Vec<usize>,
@@ -228,40 +229,40 @@ impl<'a> Search<'a> {
         let mut rng = Rng::new(0x0051_3b1e);
         let mut word = || (u128::from(rng.next_u64()) << 64) | u128::from(rng.next_u64());
         let words = items.iter().map(|_| word()).collect();
-        // At one moment calls come before returns: then they overlap.
+        // At equal times, calls sort before returns, so that the operations overlap.
         let mut order: Vec<(Moment, bool, usize)> = Vec::new();
-        let mut endless: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
+        let mut unanswered: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
         for (at, item) in items.iter().enumerate() {
             match (item.returned, item.at) {
                 (Some(returned), _) => {
                     order.push((item.invoked, false, at));
                     order.push((returned, true, at));
                 }
-                // Not reached: the answer to a change has its revision.
+                // Unreachable, because the response to a change always has a revision.
                 (None, At::Any) => {}
-                (None, At::Only(revision)) => endless.entry(revision).or_default().push(at),
+                (None, At::Only(revision)) => unanswered.entry(revision).or_default().push(at),
                 (None, At::OrBelow(revision)) => {
-                    endless.entry(revision).or_default().push(at);
-                    endless.entry(revision - 1).or_default().push(at);
+                    unanswered.entry(revision).or_default().push(at);
+                    unanswered.entry(revision - 1).or_default().push(at);
                 }
             }
         }
         order.sort_unstable();
         let mut events = vec![Event { item: NONE, is_return: false, before: NONE, after: NONE }];
-        let mut stands = vec![(0, 0); items.len()];
+        let mut positions = vec![(0, 0); items.len()];
         for (_, is_return, item) in order {
             let at = events.len();
             events[at - 1].after = at;
             events.push(Event { item, is_return, before: at - 1, after: NONE });
-            let stand = &mut stands[item];
+            let stand = &mut positions[item];
             *(if is_return { &mut stand.1 } else { &mut stand.0 }) = at;
         }
         Self {
             items,
             words,
             events,
-            stands,
-            endless,
+            positions,
+            unanswered,
             is_placed: vec![false; items.len()],
             trail: Vec::new(),
             sum: 0,
@@ -282,12 +283,12 @@ impl<'a> Search<'a> {
             let next = left.pop();
             let state = (!left.is_empty()).then(|| self.model.clone());
             frames.push(Frame { left, state, placed, sum });
-            let mut went_on = next.is_some_and(|next| self.try_to_place(next));
-            while !went_on {
+            let mut is_placed = next.is_some_and(|next| self.try_to_place(next));
+            while !is_placed {
                 if self.tried.len() > states_max {
                     return Err(format!("undecided after {states_max} states"));
                 }
-                let Some(frame) = frames.last_mut() else { return Err(self.complain()) };
+                let Some(frame) = frames.last_mut() else { return Err(self.describe_failure()) };
                 let Some(next) = frame.left.pop() else {
                     frames.pop();
                     continue;
@@ -297,13 +298,13 @@ impl<'a> Search<'a> {
                 let (placed, sum) = (frame.placed, frame.sum);
                 self.model = state.expect("kept while candidates are left");
                 self.take_back(placed, sum);
-                went_on = self.try_to_place(next);
+                is_placed = self.try_to_place(next);
             }
         }
     }
 
-    /// Places every candidate without an effect that the model answers as it was answered.
-    /// Returns whose return comes first then; `None` when all are placed.
+    /// Places every candidate that has no effect and whose response matches the model. Returns the
+    /// unplaced item that returns first, or `None` if all items are placed.
     fn place_what_changes_nothing(&mut self) -> Option<usize> {
         let mut at = self.events[0].after;
         loop {
@@ -320,7 +321,7 @@ impl<'a> Search<'a> {
                 let predicted = self.model.clone().apply(found.call);
                 if agrees(&predicted, found.seen) {
                     self.place(item);
-                    // Others may have become candidates.
+                    // Restart the scan, because other calls may have become candidates.
                     at = self.events[0].after;
                 }
             }
@@ -334,7 +335,7 @@ impl<'a> Search<'a> {
             && found.after.is_none_or(|after| self.is_placed[after])
     }
 
-    /// The candidates that change the state, the one to try first at the end.
+    /// Returns the candidates that change the state. The one to try first is last.
     fn candidates(&self, blocked: usize) -> Vec<usize> {
         let mut candidates = Vec::new();
         let mut at = self.events[0].after;
@@ -346,9 +347,9 @@ impl<'a> Search<'a> {
             at = self.events[at].after;
         }
         let horizon = self.items[blocked].returned;
-        let endless = self.endless.get(&self.model.revision().get());
+        let unanswered = self.unanswered.get(&self.model.revision().get());
         candidates.extend(
-            endless.into_iter().flatten().copied().filter(|item| {
+            unanswered.into_iter().flatten().copied().filter(|item| {
                 self.is_candidate(*item) && Some(self.items[*item].invoked) <= horizon
             }),
         );
@@ -356,8 +357,8 @@ impl<'a> Search<'a> {
         candidates
     }
 
-    /// Places an item if the model answers it as it was answered and this set of items is new.
-    /// Otherwise the model is modified and useless.
+    /// Places an item if its response matches the model and the resulting set of items is new. On
+    /// failure the model has been modified and must be restored.
     fn try_to_place(&mut self, item: usize) -> bool {
         let found = &self.items[item];
         let predicted = self.model.apply(found.call);
@@ -373,7 +374,7 @@ impl<'a> Search<'a> {
         self.trail.push(item);
         self.sum ^= self.words[item];
         if self.items[item].returned.is_some() {
-            let (call, end) = self.stands[item];
+            let (call, end) = self.positions[item];
             self.unlink(call);
             self.unlink(end);
         }
@@ -384,7 +385,7 @@ impl<'a> Search<'a> {
             let Some(item) = self.trail.pop() else { break };
             self.is_placed[item] = false;
             if self.items[item].returned.is_some() {
-                let (call, end) = self.stands[item];
+                let (call, end) = self.positions[item];
                 self.link(end);
                 self.link(call);
             }
@@ -427,7 +428,7 @@ impl<'a> Search<'a> {
         self.deepest = Some(Deepest { placed, blocked, beside, revision });
     }
 
-    fn complain(&self) -> String {
+    fn describe_failure(&self) -> String {
         let Some(Deepest { placed, blocked, beside, revision }) = &self.deepest else {
             return "nothing can be placed".into();
         };
@@ -435,7 +436,7 @@ impl<'a> Search<'a> {
         let (blocked, beside) = (self.items[*blocked].show(), beside.join("; "));
         format!(
             "{blocked} cannot be placed after {placed} others at revision {revision}; \
-             beside it: {beside}"
+             concurrent calls: {beside}"
         )
     }
 }
@@ -451,7 +452,7 @@ impl Item<'_> {
 #[cfg(test)]
 mod tests;
 
-/// Whether an entry was refused for a permission or an alarm. The model of the log checks both.
+/// Whether an entry was rejected by auth or by an alarm. The log replay checks both cases.
 fn has_no_effect(error: ApplyError) -> bool {
-    is_barred(error) || error == ApplyError::NoSpace
+    is_auth_error(error) || error == ApplyError::NoSpace
 }

@@ -1,10 +1,10 @@
-//! The properties that every run must have, one file each.
+//! The checkers for the properties that every run must have, one per file.
 //!
-//! Some checkers observe the run while it goes ([`raft`], [`promises`], [`state`], [`bounds`]); the
-//! others check the complete [`crate::history::History`] when it is over.
+//! Some checkers observe the run as it happens ([`raft`], [`promises`], [`state`], [`bounds`]). The
+//! others check the complete [`crate::history::History`] afterwards.
 //!
-//! *Invariants.* 1. A checker has its own model of the API ([`model`]), not the code that it
-//! checks. 2. The same checkers, with the same bounds, check runs of mutated code.
+//! *Invariants.* 1. Checkers use their own model of the API ([`model`]), not the code under test.
+//! 2. Runs with deliberate bugs use the same checkers and the same bounds.
 //!
 //! *Absent.* Liveness: the world checks progress itself.
 
@@ -24,14 +24,14 @@ use std::fmt;
 /// A violated property.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The checker that found it.
+    /// The name of the checker that found the violation.
     pub checker: &'static str,
-    /// What is wrong, in one line.
+    /// A one-line description of the violation.
     pub what: String,
 }
 
 impl Violation {
-    /// A violation of what `checker` checks.
+    /// Creates a violation found by `checker`.
     pub fn new(checker: &'static str, what: impl Into<String>) -> Self {
         Self { checker, what: what.into() }
     }

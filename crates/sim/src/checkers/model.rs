@@ -1,13 +1,13 @@
-//! A naive model of etcd's key space: the answer to every request, and its changes.
+//! A naive model of etcd's key space, which predicts the response and changes of each request.
 //!
 //! *Invariants.*
-//! 1. Written from the description of the behaviour, not from the store: the two share only the
-//!    types of requests and answers.
-//! 2. A copy shares its maps with the original until one of them changes.
-//! 3. A request that fails changes nothing; one that changes keys makes one revision.
+//! 1. The model is written from etcd's documented behaviour, not from the store. The two share only
+//!    the request and response types.
+//! 2. A clone shares its maps with the original until one of them changes.
+//! 3. A failed request changes nothing. A request that changes keys creates one revision.
 //!
-//! *Absent.* Time (leases last until they are revoked), alarms, the removal of compacted rows:
-//! compacted revisions are refused, and clients see nothing else of it.
+//! *Absent.* Time (leases last until they are revoked), alarms, and the removal of compacted rows.
+//! Clients see only that reads of compacted revisions are rejected.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,11 +51,11 @@ pub type Keys = BTreeMap<Bytes, KeyValue>;
 /// One change of one key.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Change {
-    /// What was written; of a delete, the key and the revision only.
+    /// The written row. For a delete, only the key and the revision are set.
     pub kv: KeyValue,
-    /// The key is gone.
+    /// Whether the key was deleted.
     pub is_delete: bool,
-    /// The key just before, by what the same transaction did earlier.
+    /// The row just before this change, including earlier changes of the same transaction.
     pub before: Option<KeyValue>,
 }
 
@@ -76,7 +76,7 @@ impl Change {
     }
 }
 
-/// The changes of one revision, and those before it.
+/// The changes of one revision, linked to the earlier revisions.
 #[derive(Debug)]
 struct Past {
     revision: i64,
@@ -86,7 +86,7 @@ struct Past {
 
 impl Drop for Past {
     fn drop(&mut self) {
-        // One by one: a long chain would overflow the stack.
+        // Drop iteratively, because recursion over a long chain would overflow the stack.
         let mut earlier = self.earlier.take();
         while let Some(mut past) = earlier.and_then(Arc::into_inner) {
             earlier = past.earlier.take();
@@ -102,7 +102,7 @@ pub struct Model {
     revision: i64,
     compacted: i64,
     past: Option<Arc<Past>>,
-    /// What the transaction under way has changed.
+    /// The changes of the current transaction.
     pending: Vec<Change>,
 }
 
@@ -150,10 +150,10 @@ impl Model {
         self.past.as_ref().map_or(&[], |past| &past.changes)
     }
 
-    /// Answers a request and does what it asks for.
+    /// Executes a request and returns its response.
     ///
     /// # Errors
-    /// The error that the request must be answered with; nothing is changed then.
+    /// The error that the server must return. The model is then unchanged.
     pub fn apply(&mut self, call: &Call) -> Result<Response, ApplyError> {
         let response = match call {
             Call::Range(request) => Response::Range(self.range(request)?),
@@ -171,7 +171,7 @@ impl Model {
         Ok(response)
     }
 
-    /// Gives what is pending its revision.
+    /// Commits the pending changes as a new revision.
     fn seal(&mut self) {
         if self.pending.is_empty() {
             return;
@@ -182,7 +182,7 @@ impl Model {
         self.past = Some(Arc::new(Past { revision: self.revision, changes, earlier }));
     }
 
-    /// Repeats the changes of the next revision.
+    /// Replays recorded changes as the next revision.
     fn redo(&mut self, changes: &Arc<[Change]>) {
         let keys = Arc::make_mut(&mut self.keys);
         changes.iter().for_each(|change| change.redo(keys));
@@ -191,7 +191,7 @@ impl Model {
         self.past = Some(Arc::new(Past { revision: self.revision, changes, earlier }));
     }
 
-    /// The revision that a reader inside the transaction under way sees.
+    /// The revision that a read inside the current transaction sees.
     fn current(&self) -> i64 {
         self.revision + i64::from(!self.pending.is_empty())
     }
@@ -200,7 +200,7 @@ impl Model {
         header(self.current())
     }
 
-    /// The keys as they were at `at`, which is not compacted.
+    /// Returns the keys at revision `at`, which must not be compacted.
     fn keys_at(&self, at: i64) -> Arc<Keys> {
         if at >= self.current() {
             return Arc::clone(&self.keys);
@@ -215,10 +215,10 @@ impl Model {
         Arc::new(keys)
     }
 
-    /// Answers a read.
+    /// Executes a range request.
     ///
     /// # Errors
-    /// The revision is compacted, or not there yet.
+    /// The revision is compacted or in the future.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ApplyError> {
         let at = if request.revision > 0 { request.revision } else { self.current() };
         if at > self.current() {
@@ -233,8 +233,8 @@ impl Model {
         if request.count_only {
             return Ok(RangeResponse { header, kvs: Vec::new(), more: false, count });
         }
-        // A sort by anything but the key that names no order ascends, but only sorts what the
-        // limit has left; filters undo that.
+        // With a sort target other than the key but no sort order, etcd sorts ascending, but only
+        // after it has applied the limit. A filter disables that early limit.
         let by_key = request.sort_target == SortTarget::Key as i32;
         let unordered = request.sort_order == SortOrder::None as i32;
         let limit = usize::try_from(request.limit).unwrap_or(0);
@@ -260,7 +260,7 @@ impl Model {
         Ok(RangeResponse { header, kvs: found.into_iter().map(show).collect(), more, count })
     }
 
-    /// `deletes` are those that the same transaction does before.
+    /// Validates a put. `deletes` are the earlier deletes of the same transaction.
     fn check_put(
         &self,
         request: &PutRequest,
@@ -309,17 +309,17 @@ impl Model {
     }
 
     fn delete_range(&mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
-        let doomed = inside(&self.keys, &request.key, &request.range_end);
-        let doomed: Vec<KeyValue> = doomed.into_iter().cloned().collect();
-        let deleted = doomed.len() as i64;
-        let prev_kvs = if request.prev_kv { doomed.clone() } else { Vec::new() };
-        self.delete(doomed);
+        let victims = inside(&self.keys, &request.key, &request.range_end);
+        let victims: Vec<KeyValue> = victims.into_iter().cloned().collect();
+        let deleted = victims.len() as i64;
+        let prev_kvs = if request.prev_kv { victims.clone() } else { Vec::new() };
+        self.delete(victims);
         DeleteRangeResponse { header: self.header(), deleted, prev_kvs }
     }
 
-    fn delete(&mut self, doomed: Vec<KeyValue>) {
+    fn delete(&mut self, victims: Vec<KeyValue>) {
         let mod_revision = self.revision + 1;
-        for before in doomed {
+        for before in victims {
             let kv = KeyValue { key: before.key.clone(), mod_revision, ..KeyValue::default() };
             self.change(Change { kv, is_delete: true, before: Some(before) });
         }
@@ -334,7 +334,7 @@ impl Model {
         Ok(response)
     }
 
-    /// Decides every branch, in the order of the transactions.
+    /// Evaluates the comparisons of a transaction and its nested transactions, in order.
     fn choose(&self, request: &TxnRequest, path: &mut Vec<bool>) {
         let holds = request.compare.iter().all(|compare| self.holds(compare));
         path.push(holds);
@@ -396,7 +396,7 @@ impl Model {
             });
             responses.push(ResponseOp { response });
         }
-        // Only the outermost one has the revision in its answer.
+        // Only the outermost transaction has the revision in its response header.
         TxnResponse { header: header(0), succeeded, responses }
     }
 
@@ -432,8 +432,8 @@ impl Model {
         }
         Arc::make_mut(&mut self.leases).remove(&request.id);
         let attached = self.keys.values().filter(|kv| kv.lease == request.id);
-        let doomed = attached.cloned().collect();
-        self.delete(doomed);
+        let victims = attached.cloned().collect();
+        self.delete(victims);
         Ok(LeaseRevokeResponse { header: self.header() })
     }
 }
@@ -450,7 +450,7 @@ fn branch(request: &TxnRequest, holds: bool) -> &[RequestOp] {
     if holds { &request.success } else { &request.failure }
 }
 
-/// Whether `key` lies in the interval of a request.
+/// Whether `key` is in the key range of a request.
 pub fn is_inside(key: &[u8], from: &[u8], end: &[u8]) -> bool {
     match end {
         [] => key == from,
@@ -459,7 +459,7 @@ pub fn is_inside(key: &[u8], from: &[u8], end: &[u8]) -> bool {
     }
 }
 
-/// What exists of an interval, ascending.
+/// Returns the existing keys in a key range, in ascending order.
 fn inside<'a>(keys: &'a Keys, from: &[u8], end: &[u8]) -> Vec<&'a KeyValue> {
     let end = match end {
         [] => return keys.get(from).into_iter().collect(),
@@ -494,7 +494,7 @@ fn by_target(target: i32, one: &KeyValue, two: &KeyValue) -> Ordering {
     }
 }
 
-/// Whether a compare holds for one key. An operand of another kind than the target's is zero.
+/// Whether a comparison holds for one key. An operand of the wrong type counts as zero.
 fn satisfies(compare: &Compare, kv: &KeyValue) -> bool {
     use TargetUnion as Operand;
     let operand = compare.target_union.as_ref();

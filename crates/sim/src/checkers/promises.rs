@@ -1,10 +1,10 @@
-//! Compares the disk of a member at its start with what the member has promised before.
+//! Checks at each start that a member's disk has everything that the member promised to keep.
 //!
-//! *Invariants checked.* After any end of a process or of the power: the term is no lower than the
-//! last one that was synced, the vote of that term is the same, and every entry that was synced is
-//! there, or was replaced by one of a later term. Messages to others count whether or not a sync
-//! was reported: a vote that was given, entries that were acknowledged to the leader of a term that
-//! goes on. So it is on a disk that was damaged, if the member starts at all.
+//! *Invariants checked.* After any crash or power loss, the term is at least the last synced term,
+//! the vote of that term is unchanged, and every synced entry is present or was replaced by an
+//! entry of a later term. A sent message is a promise even if no sync was reported: a granted vote,
+//! or entries acknowledged to the leader of the current term. The same holds for a damaged disk, if
+//! the member starts at all.
 //!
 //! *Absent.* The effect on other members: [`super::raft`].
 
@@ -18,23 +18,23 @@ use super::Violation;
 
 const NAME: &str = "promises";
 
-/// What one disk must hold.
+/// The state that one member's disk must contain.
 #[derive(Debug, Default)]
 pub struct Promises {
     term: u64,
     vote: u64,
     /// Index and term of the entries after the last snapshot.
     entries: BTreeMap<u64, u64>,
-    /// What is written, and not known to be synced.
+    /// The writes that are not yet known to be synced.
     written: Vec<LogEffect>,
     /// The last vote for another member: its term, and the candidate.
     voted: (u64, u64),
-    /// The last term whose leader got an acknowledgement, and up to which entry.
+    /// The term and the index of the last acknowledgement sent to a leader.
     acknowledged: (u64, u64),
 }
 
 impl Promises {
-    /// Something was written to the log.
+    /// Records a write to the log.
     pub fn logged(&mut self, effect: LogEffect, synced: bool) {
         self.written.push(effect);
         if synced {
@@ -44,7 +44,7 @@ impl Promises {
         }
     }
 
-    /// A message has left.
+    /// Records the promise in a message that the member has sent.
     pub fn sent(&mut self, message: &Message) {
         if message.reject() {
             return;
@@ -78,7 +78,7 @@ impl Promises {
 
     fn replace(&mut self, snapshot: &Snapshot) {
         let index = index_of(snapshot);
-        // Entries before it are not needed; those after it do not follow it.
+        // Entries before the snapshot are not needed, and those after it may conflict with it.
         self.entries.clear();
         let term = snapshot.metadata.as_ref().map_or(0, |metadata| metadata.term());
         self.entries.insert(index, term);
@@ -96,7 +96,7 @@ impl Promises {
         }
     }
 
-    /// Compares it with the state at a start.
+    /// Checks the state that a member found at its start against its promises.
     pub fn keeps(&mut self, id: MemberId, found: &raft::Restored) -> Result<(), Violation> {
         self.written.clear();
         let wrong = |what: String| Err(Violation::new(NAME, format!("member {id} {what}")));
@@ -105,7 +105,7 @@ impl Promises {
             return wrong(format!("was in term {}, and starts in term {term}", self.term));
         }
         if term == self.term && self.vote != 0 && vote != self.vote {
-            return wrong(format!("voted for {:x} in term {term}, and for {vote:x}", self.vote));
+            return wrong(format!("voted for {:x} in term {term}, then for {vote:x}", self.vote));
         }
         if term < self.voted.0 || (term == self.voted.0 && vote != self.voted.1) {
             let (gave, to) = self.voted;
@@ -116,7 +116,9 @@ impl Promises {
         if term < self.acknowledged.0 || (term == self.acknowledged.0 && end < self.acknowledged.1)
         {
             let (of, upto) = self.acknowledged;
-            return wrong(format!("acknowledged entry {upto} in term {of}, and has up to {end}"));
+            return wrong(format!(
+                "acknowledged entry {upto} in term {of}, but its log ends at {end}"
+            ));
         }
         let last = found.entries.last().map_or(found.base.term.get(), Entry::term);
         for (index, term) in self.entries.range(base + 1..) {

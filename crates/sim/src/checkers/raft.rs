@@ -1,9 +1,9 @@
 //! The safety properties of raft, checked by an observer of all members.
 //!
-//! *Invariants checked* (Ongaro, figure 3.2): one leader a term; entries with one index and term
-//! are the same wherever they are; a leader has every entry that any member has applied; all apply
-//! the same entry at an index, each once, in order. And: a request has one outcome on all members,
-//! and a refused one is never applied.
+//! *Invariants checked* (Ongaro, figure 3.2). Each term has at most one leader. Entries with the
+//! same index and term are identical. A leader has every entry that any member has applied. All
+//! members apply the same entry at each index, once and in order. In addition, a request has the
+//! same outcome on all members, and a rejected request is never applied.
 //!
 //! *Absent.* The meaning of entries.
 
@@ -26,12 +26,12 @@ pub struct Observer {
     leaders: BTreeMap<Term, MemberId>,
     /// The entries that any member was given for its log, by index and term.
     logged: BTreeMap<(u64, u64), Entry>,
-    /// The lowest term of a member when it applied an entry: it was committed by then.
+    /// The lowest term in which any member applied each entry; it was committed by that term.
     decided: BTreeMap<LogIndex, Term>,
-    /// The index up to which a member has applied in this life.
+    /// The last index that each member has applied since its start.
     applied: BTreeMap<MemberId, LogIndex>,
     refused: BTreeSet<RequestId>,
-    /// Transfers that were counted, by member and term.
+    /// The number of disk-stall transfers of each member that were already counted.
     stalls: BTreeMap<MemberId, u64>,
 }
 
@@ -40,21 +40,21 @@ fn wrong<T>(what: String) -> Result<T, Violation> {
 }
 
 impl Observer {
-    /// A member is to write entries to its log.
+    /// Records entries that a member is about to write to its log.
     pub fn logs(&mut self, id: MemberId, entries: &[Entry]) -> Result<(), Violation> {
         for entry in entries {
             let at = (entry.index(), entry.term());
             let known = self.logged.entry(at).or_insert_with(|| entry.clone());
             if known.data() != entry.data() || known.r#type() != entry.r#type() {
                 return wrong(format!(
-                    "entry {at:?} is not the same for member {id} as for others"
+                    "entry {at:?} differs between member {id} and other members"
                 ));
             }
         }
         Ok(())
     }
 
-    /// A member has applied entries, and is in `term`.
+    /// Records entries that a member has applied while in `term`.
     pub fn applies(
         &mut self,
         (id, term): (MemberId, Term),
@@ -69,7 +69,7 @@ impl Observer {
             let is_same = (known.term(), known.data(), known.r#type())
                 == (entry.term(), entry.data(), entry.r#type());
             if !is_same {
-                return wrong(format!("member {id} applies another entry {index} than others"));
+                return wrong(format!("member {id} applies a different entry at index {index}"));
             }
             if let Some(last) = self.applied.insert(id, index)
                 && index != LogIndex(last.0 + 1)
@@ -80,12 +80,12 @@ impl Observer {
         Ok(())
     }
 
-    /// Resets the index that a member has applied: it has started, or installed a snapshot.
+    /// Resets a member's applied index after a start or a snapshot installation.
     pub fn begins(&mut self, id: MemberId) {
         self.applied.remove(&id);
     }
 
-    /// A request was applied.
+    /// Records the outcome of an applied request.
     pub fn answers(
         &mut self,
         request: RequestId,
@@ -97,12 +97,12 @@ impl Observer {
         }
         let known = log.outcomes.entry(request).or_insert_with(|| result.clone());
         if known != result {
-            return wrong(format!("request {request} comes to {known:?} and to {result:?}"));
+            return wrong(format!("request {request} has two outcomes: {known:?}, {result:?}"));
         }
         Ok(())
     }
 
-    /// A request was refused: it must never be applied.
+    /// Records a rejected request, which must never be applied.
     pub fn refuses(&mut self, request: RequestId, log: &Log) -> Result<(), Violation> {
         self.refused.insert(request);
         if log.outcomes.contains_key(&request) {
@@ -112,7 +112,7 @@ impl Observer {
     }
 
     /// Checks a member after each of its steps.
-    pub fn looks_at(
+    pub fn check_member(
         &mut self,
         member: &Member,
         log: &Log,
@@ -135,13 +135,13 @@ impl Observer {
             return self.is_complete(member, log);
         }
         if leader != member.id {
-            return wrong(format!("{leader} and {} lead in term {}", member.id, raft.term));
+            return wrong(format!("{leader} and {} both lead in term {}", member.id, raft.term));
         }
         Ok(())
     }
 
-    /// Whether a new leader has all that any member has applied. A member that finds out late that
-    /// it has won lacks what was committed in later terms, and commits nothing any more.
+    /// Checks that a new leader has every applied entry. A member that learns late of its victory
+    /// may lack entries of later terms, but can no longer commit anything.
     fn is_complete(&self, member: &Member, log: &Log) -> Result<(), Violation> {
         let own = member.node().raft().log();
         let leads_in = member.node().raft().status().term;
@@ -153,7 +153,7 @@ impl Observer {
                 let (id, term) = (member.id, own.term(*index));
                 let of = entry.term();
                 return wrong(format!(
-                    "{id} leads and has {term:?} at entry {index}, which was applied with {of}"
+                    "leader {id} has term {term:?} at index {index}, but term {of} was applied"
                 ));
             }
         }

@@ -1,19 +1,19 @@
-//! Revisions: each is made once, no client sees them go back, and what was acknowledged stays.
+//! Checks that revisions are unique, never decrease for a client, and survive once acknowledged.
 //!
 //! *Invariants that are checked.*
-//! 1. The revisions of the log's outcomes are dense: 2, 3, 4 and so on, in the log's order.
-//! 2. No two acknowledged changes have one revision, and each is the log's maker of its revision.
-//! 3. A linearizable call covers every revision that any client had seen before it was sent, in an
-//!    answer or as a watcher. (Whatever a member shows is committed, so a later read that goes
-//!    through the leader must see it.) This holds for one client as for all.
-//! 4. A serializable read shows the true state at the revision of its header, and no future one.
-//!    What its member had compacted by then is unknown: it may be anything that was compacted at
-//!    that revision, so a read that fails as compacted must only ask for a revision below some
-//!    compaction.
-//! 5. An answer to a client is the outcome of the request in the log.
+//! 1. The revisions of the log's outcomes have no gaps: 2, 3, 4 and so on, in log order.
+//! 2. No two acknowledged changes have the same revision, and the log attributes each revision to
+//!    the request that was acknowledged with it.
+//! 3. A linearizable call reflects every revision that any client, including its own, had seen in a
+//!    response or a watch before the call was sent. (Members expose only committed data, so a later
+//!    read through the leader must see it.)
+//! 4. A serializable read shows the true state at the revision of its header, which is not in the
+//!    future. The member's compaction state is unknown, so a read that fails as compacted need only
+//!    ask for a revision below some compaction.
+//! 5. The response to a client equals the request's outcome in the log.
 //!
-//! *Absent.* The order of calls (see [`super::linearizable`]); that a member does not go back by
-//! itself: one that restarts may.
+//! *Absent.* The order of calls (see [`super::linearizable`]). Monotonic serializable reads,
+//! because a restarted member may serve older data.
 
 use std::collections::BTreeMap;
 
@@ -28,18 +28,18 @@ use crate::history::{Call, History, Operation, Outcome};
 
 const CHECKER: &str = "revisions";
 
-/// Checks a history on its own.
+/// Replays the history's log, and checks the history against it.
 ///
 /// # Errors
-/// One of the promises above is broken, or the log's own outcomes are wrong.
+/// An invariant is violated, or the log's own outcomes are wrong.
 pub fn check(history: &History) -> Result<(), Violation> {
     check_with(history, &Truth::of(&history.log)?)
 }
 
-/// Checks a history whose truth is known.
+/// Checks a history against an already replayed log.
 ///
 /// # Errors
-/// One of the promises above is broken.
+/// An invariant is violated.
 pub fn check_with(history: &History, truth: &Truth) -> Result<(), Violation> {
     dense(history)?;
     durable(history)?;
@@ -93,7 +93,7 @@ fn durable(history: &History) -> Result<(), Violation> {
         };
         let logged = history.log.outcomes.get(&request).map(Result::as_ref);
         if logged != Some(seen) {
-            let what = format!("was told {}, the log has {}", short(&seen), short(&logged));
+            let what = format!("received {}, the log has {}", short(&seen), short(&logged));
             return Err(violation(at, operation, &what));
         }
     }
@@ -113,14 +113,14 @@ fn unique(history: &History, truth: &Truth) -> Result<(), Violation> {
         }
         let maker: Option<RequestId> = truth.maker(revision);
         if maker.is_none() || maker != operation.request {
-            let what = format!("was told revision {revision}, which {maker:?} made");
+            let what = format!("received revision {revision}, which {maker:?} made");
             return Err(violation(at, operation, &what));
         }
     }
     Ok(())
 }
 
-/// The revisions that clients have seen, and when, by time; each the newest until then.
+/// Returns, for each point in time, the newest revision that any client had seen by then.
 fn seen(history: &History) -> Vec<(Moment, Revision)> {
     let mut seen = Vec::new();
     for operation in &history.operations {
@@ -186,18 +186,18 @@ fn serializable(operation: &Operation, truth: &Truth) -> Result<(), String> {
             Err(format!("failed as compacted, the newest compaction is {newest}"))
         }
         Outcome::Failed(ApplyError::FutureRevision) => {
-            // A member that is far behind knows no revision but the first.
+            // A member that lags far behind may know only revision 1.
             if asked_revisions(&operation.call).any(|asked| asked > Revision(1)) {
                 return Ok(());
             }
-            Err("failed as of the future, and asks for none".into())
+            Err("failed with a future revision, but asks for none".into())
         }
         Outcome::Failed(error) => Err(format!("a read failed: {error}")),
         Outcome::Refused | Outcome::Unknown => Ok(()),
     }
 }
 
-/// The revisions that a read asks for. One without any cannot fail.
+/// The explicit revisions that a read requests. A read without any cannot fail.
 fn asked_revisions(call: &Call) -> impl Iterator<Item = Revision> {
     use proto::etcdserverpb::request_op::Request;
     let mut asked = Vec::new();

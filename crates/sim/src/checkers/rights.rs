@@ -1,9 +1,9 @@
-//! A naive model of permissions: as they were granted, entry by entry.
+//! A naive model of users, roles and permissions, updated entry by entry.
 //!
-//! *Invariants.* Written from what permissions mean, not from how the store merges them or walks
-//! requests: it has keys, and the users who may use them.
+//! *Invariants.* The model is written from the meaning of permissions, not from how the store
+//! merges ranges or traverses requests.
 //!
-//! *Absent.* Passwords and tokens; intervals that end before they begin.
+//! *Absent.* Passwords, tokens, and ranges that end before they begin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,9 +26,9 @@ const ROOT: &str = "root";
 /// The caller of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Who {
-    /// The user's name; empty without one.
+    /// The user name; empty for an anonymous caller.
     pub user: String,
-    /// The revision of users and roles when the caller was authenticated.
+    /// The auth revision at which the caller was authenticated.
     pub revision: u64,
 }
 
@@ -37,7 +37,7 @@ pub struct Who {
 pub struct Rights {
     /// Whether authentication is on.
     pub is_enabled: bool,
-    /// Counts changes.
+    /// The auth revision, which counts changes of users and roles.
     pub revision: u64,
     users: BTreeMap<String, BTreeSet<String>>,
     roles: BTreeMap<String, Vec<Permission>>,
@@ -50,8 +50,8 @@ impl Default for Rights {
     }
 }
 
-/// Whether a request was refused for its caller.
-pub fn is_barred(error: ApplyError) -> bool {
+/// Whether `error` rejects a request because of its caller's identity or permissions.
+pub fn is_auth_error(error: ApplyError) -> bool {
     matches!(
         error,
         ApplyError::PermissionDenied
@@ -61,7 +61,7 @@ pub fn is_barred(error: ApplyError) -> bool {
     )
 }
 
-/// Where an interval ends; `None` after everything.
+/// The exclusive end of a key range; `None` if the range is unbounded.
 fn end(key: &[u8], range_end: &[u8]) -> Option<Vec<u8>> {
     match range_end {
         [] => Some([key, &[0]].concat()),
@@ -88,7 +88,7 @@ impl Rights {
             || request.auth_role_revoke_permission.is_some()
     }
 
-    /// One of those that succeeded.
+    /// Applies a successful request that changes users, roles or authentication.
     pub fn follow(&mut self, request: &InternalRaftRequest) {
         let InternalRaftRequest { auth_enable, auth_disable, .. } = request;
         if auth_enable.is_some() {
@@ -124,8 +124,8 @@ impl Rights {
 
     fn grant(&mut self, role: &str, permission: Permission) {
         let permissions = self.roles.entry(role.to_owned()).or_default();
-        // As in etcd, the old one stays in force beside others of its first key: it compares with
-        // the first of them alone.
+        // Like etcd, compare only with the first permission that starts at the same key. Other
+        // permissions with that key stay in force.
         let first = permissions.iter_mut().find(|has| has.key == permission.key);
         match first {
             Some(has) if has.range_end == permission.range_end => *has = permission,
@@ -133,7 +133,7 @@ impl Rights {
         }
     }
 
-    /// Whether a user is there.
+    /// Whether the user exists.
     pub fn has_user(&self, user: &str) -> bool {
         self.users.contains_key(user)
     }
@@ -142,7 +142,7 @@ impl Rights {
         self.users.get(user).is_some_and(|roles| roles.contains(ROOT))
     }
 
-    /// Whether a user has a right to all keys of an interval.
+    /// Whether a user has `right` on every key of a range.
     pub fn may(&self, user: &str, right: Right, key: &[u8], range_end: &[u8]) -> bool {
         if self.is_root(user) {
             return true;
@@ -156,13 +156,13 @@ impl Rights {
                 point >= &has.key[..] && is_before(point, end(&has.key, &has.range_end).as_ref())
             })
         };
-        // Where a right ends, there may be a gap, and nowhere else.
+        // A gap can begin only where a granted range ends, so check those points.
         let last = end(key, range_end);
         let mut ends = granted.iter().filter_map(|has| end(&has.key, &has.range_end));
         holds(key) && ends.all(|at| at[..] <= *key || !is_before(&at, last.as_ref()) || holds(&at))
     }
 
-    /// Whether a request is refused for its caller. `rows` is everything that is stored.
+    /// Whether the caller lacks permission for a call. `rows` are all stored rows.
     pub fn bar<'a>(
         &self,
         who: &Who,
@@ -174,15 +174,15 @@ impl Rights {
         self.is_enabled && !self.may_name(who, &named)
     }
 
-    /// Whether the caller has the rights to everything that a request uses.
+    /// Whether the caller has permission for every key that a request uses.
     pub fn may_name(&self, who: &Who, named: &Named) -> bool {
-        // A caller without a user has the revision 0.
+        // An anonymous caller has auth revision 0.
         let is_known =
             who.revision != 0 && who.revision >= self.revision && self.has_user(&who.user);
         let may = |(right, key, end): &(Right, Bytes, Bytes)| {
             is_known && self.may(&who.user, *right, key, end)
         };
-        // Root's right to leases follows from its role alone, so an old token has it: as in etcd.
+        // As in etcd, the root role alone permits lease operations, even with an old token.
         let is_root = self.is_root(&who.user);
         let may_lease = |(right, key): &(Right, Bytes)| {
             is_root || is_known && self.may(&who.user, *right, key, &[])
@@ -191,22 +191,22 @@ impl Rights {
     }
 }
 
-/// The keys of a request, and those of its leases.
+/// The keys that a request uses directly or through leases.
 #[derive(Debug, Default)]
 pub struct Named {
-    /// With the end of their interval.
+    /// The key ranges that the request uses, with the required right.
     pub keys: Vec<(Right, Bytes, Bytes)>,
-    /// One by one.
+    /// The keys attached to the request's leases, with the required right.
     pub leased: Vec<(Right, Bytes)>,
 }
 
 impl Named {
-    /// Interval by interval.
+    /// Adds a key range.
     pub fn add(&mut self, right: Right, key: &Bytes, end: &Bytes) {
         self.keys.push((right, key.clone(), end.clone()));
     }
 
-    /// The keys of a lease.
+    /// Adds the keys that are attached to a lease.
     pub fn lease<'a>(
         &mut self,
         right: Right,
@@ -217,7 +217,7 @@ impl Named {
         self.leased.extend(keys.map(|row| (right, row.key.clone())));
     }
 
-    /// Everything that a call uses, whichever branch a transaction takes.
+    /// Adds every key that a call uses, including both branches of a transaction.
     pub fn call<'a>(&mut self, call: &Call, rows: impl Iterator<Item = &'a KeyValue> + Clone) {
         match call {
             Call::Range(range) => self.add(Right::Read, &range.key, &range.range_end),

@@ -1,9 +1,9 @@
-//! Members that have applied the same entries have the same state.
+//! Checks that members that have applied the same entries have the same state.
 //!
-//! *Invariants checked.* At every index that two members have applied: the same revision,
-//! compaction, leases with their keys, alarms, members and versions; now and then, and at the end,
-//! the same hash over all rows and the same rows in every bucket, but for what depends on batching
-//! (the applied index and the progress of removal).
+//! *Invariants checked.* At every index that two members have applied, they have the same revision,
+//! compaction, leases and attached keys, alarms, members and versions. Periodically they have the
+//! same hash of all rows. At the end they also have the same rows in every bucket, except for rows
+//! that depend on batching (the applied index and the compaction progress).
 //!
 //! *Absent.* Whether that state is right: see `super::model`.
 
@@ -30,7 +30,7 @@ struct Fingerprint {
     leases: Vec<(i64, Vec<bytes::Bytes>)>,
     members: String,
     alarms: usize,
-    /// The last change of the v2 API's tree, and when its next key expires.
+    /// The index of the v2 store, and the time at which its next key expires.
     tree: (u64, Option<i64>),
     hash: Option<HashKv>,
 }
@@ -59,12 +59,12 @@ impl Fingerprint {
     }
 }
 
-/// The states that members had.
+/// The first state that any member reached at each log index.
 #[derive(Debug, Default)]
 pub struct Fingerprints(BTreeMap<LogIndex, (MemberId, Fingerprint)>);
 
 impl Fingerprints {
-    /// A member has applied everything up to `at`, and nothing after it.
+    /// Compares the state of a member that has applied exactly the entries up to `at`.
     pub fn compare(
         &mut self,
         id: MemberId,
@@ -91,7 +91,7 @@ pub fn compare_all(one: &Shared, other: &Shared) -> Result<(), Violation> {
     for (bucket, rows) in &first {
         if second.get(bucket) != Some(rows) {
             let name = String::from_utf8_lossy(bucket);
-            return Err(Violation::new(NAME, format!("bucket {name} has other rows")));
+            return Err(Violation::new(NAME, format!("bucket {name} differs between members")));
         }
     }
     Ok(())
@@ -101,16 +101,16 @@ pub fn compare_all(one: &Shared, other: &Shared) -> Result<(), Violation> {
 pub fn compare_with_truth(shared: &Shared, truth: &Truth) -> Result<(), Violation> {
     let wrong = |what: String| Err(Violation::new(NAME, what));
     let (view, newest) = (shared.view(), truth.newest());
-    let stands = (view.revision(), view.compact_revision().max(Revision(0)));
-    let comes_to = (newest.revision(), newest.compacted().max(Revision(0)));
-    if stands != comes_to {
-        return wrong(format!("revision and compaction {stands:?}, the log comes to {comes_to:?}"));
+    let actual = (view.revision(), view.compact_revision().max(Revision(0)));
+    let expected = (newest.revision(), newest.compacted().max(Revision(0)));
+    if actual != expected {
+        return wrong(format!("revision and compaction {actual:?}, the log yields {expected:?}"));
     }
     let mut leases = shared.lessor().leases();
     leases.sort_unstable();
     let expected: Vec<LeaseId> = newest.leases().collect();
     if leases != expected {
-        return wrong(format!("leases {leases:?}, the log comes to {expected:?}"));
+        return wrong(format!("leases {leases:?}, the log yields {expected:?}"));
     }
     let everything = RangeRequest {
         key: bytes::Bytes::from_static(b"\0"),
@@ -122,14 +122,14 @@ pub fn compare_with_truth(shared: &Shared, truth: &Truth) -> Result<(), Violatio
     read.map_err(|error| Violation::new(NAME, error.to_string()))?;
     let expected: Vec<Vec<u8>> = newest.keys().values().map(|kv| kv.encode_to_vec()).collect();
     if rows != expected {
-        return wrong(format!("{} keys, the log comes to {}", rows.len(), expected.len()));
+        return wrong(format!("{} keys, the log yields {}", rows.len(), expected.len()));
     }
     Ok(())
 }
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Rows of `meta` that depend on progress, not on the state.
+/// The rows of the `meta` bucket that depend on batching, and may differ between members.
 const BATCHED: [&[u8]; 4] =
     [b"consistent_index", b"term", b"scheduledCompactRev", b"finishedCompactRev"];
 

@@ -1,4 +1,4 @@
-//! Watchers: each receives every change that it asked for, once, in order, and no other.
+//! Checks that each watcher receives exactly the changes that it asked for, once and in order.
 //!
 //! ```text
 //!  truth:      2  3  4  5  6  7 ...        what matches, from the start on
@@ -6,21 +6,21 @@
 //! ```
 //!
 //! *Invariants that are checked.*
-//! 1. The first response creates the watcher; nothing follows a cancellation.
-//! 2. The events are those of the log, from the start on, without a gap: kind, row and previous
-//!    row.
-//! 3. The events of one revision come in one response, or in fragments that follow one another.
-//! 4. After progress at a revision, nothing at or below it comes, and everything was there.
-//! 5. A cancellation by a compaction has the revision of one, above the next event.
-//! 6. A stream that resumes begins where the one before it ended: nothing is left out, and no
-//!    revision that was sent completely is sent again.
+//! 1. The first response creates the watcher, and nothing follows a cancellation.
+//! 2. The events equal those of the log from the start revision on, without a gap, including their
+//!    type, row and previous row.
+//! 3. The events of one revision arrive in one response, or in consecutive fragments.
+//! 4. A progress notification for a revision follows all events up to that revision.
+//! 5. A cancellation due to compaction names a real compaction above the next event's revision.
+//! 6. A resumed stream begins where the previous one ended: no event is skipped, and no completely
+//!    sent revision is sent again.
 //!
-//! Exceptions after a compaction: the previous row of an event is gone when a compaction is at or
-//! above the event's own revision (one just below it retains the row). And a put that its own
-//! transaction deleted again is gone when its revision is the compacted one, for of each key only
-//! the last row stays. The time of the compaction is ignored.
+//! Compaction allows two exceptions, regardless of when it happened. An event's previous row may be
+//! missing if a compaction is at or above the event's revision. A put that its own transaction
+//! overwrote may be missing if its revision is the compacted one, because only the last row of each
+//! key is kept.
 //!
-//! *Absent.* Two watchers on one stream, cancellation by the client.
+//! *Absent.* Several watchers on one stream, and cancellation by the client.
 
 use std::collections::BTreeMap;
 
@@ -36,21 +36,21 @@ use crate::history::{ClientId, History, Stream};
 
 const CHECKER: &str = "watch";
 
-/// The watch id of responses about a complete stream.
+/// The watch ID of responses that concern the whole stream.
 const NO_WATCH: i64 = -1;
 
-/// Checks a history on its own.
+/// Replays the history's log, and checks the watch streams against it.
 ///
 /// # Errors
-/// A watcher received other responses than it must have, or the log's outcomes are wrong.
+/// A watcher received wrong responses, or the log's outcomes are wrong.
 pub fn check(history: &History) -> Result<(), Violation> {
     check_with(history, &Truth::of(&history.log)?)
 }
 
-/// Checks a history whose truth is known.
+/// Checks the watch streams against an already replayed log.
 ///
 /// # Errors
-/// A watcher received other responses than it must have.
+/// A watcher received wrong responses.
 pub fn check_with(history: &History, truth: &Truth) -> Result<(), Violation> {
     let mut ends: BTreeMap<ClientId, Option<End<'_>>> = BTreeMap::new();
     for (at, stream) in history.streams.iter().enumerate() {
@@ -78,11 +78,11 @@ pub fn check_with(history: &History, truth: &Truth) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Where a stream ended.
+/// The position at which a stream ended.
 struct End<'a> {
     /// The events that would have come next.
     expected: Expected<'a>,
-    /// Everything up to here was sent completely.
+    /// The revision up to which all events were sent.
     sent_to: Revision,
 }
 
@@ -91,25 +91,25 @@ impl End<'_> {
         let start = Revision(next.create.start_revision);
         if start <= self.sent_to {
             return Err(format!(
-                "resumes at {start}, but was told everything up to {}",
+                "resumes at {start}, but had received everything up to {}",
                 self.sent_to
             ));
         }
         match self.expected.clone().peek() {
             Some(missing) if missing.revision < start => {
                 let missing = missing.revision;
-                Err(format!("resumes at {start}, but was not told of revision {missing}"))
+                Err(format!("resumes at {start}, but never received revision {missing}"))
             }
             _ => Ok(()),
         }
     }
 }
 
-/// An event that must come.
+/// An event that the watcher must receive.
 #[derive(Clone, Copy)]
 struct Due<'a> {
     revision: Revision,
-    /// All of its revision, and which one it is.
+    /// All changes of the event's revision; `at` is the event's index among them.
     changes: &'a [Change],
     at: usize,
 }
@@ -119,7 +119,7 @@ impl<'a> Due<'a> {
         &self.changes[self.at]
     }
 
-    /// The row before the revision; a key that begins to exist has none.
+    /// The key's row before this revision; `None` if the key was just created.
     fn previous(&self) -> Option<&'a proto::mvccpb::KeyValue> {
         let change = self.change();
         if !change.is_delete && change.kv.create_revision == change.kv.mod_revision {
@@ -154,7 +154,7 @@ impl<'a> Expected<'a> {
             && is_inside(&change.kv.key, from, &create.range_end)
     }
 
-    /// The next event.
+    /// Returns the next expected event without consuming it.
     fn peek(&mut self) -> Option<Due<'a>> {
         while self.revision <= self.truth.revision() {
             let changes = self.truth.changes(self.revision);
@@ -174,13 +174,13 @@ struct Watcher<'a> {
     stream: &'a Stream,
     truth: &'a Truth,
     id: i64,
-    /// `None` until it is created.
+    /// The expected events; `None` until the watcher is created.
     expected: Option<Expected<'a>>,
     /// The revision of the last event.
     last: Revision,
-    /// Everything up to here was sent: by events, or by progress.
+    /// The revision up to which events or progress notifications have covered everything.
     sent_to: Revision,
-    /// The response before this one had more to follow.
+    /// Whether the previous response was a fragment, so that more must follow.
     in_fragment: bool,
     is_canceled: bool,
 }
@@ -234,17 +234,17 @@ impl<'a> Watcher<'a> {
     fn create(&mut self, response: &WatchResponse, header: Revision) -> Result<(), String> {
         let create = &self.stream.create;
         if !response.created || !response.events.is_empty() || response.fragment {
-            return Err("does not say that the watcher is created".into());
+            return Err("the first response does not create the watcher".into());
         }
         let from: &[u8] = if create.key.is_empty() { &[0] } else { &create.key };
         let has_end = !create.range_end.is_empty() && create.range_end[..] != [0];
         let must_fail = create.start_revision < 0 || (has_end && from >= &create.range_end[..]);
         if response.canceled != must_fail {
-            return Err(format!("a request that must be refused: {must_fail}"));
+            return Err(format!("wrong outcome of the creation; must be refused: {must_fail}"));
         }
         if response.canceled {
             if response.watch_id != NO_WATCH || response.cancel_reason.is_empty() {
-                return Err("a refusal without its marks".into());
+                return Err("a refusal needs the watch ID -1 and a reason".into());
             }
             self.is_canceled = true;
             return Ok(());
@@ -277,7 +277,7 @@ impl<'a> Watcher<'a> {
         self.expected().peek()
     }
 
-    /// Whether something at or below `revision` is still to come.
+    /// Returns the revision of the first undelivered event at or below `revision`, if any.
     fn missing(&mut self, revision: Revision) -> Option<Revision> {
         loop {
             let due = self.due().filter(|due| due.revision <= revision)?;
@@ -288,7 +288,7 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    /// A put that is compacted, because its own transaction has written the key again.
+    /// Whether compaction may have removed the event, because its transaction overwrote the key.
     fn is_excused(&self, due: Due<'_>) -> bool {
         due.is_overwritten() && self.truth.compactions().contains(&due.revision)
     }
@@ -298,7 +298,7 @@ impl<'a> Watcher<'a> {
             return Err("events, with a reason to cancel".into());
         }
         if response.fragment && !self.stream.create.fragment {
-            return Err("a fragment that nobody asked for".into());
+            return Err("a fragment, although fragments were not requested".into());
         }
         for (number, event) in response.events.iter().enumerate() {
             let due = loop {
@@ -337,12 +337,12 @@ impl<'a> Watcher<'a> {
         if event.prev_kv.as_ref() == wanted {
             return Ok(());
         }
-        // A compaction at its revision or later may have taken it.
+        // A compaction at or after the event's revision may have removed the previous row.
         let may_be_gone = self.truth.compactions().iter().any(|at| *at >= due.revision);
         if event.prev_kv.is_none() && may_be_gone {
             return Ok(());
         }
-        Err(format!("the row before must be {}", short(&wanted)))
+        Err(format!("the previous row must be {}", short(&wanted)))
     }
 
     fn progress(&mut self, response: &WatchResponse, header: Revision) -> Result<(), String> {
@@ -351,7 +351,7 @@ impl<'a> Watcher<'a> {
             return Err("neither events, nor progress, nor canceled".into());
         }
         if let Some(missing) = self.missing(header) {
-            return Err(format!("revision {missing} was not told before"));
+            return Err(format!("progress was reported before revision {missing}"));
         }
         let start = self.stream.create.start_revision;
         if header < Revision(start) {
@@ -384,15 +384,15 @@ impl<'a> Watcher<'a> {
         Ok(())
     }
 
-    /// Checks what did not come. Returns where the stream ended, if that is known.
+    /// Checks that no required response is missing. Returns where the stream ended, if known.
     fn finish(mut self) -> Result<Option<End<'a>>, String> {
         let is_created = self.expected.is_some();
         if let Some(to) = self.stream.complete_to {
             if !is_created {
-                return Err("never created, in a time without failures".into());
+                return Err("never created, although there were no faults".into());
             }
             if self.is_canceled {
-                return Err("canceled, in a time without failures".into());
+                return Err("canceled, although there were no faults".into());
             }
             if self.in_fragment {
                 return Err("a fragment is missing at the end".into());

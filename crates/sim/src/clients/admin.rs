@@ -1,4 +1,4 @@
-//! A client that grants and revokes rights, while others send requests.
+//! A client that grants and revokes permissions while other clients send requests.
 
 use base::Rng;
 use bytes::Bytes;
@@ -11,19 +11,19 @@ use proto::etcdserverpb::{
 };
 use store::auth::{Auth, ROOT};
 
-/// A user whose rights change.
+/// The user whose permissions change.
 pub(super) const ANN: &str = "ann";
 
-/// A role with all rights, and one with a few.
+/// The role with all permissions, and the role with a few.
 const ALL: &str = "all";
 const SOME: &str = "some";
 
-/// One request in so many is followed by a change.
+/// One in this many requests is followed by an auth change.
 const CHANGE_ONE_IN: u64 = 10;
 
 /// Changes users and roles.
 pub(super) struct Admin {
-    /// Of its own, so that runs without users stay the same.
+    /// A separate generator, so that the other random choices do not depend on auth.
     rng: Rng,
     keys: u64,
 }
@@ -60,7 +60,7 @@ impl Admin {
         Self { rng: Rng::new(seed), keys }
     }
 
-    /// The next change, for a member with this state.
+    /// Returns the next auth changes, if any, for a member with this auth state.
     pub(super) fn next(&mut self, auth: &Auth) -> Vec<InternalRaftRequest> {
         if !self.rng.one_in(CHANGE_ONE_IN) {
             return Vec::new();

@@ -1,6 +1,6 @@
-//! Calls of clients: sent, served, answered, given up.
+//! Sends, serves, answers and times out the calls of simulated clients.
 //!
-//! *Contract.* The steps of a server around `node::requests`: `server::services`.
+//! *Contract.* Mirrors the steps that `server::services` takes around `node::requests`.
 
 use std::time::Duration;
 
@@ -17,29 +17,29 @@ use store::auth::{Auth, Identity, Need, ROOT};
 use store::{ApplyError, Counts, ReadError, Response, Shared, read_txn_message};
 
 use super::workload::TXN_OPS_MAX;
-use super::{Event, OperationId, WAY_MAX, Waiter, Waits, propose};
+use super::{CLIENT_DELAY_MAX, Event, OperationId, Waiter, Waits, propose};
 use crate::checkers::model::header_revision;
-use crate::checkers::rights::{Who, is_barred};
+use crate::checkers::rights::{Who, is_auth_error};
 use crate::coverage::Mark;
 use crate::history::{Call, ClientId, Operation, Outcome};
 use crate::member::Member;
 use crate::world::{self, Failure, World, within};
 
-/// One answer in so many is lost on its way.
+/// One in this many responses is lost in transit.
 const ANSWERS_LOST_ONE_IN: u64 = 150;
 
-/// How long a caller that was refused waits before it tries another member.
+/// The longest pause before a caller tries another member after a failed call.
 const RETRY_MAX: Duration = Duration::from_millis(60);
 
-/// The first result of serving a call.
+/// The immediate result of serving a call.
 enum Served {
     Done(Outcome),
-    /// The node will answer it.
+    /// The node will answer the call later.
     Waits(Waits),
 }
 
 impl World {
-    /// Plans the first calls of clients.
+    /// Schedules the first action of each client.
     pub(crate) fn plan_clients(&mut self) {
         let callers = self.clients.callers.keys().chain(self.clients.keepers.keys());
         for id in callers.copied().collect::<Vec<_>>() {
@@ -111,13 +111,13 @@ impl World {
             outcome: Outcome::Unknown,
             request: None,
         });
-        let arrives = now + within(&mut self.rng, WAY_MAX);
+        let arrives = now + within(&mut self.rng, CLIENT_DELAY_MAX);
         self.plan_client(arrives, Event::Arrive(operation));
         self.plan_client(now + timeout, Event::GiveUp(operation));
         operation
     }
 
-    /// Whether the client still waits.
+    /// Whether the client is still waiting for the response.
     pub(crate) fn is_open(&self, operation: OperationId) -> bool {
         let never = Moment::from_nanos(u64::MAX);
         self.history.operations.get(operation).is_some_and(|one| one.returned == never)
@@ -131,12 +131,12 @@ impl World {
         }
         let call = self.history.operations[operation].call.clone();
         let client = self.history.operations[operation].client;
-        let (user, known_at) = self.clients.name_of(client);
+        let (user, auth_at) = self.clients.name_of(client);
         let (mut admin, mut tree_client) =
             (self.clients.admin.take(), self.clients.tree_client.take());
         let now_ms = self.now().as_nanos() / 1_000_000;
         let Some(member) = self.member(to) else {
-            // The client does not wait any more.
+            // The member is down, so the call is rejected at once.
             (self.clients.admin, self.clients.tree_client) = (admin, tree_client);
             self.answer(operation, Outcome::Refused);
             return Ok(());
@@ -154,13 +154,13 @@ impl World {
         {
             propose(member, change, Who::default());
         }
-        let who = who_is(member, user, known_at);
+        let who = who_is(member, user, auth_at);
         let is_alone =
             member.status().is_alone && matches!(&call, Call::Range(range) if !range.serializable);
         let served = serve(member, &call, &who);
         (self.clients.admin, self.clients.tree_client) = (admin, tree_client);
         if let Some(caller) = self.clients.callers.get_mut(&client) {
-            caller.known_at = Some(who.revision).filter(|revision| *revision > 0);
+            caller.auth_at = Some(who.revision).filter(|revision| *revision > 0);
         }
         self.coverage.add_if(is_alone, Mark::ReadAlone);
         match served {
@@ -184,7 +184,7 @@ impl World {
         if self.rng.one_in(ANSWERS_LOST_ONE_IN) && !self.clients.is_over {
             return;
         }
-        let at = self.now() + within(&mut self.rng, WAY_MAX);
+        let at = self.now() + within(&mut self.rng, CLIENT_DELAY_MAX);
         self.plan_client(at, Event::Answer(operation, Box::new(outcome)));
     }
 
@@ -215,7 +215,7 @@ impl World {
                 caller.member = None;
             }
             if is_bad {
-                caller.known_at = None;
+                caller.auth_at = None;
             }
             self.plan_act(client, think);
         } else if self.clients.keepers.contains_key(&client) {
@@ -252,12 +252,12 @@ impl World {
     ) {
         let outcome = match result {
             Ok(response) => Outcome::Answered(response),
-            Err(error) if is_barred(error) => {
+            Err(error) if is_auth_error(error) => {
                 let waits = (member, Waits::Request(request));
-                self.coverage.add_if(self.clients.waiting.contains_key(&waits), Mark::Barred);
+                self.coverage.add_if(self.clients.waiting.contains_key(&waits), Mark::DeniedByAuth);
                 Outcome::Refused
             }
-            // An alarm has kept it from being applied; the model of the log checks that.
+            // An alarm prevented the write. The log replay checks that the alarm was active.
             Err(ApplyError::NoSpace) => Outcome::Refused,
             Err(error) => Outcome::Failed(error),
         };
@@ -293,9 +293,9 @@ impl World {
             None => return Ok(()),
         };
         let call = self.history.operations[operation].call.clone();
-        let (user, known_at) = self.clients.name_of(self.history.operations[operation].client);
+        let (user, auth_at) = self.clients.name_of(self.history.operations[operation].client);
         let outcome = match (self.member(id), is_ready) {
-            (Some(member), true) if !may(member, &who_is(member, user, known_at), &call) => {
+            (Some(member), true) if !may(member, &who_is(member, user, auth_at), &call) => {
                 Outcome::Refused
             }
             (Some(member), true) => match read(&member.shared(), &call) {
@@ -311,31 +311,31 @@ impl World {
         Ok(())
     }
 
-    /// A member has ended: its waiting callers get no answer.
-    pub(crate) fn clients_lose(&mut self, member: MemberId) {
+    /// Fails the pending calls and watches of a member that has exited.
+    pub(crate) fn disconnect_clients(&mut self, member: MemberId) {
         let lost = self.clients.waiting.extract_if(.., |(of, _), _| *of == member);
         let lost: Vec<Waiter> = lost.map(|(_, waiter)| waiter).collect();
         self.clients.changes.retain(|(of, _), _| *of != member);
         for waiter in lost {
             if let Waiter::Call(operation) = waiter {
-                let at = self.now() + within(&mut self.rng, WAY_MAX);
+                let at = self.now() + within(&mut self.rng, CLIENT_DELAY_MAX);
                 self.plan_client(at, Event::Answer(operation, Box::new(Outcome::Unknown)));
             }
         }
-        self.watchers_lose(member);
+        self.disconnect_watchers(member);
     }
 }
 
-/// The revision in the header of an answer; 0 where there is none.
+/// The revision in the header of a response, or 0 if it has no header.
 pub(super) fn revision_of(response: &Response) -> i64 {
     header_revision(response).map_or(0, Revision::get)
 }
 
-/// Serves a request as a server does. An error is one that ends the process.
+/// Serves a request as a server does. An error means that the state could not be read.
 fn serve(member: &mut Member, call: &Call, who: &Who) -> Result<Served, String> {
     match call {
-        // It is never proposed.
-        Call::Range(range) => carry_out(member, call, who, range, InternalRaftRequest::default),
+        // A range is never proposed, so it needs no log entry.
+        Call::Range(range) => execute(member, call, who, range, InternalRaftRequest::default),
         Call::Put(put) => enter(member, call, who, put),
         Call::DeleteRange(delete) => enter(member, call, who, delete),
         Call::Txn(txn) => enter(member, call, who, txn),
@@ -351,11 +351,11 @@ fn enter<E: Entry>(
     who: &Who,
     request: &E,
 ) -> Result<Served, String> {
-    carry_out(member, call, who, request, || request.clone().into_entry())
+    execute(member, call, who, request, || request.clone().into_entry())
 }
 
-/// Answers a request in the way that is planned for it.
-fn carry_out(
+/// Executes a request in the way that `node::requests::plan` chooses.
+fn execute(
     member: &mut Member,
     call: &Call,
     who: &Who,
@@ -369,8 +369,8 @@ fn carry_out(
     }
     let store = member.shared();
     let way = plan::plan(request, &Standing { store: &store, txn_ops_max: TXN_OPS_MAX });
-    // Entries are checked when they are applied: members of other releases may not have checked
-    // before.
+    // Proposals are checked when they are applied, because members of other releases may not check
+    // them earlier.
     if !matches!(way, Ok(Way::Propose)) && !may(member, who, call) {
         return refused;
     }
@@ -381,27 +381,27 @@ fn carry_out(
         }
         Err(Refusal::Because(_)) => refused,
         Ok(Way::View) => read_now(member, call),
-        // While no other member could have answered, this member's view has everything.
+        // While this is the only member, its view contains every acknowledged write.
         Ok(Way::ConfirmedView) if member.status().is_alone => read_now(member, call),
         Ok(Way::ConfirmedView) => Ok(Served::Waits(ask_index(member))),
         Ok(Way::Propose) => {
             Ok(Served::Waits(Waits::Request(propose(member, entry(), who.clone()))))
         }
-        Ok(Way::AskLeader | Way::Here) => Err("a call of a client took another way".to_owned()),
+        Ok(Way::AskLeader | Way::Here) => Err("a client call has an unexpected plan".to_owned()),
     }
 }
 
-/// The identity of a client for a member, unless authentication is off.
-fn who_is(member: &Member, user: &str, known_at: Option<u64>) -> Who {
+/// The client's identity on this member. It is empty if authentication is off.
+fn who_is(member: &Member, user: &str, auth_at: Option<u64>) -> Who {
     let shared = member.shared();
     if !shared.auth().is_enabled() {
         return Who::default();
     }
-    let revision = known_at.unwrap_or_else(|| shared.auth().read(Auth::revision));
+    let revision = auth_at.unwrap_or_else(|| shared.auth().read(Auth::revision));
     Who { user: user.to_owned(), revision }
 }
 
-/// Whether a member allows this to a caller.
+/// Whether the member's auth state permits this call.
 fn may(member: &Member, who: &Who, call: &Call) -> bool {
     let (shared, who) = (member.shared(), Identity { user: &who.user, revision: who.revision });
     let lessor = shared.lessor();
@@ -448,7 +448,7 @@ fn read(shared: &Shared, call: &Call) -> Result<Outcome, String> {
             Err(store::TxnError::Refused(error)) => Ok(Outcome::Failed(error)),
             Err(store::TxnError::Read(error)) => refused(error),
         },
-        _ => Err("a write was to be read".to_owned()),
+        _ => Err("a write reached the read path".to_owned()),
     }
 }
 
@@ -467,9 +467,9 @@ fn range_of(view: &store::View, range: &RangeRequest) -> Result<RangeResponse, R
     })
 }
 
-/// The result of a scenario's call.
+/// Synchronous calls for scenarios.
 impl World {
-    /// Makes a call and runs the world until it is answered or given up.
+    /// Sends a call, and runs the world until the call is answered or times out.
     pub fn ask(&mut self, member: MemberId, call: Call) -> Result<Outcome, Failure> {
         let client = world::steps::CLIENT;
         let operation = self.call(client, member, call, Duration::from_secs(7));

@@ -1,17 +1,17 @@
-//! The clients of the cluster: callers, watchers, keepers of leases.
+//! The simulated clients: callers that read and write, watchers, and keepers that renew leases.
 //!
 //! ```text
 //!  act ─► (travels) ─► arrive ─► requests::check ─► node ─► done ─► (travels) ─► answer ─► act
 //!                                     └────► view ────────────────────┘
 //! ```
 //!
-//! *Invariants.* 1. The semantics of requests are those of `node::requests`, as in a server; here
-//! are only the steps of a server around it. 2. A client has one call under way at a time. 3. A
-//! client takes a call for one without effect only when the answer proves it.
+//! *Invariants.* 1. As in a server, `node::requests` defines the semantics of requests; this module
+//! has only the server's steps around it. 2. A client has one call in flight at a time. 3. A client
+//! assumes that a call had no effect only if the response proves it.
 
 mod admin;
 mod calls;
-mod keep;
+mod keepalive;
 pub(crate) mod steps;
 mod tree;
 mod watch;
@@ -32,13 +32,13 @@ use crate::history::{ClientId, Outcome};
 use crate::member::Member;
 use crate::plan::Plan;
 use admin::Admin;
-use keep::{Keeper, Renewal};
+use keepalive::{Keeper, Renewal};
 use tree::TreeClient;
 use watch::Watcher;
 use workload::Workload;
 
-/// The longest way between a client and a member.
-const WAY_MAX: Duration = Duration::from_micros(800);
+/// The maximum network delay between a client and a member.
+const CLIENT_DELAY_MAX: Duration = Duration::from_micros(800);
 
 /// The id of a call: its position in the history.
 pub(crate) type OperationId = usize;
@@ -50,66 +50,66 @@ pub(crate) enum Event {
     Act(ClientId),
     /// A call reaches its member.
     Arrive(OperationId),
-    /// Its answer reaches the client.
+    /// The response to a call reaches the client.
     Answer(OperationId, Box<Outcome>),
-    /// The client gives up.
+    /// A call times out.
     GiveUp(OperationId),
     /// A watcher reads its stream.
     Poll(usize),
-    /// A renewal is at a member.
+    /// A member processes the next step of a renewal.
     Renew(Box<Renewal>),
-    /// Its answer reaches the keeper.
+    /// The response to a renewal reaches the keeper.
     Renewed(Box<Renewal>, i64),
 }
 
 /// A client that reads and writes.
 #[derive(Debug)]
 struct Caller {
-    /// Where it is connected.
+    /// The member to which the caller is connected.
     member: Option<MemberId>,
     busy: Option<OperationId>,
     timeout: Duration,
-    /// The revision of users and roles at which it was authenticated; it uses that until it is
-    /// refused.
-    known_at: Option<u64>,
+    /// The auth revision at which the caller was authenticated. The caller keeps using it until a
+    /// call fails.
+    auth_at: Option<u64>,
 }
 
-/// The purpose of a member's answer.
+/// Identifies the proposal or ticket whose completion a client waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Waits {
     Request(RequestId),
     Ticket(Ticket),
 }
 
-/// The waiter for it.
+/// A call or renewal that waits for a member.
 #[derive(Debug)]
 enum Waiter {
     Call(OperationId),
     Renewal(Box<Renewal>),
 }
 
-/// All clients.
+/// The state of all simulated clients.
 pub(crate) struct Clients {
     callers: BTreeMap<ClientId, Caller>,
     watchers: Vec<Watcher>,
     keepers: BTreeMap<ClientId, Keeper>,
     workload: Workload,
-    /// Calls that are still to be made.
+    /// The number of calls that remain to be sent.
     pub(crate) calls_left: u64,
-    /// Keepers let their leases end.
+    /// Whether the run is ending: keepers stop renewing, and no more responses are lost.
     pub(crate) is_over: bool,
     /// The newest revision that a client has seen.
     newest: i64,
     waiting: BTreeMap<(MemberId, Waits), Waiter>,
     think: Duration,
-    /// Renewals of scenarios: each is a client.
+    /// The number of renewals that scenarios have sent. Each has its own client ID.
     renewals: u32,
     is_fast: bool,
-    /// Changes users and roles, if the run has them.
+    /// The client that changes users and roles, if the run uses auth.
     admin: Option<Admin>,
-    /// Changes the tree of the v2 API, if the run has one.
+    /// The client that changes v2 keys, if the run uses the v2 API.
     tree_client: Option<TreeClient>,
-    /// Changes of the members that were proposed.
+    /// The membership changes that were proposed and are still pending.
     pub(crate) changes: BTreeMap<(MemberId, RequestId), ConfChange>,
 }
 
@@ -122,7 +122,7 @@ impl Clients {
                 member: None,
                 busy: None,
                 timeout: Duration::from_millis(millis),
-                known_at: None,
+                auth_at: None,
             }
         };
         let callers = (0..load.clients).map(|at| (ClientId(at), caller(rng))).collect();
@@ -149,17 +149,16 @@ impl Clients {
         }
     }
 
-    /// The user of a client, and since when it is authenticated: every other caller has not all
-    /// rights.
+    /// Returns a client's user name and auth revision. Every second caller has limited permissions.
     fn name_of(&self, client: ClientId) -> (&'static str, Option<u64>) {
         match self.callers.get(&client) {
-            Some(caller) if client.0 % 2 == 1 => (admin::ANN, caller.known_at),
-            Some(caller) => (ROOT, caller.known_at),
+            Some(caller) if client.0 % 2 == 1 => (admin::ANN, caller.auth_at),
+            Some(caller) => (ROOT, caller.auth_at),
             None => (ROOT, None),
         }
     }
 
-    /// Whether no call has a waiting client, and none is to be made.
+    /// Whether all calls have been sent and have finished.
     pub(crate) fn is_idle(&self) -> bool {
         self.calls_left == 0 && self.callers.values().all(|caller| caller.busy.is_none())
     }

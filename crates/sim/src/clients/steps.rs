@@ -1,8 +1,8 @@
-//! The clients of scenarios: calls, a load of many of them, renewals, and watchers that read when
-//! the scenario lets them.
+//! Client operations for scenarios: single calls, a random load, renewals, and watchers that read
+//! only when the scenario says so.
 //!
-//! *Invariants.* All of it is in the history like everything else, but for streams with more than
-//! one watcher: the history has one watcher a stream.
+//! *Invariants.* All operations are recorded in the history, except for streams with several
+//! watchers, which the history cannot represent.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use proto::etcdserverpb::{
 use proto::mvccpb::KeyValue;
 use store::Response;
 
-use super::watch::{limits, travelled};
+use super::watch::{encode_and_decode, limits};
 use super::{Clients, OperationId, calls};
 use crate::history::{Call, ClientId, Outcome, Stream};
 use crate::world::{Failure, World};
@@ -25,53 +25,53 @@ use crate::world::{Failure, World};
 /// How long a scenario's client waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// How often a scenario's client tries a call that must succeed.
+/// The maximum number of attempts for a call that must succeed.
 const TRIES_MAX: usize = 40;
 
-/// The pause between two of its tries.
+/// The pause between two attempts of a call.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A watch stream of a scenario.
 pub struct Watching {
-    /// The member.
+    /// The member that serves the stream.
     pub member: MemberId,
     /// The responses, in order.
     pub responses: Vec<WatchResponse>,
     session: WatchStream,
-    /// Its position in the history, when it has one.
+    /// The stream's index in the history, if it is recorded there.
     stream: Option<usize>,
 }
 
 impl Watching {
-    /// The revisions of the events that came for a watcher, in order.
+    /// The revisions of the events that a watcher received, in order.
     pub fn revisions(&self, watch: i64) -> Vec<i64> {
         let own = self.responses.iter().filter(|response| response.watch_id == watch);
         let events = own.flat_map(|response| &response.events);
         events.filter_map(|event| event.kv.as_ref()).map(|kv| kv.mod_revision).collect()
     }
 
-    /// The revision of the compaction that ended a watcher, if one did.
+    /// The revision of the compaction that canceled a watcher, if any.
     pub fn compacted(&self, watch: i64) -> Option<i64> {
         let own = self.responses.iter().filter(|response| response.watch_id == watch);
         let mut ended = own.filter(|response| response.canceled);
         ended.next().map(|response| response.compact_revision)
     }
 
-    /// The revisions of its progress responses, in order.
+    /// The revisions of the stream's progress notifications, in order.
     pub fn progress(&self) -> Vec<i64> {
         let reported = self.responses.iter().filter(|response| is_progress(response));
         reported.map(revision_of).collect()
     }
 
-    /// The first event at or below an earlier progress response.
-    pub fn travels_back(&self) -> Option<String> {
+    /// Describes the first event or progress notification that is out of revision order, if any.
+    pub fn first_out_of_order(&self) -> Option<String> {
         let (mut reported, mut seen) = (0, 0);
         for response in &self.responses {
             for kv in response.events.iter().filter_map(|event| event.kv.as_ref()) {
                 let at = kv.mod_revision;
                 if at <= reported || at < seen {
                     return Some(format!(
-                        "revision {at} comes after {seen}, and {reported} was told"
+                        "revision {at} follows event {seen} and progress {reported}"
                     ));
                 }
                 seen = at;
@@ -79,7 +79,9 @@ impl Watching {
             if is_progress(response) {
                 let at = revision_of(response);
                 if at < reported.max(seen) {
-                    return Some(format!("progress {at} is told after {reported} and {seen}"));
+                    return Some(format!(
+                        "progress {at} follows progress {reported}, event {seen}"
+                    ));
                 }
                 reported = at;
             }
@@ -97,7 +99,7 @@ fn revision_of(response: &WatchResponse) -> i64 {
 }
 
 impl Clients {
-    /// The beginning of scenarios: nothing is lost between clients and members.
+    /// Stops losing responses between members and clients. Scenarios start this way.
     pub(crate) fn lose_nothing(&mut self) {
         self.is_over = true;
         self.is_fast = false;
@@ -105,7 +107,7 @@ impl Clients {
 }
 
 impl World {
-    /// Runs so many calls of every kind by the callers of the plan.
+    /// Makes the plan's callers send `calls` random calls in the background.
     pub fn load(&mut self, calls: u64) {
         self.clients.calls_left = calls;
         let ids: Vec<ClientId> = self.clients.callers.keys().copied().collect();
@@ -121,7 +123,7 @@ impl World {
 
     /// Sends a call, and returns its position in the history.
     pub fn send_call(&mut self, member: MemberId, call: Call) -> OperationId {
-        // A client has one call under way at a time: this is another client each time.
+        // Use a new client ID for each call, because a client has only one call in flight.
         let number = u32::try_from(self.history.operations.len()).unwrap_or(0);
         self.call(ClientId(1 << 30 | number), member, call, TIMEOUT)
     }
@@ -132,38 +134,38 @@ impl World {
         Ok(self.history.operations[operation].outcome.clone())
     }
 
-    /// Repeats a call until the state has answered it, on any member.
-    pub fn insist(&mut self, call: &Call) -> Result<Outcome, Failure> {
+    /// Retries a call on the current leader until it succeeds or fails deterministically.
+    pub fn call_with_retries(&mut self, call: &Call) -> Result<Outcome, Failure> {
         for _ in 0..TRIES_MAX {
-            let leader = self.until_led()?;
+            let leader = self.wait_for_leader()?;
             let outcome = self.ask(leader, call.clone())?;
             if matches!(outcome, Outcome::Answered(_) | Outcome::Failed(_)) {
                 return Ok(outcome);
             }
             self.run_for(RETRY_INTERVAL)?;
         }
-        Err(Failure::Liveness(format!("nobody answers {call:?}")))
+        Err(Failure::Liveness(format!("no member answered {call:?}")))
     }
 
     /// The revision of an answered write.
     pub fn revision_of(outcome: &Outcome) -> Result<i64, Failure> {
         match outcome {
             Outcome::Answered(response) => Ok(calls::revision_of(response)),
-            other => Err(Failure::Liveness(format!("there is no answer but {other:?}"))),
+            other => Err(Failure::Liveness(format!("expected a response, got {other:?}"))),
         }
     }
 
-    /// Writes a key, on any member. Returns its revision.
+    /// Writes a key through the leader. Returns the revision of the write.
     pub fn put(&mut self, key: &str, value: &str) -> Result<i64, Failure> {
-        let outcome = self.insist(&put(key, value))?;
+        let outcome = self.call_with_retries(&put(key, value))?;
         Self::revision_of(&outcome)
     }
 
-    /// Writes so many keys, some at a time. Returns the revision of the last.
+    /// Performs `count` puts in concurrent batches. Returns the leader's revision afterwards.
     pub fn put_many(&mut self, count: usize, value: &str) -> Result<i64, Failure> {
         let mut left = count;
         while left > 0 {
-            let leader = self.until_led()?;
+            let leader = self.wait_for_leader()?;
             let keys = (0..left.min(32)).map(|at| format!("many/{at:02}"));
             let sent: Vec<_> = keys.map(|key| self.send_call(leader, put(&key, value))).collect();
             for operation in sent {
@@ -172,7 +174,7 @@ impl World {
                 }
             }
         }
-        let leader = self.until_led()?;
+        let leader = self.wait_for_leader()?;
         Ok(self.revision(leader).get())
     }
 
@@ -194,7 +196,7 @@ impl World {
 
     // ---- leases ----
 
-    /// Sends a renewal, and returns the client under which the history has it.
+    /// Sends a renewal, and returns the client ID under which the history records it.
     pub fn send_keep_alive(&mut self, member: MemberId, lease: i64) -> ClientId {
         self.ask_renewal(member, LeaseId(lease))
     }
@@ -245,7 +247,7 @@ impl World {
         creates: impl IntoIterator<Item = WatchCreateRequest>,
     ) -> Result<Watching, Failure> {
         let shared = self.member(member).map(|member| member.shared());
-        let shared = shared.ok_or_else(|| Failure::Liveness(format!("{member} does not run")))?;
+        let shared = shared.ok_or_else(|| Failure::Liveness(format!("{member} is not running")))?;
         let limits = limits(member, Duration::from_millis(100));
         let mut session = WatchStream::new(shared, limits, &mut self.rng);
         for create in creates {
@@ -255,9 +257,9 @@ impl World {
         Ok(Watching { member, responses: Vec::new(), session, stream: None })
     }
 
-    /// Takes the responses, and reads one slice of history for lagging watchers. Returns whether
-    /// there is more at once.
-    pub fn look(&mut self, watching: &mut Watching) -> Result<bool, Failure> {
+    /// Collects the responses, and reads one slice of history for lagging watchers. Returns whether
+    /// more is available immediately.
+    pub fn read_some(&mut self, watching: &mut Watching) -> Result<bool, Failure> {
         let more = watching.session.poll(Waker::noop());
         let who = watching.member;
         let more = more.map_err(|error| Failure::Crash(format!("member {who}: {error}")))?;
@@ -265,9 +267,9 @@ impl World {
         Ok(more)
     }
 
-    /// Takes everything there is.
-    pub fn look_through(&mut self, watching: &mut Watching) -> Result<(), Failure> {
-        while self.look(watching)? {}
+    /// Collects all available responses.
+    pub fn read_all(&mut self, watching: &mut Watching) -> Result<(), Failure> {
+        while self.read_some(watching)? {}
         Ok(())
     }
 
@@ -284,9 +286,10 @@ impl World {
         self.take(watching)
     }
 
-    /// The scenario has read everything, at a member that is up to date: nothing may be missing.
+    /// Reads everything from an up-to-date member, and marks the stream as complete for the
+    /// checker.
     pub fn complete(&mut self, watching: &mut Watching) -> Result<(), Failure> {
-        self.look_through(watching)?;
+        self.read_all(watching)?;
         let revision = self.revision(watching.member);
         if let Some(stream) = watching.stream
             && watching.compacted(0).is_none()
@@ -298,7 +301,7 @@ impl World {
 
     fn take(&mut self, watching: &mut Watching) -> Result<(), Failure> {
         for response in watching.session.take_responses() {
-            let response = travelled(watching.member, &response)?;
+            let response = encode_and_decode(watching.member, &response)?;
             let now = self.now();
             if let Some(stream) = watching.stream {
                 self.history.streams[stream].responses.push((now, response.clone()));
@@ -309,18 +312,18 @@ impl World {
     }
 }
 
-/// A put.
+/// Builds a put call.
 pub(crate) fn put(key: &str, value: &str) -> Call {
     let (key, value) = (key.to_owned().into(), value.to_owned().into());
     Call::Put(PutRequest { key, value, ..PutRequest::default() })
 }
 
-/// A linearizable read of one key.
+/// Builds a linearizable read of one key.
 pub(crate) fn get(key: &str) -> Call {
     Call::Range(RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() })
 }
 
-/// A watcher of everything, from a revision on.
+/// Builds a request to watch all keys from `start_revision`.
 pub(crate) fn watch_all(start_revision: i64) -> WatchCreateRequest {
     let all = Bytes::from_static(b"\0");
     WatchCreateRequest { key: all.clone(), range_end: all, start_revision, ..Default::default() }

@@ -1,20 +1,20 @@
-//! A client that changes the tree of the v2 API, while others use keys.
+//! A client that changes v2 keys while other clients use the v3 API.
 //!
-//! *Absent.* Answers: the result of a change is compared between members, not predicted.
+//! *Absent.* A model of v2 responses. Results are compared between members, not predicted.
 
 use base::Rng;
 use bytes::Bytes;
 use proto::etcdserverpb::{DowngradeVersionTestRequest, InternalRaftRequest, Request};
 use store::v2::V2;
 
-/// One request in so many is followed by a change.
+/// One in this many requests is followed by a v2 change.
 const CHANGE_ONE_IN: u64 = 8;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
-/// Changes the tree.
+/// The client that changes v2 keys.
 pub(super) struct TreeClient {
-    /// Of its own, so that runs without a tree stay the same.
+    /// A separate generator, so that the other random choices do not depend on the v2 client.
     rng: Rng,
     is_begun: bool,
 }
@@ -24,7 +24,7 @@ impl TreeClient {
         Self { rng: Rng::new(!seed), is_begun: false }
     }
 
-    /// The next change, for a member with this tree, when it is `now_ms`.
+    /// Returns the next change, if any, for a member with this v2 state at time `now_ms`.
     pub(super) fn next(&mut self, tree: &V2, now_ms: u64) -> Option<InternalRaftRequest> {
         if !self.rng.one_in(CHANGE_ONE_IN) {
             return None;

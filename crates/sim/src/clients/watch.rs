@@ -1,4 +1,4 @@
-//! Watchers: each has a stream to one member, and resumes at another one when it ends.
+//! Simulated watchers. Each has a stream to one member, and resumes elsewhere when it breaks.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -16,29 +16,29 @@ use crate::coverage::Mark;
 use crate::history::{ClientId, Stream};
 use crate::world::{Failure, World, within};
 
-/// Slices of history that one poll takes at most.
+/// The maximum number of history slices that one poll reads.
 const SLICES_MAX: usize = 4;
 
-/// Slices in which a run's complete history can be read.
+/// Enough slices to read the complete history of a run.
 const HISTORY_SLICES_MAX: usize = 10_000;
 
-/// The size from which on responses are split for watchers that allow it.
+/// Responses above this size are fragmented if the watcher allows it.
 const FRAGMENT_BYTES: usize = 2_000;
 
 /// A client that watches.
 pub(super) struct Watcher {
     id: ClientId,
-    /// Its stream, on the member's side.
+    /// The member and the server side of the watcher's stream.
     session: Option<(MemberId, WatchStream)>,
     /// The stream's position in the history.
     stream: usize,
-    /// Its next request.
+    /// The request with which the watcher opens its next stream.
     create: Option<WatchCreateRequest>,
-    /// It resumes where a stream ended.
+    /// Whether the next stream resumes the previous one.
     resumes: bool,
-    /// The revision from which it would go on.
+    /// The revision from which the watcher would resume.
     next: i64,
-    /// How often it polls.
+    /// The mean time between two polls.
     interval: Duration,
     ticks_at: Moment,
 }
@@ -61,13 +61,13 @@ impl Watcher {
         self.session.is_some()
     }
 
-    /// The stream is no more.
+    /// Drops the stream.
     fn close(&mut self) {
         self.session = None;
     }
 }
 
-/// What a watcher may ask for: `newest` is the revision that the cluster is near.
+/// Generates a random watch request. `newest` is the cluster's approximate revision.
 fn draw(rng: &mut Rng, newest: i64) -> WatchCreateRequest {
     let key = |rng: &mut Rng| Bytes::from(format!("key/{:02}", rng.below(24)));
     let (one, two) = (key(rng), key(rng));
@@ -100,18 +100,21 @@ fn draw(rng: &mut Rng, newest: i64) -> WatchCreateRequest {
     }
 }
 
-/// The header of all responses of a member on a stream.
+/// The header fields of a member's watch responses.
 const fn header_of(member: MemberId) -> (ClusterId, MemberId, Term) {
     (ClusterId(1), member, Term(1))
 }
 
-/// The parameters of a member's streams.
+/// The limits of a member's watch streams.
 pub(super) fn limits(member: MemberId, progress_interval: Duration) -> Limits {
     Limits { progress_interval, fragment_bytes: FRAGMENT_BYTES, header: header_of(member) }
 }
 
-/// A response as the client decodes it.
-pub(super) fn travelled(member: MemberId, response: &Response) -> Result<WatchResponse, Failure> {
+/// Encodes and decodes a response, as the network would.
+pub(super) fn encode_and_decode(
+    member: MemberId,
+    response: &Response,
+) -> Result<WatchResponse, Failure> {
     let mut bytes = Vec::new();
     let encoded = response.encode(header_of(member), &mut bytes);
     encoded.map_err(|error| Failure::Crash(format!("a watch response: {error}")))?;
@@ -138,12 +141,12 @@ impl World {
         }
         let fate = if self.clients.is_over { 1 } else { self.rng.below(400) };
         if fate == 0 {
-            // The connection breaks; it resumes elsewhere.
+            // The connection breaks, and the watcher resumes on a random member.
             self.end_stream(at, true);
             return Ok(());
         }
         if (20..24).contains(&fate) {
-            // It ends its stream, and watches something else.
+            // The watcher closes its stream, and then watches other keys.
             self.end_stream(at, false);
             return Ok(());
         }
@@ -215,7 +218,7 @@ impl World {
         });
     }
 
-    /// A stream ends; the watcher resumes it, or begins another one.
+    /// Ends a watcher's stream. The watcher later resumes it or starts a new one.
     fn end_stream(&mut self, at: usize, resumes: bool) {
         let watcher = &mut self.clients.watchers[at];
         if watcher.session.is_none() {
@@ -223,11 +226,11 @@ impl World {
         }
         watcher.close();
         let stream = &mut self.history.streams[watcher.stream];
-        // A client sees the parts of a response when it has all of them.
+        // A client sees a fragmented response only after it has received all fragments.
         while stream.responses.last().is_some_and(|(_, last)| last.fragment) {
             stream.responses.pop();
         }
-        // Without an answer there is nothing to resume from.
+        // A stream that never got a response cannot be resumed.
         let can_resume = resumes && watcher.next > 0 && !stream.responses.is_empty();
         watcher.resumes = can_resume;
         if can_resume {
@@ -244,7 +247,7 @@ impl World {
         for response in responses {
             let watcher = &mut self.clients.watchers[at];
             let Some((member, _)) = &watcher.session else { return Ok(()) };
-            let response = travelled(*member, response)?;
+            let response = encode_and_decode(*member, response)?;
             let header = response.header.as_ref().map_or(0, |header| header.revision);
             let last = response.events.last().and_then(|event| event.kv.as_ref());
             if let Some(last) = last {
@@ -270,7 +273,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn watchers_lose(&mut self, member: MemberId) {
+    pub(super) fn disconnect_watchers(&mut self, member: MemberId) {
         for at in 0..self.clients.watchers.len() {
             let session = &self.clients.watchers[at].session;
             if session.as_ref().is_some_and(|(of, _)| *of == member) {
@@ -279,7 +282,7 @@ impl World {
         }
     }
 
-    /// The cluster is idle: open streams must have everything up to the newest revision.
+    /// On an idle cluster, drains the open streams and marks them as complete for the checker.
     pub(crate) fn complete_streams(&mut self) -> Result<(), Failure> {
         for at in 0..self.clients.watchers.len() {
             self.see(at, HISTORY_SLICES_MAX)?;

@@ -13,23 +13,23 @@ use proto::etcdserverpb::{
 
 use crate::history::Call;
 
-/// Written before everything and never deleted, so that no compaction leaves nothing: then the hash
-/// would depend on the progress of the removal, in etcd too.
+/// A key that is written first and never deleted. If a compaction left no rows, the hash would
+/// depend on the progress of the removal, as it does in etcd.
 const ANCHOR: &[u8] = b"anchor";
 
-/// Operations in a transaction, as `--max-txn-ops` has it.
+/// The maximum number of operations in a transaction (`--max-txn-ops`).
 pub(super) const TXN_OPS_MAX: usize = 128;
 
-/// Leases that new puts refer to.
+/// The number of recent leases that new puts may refer to.
 const LEASES_MAX: usize = 8;
 
-/// The longest lease that ends within a run, in seconds.
+/// The longest TTL, in seconds, of a lease that expires within a run.
 const SHORT_TTL_MAX: u64 = 6;
 
-/// Longer than any run, in seconds: such a lease ends by revocation only.
+/// A TTL longer than any run, in seconds. Such a lease ends only by revocation.
 const LONG_TTL: i64 = 1 << 24;
 
-/// Draws calls.
+/// A generator of random calls.
 #[derive(Debug)]
 pub(crate) struct Workload {
     keys: u64,
@@ -43,7 +43,7 @@ impl Workload {
         Self { keys, leases: Vec::new(), next_lease: 1, next_value: 1 }
     }
 
-    /// The next call, where the state is near `revision`.
+    /// Generates the next call. `revision` is the cluster's approximate revision.
     pub(crate) fn next(&mut self, rng: &mut Rng, revision: i64) -> Call {
         if revision <= 1 {
             let key = Bytes::from_static(ANCHOR);
@@ -68,7 +68,7 @@ impl Workload {
         format!("key/{:02}", rng.below(self.keys)).into()
     }
 
-    /// Every value is another one; some are large.
+    /// Generates a unique value, which is sometimes large.
     fn value(&mut self, rng: &mut Rng) -> Bytes {
         self.next_value += 1;
         let len = match rng.below(60) {
@@ -98,7 +98,7 @@ impl Workload {
         }
     }
 
-    /// One key, an interval, or everything.
+    /// Generates a single key, a range, or a range of all keys.
     fn interval(&self, rng: &mut Rng) -> (Bytes, Bytes) {
         let (one, two) = (self.key(rng), self.key(rng));
         match rng.below(8) {
@@ -112,7 +112,7 @@ impl Workload {
     fn delete(&self, rng: &mut Rng) -> DeleteRangeRequest {
         let (key, mut range_end) = self.interval(rng);
         if range_end == Bytes::from_static(b"\0") {
-            // The keys of keepers are left alone.
+            // Do not delete the keys of the lease keepers.
             range_end = Bytes::from_static(b"key0");
         }
         DeleteRangeRequest { key, range_end, prev_kv: rng.one_in(3) }
@@ -194,12 +194,12 @@ impl Workload {
         RequestOp { request: Some(request) }
     }
 
-    /// Most leases are asked for while they live, some never were.
+    /// Picks a recently requested lease, which may have expired or never have been granted.
     fn lease(&self, rng: &mut Rng) -> i64 {
         if self.leases.is_empty() { 7 } else { *rng.pick(&self.leases) }
     }
 
-    /// A lease with an unused id, but now and then.
+    /// Generates a grant, usually with a new ID and occasionally with the previous one.
     pub(crate) fn grant(&mut self, rng: &mut Rng) -> LeaseGrantRequest {
         self.next_lease += i64::from(!rng.one_in(12));
         let id = self.next_lease;
@@ -211,7 +211,7 @@ impl Workload {
         LeaseGrantRequest { ttl: if rng.one_in(2) { short } else { LONG_TTL }, id }
     }
 
-    /// A short lease of its own.
+    /// Generates a grant with a new ID and a short TTL, for a keeper.
     pub(super) fn own_lease(&mut self, rng: &mut Rng) -> LeaseGrantRequest {
         self.next_lease += 1;
         let ttl = i64::try_from(2 + rng.below(SHORT_TTL_MAX - 1)).unwrap_or(2);

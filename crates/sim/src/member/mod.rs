@@ -1,4 +1,4 @@
-//! One member: the same pump and workers as in a server, with plain queues between them.
+//! A simulated member: the same pump and workers as in a server, connected by plain queues.
 //!
 //! ```text
 //!  inbox ─► Pump ─┬─► Outside::log ────► LogWorker ────┐
@@ -8,9 +8,9 @@
 //!                 └─► Outside::sent, notifications, shown   (the world takes them)
 //! ```
 //!
-//! *Invariants.* Nothing happens between calls: the world decides which task runs when.
+//! *Invariants.* Nothing happens between calls; the world decides which task runs when.
 //!
-//! *Absent.* The timing, and what is lost: the world's.
+//! *Absent.* Timing and faults, which the world controls.
 
 mod outside;
 mod receive;
@@ -39,16 +39,16 @@ use crate::clock::Skewed;
 use crate::plan::{HEARTBEAT, Pace, Settings};
 use outside::Outside;
 
-/// One commit in so many is followed by a slice of the scrub.
+/// One in this many commits is followed by a slice of the page scrub.
 const SCRUB_EVERY: u64 = 8;
 
 /// The member's directory on its disk.
 pub(crate) const ROOT: &str = "/default.etcd";
 
-/// A task of a member, as a thread has it in a server.
+/// A task of a member. In a server, these run on separate threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
-    /// The pump takes its inputs.
+    /// The pump processes its inputs.
     Pump,
     /// The log is written.
     Log,
@@ -56,14 +56,14 @@ pub enum Task {
     Apply,
     /// The database is committed.
     Commit,
-    /// Rows that a compaction left are removed.
+    /// Compacted rows are removed.
     Sweep,
 }
 
 /// A message for another member.
 #[derive(Debug)]
 pub enum Sent {
-    /// A message.
+    /// An ordinary raft message.
     Message(Message),
     /// A message with the pages of a snapshot.
     Snapshot(Message, Vec<u8>),
@@ -74,15 +74,15 @@ pub enum Sent {
 pub enum Notification {
     /// A request was applied.
     Applied(RequestId, Result<Response, ApplyError>),
-    /// A request was applied that is answered later, if at all.
+    /// A request was applied, but its response is sent later, if at all.
     Decided(RequestId, Result<Response, ApplyError>),
-    /// A change of the members was applied, or refused by the state.
+    /// A membership change was applied, successfully or not.
     Changed(RequestId, Result<(), ConfChangeError>),
-    /// A proposal is not in the log, and will not be.
+    /// A proposal was rejected and will never be in the log.
     Refused(RequestId, Rejected),
-    /// The request of the ticket is done.
+    /// The request with this ticket has completed.
     Ready(Ticket),
-    /// It was refused.
+    /// The request with this ticket was rejected.
     NotReady(Ticket),
     /// This member was removed.
     Removed,
@@ -90,12 +90,12 @@ pub enum Notification {
     Stopped,
 }
 
-/// What the observer sees of a step.
+/// An internal event of a member that the checkers observe.
 #[derive(Debug)]
 pub enum Shown {
     /// Entries were handed to the log, not yet written.
     Logging(Vec<Entry>),
-    /// Something was written to the log; whether it is on disk.
+    /// A write to the log, and whether it was synced.
     Logged(LogEffect, bool),
     /// Entries were applied, and readers see them.
     Applied(Vec<Entry>),
@@ -108,23 +108,23 @@ pub enum Shown {
 /// The parameters of a member.
 #[derive(Debug, Clone)]
 pub struct Setup {
-    /// Its settings.
+    /// The member's storage and snapshot settings.
     pub settings: Settings,
-    /// How fast they are.
+    /// The speed of the member's workers.
     pub pace: Pace,
-    /// Its clock.
+    /// The member's clock.
     pub clock: Arc<Skewed>,
     /// Ticks without a leader before an election.
     pub election_ticks: u32,
-    /// Whether it asks before it is a candidate.
+    /// Whether the member holds a pre-vote before an election.
     pub pre_vote: bool,
 }
 
 /// A running member.
 pub struct Member {
-    /// Its id.
+    /// The member's ID.
     pub id: MemberId,
-    /// Ids for its requests.
+    /// The generator of the member's request IDs.
     pub ids: Arc<RequestIds>,
     clock: Arc<Skewed>,
     pump: Pump,
@@ -132,14 +132,14 @@ pub struct Member {
     apply: ApplyWorker,
     commit: CommitWorker,
     pub(crate) files: DataFiles,
-    /// Inputs that were not taken yet.
+    /// The inputs that the pump has not processed yet.
     pub inbox: VecDeque<Input>,
     /// The outputs of the pump.
     pub outside: Outside,
     next_ticket: u64,
     /// When the last turn of the pump was, by the member's clock.
     pub pumped: Moment,
-    /// It is stopping.
+    /// Whether the member was asked to stop.
     pub stopping: bool,
     received: u64,
     /// Commits of the database so far.
@@ -162,7 +162,7 @@ impl Listener for Applier<'_> {
     }
 
     fn applied(&mut self, applied: &Applied, _entry: &Entry) {
-        // Its answer waits until rows are removed, and is lost with the process.
+        // The response to a physical compaction waits for the removal, and is lost in a crash.
         if let Some(id) = applied.request.filter(|_| applied.physical_compaction) {
             self.notifications.push(Notification::Decided(id, applied.result.clone()));
         }
@@ -173,14 +173,14 @@ impl Listener for Applier<'_> {
     }
 }
 
-/// An opened disk: it can be inspected before the member starts.
+/// A member's opened data directory, which can be inspected before the member starts.
 pub struct Found {
     opened: Opened,
     files: DataFiles,
 }
 
 impl Found {
-    /// Opens what a disk holds.
+    /// Opens the data directory on `disk`.
     pub fn open(disk: &SimDisk, setup: &Setup) -> Result<Self, StartError> {
         let settings = &setup.settings;
         let shared = Arc::new(disk.clone()) as Arc<dyn Disk>;
@@ -198,12 +198,12 @@ impl Found {
         &self.opened.restored
     }
 
-    /// Whether the database is damaged, and to be replaced.
+    /// Whether the database is damaged and must be replaced.
     pub fn is_damaged(&self) -> bool {
         self.opened.damage.is_some()
     }
 
-    /// The last entry that the database has.
+    /// The index of the last entry that the database contains.
     pub fn database(&self) -> LogIndex {
         self.opened.store.applied().0
     }
@@ -245,7 +245,7 @@ impl Member {
             member: id,
             ids: Arc::clone(&ids),
             clock: Arc::clone(&clock) as Arc<dyn Clock>,
-            // A slice takes no time here: the world makes the pauses.
+            // The world schedules the pauses between compaction slices.
             compaction_pause: None,
         };
         let (disk, wal_dir) = (Arc::clone(&files.disk), files.dir.wal().to_owned());
@@ -276,7 +276,7 @@ impl Member {
         self.pump.node()
     }
 
-    /// Its status at the last turn of the pump: requests see no more.
+    /// The status that the pump last published, which is the status that requests see.
     pub fn status(&self) -> Status {
         self.outside.status
     }
@@ -286,23 +286,23 @@ impl Member {
         self.apply.shared()
     }
 
-    /// What its clock shows.
+    /// The time on the member's clock.
     pub fn now(&self) -> Moment {
         self.clock.now()
     }
 
-    /// Whether it believes that it leads.
+    /// Whether the member believes that it is the leader.
     pub fn leads(&self) -> bool {
         self.node().status().leader == self.id
     }
 
-    /// Leads, and has applied an entry of its term: it can answer reads.
+    /// Whether the member leads and has applied an entry of its term, so that it can serve reads.
     pub fn serves(&self) -> bool {
         let status = self.node().status();
         self.leads() && self.node().raft().log().term(status.applied) == Some(status.term)
     }
 
-    /// Whether nothing is under way inside.
+    /// Whether all of the member's queues are empty and no compaction is running.
     pub fn is_quiet(&self) -> bool {
         self.outside.log.is_empty()
             && self.outside.apply.is_empty()
@@ -354,7 +354,7 @@ impl Member {
 
     fn pump(&mut self, rng: &mut Rng) -> Result<(), Fatal> {
         self.pumped = self.clock.now();
-        // Later inputs are taken in the next turn.
+        // Sometimes process only some of the inputs, and leave the rest for the next turn.
         let all = self.inbox.len() as u64;
         let count = if rng.one_in(8) { rng.below(all + 1) } else { all };
         let inputs = self.inbox.drain(..usize::try_from(count).unwrap_or(0));
@@ -420,7 +420,7 @@ impl Member {
         self.log.close()
     }
 
-    /// When the next turn of the pump is due at the latest, by the run's time.
+    /// The true time by which the pump must run again.
     pub fn deadline(&self) -> Moment {
         self.clock.when(self.pump.deadline())
     }

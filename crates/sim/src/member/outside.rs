@@ -9,7 +9,7 @@ use worker::pump::{Outputs, Report, snapshot_index};
 
 use super::{Notification, Sent, Shown};
 
-/// The outputs.
+/// The output queues of a member's pump.
 pub struct Outside {
     pub(super) log: VecDeque<LogEffect>,
     pub(super) apply: VecDeque<ApplyEffect>,
@@ -19,7 +19,7 @@ pub struct Outside {
     pub sent: Vec<Sent>,
     /// Notifications for callers.
     pub notifications: Vec<Notification>,
-    /// For the observer.
+    /// Events for the checkers.
     pub shown: Vec<Shown>,
 }
 
@@ -91,14 +91,14 @@ impl Outputs for Outside {
     }
 }
 
-/// The database file of the view.
+/// Returns the contents of the view's database file.
 fn bytes_of(view: &bolt::View) -> Vec<u8> {
     let image = view.image();
     let mut file = Vec::new();
     while (file.len() as u64) < image.len() {
         match image.read_at(file.len() as u64, 1 << 16) {
             Ok(bytes) => file.extend_from_slice(&bytes),
-            // A sender whose disk has stopped sends no more: the receiver gets half a file.
+            // If the sender's disk fails, the receiver gets a truncated file.
             Err(_) => return file,
         }
     }

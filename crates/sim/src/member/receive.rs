@@ -1,6 +1,6 @@
-//! A snapshot comes in: to the disk first, then to the node.
+//! Receives a snapshot: writes it to disk, and then hands it to the node.
 //!
-//! *Contract.* The steps of `member::network`, one after another in the same order.
+//! *Contract.* Mirrors the steps of `member::network`, in the same order.
 
 use std::io;
 
@@ -14,7 +14,7 @@ use super::Member;
 const UNSYNCED_MAX: usize = 64 << 10;
 
 impl Member {
-    /// Receives a snapshot. Returns why it failed.
+    /// Stores and verifies a snapshot, and queues it for the node.
     pub fn receive(&mut self, message: Message, file: &[u8]) -> Result<(), String> {
         let index = worker::pump::snapshot_index(&message);
         let (disk, snap) = (&self.files.disk, self.files.dir.snap());

@@ -1,4 +1,4 @@
-//! What a compaction may remove, and what not, whatever happens meanwhile.
+//! Scenarios that check which rows a compaction removes, despite crashes and concurrent requests.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ use crate::world::{Failure, World};
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
         name: "the revision never goes back whenever a compaction is interrupted",
-        about: "After a crash in the middle of a compaction that had removed the newest rows, \
-                which were deletions, the revision was lower than what clients had been told.",
+        about: "A crash interrupted a compaction that had removed the newest rows, which were \
+                deletions. After the restart the revision was lower than clients had seen.",
         issue: Some(17780),
         run: interrupted_after_deletes,
     },
@@ -57,7 +57,7 @@ fn compact(revision: i64, physical: bool) -> Call {
 }
 
 fn remove(world: &mut World, key: &str) -> Result<i64, Failure> {
-    let outcome = world.insist(&delete(key))?;
+    let outcome = world.call_with_retries(&delete(key))?;
     World::revision_of(&outcome)
 }
 
@@ -70,10 +70,10 @@ fn in_slices(seed: u64, founders: u64) -> Plan {
     plan
 }
 
-/// Keys that are deleted: more than one slice of a compaction takes.
+/// The number of deleted keys. It is more than one compaction slice removes.
 const KEYS: u64 = 12;
 
-/// Writes keys and deletes them; the last revisions are deletions. The last of them.
+/// Writes keys and then deletes them. Returns the revision of the last deletion.
 fn write_and_delete(world: &mut World, keys: u64) -> Result<i64, Failure> {
     world.put("stays", "")?;
     for key in 0..keys {
@@ -86,7 +86,7 @@ fn write_and_delete(world: &mut World, keys: u64) -> Result<i64, Failure> {
     Ok(last)
 }
 
-/// Compacts, and has every slice of it on disk before the next.
+/// Compacts, and commits the database after every slice.
 fn compact_and_commit(world: &mut World, one: MemberId, revision: i64) -> Result<(), Failure> {
     world.send_call(one, compact(revision, true));
     for _ in 0..60 {
@@ -96,12 +96,12 @@ fn compact_and_commit(world: &mut World, one: MemberId, revision: i64) -> Result
     Ok(())
 }
 
-/// Operations of a disk during a compaction, and a little after.
+/// Counts the disk operations during a compaction and shortly after it.
 fn operations_of_a_compaction(seed: u64) -> u64 {
     let mut world = super::quiet(in_slices(seed, 1));
     let mut measure = || -> Result<u64, Failure> {
         let last = write_and_delete(&mut world, KEYS)?;
-        let one = world.until_led()?;
+        let one = world.wait_for_leader()?;
         let before = world.operations(one);
         compact_and_commit(&mut world, one, last)?;
         Ok(world.operations(one) - before)
@@ -109,20 +109,20 @@ fn operations_of_a_compaction(seed: u64) -> u64 {
     measure().unwrap_or(0)
 }
 
-/// Writes, deletes, compacts, and ends a life in the middle. Returns the revision of the
-/// compaction.
+/// Writes, deletes, and crashes the member during the compaction. Returns the leader and the
+/// compacted revision.
 fn interrupt(world: &mut World, at: u64, end: End) -> Result<(MemberId, i64), Failure> {
     let last = write_and_delete(world, KEYS)?;
-    let one = world.until_led()?;
+    let one = world.wait_for_leader()?;
     let before = world.crashes();
     world.ends_by(end);
     world.crash(one, at);
     compact_and_commit(world, one, last)?;
-    // The last operations of the other run may come together in this one.
+    // This run may batch the last operations differently, so the crash may not happen.
     if world.until_ended(before)? {
         world.until_restarted(before)?;
     }
-    Ok((world.until_led()?, last))
+    Ok((world.wait_for_leader()?, last))
 }
 
 fn interrupted_after_deletes(seed: u64) -> Report {
@@ -144,7 +144,7 @@ fn interrupted_after_deletes(seed: u64) -> Report {
     )
 }
 
-/// What a watch from `from` on sees, as letters: `p` for a put, `d` for a deletion.
+/// The events that a watch from `from` sees, as letters: `p` for a put, `d` for a deletion.
 fn kinds_seen(world: &mut World, member: MemberId, from: i64) -> Result<String, Failure> {
     let mut watching = world.watch(member, watch_all(from))?;
     world.complete(&mut watching)?;
@@ -157,8 +157,8 @@ fn kinds_seen(world: &mut World, member: MemberId, from: i64) -> Result<String, 
     Ok(events.map(|event| letter(event.r#type())).collect())
 }
 
-/// The variants: one member or three, the compaction is waited for or not, with a restart after it
-/// or without.
+/// Runs with one member or three, with a physical or ordinary compaction, and with or without a
+/// restart afterwards.
 fn deleted_at_the_compaction(seed: u64) -> Report {
     let variants = [1_u64, 3].into_iter().flat_map(|founders| {
         [(true, false), (false, false), (true, true), (false, true)]
@@ -171,12 +171,12 @@ fn deleted_at_the_compaction(seed: u64) -> Report {
         }
         let deleted = remove(world, "k")?;
         world.put("k", "6")?;
-        world.insist(&compact(deleted, *physical))?;
+        world.call_with_retries(&compact(deleted, *physical))?;
         if *restarts {
-            world.rest()?;
+            world.settle()?;
             world.restart_all()?;
         }
-        world.rest()?;
+        world.settle()?;
         for id in world.ids() {
             let seen = kinds_seen(world, id, deleted)?;
             ensure(seen.starts_with("dp"), || format!("a watch at {id} sees {seen}"))?;
@@ -199,10 +199,10 @@ fn deleted_and_interrupted(seed: u64) -> Report {
                 member.is_some_and(|member| member.shared().view().compact_revision().get() == last)
             };
             if !is_compacted(world) {
-                world.insist(&compact(last, true))?;
+                world.call_with_retries(&compact(last, true))?;
             }
             for starts in 0..2 {
-                world.rest()?;
+                world.settle()?;
                 let seen = kinds_seen(world, one, last)?;
                 ensure(seen == "d", || format!("after {starts} more starts a watch sees {seen}"))?;
                 let before = world.crashes();
@@ -222,8 +222,8 @@ fn read_and_write(revision: i64, key: &str) -> Call {
     Call::Txn(TxnRequest { success: success.into(), ..TxnRequest::default() })
 }
 
-/// With the compaction before it, or under way together with it, in either order of arrival; and
-/// on members of which one applies late, or has just started.
+/// Sends the transactions after the compaction, or concurrently with it while one member applies
+/// late or has just restarted.
 fn txn_at_a_compacted_revision(seed: u64) -> Report {
     each(
         seed,
@@ -234,7 +234,7 @@ fn txn_at_a_compacted_revision(seed: u64) -> Report {
             for value in ["1", "2", "3", "4", "5"] {
                 last = world.put("k", value)?;
             }
-            let leader = world.until_led()?;
+            let leader = world.wait_for_leader()?;
             let follower = world.follower()?;
             match variant {
                 0 => {}
@@ -260,8 +260,8 @@ fn txn_at_a_compacted_revision(seed: u64) -> Report {
                 let outcome = world.outcome_of(operation)?;
                 let has_failed = outcome == Outcome::Failed(ApplyError::Compacted);
                 let may_be_early = *variant != 0 && matches!(outcome, Outcome::Answered(_));
-                ensure(has_failed || may_be_early, || format!("{key} comes to {outcome:?}"))?;
-                world.rest()?;
+                ensure(has_failed || may_be_early, || format!("{key} has outcome {outcome:?}"))?;
+                world.settle()?;
                 for id in world.ids() {
                     let is_there = world.get(id, &key)?.is_some();
                     ensure(is_there != has_failed, || format!("{id} has {key}: {is_there}"))?;

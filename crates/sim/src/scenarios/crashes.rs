@@ -1,4 +1,4 @@
-//! Processes that are killed, and power losses, under load.
+//! Scenarios that kill members or cut their power under load.
 
 use std::time::Duration;
 
@@ -18,39 +18,39 @@ use crate::world::{Failure, World};
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
         name: "every entry has its effect once whenever a member is killed",
-        about: "Members that were killed under high load came back with other revisions and other \
-                keys than the rest, because the index up to which entries had been applied could \
-                reach the disk without what they had done.",
+        about: "Members that were killed under high load restarted with different revisions and \
+                keys than the others, because the applied index could reach the disk without the \
+                entries' changes.",
         issue: Some(13766),
         run: killed_under_load,
     },
     Scenario {
         name: "a member alone does not forget what it has acknowledged",
-        about: "A cluster of one member acknowledged writes that were not on its disk yet, and \
-                had lost them when its power came back.",
+        about: "A single-member cluster acknowledged writes that were not yet on disk, and lost \
+                them in a power loss.",
         issue: Some(14370),
         run: alone_without_power,
     },
     Scenario {
         name: "every entry has its effect once whenever a defragmentation is interrupted",
-        about: "A member that crashed while it was being defragmented applied entries again that \
-                its database already had, and its revision was ahead of the others' for ever.",
+        about: "A member that crashed during a defragmentation reapplied entries that its \
+                database already contained, so its revision stayed ahead of the other members.",
         issue: Some(14685),
         run: killed_while_defragmented,
     },
     Scenario {
         name: "a member alone ends at once when it is told to",
-        about: "A member that had been killed under load was started, told to stop before it led, \
-                and waited for ever for what only a leader could have committed.",
+        about: "A member was killed under load, restarted, and asked to stop before it became \
+                leader. It waited forever for entries that only a leader could commit.",
         issue: None,
         run: stopped_at_once,
     },
 ];
 
-/// Operations of a disk at which lives end.
+/// Crashes are injected within this many disk operations.
 const WINDOW: u64 = 120;
 
-/// A plan in which commits are slow, so that much is in memory only.
+/// A plan with slow database commits, so that many changes exist only in memory.
 fn busy(seed: u64, founders: u64, at: u64) -> Plan {
     let mut plan = Plan::quiet(seed, founders);
     let pace = Pace {
@@ -60,15 +60,15 @@ fn busy(seed: u64, founders: u64, at: u64) -> Plan {
     };
     plan.paces = vec![pace; 8];
     for settings in &mut plan.settings {
-        // With snapshots on disk, and without one that would show what the database must have.
+        // Test with snapshots, and without one that would reveal what the database must contain.
         settings.snapshot_count = if at % 4 < 2 { 20 } else { 100_000 };
     }
     plan.load.think = Duration::from_millis(1);
     plan
 }
 
-/// An increment whose second application would be visible: it writes only where the version is the
-/// expected one, and another key where it is not.
+/// A transaction that reveals if it is applied twice: it increments the counter if the version
+/// matches, and writes another key otherwise.
 fn increment(version: i64) -> Call {
     let put = |key: &str| {
         let put = PutRequest { key: key.to_owned().into(), ..PutRequest::default() };
@@ -88,7 +88,7 @@ fn increment(version: i64) -> Call {
     })
 }
 
-/// The next write has the revision after the last one that any member has ever reached.
+/// Checks that the next write gets the revision after the highest that any member has reached.
 fn revisions_are_complete(world: &mut World) -> Result<(), Failure> {
     let outcomes = world.history.log.outcomes.values().cloned();
     let answered = outcomes.filter_map(Result::ok).map(Outcome::Answered);
@@ -97,9 +97,9 @@ fn revisions_are_complete(world: &mut World) -> Result<(), Failure> {
     ensure(next == last + 1, || format!("the write after revision {last} has revision {next}"))
 }
 
-/// Calls of every kind, increments between them, and a life that ends in the middle.
+/// Runs a random load with increments in between, and crashes one member meanwhile.
 fn under_load(world: &mut World, at: u64, end: End, defragments: bool) -> Result<(), Failure> {
-    let leader = world.until_led()?;
+    let leader = world.wait_for_leader()?;
     world.load(120);
     world.run_for(Duration::from_millis(30))?;
     let victim = if at.is_multiple_of(2) { leader } else { world.follower().unwrap_or(leader) };
@@ -145,7 +145,7 @@ fn alone_without_power(seed: u64) -> Report {
         points,
         |_| Plan::quiet(seed, 1),
         |world, at| {
-            let one = world.until_led()?;
+            let one = world.wait_for_leader()?;
             let before = world.crashes();
             world.ends_by(End::Power);
             world.crash(one, *at);
@@ -176,7 +176,7 @@ fn stopped_at_once(seed: u64) -> Report {
         some_of(60, seed, few_or(8, 12)),
         |at| busy(seed, 1, *at),
         |world, at| {
-            let one = world.until_led()?;
+            let one = world.wait_for_leader()?;
             world.load(300);
             world.run_for(Duration::from_millis(20) + Duration::from_micros(100 * at))?;
             world.ends_by(End::Killed);

@@ -1,4 +1,4 @@
-//! Leaders that stop, or whose disks do, and members that stop.
+//! Scenarios about stopped leaders, stalled disks and leadership transfers.
 
 use std::time::Duration;
 
@@ -15,15 +15,14 @@ use crate::world::{Failure, World};
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
         name: "a leader that is stopped leaves another one",
-        about: "When a leader is stopped as an operator does it, nobody is to wait for an \
-                election.",
+        about: "When an operator stops the leader, clients must not have to wait for an election.",
         issue: None,
         run: stopped_leader,
     },
     Scenario {
         name: "a leader whose disk stalls leaves another one",
-        about: "A leader whose disk does not answer still sends heartbeats, so nobody takes over, \
-                and nothing can be written.",
+        about: "A leader with a stalled disk still sends heartbeats, so no other member takes \
+                over and all writes block.",
         issue: None,
         run: stalled_leader,
     },
@@ -42,8 +41,8 @@ pub(super) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "a member that hands leadership over or drains does not spin",
-        about: "A member that was told to stop while its disk was slow took all the time of a \
-                core until it had ended, because what was due lay in the past and was not done.",
+        about: "A member that was asked to stop while its disk was slow used a full core until it \
+                exited, because an overdue timer was never cleared.",
         issue: None,
         run: ends_without_spinning,
     },
@@ -80,14 +79,14 @@ fn stopped_leader(seed: u64) -> Report {
         [3, 5],
         |founders| Plan::quiet(seed, *founders),
         |world, _| {
-            let leader = world.until_led()?;
+            let leader = world.wait_for_leader()?;
             world.load(60);
             world.run_for(Duration::from_millis(20))?;
             let begun = world.now();
             world.stop(leader)?;
             another_serves(world, leader)?;
             let took = world.took(begun);
-            ensure(took < 500, || format!("it took {took} ms, and an election takes a second"))?;
+            ensure(took < 500, || format!("the handover took {took} ms; the limit is 500 ms"))?;
             world.until_idle()?;
             world.finish()
         },
@@ -96,26 +95,26 @@ fn stopped_leader(seed: u64) -> Report {
 
 fn stalled_leader(seed: u64) -> Report {
     once(seed, 3, |world| {
-        let leader = world.until_led()?;
+        let leader = world.wait_for_leader()?;
         world.put("before", "")?;
         let begun = world.now();
         world.stall(leader, Duration::from_secs(60));
-        // Its disk is due only when there is something to write.
+        // A stalled disk is noticed only when there is something to write.
         world.send_call(leader, put("stalled", ""));
         another_serves(world, leader)?;
         let took = world.took(begun);
-        ensure(took < 3_000, || format!("it took {took} ms"))?;
+        ensure(took < 3_000, || format!("the handover took {took} ms"))?;
         world.put_many(50, "others")?;
         let took = world.took(begun);
-        ensure(took < 30_000, || format!("with writes it took {took} ms"))?;
+        ensure(took < 30_000, || format!("the handover and writes took {took} ms"))?;
         let given = world.coverage.count(Mark::HandedOver);
-        ensure(given == 1, || format!("it gave leadership away {given} times"))?;
+        ensure(given == 1, || format!("the leader handed over {given} times"))?;
         world.finish()
     })
 }
 
-/// Writes one key after another, each while the disks of `slow` take `delay`. Every write must
-/// succeed, and `leader` must keep its leadership.
+/// Writes keys one at a time while the disks of `slow` stall for `delay`. Every write must succeed,
+/// and `leader` must keep its leadership.
 fn write_slowly(
     world: &mut World,
     leader: MemberId,
@@ -138,8 +137,8 @@ fn all_disks_slow(seed: u64) -> Report {
         [(3, 1_200), (3, 4_000), (5, 2_000)],
         |(founders, _)| Plan::quiet(seed, *founders),
         |world, (_, millis)| {
-            let (leader, all) = (world.until_led()?, world.ids());
-            world.rest()?;
+            let (leader, all) = (world.wait_for_leader()?, world.ids());
+            world.settle()?;
             write_slowly(world, leader, &all, Duration::from_millis(*millis))
         },
     )
@@ -147,32 +146,32 @@ fn all_disks_slow(seed: u64) -> Report {
 
 fn chosen_leader_is_slow(seed: u64) -> Report {
     once(seed, 3, |world| {
-        let former = world.until_led()?;
-        world.rest()?;
+        let former = world.wait_for_leader()?;
+        world.settle()?;
         let chosen = world.follower()?;
         world.transfer(chosen)?;
         another_serves(world, former)?;
-        world.rest()?;
+        world.settle()?;
         write_slowly(world, chosen, &[chosen], Duration::from_millis(1_500))
     })
 }
 
-/// How a member stops.
+/// The situation of the member that is stopped.
 #[derive(Debug, Clone, Copy)]
 enum Ends {
-    /// It leads, and hands leadership over.
+    /// The member leads, and can transfer leadership.
     Leading,
-    /// It leads, and no other member can be reached.
+    /// The member leads, but cannot reach any other member.
     CutOff,
-    /// It follows.
+    /// The member is a follower.
     Following,
-    /// It is alone.
+    /// The member is the only one in the cluster.
     Alone,
 }
 
 fn ends_without_spinning(seed: u64) -> Report {
     let all = [Ends::Leading, Ends::CutOff, Ends::Following, Ends::Alone];
-    // A slow disk is what made it spin.
+    // The busy loop needed a slow disk, so the short run tests only that case.
     let variants =
         all.into_iter().flat_map(|how| [(how, true), (how, false)].into_iter().take(few_or(1, 2)));
     let plan = |(how, _): &(Ends, bool)| {
@@ -189,7 +188,7 @@ fn ends_without_spinning(seed: u64) -> Report {
         plan
     };
     each(seed, variants, plan, |world, (how, is_stalled)| {
-        let leader = world.until_led()?;
+        let leader = world.wait_for_leader()?;
         world.load(200);
         world.run_for(Duration::from_millis(150))?;
         let ending = match how {
@@ -204,14 +203,16 @@ fn ends_without_spinning(seed: u64) -> Report {
             Ends::CutOff => world.isolate(ending),
             Ends::Following | Ends::Alone => {}
         }
-        // The periodic tasks of a leader are due meanwhile.
+        // Delay applying, so that the leader's periodic tasks become due during the shutdown.
         world.hold_apply(ending, Duration::from_millis(700))?;
         let events = world.events();
         world.stop(ending)?;
-        world.until("its end", |world| world.coverage.count(Mark::StoppedGracefully) == 1)?;
+        world.until("the member's exit", |world| {
+            world.coverage.count(Mark::StoppedGracefully) == 1
+        })?;
         let events = world.events() - events;
-        ensure(events < 40_000, || format!("it ends after {events} events"))?;
-        world.mend();
+        ensure(events < 40_000, || format!("the shutdown took {events} events"))?;
+        world.restore_links();
         world.until_idle()?;
         world.finish()
     })
@@ -219,8 +220,8 @@ fn ends_without_spinning(seed: u64) -> Report {
 
 fn forwarded_during_transfer(seed: u64) -> Report {
     once(seed, 3, |world| {
-        world.rest()?;
-        let (leader, next) = (world.until_led()?, world.follower()?);
+        world.settle()?;
+        let (leader, next) = (world.wait_for_leader()?, world.follower()?);
         // The transfer has to wait until the next leader has stored this write.
         world.stall(next, Duration::from_millis(400));
         world.put("before", "the transfer")?;
@@ -231,7 +232,7 @@ fn forwarded_during_transfer(seed: u64) -> Report {
             let outcome = world.outcome_of(operation)?;
             ensure(matches!(outcome, Outcome::Answered(_)), || format!("a write: {outcome:?}"))?;
         }
-        let new_leader = world.until_led()?;
+        let new_leader = world.wait_for_leader()?;
         ensure(new_leader == next, || format!("{leader} has left {new_leader} as the leader"))?;
         world.finish()
     })
@@ -239,8 +240,8 @@ fn forwarded_during_transfer(seed: u64) -> Report {
 
 fn forwarded_during_failed_transfer(seed: u64) -> Report {
     once(seed, 3, |world| {
-        world.rest()?;
-        let (leader, target) = (world.until_led()?, world.follower()?);
+        world.settle()?;
+        let (leader, target) = (world.wait_for_leader()?, world.follower()?);
         world.stall(target, Duration::from_secs(3));
         world.put("before", "the transfer")?;
         world.transfer(target)?;
@@ -256,8 +257,8 @@ fn forwarded_during_failed_transfer(seed: u64) -> Report {
 
 fn stalled_follower(seed: u64) -> Report {
     once(seed, 3, |world| {
-        world.rest()?;
-        let (leader, stalled) = (world.until_led()?, world.follower()?);
+        world.settle()?;
+        let (leader, stalled) = (world.wait_for_leader()?, world.follower()?);
         world.stall(stalled, Duration::from_secs(3));
         world.put("before", "it occupies the disk")?;
         world.run_for(Duration::from_millis(300))?;

@@ -1,4 +1,4 @@
-//! Leases that live as long as they are kept alive, and end when they are revoked.
+//! Scenarios that check that leases live while they are renewed, and end when they are revoked.
 
 use std::time::Duration;
 
@@ -14,27 +14,29 @@ use crate::world::{Failure, World};
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
         name: "a lease that is kept is not revoked by a leader that was stuck",
-        about: "A leader that was stuck, on its disk or without time to run, revoked leases when \
-                it went on, although another member had led meanwhile and had renewed them.",
+        about: "A leader that was stuck on its disk or suspended revoked leases when it resumed, \
+                although another leader had renewed them meanwhile.",
         issue: Some(15247),
         run: stuck_leader,
     },
     Scenario {
         name: "a lease that is revoked is not renewed",
-        about: "A keepalive that met a revocation was answered as if the lease lived.",
+        about: "A keepalive that raced with a revocation was answered as if the lease still \
+                existed.",
         issue: Some(20615),
         run: renewed_while_revoked,
     },
     Scenario {
         name: "with checkpoints, leases keep their time when the leader changes",
-        about: "Each new leader restarted all leases, so that keys of dead clients stayed for good \
-                where the leader changed often.",
+        about: "Each new leader restarted all leases, so the keys of dead clients never expired \
+                if the leader changed often.",
         issue: None,
         run: changing_leaders,
     },
     Scenario {
         name: "a lease outlives a long loss of the quorum",
-        about: "Time without a leader was charged to leases, although nobody could renew them.",
+        about: "Time without a leader counted against leases, although clients could not renew \
+                them.",
         issue: None,
         run: lost_quorum,
     },
@@ -42,24 +44,24 @@ pub(super) const ALL: &[Scenario] = &[
 
 /// Grants a lease with a key, and waits until all members have it.
 fn grant(world: &mut World, id: i64, ttl: i64) -> Result<(), Failure> {
-    let outcome = world.insist(&Call::LeaseGrant(LeaseGrantRequest { ttl, id }))?;
+    let outcome = world.call_with_retries(&Call::LeaseGrant(LeaseGrantRequest { ttl, id }))?;
     World::revision_of(&outcome)?;
     let put = PutRequest { key: "kept".into(), lease: id, ..PutRequest::default() };
-    world.insist(&Call::Put(put))?;
-    world.rest()
+    world.call_with_retries(&Call::Put(put))?;
+    world.settle()
 }
 
-/// How a leader is cut off.
+/// How the leader gets stuck.
 #[derive(Debug, Clone, Copy)]
 enum Stuck {
     Suspended,
     OnItsDisk,
     CutOff,
-    /// It receives messages, and its own are lost.
+    /// The leader receives messages, but the messages that it sends are lost.
     Mute,
 }
 
-/// Longer than the lease lives without a renewal.
+/// How long the leader is stuck. It is longer than the lease's TTL.
 const STUCK: Duration = Duration::from_secs(9);
 
 const TTL: i64 = 5;
@@ -85,12 +87,12 @@ fn stuck_leader(seed: u64) -> Report {
         |_| Plan::quiet(seed, 3),
         |world, how| {
             grant(world, 7, TTL)?;
-            let stuck = world.until_led()?;
+            let stuck = world.wait_for_leader()?;
             get_stuck(world, stuck, *how);
             let begun = world.now();
             while world.now() < begun + STUCK + Duration::from_secs(6) {
                 if world.now() >= begun + STUCK {
-                    world.mend();
+                    world.restore_links();
                 }
                 let mut others = world.ids();
                 others.retain(|id| *id != stuck);
@@ -100,25 +102,25 @@ fn stuck_leader(seed: u64) -> Report {
             }
             let answers = &world.history.keep_alives;
             let bad = answers.iter().find(|answer| answer.ttl != TTL);
-            ensure(bad.is_none(), || format!("the lease was kept, and is gone: {bad:?}"))?;
+            ensure(bad.is_none(), || format!("a renewed lease has expired: {bad:?}"))?;
             let count = answers.len();
-            ensure(count >= 15, || format!("it was renewed {count} times only"))?;
+            ensure(count >= 15, || format!("the lease was renewed only {count} times"))?;
             for id in world.ids() {
                 let is_there = world.get(id, "kept")?.is_some();
                 ensure(is_there, || format!("the key of the lease is gone at {id}"))?;
             }
-            // And when it is not renewed any more, it ends.
+            // Without further renewals, the lease must expire.
             world.run_for(Duration::from_secs(10))?;
-            let leader = world.until_led()?;
+            let leader = world.wait_for_leader()?;
             let is_gone = world.get(leader, "kept")?.is_none();
-            ensure(is_gone, || "the lease does not end".to_owned())?;
+            ensure(is_gone, || "the lease did not expire".to_owned())?;
             world.finish()
         },
     )
 }
 
-/// The keepalive comes so long after the revocation, in tenths of a millisecond; the leader
-/// applies in time, or late.
+/// Varies the delay between the revocation and the keepalive, in tenths of a millisecond, and
+/// whether the leader applies late.
 fn renewed_while_revoked(seed: u64) -> Report {
     let offsets = (0..80).step_by(few_or(18, quick_or(10, 2)));
     let variants = offsets.flat_map(|after| [(after, false), (after, true)]);
@@ -128,7 +130,7 @@ fn renewed_while_revoked(seed: u64) -> Report {
         |_| Plan::quiet(seed, 3),
         |world, (after, is_late)| {
             grant(world, 7, 60)?;
-            let leader = world.until_led()?;
+            let leader = world.wait_for_leader()?;
             let follower = world.follower()?;
             if *is_late {
                 world.hold_apply(leader, Duration::from_millis(300))?;
@@ -148,7 +150,7 @@ fn renewed_while_revoked(seed: u64) -> Report {
             let late =
                 world.history.keep_alives.iter().find(|one| one.invoked > revoked && one.ttl > 0);
             ensure(late.is_none(), || format!("{late:?} after the revocation"))?;
-            ensure(world.get(leader, "kept")?.is_none(), || "its key is there".to_owned())?;
+            ensure(world.get(leader, "kept")?.is_none(), || "the key still exists".to_owned())?;
             world.finish()
         },
     )
@@ -161,43 +163,43 @@ enum Change {
     CutOff,
 }
 
-/// Leases of a minute: nobody renews the first; the client of the second dies after a renewal; the
-/// third is renewed. The leader changes every twelve seconds.
+/// Uses three leases of one minute: the first is never renewed, the second once, and the third
+/// continuously. The leader changes every twelve seconds.
 fn changing_leaders(seed: u64) -> Report {
     const TTL: i64 = 60;
     const INTERVAL: Duration = Duration::from_secs(12);
-    /// Each term takes at least four seconds from a lease: one checkpoint, less the extension.
+    /// Each term costs a lease at least four seconds: one checkpoint, minus the extension.
     const ROUNDS: u64 = 16;
     each(
         seed,
         [Change::Transfer, Change::CutOff],
         |_| with_checkpoints(seed, true),
         |world, how| {
-            world.until_led()?;
+            world.wait_for_leader()?;
             for id in [7, 8, 9] {
                 let lease = LeaseGrantRequest { ttl: TTL, id };
-                World::revision_of(&world.insist(&Call::LeaseGrant(lease))?)?;
+                World::revision_of(&world.call_with_retries(&Call::LeaseGrant(lease))?)?;
             }
-            let asked = world.until_led()?;
-            ensure(world.keep_alive(asked, 8)? == Some(TTL), || "it is not renewed".to_owned())?;
+            let asked = world.wait_for_leader()?;
+            ensure(world.keep_alive(asked, 8)? == Some(TTL), || "the renewal failed".to_owned())?;
             for _ in 0..ROUNDS {
-                let leader = world.until_led()?;
+                let leader = world.wait_for_leader()?;
                 let follower = world.follower()?;
                 match how {
                     Change::Transfer => world.transfer(follower)?,
                     Change::CutOff => world.isolate(leader),
                 }
                 world.run_for(INTERVAL / 2)?;
-                world.mend();
+                world.restore_links();
                 world.run_for(INTERVAL / 2)?;
-                let asked = world.until_led()?;
+                let asked = world.wait_for_leader()?;
                 let renewed = world.keep_alive(asked, 9)?;
-                ensure(renewed == Some(TTL), || format!("a lease that is kept: {renewed:?}"))?;
+                ensure(renewed == Some(TTL), || format!("the renewed lease has TTL {renewed:?}"))?;
             }
-            let leader = world.until_led()?;
+            let leader = world.wait_for_leader()?;
             let left = world.member(leader).map(|leader| leader.shared().lessor().leases());
             let only_renewed = left.as_deref() == Some([LeaseId(9)].as_slice());
-            ensure(only_renewed, || format!("leases of dead clients are there: {left:?}"))?;
+            ensure(only_renewed, || format!("leases of dead clients remain: {left:?}"))?;
             world.finish()
         },
     )
@@ -209,8 +211,8 @@ fn with_checkpoints(seed: u64, is_on: bool) -> Plan {
     plan
 }
 
-/// A client renews late, and then all members are cut off from each other for several times the
-/// TTL. Afterwards the client must still have the time that it was told.
+/// A client renews late, and then all members are isolated from each other for several TTLs.
+/// Afterwards the lease must still have the time that the client was promised.
 fn lost_quorum(seed: u64) -> Report {
     const TTL: i64 = 20;
     const LATE: Duration = Duration::from_secs(15);
@@ -224,11 +226,11 @@ fn lost_quorum(seed: u64) -> Report {
                 if !outage.is_zero() {
                     world.ids().into_iter().for_each(|id| world.isolate(id));
                     world.run_for(outage)?;
-                    world.mend();
-                    world.until_led()?;
+                    world.restore_links();
+                    world.wait_for_leader()?;
                 }
                 world.run_for(LATE)?;
-                let leader = world.until_led()?;
+                let leader = world.wait_for_leader()?;
                 let renewed = world.keep_alive(leader, 7)?;
                 ensure(renewed == Some(TTL), || format!("after {outage:?}: {renewed:?}"))?;
             }

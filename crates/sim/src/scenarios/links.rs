@@ -1,4 +1,4 @@
-//! Links that are slow and not cut: leadership goes where a quorum is near, and only then.
+//! Scenarios with slow links: leadership must move if, and only if, another member is faster.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::world::{Failure, World};
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
         name: "a leader behind slow links leaves a well placed one",
-        about: "A leader whose messages arrive late in one direction sends its heartbeats in time, \
-                so nobody campaigns, and every write waits for them.",
+        about: "A leader whose messages are delayed in one direction still sends heartbeats in \
+                time, so no member campaigns and every write is slow.",
         issue: None,
         run: slow_leader,
     },
@@ -26,11 +26,11 @@ pub(super) const ALL: &[Scenario] = &[
     },
 ];
 
-/// How much later messages arrive. Heartbeats still come in time.
+/// The added delay of a slow link. It is short enough that heartbeats prevent elections.
 const DELAY: Duration = Duration::from_millis(200);
 
-/// Several times what a leader needs to be sure, and less than leadership rests after it has moved.
-const WHILE: Duration = Duration::from_secs(60);
+/// Long enough for a leader to detect slow links, but shorter than the pause between two moves.
+const OBSERVATION: Duration = Duration::from_secs(60);
 
 /// The directions in which the leader's links are slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,8 +52,8 @@ impl World {
         }
     }
 
-    /// Writes now and then.
-    fn go_on(&mut self, duration: Duration) -> Result<(), Failure> {
+    /// Writes a key every two seconds for `duration`.
+    fn write_for(&mut self, duration: Duration) -> Result<(), Failure> {
         let until = self.now() + duration;
         while self.now() < until {
             self.put("meanwhile", "")?;
@@ -69,37 +69,37 @@ fn slow_leader(seed: u64) -> Report {
     let variants = all.into_iter().take(few_or(2, 3));
     let plan = |(founders, _): &(u64, Direction)| Plan::quiet(seed, *founders);
     each(seed, variants, plan, |world, (_, direction)| {
-        let leader = world.until_led()?;
+        let leader = world.wait_for_leader()?;
         world.put("before", "")?;
-        // Another one is near, too, but has a slow disk.
+        // One follower has fast links but a slow disk, so it must not be chosen.
         let slow = world.follower()?;
         world.slow_disk(slow, DELAY);
         world.slow_links(leader, *direction);
-        world.go_on(WHILE)?;
-        let next = world.until_led()?;
-        ensure(next != leader, || "it leads on".to_owned())?;
+        world.write_for(OBSERVATION)?;
+        let next = world.wait_for_leader()?;
+        ensure(next != leader, || "the slow leader still leads".to_owned())?;
         ensure(next != slow, || format!("{slow} leads, whose disk is slow"))?;
-        // Links that are slow in turn do not chase it around.
-        world.mend();
+        // Slowing the new leader's links must not move leadership again so soon.
+        world.restore_links();
         world.slow_links(next, *direction);
-        world.go_on(WHILE)?;
+        world.write_for(OBSERVATION)?;
         let moved = world.coverage.count(Mark::Relocated);
         ensure(moved == 1, || format!("leadership moved {moved} times"))?;
-        let last = world.until_led()?;
-        ensure(last == next, || format!("{last} leads, and {next} did"))?;
+        let last = world.wait_for_leader()?;
+        ensure(last == next, || format!("leadership moved from {next} to {last}"))?;
         world.heal();
         world.finish()
     })
 }
 
-/// Who is slow, while the leader leads well or nobody would do better.
+/// Cases of slowness in which moving leadership would not help.
 #[derive(Debug, Clone, Copy)]
 enum Slow {
     OneFollower,
     /// The link between the leader and one follower.
     OneLink,
     All,
-    /// The leader, by less than an election is worth.
+    /// The leader's links are slow, but too little to justify an election.
     LeaderALittle,
 }
 
@@ -107,7 +107,7 @@ fn no_better_place(seed: u64) -> Report {
     let variants = [Slow::OneFollower, Slow::OneLink, Slow::All, Slow::LeaderALittle];
     let plan = |_: &Slow| Plan::quiet(seed, 3);
     each(seed, variants, plan, |world, slow| {
-        let leader = world.until_led()?;
+        let leader = world.wait_for_leader()?;
         let follower = world.follower()?;
         match slow {
             Slow::OneFollower => world.slow_links(follower, Direction::Both),
@@ -123,10 +123,10 @@ fn no_better_place(seed: u64) -> Report {
                 }
             }
         }
-        world.go_on(WHILE)?;
+        world.write_for(OBSERVATION)?;
         let moved = world.coverage.count(Mark::Relocated);
         ensure(moved == 0, || format!("leadership moved {moved} times"))?;
-        let next = world.until_led()?;
+        let next = world.wait_for_leader()?;
         ensure(next == leader, || format!("{next} leads"))?;
         world.heal();
         world.finish()

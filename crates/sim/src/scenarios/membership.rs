@@ -1,4 +1,4 @@
-//! Members that are added, changed and removed.
+//! Scenarios that add, update and remove members.
 
 use std::time::Duration;
 
@@ -16,36 +16,36 @@ use crate::world::{Failure, World};
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
         name: "a learner whose addresses change stays a learner",
-        about: "After its addresses were changed, a learner was listed as a voter: it could not \
-                be promoted, and another learner could be added beside it.",
+        about: "After its addresses were updated, a learner was listed as a voter. It could not \
+                be promoted, and a second learner could be added.",
         issue: Some(21694),
         run: learner_updated,
     },
     Scenario {
         name: "a removed member does not come back",
-        about: "After starts and joins, members that had been removed long ago were members \
-                again, and nobody could be elected without them.",
+        about: "After restarts and joins, members that had been removed long ago reappeared, and \
+                no leader could be elected without them.",
         issue: Some(20967),
         run: removed_for_good,
     },
     Scenario {
         name: "a member alone is not any more when another is added",
-        about: "A member that has just been joined by another one must not acknowledge or answer \
-                by itself what now takes both.",
+        about: "After a second member has joined, the first must not acknowledge writes or answer \
+                linearizable reads on its own.",
         issue: None,
         run: alone_no_more,
     },
     Scenario {
         name: "a member left alone has what the removed one answered",
-        about: "A write through a member that was just being removed was acknowledged there, and \
-                the one that stayed answered a read without it.",
+        about: "A member that was being removed acknowledged a write, and the remaining member \
+                then answered a read without that write.",
         issue: None,
         run: left_alone,
     },
     Scenario {
         name: "a removed member is told after the others",
-        about: "A leader that removes itself and ends at once may leave others who need its vote \
-                and have not heard of it.",
+        about: "A leader that removes itself and exits at once may leave members that have not \
+                learned of the removal and still need its vote.",
         issue: None,
         run: notified_after_the_others,
     },
@@ -55,10 +55,10 @@ fn is_learner(world: &World, at: MemberId, id: MemberId) -> Option<bool> {
     world.members_of(at).iter().find(|member| member.id == id).map(|member| member.is_learner)
 }
 
-/// Waits until all members run and have applied the same.
+/// Waits until `count` members are running and have applied the same entries.
 fn all_run(world: &mut World, count: usize) -> Result<(), Failure> {
     world.until("all members", |world| world.running().count() == count)?;
-    world.rest()
+    world.settle()
 }
 
 fn learner_updated(seed: u64) -> Report {
@@ -67,20 +67,20 @@ fn learner_updated(seed: u64) -> Report {
         [false, true],
         |_| Plan::quiet(seed, 3),
         |world, restarts| {
-            let leader = world.until_led()?;
+            let leader = world.wait_for_leader()?;
             let learner = world.add_member(leader, true)?;
             all_run(world, 4)?;
             let urls = vec!["http://elsewhere:2380".to_owned()];
-            let leader = world.until_led()?;
+            let leader = world.wait_for_leader()?;
             world.propose_change(leader, membership::update(learner, urls.clone()))?;
-            world.rest()?;
+            world.settle()?;
             if *restarts {
                 world.restart_all()?;
-                world.rest()?;
+                world.settle()?;
             }
             for id in world.ids() {
                 let role = is_learner(world, id, learner);
-                ensure(role == Some(true), || format!("{id} says of the learner: {role:?}"))?;
+                ensure(role == Some(true), || format!("{id} has is_learner: {role:?}"))?;
                 let all = world.members_of(id);
                 let listed = all.into_iter().find(|one| one.id == learner).map(|one| one.peer_urls);
                 ensure(listed.as_ref() == Some(&urls), || {
@@ -88,17 +88,17 @@ fn learner_updated(seed: u64) -> Report {
                 })?;
             }
             let refused = world.coverage.count(Mark::ChangeRefused);
-            let leader = world.until_led()?;
+            let leader = world.wait_for_leader()?;
             world.add_member(leader, true)?;
             world
                 .until("a refusal", |world| world.coverage.count(Mark::ChangeRefused) > refused)?;
-            world.rest()?;
-            let leader = world.until_led()?;
+            world.settle()?;
+            let leader = world.wait_for_leader()?;
             world.ask_change(leader, membership::promote(learner))?;
-            world.rest()?;
+            world.settle()?;
             for id in world.ids() {
                 let role = is_learner(world, id, learner);
-                ensure(role == Some(false), || format!("{id} says of the promoted: {role:?}"))?;
+                ensure(role == Some(false), || format!("{id} still has is_learner: {role:?}"))?;
                 let counts = world.member(id).map(|member| {
                     member.node().raft().tracker().configuration().voters.contains(learner)
                 });
@@ -109,8 +109,8 @@ fn learner_updated(seed: u64) -> Report {
     )
 }
 
-/// Adds, removes, adds again, restarts all members, adds another one by a snapshot: the list is the
-/// same everywhere.
+/// Adds and removes members, adds another (optionally through a snapshot), and restarts the
+/// cluster. No removed member may reappear.
 fn removed_for_good(seed: u64) -> Report {
     each(
         seed,
@@ -119,31 +119,31 @@ fn removed_for_good(seed: u64) -> Report {
         |world, by_snapshot| {
             let mut gone = Vec::new();
             for _ in 0..2 {
-                let leader = world.until_led()?;
+                let leader = world.wait_for_leader()?;
                 let added = world.add_member(leader, true)?;
                 all_run(world, 4)?;
-                let leader = world.until_led()?;
+                let leader = world.wait_for_leader()?;
                 world.propose_change(leader, membership::remove(added))?;
-                world.until("its end", |world| world.running().count() == 3)?;
+                world.until("the member's exit", |world| world.running().count() == 3)?;
                 gone.push(added);
-                world.rest()?;
+                world.settle()?;
             }
             if *by_snapshot {
                 world.put_many(300, "more")?;
             }
-            let leader = world.until_led()?;
+            let leader = world.wait_for_leader()?;
             world.add_member(leader, true)?;
             all_run(world, 4)?;
             for _ in 0..2 {
                 world.restart_all()?;
-                world.rest()?;
+                world.settle()?;
                 for id in world.ids() {
                     let back = world.members_of(id).into_iter().find(|one| gone.contains(&one.id));
                     ensure(back.is_none(), || format!("{id} has {back:?} again"))?;
                     let member = world.member(id);
                     let known = member.map(|member| member.shared().removed_members());
                     let knows = known.is_some_and(|known| gone.iter().all(|id| known.contains(id)));
-                    ensure(knows, || format!("{id} forgets who was removed"))?;
+                    ensure(knows, || format!("{id} forgot the removed members"))?;
                 }
             }
             world.finish()
@@ -153,14 +153,15 @@ fn removed_for_good(seed: u64) -> Report {
 
 fn alone_no_more(seed: u64) -> Report {
     super::once(seed, 1, |world| {
-        world
-            .until("one alone", |world| world.running().any(|one| one.node().status().is_alone))?;
-        let first = world.until_led()?;
+        world.until("a sole voter", |world| {
+            world.running().any(|one| one.node().status().is_alone)
+        })?;
+        let first = world.wait_for_leader()?;
         let second = world.add_member(first, false)?;
         all_run(world, 2)?;
         let is_alone = world.running().any(|member| member.node().status().is_alone);
-        ensure(!is_alone, || "one of two is alone".to_owned())?;
-        // Now it needs both.
+        ensure(!is_alone, || "a member still acts as the only voter".to_owned())?;
+        // Writes and reads now need both members.
         world.put_many(20, "both")?;
         world.isolate(second);
         world.run_for(Duration::from_millis(10))?;
@@ -173,18 +174,18 @@ fn alone_no_more(seed: u64) -> Report {
         for call in calls {
             let outcome = world.outcome_of(call)?;
             let is_answered = matches!(outcome, Outcome::Answered(_) | Outcome::Failed(_));
-            ensure(!is_answered, || format!("one of two answers {outcome:?}"))?;
+            ensure(!is_answered, || format!("no quorum, but the call returned {outcome:?}"))?;
         }
         world.finish()
     })
 }
 
-/// The removal and the write are committed one after the other, and the one that stays has applied
-/// the removal alone when it is asked.
+/// A removal and a write are committed in that order. The remaining member is read when it has
+/// applied the removal but not yet the write.
 fn left_alone(seed: u64) -> Report {
     let mut plan = Plan::quiet(seed, 2);
     for pace in &mut plan.paces {
-        // So that it is checked between the two.
+        // Apply slowly, so that the read falls between the removal and the write.
         pace.apply = Duration::from_millis(20);
     }
     each(
@@ -192,10 +193,10 @@ fn left_alone(seed: u64) -> Report {
         [()],
         |()| plan.clone(),
         |world, ()| {
-            let stays = world.until_led()?;
+            let stays = world.wait_for_leader()?;
             let goes = world.follower()?;
             world.put("key", "old")?;
-            world.rest()?;
+            world.settle()?;
             for id in [stays, goes] {
                 world.hold_apply(id, Duration::from_secs(100))?;
             }
@@ -209,12 +210,12 @@ fn left_alone(seed: u64) -> Report {
             let outcome = world.outcome_of(write)?;
             ensure(matches!(outcome, Outcome::Answered(_)), || format!("the write: {outcome:?}"))?;
             world.hold_apply(stays, Duration::ZERO)?;
-            world.until("one alone", |world| {
+            world.until("a sole voter", |world| {
                 world.running().any(|one| one.id == stays && one.status().is_alone)
             })?;
             world.hold_apply(stays, Duration::from_secs(1))?;
             let read = world.get(stays, "key")?.map(|kv| kv.value);
-            ensure(read.as_deref() == Some(b"new"), || format!("the one left reads {read:?}"))?;
+            ensure(read.as_deref() == Some(b"new"), || format!("the survivor reads {read:?}"))?;
             world.finish()
         },
     )
@@ -226,14 +227,15 @@ fn notified_after_the_others(seed: u64) -> Report {
         [true, false],
         |_| Plan::quiet(seed, 3),
         |world, removed_leads| {
-            let leader = world.until_led()?;
+            let leader = world.wait_for_leader()?;
             let victim = if *removed_leads { leader } else { world.follower()? };
             world.propose_change(leader, membership::remove(victim))?;
             if *removed_leads {
-                world.until("its end", |world| world.coverage.count(Mark::Removed) == 1)?;
+                world
+                    .until("the member's exit", |world| world.coverage.count(Mark::Removed) == 1)?;
             }
-            world.rest()?;
-            let left = world.until_led()?;
+            world.settle()?;
+            let left = world.wait_for_leader()?;
             ensure(left != victim, || "the removed member leads".to_owned())?;
             for id in world.ids().into_iter().filter(|id| *id != victim) {
                 let is_listed = world.members_of(id).iter().any(|member| member.id == victim);

@@ -1,11 +1,11 @@
-//! Scenarios: known issues of etcd's users, and bugs that were found in this project, reproduced
-//! step by step, with the outcome that a user wants.
+//! Scripted scenarios that reproduce known bugs of etcd and of this project, and check the correct
+//! outcome.
 //!
-//! *Invariants.* 1. A scenario forces its situation; the rest is decided by its seed. 2. It checks
-//! the outcome that a user wants, and then everything that holds for every run ([`World::finish`]).
+//! *Invariants.* 1. A scenario forces its situation; its seed decides the rest. 2. It checks its
+//! own expected outcome, and then all properties of a normal run ([`World::finish`]).
 //!
-//! *Absent*, of etcd's issues: 14571 (a member that joins an authenticated cluster refuses what
-//! others apply) until there is authentication; 13527, of which no public text was found.
+//! *Absent.* Two etcd issues: 14571 (a member that joins a cluster with authentication rejects
+//! requests that the others apply), and 13527, for which no public description was found.
 
 mod compaction;
 mod crashes;
@@ -33,20 +33,20 @@ use crate::plan::Plan;
 use crate::run::{self, Report};
 use crate::world::{Failure, World};
 
-/// A scenario.
+/// A scripted run that reproduces one bug.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
-    /// The expected property, as a name.
+    /// The scenario's name, which states the expected property.
     pub name: &'static str,
-    /// The issue, in one sentence.
+    /// A short description of the bug.
     pub about: &'static str,
-    /// The number of etcd's issue, when it is one of etcd's.
+    /// The number of the etcd issue, if the bug was reported there.
     pub issue: Option<u32>,
-    /// Runs it.
+    /// Runs the scenario with a seed.
     pub run: fn(seed: u64) -> Report,
 }
 
-/// All of them, by topic.
+/// All scenarios, grouped by topic.
 pub const ALL: &[&[Scenario]] = &[
     crashes::ALL,
     compaction::ALL,
@@ -62,13 +62,13 @@ pub const ALL: &[&[Scenario]] = &[
     links::ALL,
 ];
 
-/// All of them, one after another.
+/// Iterates over all scenarios.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
     ALL.iter().copied().flatten()
 }
 
-/// Numbers up to `count`: all of them where there is time, and a few, other ones for each seed,
-/// where there is not.
+/// Returns the numbers below `count`: all of them in a full run, and otherwise about `quick` of
+/// them, depending on the seed.
 fn some_of(count: u64, seed: u64, quick: usize) -> Vec<u64> {
     let most = quick_or(quick, usize::MAX) as u64;
     let every = count.div_ceil(most).max(1);
@@ -79,24 +79,23 @@ fn some_of(count: u64, seed: u64, quick: usize) -> Vec<u64> {
 const NAME: &str = "scenario";
 
 /// Fails the scenario unless a condition holds.
-fn ensure(is_so: bool, what: impl FnOnce() -> String) -> Result<(), Failure> {
-    if is_so { Ok(()) } else { Err(Violation::new(NAME, what()).into()) }
+fn ensure(condition: bool, what: impl FnOnce() -> String) -> Result<(), Failure> {
+    if condition { Ok(()) } else { Err(Violation::new(NAME, what()).into()) }
 }
 
-/// A world without random faults, in which not even an answer is lost.
+/// Creates a world without random faults or lost responses.
 fn quiet(plan: Plan) -> World {
     let mut world = World::new(plan);
     world.clients.lose_nothing();
     world
 }
 
-/// Runs one scenario.
+/// Runs a scenario that has a single variant.
 fn once(seed: u64, founders: u64, go: fn(&mut World) -> Result<(), Failure>) -> Report {
     each(seed, [founders], |founders| Plan::quiet(seed, *founders), |world, _| go(world))
 }
 
-/// Runs all variants of a scenario, or up to the first that fails; the report has the trace of that
-/// one.
+/// Runs the variants of a scenario until one fails. The report has the trace of the failed variant.
 fn each<V: Debug>(
     seed: u64,
     variants: impl IntoIterator<Item = V>,
@@ -143,22 +142,22 @@ fn named(failure: Failure, variant: &str) -> Failure {
     }
 }
 
-/// How long a scenario waits for an end that may not come.
+/// How long a scenario waits for a crash that may not happen.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// How a life ends.
+/// The kind of a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// The process is killed: what it wrote is there.
+    /// The process is killed; everything that it wrote survives.
     Killed,
-    /// The power goes: what was not synced may be lost.
+    /// The machine loses power; unsynced writes may be lost.
     Power,
 }
 
-/// Both.
+/// Both kinds of crash.
 const ENDS: [End; 2] = [End::Killed, End::Power];
 
-/// Every so many operations of a disk, both ends; where time is short, they alternate.
+/// Pairs each disk operation with both kinds of crash. In a quick run the kinds alternate.
 fn ends(operations: &[u64]) -> Vec<(u64, End)> {
     let both = |at: &u64| ENDS.map(|end| (*at, end));
     let all = operations.iter().flat_map(both);
@@ -169,29 +168,28 @@ fn ends(operations: &[u64]) -> Vec<(u64, End)> {
 }
 
 impl World {
-    /// Sets how the next lives end.
+    /// Sets the kind of the following crashes.
     fn ends_by(&mut self, end: End) {
         self.killed = Some(end == End::Killed);
     }
 
-    /// Runs the world until one more life has ended than `before`; false when it does not end in
-    /// any reasonable time.
+    /// Runs the world until the crash count exceeds `before`. Returns false on a timeout.
     fn until_ended(&mut self, before: u64) -> Result<bool, Failure> {
         let until = self.now() + WAIT_MAX;
         while self.crashes() == before && self.now() < until && self.step()? {}
         Ok(self.crashes() > before)
     }
 
-    /// Runs the world until one more life has ended than `before`, and there is a leader again.
+    /// Runs the world until the crash count exceeds `before`, and the cluster has recovered.
     fn until_restarted(&mut self, before: u64) -> Result<(), Failure> {
         self.until("a crash", |world| world.crashes() > before)?;
         let all = self.ids().len();
         self.until("all members", |world| world.running().count() == all)?;
-        self.until_led()?;
+        self.wait_for_leader()?;
         Ok(())
     }
 
-    /// Ends every process, and waits until all run and there is a leader again.
+    /// Crashes every member, and waits until all have restarted and elected a leader.
     fn restart_all(&mut self) -> Result<(), Failure> {
         let before = self.crashes();
         for id in self.ids() {
@@ -200,7 +198,7 @@ impl World {
         self.until_restarted(before)
     }
 
-    /// How long the run has gone on since a moment, in milliseconds.
+    /// The simulated milliseconds that have passed since `since`.
     fn took(&self, since: Moment) -> u128 {
         (self.now() - since).as_millis()
     }

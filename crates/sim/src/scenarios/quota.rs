@@ -1,4 +1,4 @@
-//! Space quotas and their alarms.
+//! Scenarios about space quotas and their alarms.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,15 +25,15 @@ pub(super) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "a small deletion does not cost a full cluster its history",
-        about: "One released lock made a full member compact all history. The alarms must stay \
-                until an operator compacts, and end then.",
+        about: "Releasing one lock made a full member compact all history. The alarms must stay \
+                until an operator compacts, and then be cleared.",
         issue: None,
         run: history_retained,
     },
 ];
 
 const QUOTA_BYTES: u64 = 1 << 20;
-/// The cluster is filled to this share of the quota, where a member has no room by its own measure.
+/// The cluster is filled to this percentage of the quota, at which a member considers itself full.
 const FILLED_PERCENT: u64 = 94;
 const VALUE_BYTES: usize = 16 << 10;
 
@@ -57,11 +57,11 @@ fn with_quota(seed: u64) -> Plan {
     plan
 }
 
-/// The task that each server runs for its alarm.
+/// The space-reclaiming task that each server runs for its quota alarm.
 #[derive(Default)]
 struct Reclaimers {
     running: BTreeMap<MemberId, (QuotaAlarm, Reclaimer)>,
-    /// What the servers keep in a file for their next start.
+    /// The alarm revision that each server saves in a file for its next start.
     saved: BTreeMap<MemberId, Option<Revision>>,
 }
 
@@ -98,15 +98,15 @@ impl Reclaimers {
             Disruption::None => {}
             Disruption::AllRestart => {
                 world.restart_all()?;
-                // A server starts its task when it has applied its log again.
-                world.rest()?;
+                // A server starts the task after it has replayed its log.
+                world.settle()?;
                 self.running.clear();
             }
             Disruption::LeaderIsolatedBriefly => {
-                let leader = world.until_led()?;
+                let leader = world.wait_for_leader()?;
                 world.isolate(leader);
                 self.run_for(world, Duration::from_secs(4))?;
-                world.mend();
+                world.restore_links();
             }
         }
         Ok(())
@@ -126,22 +126,22 @@ impl Reclaimers {
 }
 
 fn accepts_write(world: &mut World) -> Result<bool, Failure> {
-    let leader = world.until_led()?;
+    let leader = world.wait_for_leader()?;
     Ok(matches!(world.ask(leader, put("probe", "small"))?, Outcome::Answered(_)))
 }
 
-/// Writes the keys that `key` names until the quota is nearly reached, and then exceeds it on every
-/// member.
+/// Writes the keys that `key` generates until the quota is nearly reached, and then exceeds the
+/// quota on every member.
 fn fill(world: &mut World, key: fn(usize) -> String) -> Result<Reclaimers, Failure> {
     let value = "v".repeat(VALUE_BYTES);
     let is_filled = |world: &World| {
         world.running().all(|it| it.shared().used_bytes() >= QUOTA_BYTES / 100 * FILLED_PERCENT)
     };
-    world.rest()?;
+    world.settle()?;
     let mut number = 0;
     while !is_filled(world) {
         world.put(&key(number), &value)?;
-        world.rest()?;
+        world.settle()?;
         number += 1;
     }
     for id in world.ids() {
@@ -159,7 +159,7 @@ fn fill(world: &mut World, key: fn(usize) -> String) -> Result<Reclaimers, Failu
 fn delete_prefix(world: &mut World, prefix: &str) -> Result<i64, Failure> {
     let (key, range_end) = (format!("{prefix}/").into(), format!("{prefix}0").into());
     let delete = Call::DeleteRange(DeleteRangeRequest { key, range_end, ..Default::default() });
-    World::revision_of(&world.insist(&delete)?)
+    World::revision_of(&world.call_with_retries(&delete)?)
 }
 
 fn deleted(seed: u64) -> Report {
@@ -191,7 +191,10 @@ fn history_retained(seed: u64) -> Report {
             let is_retained = |view: &store::View| view.compact_revision() <= Revision(0);
             let has_history = world.running().all(|member| is_retained(&member.shared().view()));
             ensure(has_history, || "history was compacted unasked".to_owned())?;
-            world.insist(&Call::Compact(CompactionRequest { revision, physical: false }))?;
+            world.call_with_retries(&Call::Compact(CompactionRequest {
+                revision,
+                physical: false,
+            }))?;
             reclaimers.disrupt(world, *disruption)?;
             reclaimers.await_room(world)?;
             world.finish()

@@ -1,4 +1,4 @@
-//! Linearizable reads miss no acknowledged write.
+//! Scenarios that check that linearizable reads miss no acknowledged write.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use crate::world::{Failure, World};
 
 pub(super) const ALL: &[Scenario] = &[Scenario {
     name: "a linearizable read is never stale when processes are suspended",
-    about: "When a leader was suspended and others went on without it, late and repeated answers \
-            to questions asked before confirmed reads that came later, and they missed writes.",
+    about: "A leader was suspended and replaced. Late and repeated responses to its earlier \
+                heartbeats then confirmed newer reads, which missed writes.",
     issue: Some(20418),
     run: stale_reads,
 }];
 
-/// A network on which almost everything comes twice and much is overtaken.
+/// A plan whose network repeats and reorders half of all messages.
 fn unfair(seed: u64, founders: u64) -> Plan {
     let network = Network {
         repeat_one_in: 2,
@@ -32,7 +32,7 @@ fn unfair(seed: u64, founders: u64) -> Plan {
     Plan { network, pre_vote, ..Plan::quiet(seed, founders) }
 }
 
-/// When `x` was seen at which version: the highest so far, in the order of time.
+/// Returns, for each point in time, the highest acknowledged revision of the key `x`.
 fn acknowledged(world: &World) -> Vec<(Moment, i64)> {
     let operations = world.history.operations.iter();
     let writes = operations.filter(|one| matches!(&one.call, Call::Put(put) if put.key == "x"));
@@ -49,8 +49,8 @@ fn acknowledged(world: &World) -> Vec<(Moment, i64)> {
     all
 }
 
-/// No read has missed a write that was acknowledged before it was sent. Returns how many there
-/// were.
+/// Checks that no read missed a write that was acknowledged before the read was sent. Returns the
+/// number of reads.
 fn none_is_stale(world: &World) -> Result<usize, Failure> {
     let (acknowledged, mut count) = (acknowledged(world), 0);
     for read in &world.history.operations {
@@ -74,14 +74,14 @@ fn none_is_stale(world: &World) -> Result<usize, Failure> {
     Ok(count)
 }
 
-/// The fault of a leader.
+/// The fault that hits the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trouble {
-    /// It is suspended, for longer than an election takes.
+    /// The leader is suspended for longer than an election takes.
     Suspended,
-    /// And when it wakes, messages of the others are late.
+    /// The leader is suspended, and stays isolated for a while after it resumes.
     Deaf,
-    /// The answers to its last questions travel for longer than an election takes.
+    /// The responses to the leader's last heartbeats are delayed for longer than an election.
     LateAnswers,
 }
 
@@ -108,15 +108,15 @@ fn stale_reads(seed: u64) -> Report {
                 _ => suspended(world, &mut written, *trouble == Trouble::Deaf)?,
             }
         }
-        world.calm();
+        world.stop_faults();
         world.finish()?;
         let reads = none_is_stale(world)?;
         ensure(reads > rounds * 10, || format!("only {reads} reads were answered"))
     })
 }
 
-/// A number is written by a client of another member than `leader`; all are read from, until it is
-/// written or a while has passed.
+/// Writes the next number through a member other than `leader`, and reads from all members. Waits
+/// for the write for at most `within`.
 fn write_and_read(
     world: &mut World,
     leader: MemberId,
@@ -136,10 +136,10 @@ fn write_and_read(
     Ok(())
 }
 
-/// Numbers are written one after another, and read from all members all the time. The leader is
-/// suspended, wakes, and is read from as well.
+/// Suspends and resumes the leader while numbers are written and read from all members, including
+/// the old leader.
 fn suspended(world: &mut World, written: &mut u64, is_deaf: bool) -> Result<(), Failure> {
-    let leader = world.until_led()?;
+    let leader = world.wait_for_leader()?;
     for id in world.ids() {
         world.send_call(id, get("x"));
     }
@@ -155,17 +155,17 @@ fn suspended(world: &mut World, written: &mut u64, is_deaf: bool) -> Result<(), 
     while world.now() < until {
         write_and_read(world, leader, written, Duration::from_millis(100))?;
         if world.now() >= mended {
-            world.mend();
+            world.restore_links();
         }
     }
-    world.mend();
+    world.restore_links();
     Ok(())
 }
 
-/// A leader has asked for confirmation; its messages are lost from then on, and the answers are
-/// late. Meanwhile another one leads. The old one is read from all the time.
+/// The leader asks for read confirmations, the responses are delayed, and its later messages are
+/// lost. Another member becomes leader, while clients keep reading from the old one.
 fn late_answers(world: &mut World, written: &mut u64) -> Result<(), Failure> {
-    let leader = world.until_led()?;
+    let leader = world.wait_for_leader()?;
     let others: Vec<MemberId> = world.ids().into_iter().filter(|id| *id != leader).collect();
     for _ in 0..8 {
         world.send_call(leader, get("x"));
@@ -178,7 +178,7 @@ fn late_answers(world: &mut World, written: &mut u64) -> Result<(), Failure> {
     world.network.delay = delay;
     for (number, other) in others.iter().enumerate() {
         world.silence(leader, *other);
-        // Some answer late; messages of the others, who may lead next, are lost.
+        // Half of the followers respond late. The other half, which may lead next, are cut off.
         if number >= others.len() / 2 {
             world.silence(*other, leader);
         }
@@ -196,6 +196,6 @@ fn late_answers(world: &mut World, written: &mut u64) -> Result<(), Failure> {
             }
         }
     }
-    world.mend();
+    world.restore_links();
     world.run_for(Duration::from_millis(500))
 }

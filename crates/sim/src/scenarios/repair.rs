@@ -1,4 +1,4 @@
-//! Damaged databases.
+//! Scenarios in which a damaged database is replaced by a copy from another member.
 
 use std::time::Duration;
 
@@ -14,28 +14,29 @@ use crate::world::{Failure, World};
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
         name: "a damaged database is lent by another member",
-        about: "A member whose database has rotted ended, and an operator had to replace it, \
-                although the others have everything.",
+        about: "A member with a corrupt database exited and had to be replaced by an operator, \
+                although the other members had all the data.",
         issue: None,
         run: lent,
     },
     Scenario {
         name: "a leader with a damaged database is repaired, too",
-        about: "It hands over leadership first, since a leader that applies nothing answers nobody.",
+        about: "The leader must transfer leadership first, because a leader that cannot apply \
+                entries cannot answer clients.",
         issue: None,
         run: lent_to_leader,
     },
     Scenario {
         name: "a repair may end anywhere",
-        about: "A process that is killed, or loses its power, while its damaged database is being \
-                replaced starts again, and is repaired then.",
+        about: "A member that is killed or loses power while its damaged database is being \
+                replaced must restart and complete the repair.",
         issue: None,
         run: interrupted,
     },
     Scenario {
         name: "a member that starts damaged brings its lender up to date",
-        about: "Only the damaged member has the last writes. It did not know the members without its \
-                database, could not be elected, and exited.",
+        about: "Only the damaged member had the last writes. Without its database it did not know \
+                the other members, could not be elected, and exited.",
         issue: None,
         run: lender_behind,
     },
@@ -48,44 +49,44 @@ pub(super) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "a damaged database keeps its checksums until it is replaced",
-        about: "They were removed first. A process that was killed then started again on the \
-                damaged values.",
+        about: "The checksums were removed before the database was replaced. A member that was \
+                killed in between restarted with the damaged values.",
         issue: None,
         run: interrupted_at_start,
     },
 ];
 
-/// Writes so much that most pages of the database are not written again by what follows.
+/// Writes enough data that later writes leave most database pages untouched.
 fn fill(world: &mut World) -> Result<(), Failure> {
     world.put_many(60, &"before".repeat(200))?;
     world.run_for(Duration::from_millis(300))
 }
 
-/// Damages a database, and goes on until another one is installed: by this process, or by the next
-/// one at its start.
+/// Damages a member's database, and runs until a replacement is installed, either by this process
+/// or after a restart.
 fn repair(world: &mut World, id: MemberId) -> Result<(), Failure> {
     world.damage_database(id);
     for _ in 0..20 {
         world.put_many(8, "meanwhile")?;
-        // The next commit: some of them are followed by a look at all pages.
+        // Wait for the next commit. Some commits are followed by a scrub of the pages.
         world.run_for(Duration::from_millis(150))?;
-        if !world.has_rot(id) {
+        if !world.is_corrupt(id) {
             break;
         }
     }
-    world.until("a repair", |world| !world.has_rot(id))
+    world.until("a repair", |world| !world.is_corrupt(id))
 }
 
 fn lent(seed: u64) -> Report {
     once(seed, 3, |world| {
-        world.until_led()?;
+        world.wait_for_leader()?;
         fill(world)?;
         let damaged = world.follower()?;
         repair(world, damaged)?;
         world.put_many(5, "after")?;
-        world.rest()?;
+        world.settle()?;
         ensure(world.coverage.count(Mark::StoppedByDisk) + world.crashes() == 0, || {
-            "a process ended".to_owned()
+            "a member exited".to_owned()
         })?;
         world.finish()
     })
@@ -93,21 +94,21 @@ fn lent(seed: u64) -> Report {
 
 fn lent_to_leader(seed: u64) -> Report {
     once(seed, 3, |world| {
-        let damaged = world.until_led()?;
+        let damaged = world.wait_for_leader()?;
         fill(world)?;
         repair(world, damaged)?;
-        let leader = world.until_led()?;
+        let leader = world.wait_for_leader()?;
         ensure(leader != damaged, || format!("{damaged} still leads"))?;
-        world.rest()?;
+        world.settle()?;
         world.finish()
     })
 }
 
-/// Operations of a damaged disk until it is repaired.
+/// Counts the disk operations of a damaged member until it is repaired.
 fn operations_of_a_repair(seed: u64) -> u64 {
     let mut world = super::quiet(Plan::quiet(seed, 3));
     let mut measure = || -> Result<u64, Failure> {
-        world.until_led()?;
+        world.wait_for_leader()?;
         fill(&mut world)?;
         let damaged = world.follower()?;
         let first = world.operations(damaged);
@@ -119,7 +120,7 @@ fn operations_of_a_repair(seed: u64) -> u64 {
 
 fn interrupted(seed: u64) -> Report {
     let operations = operations_of_a_repair(seed);
-    // At least one, which fails when it could not be measured.
+    // Run at least one variant, which fails if the operations could not be counted.
     let variants = ends(&some_of(operations.max(1), seed, 5));
     each(
         seed,
@@ -127,7 +128,7 @@ fn interrupted(seed: u64) -> Report {
         |_| Plan::quiet(seed, 3),
         |world, (at, end): &(u64, End)| {
             ensure(operations > 12, || format!("a repair takes {operations} operations"))?;
-            world.until_led()?;
+            world.wait_for_leader()?;
             fill(world)?;
             let damaged = world.follower()?;
             let before = world.crashes();
@@ -137,7 +138,7 @@ fn interrupted(seed: u64) -> Report {
             if world.until_ended(before)? {
                 world.until_restarted(before)?;
             }
-            world.rest()?;
+            world.settle()?;
             world.finish()
         },
     )
@@ -146,7 +147,7 @@ fn interrupted(seed: u64) -> Report {
 /// Text in the values that [`fill`] writes.
 const VALUE: &[u8] = b"beforebefore";
 
-/// Three members that take a snapshot after so many entries.
+/// A plan for three members that take a snapshot every `count` entries.
 fn with_snapshots(seed: u64, count: u64) -> Plan {
     let mut plan = Plan::quiet(seed, 3);
     plan.settings.iter_mut().for_each(|settings| settings.snapshot_count = count);
@@ -172,14 +173,14 @@ fn until_repaired(world: &mut World, id: MemberId) -> Result<(), Failure> {
 }
 
 fn lender_behind(seed: u64) -> Report {
-    // Without a snapshot the members are in the log alone. With one they are in its file.
+    // Without a snapshot the membership is only in the log; otherwise it is in the snapshot file.
     let snapshot_counts = [10_000, 50];
     each(
         seed,
         snapshot_counts,
         |count| with_snapshots(seed, *count),
         |world, _| {
-            let damaged = world.until_led()?;
+            let damaged = world.wait_for_leader()?;
             fill(world)?;
             let behind = world.follower()?;
             world.isolate(behind);
@@ -187,19 +188,19 @@ fn lender_behind(seed: u64) -> Report {
                 world.ask(damaged, put("last", "acknowledged"))?;
             }
             world.run_for(Duration::from_millis(300))?;
-            ensure(world.committed(behind) < world.committed(damaged), || "none is behind".into())?;
+            ensure(world.committed(behind) < world.committed(damaged), || "no member lags".into())?;
             kill(world, damaged)?;
             world.damage_text(damaged, VALUE);
-            world.mend();
+            world.restore_links();
             for other in world.ids().into_iter().filter(|id| ![damaged, behind].contains(id)) {
                 world.isolate(other);
             }
             until_repaired(world, damaged)?;
-            world.until_led()?;
+            world.wait_for_leader()?;
             let last = world.get(damaged, "last")?;
             ensure(last.is_some(), || "an acknowledged write is lost".to_owned())?;
-            world.mend();
-            world.rest()?;
+            world.restore_links();
+            world.settle()?;
             world.finish()
         },
     )
@@ -207,9 +208,9 @@ fn lender_behind(seed: u64) -> Report {
 
 #[derive(Debug, Clone, Copy)]
 enum Start {
-    /// A row is malformed, and there are no checksums, as after etcd.
+    /// A row is malformed, and there are no page checksums, as in a directory from etcd.
     MalformedRow,
-    /// The state on the other meta page is older than the last snapshot.
+    /// The newest meta page is damaged, and the other one is older than the last snapshot.
     NewestMeta,
     /// The other members cannot be reached for a long time.
     NoQuorum,
@@ -221,7 +222,7 @@ fn damaged_at_start(seed: u64) -> Report {
         [Start::MalformedRow, Start::NewestMeta, Start::NoQuorum],
         |_| with_snapshots(seed, 0),
         |world, start| {
-            world.until_led()?;
+            world.wait_for_leader()?;
             fill(world)?;
             let damaged = world.follower()?;
             kill(world, damaged)?;
@@ -235,17 +236,17 @@ fn damaged_at_start(seed: u64) -> Report {
                     world.damage_text(damaged, VALUE);
                     world.isolate(damaged);
                     world.run_for(Duration::from_secs(70))?;
-                    world.mend();
+                    world.restore_links();
                 }
             }
             until_repaired(world, damaged)?;
-            world.rest()?;
+            world.settle()?;
             world.finish()
         },
     )
 }
 
-/// Nothing is written meanwhile, so the lent database has the same last entry as the damaged one.
+/// No writes happen meanwhile, so the replacement has the same last entry as the damaged database.
 fn interrupted_at_start(seed: u64) -> Report {
     /// More operations of the disk than an installation takes.
     const OPERATIONS_MAX: u64 = 28;
@@ -254,9 +255,9 @@ fn interrupted_at_start(seed: u64) -> Report {
         0..OPERATIONS_MAX,
         |_| with_snapshots(seed, 10_000),
         |world, at| {
-            world.until_led()?;
+            world.wait_for_leader()?;
             world.put_many(4, &"before".repeat(200))?;
-            // The members' own first requests are over by then.
+            // Wait until the members' own startup requests have been applied.
             world.run_for(Duration::from_secs(5))?;
             let damaged = world.follower()?;
             world.commit_database(damaged)?;
@@ -268,7 +269,7 @@ fn interrupted_at_start(seed: u64) -> Report {
             world.crash(damaged, *at);
             world.until("a repair", |world| is_damaged(world, damaged) == Some(false))?;
             ensure(world.committed(damaged) == last, || "the cluster is not idle".to_owned())?;
-            world.rest()?;
+            world.settle()?;
             world.finish()
         },
     )

@@ -1,4 +1,4 @@
-//! Watchers that lag behind while others write, compact, and ask for progress.
+//! Scenarios with watchers that lag while other clients write, compact and request progress.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,38 +18,37 @@ use crate::world::Failure;
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
         name: "progress is told after everything up to it",
-        about: "Asked how far it is, a stream named a revision whose events came only \
-                afterwards, and who trusted it missed them.",
+        about: "A progress notification named a revision whose events were sent only afterwards, \
+                so clients that trusted it missed those events.",
         issue: Some(15220),
         run: progress_among_events,
     },
     Scenario {
         name: "whoever begins to watch while transactions are committed sees each event once",
-        about: "A watcher that read history while a transaction was brought into the database \
-                got some of its events twice.",
+        about: "A watcher that read history while a transaction was being committed to the \
+                database received some of its events twice.",
         issue: Some(17247),
         run: begun_at_any_moment,
     },
     Scenario {
         name: "a watcher overtaken by a compaction is told so",
-        about: "Watchers on a stream that was not read for long went on after the compaction as \
-                if there had been nothing before it, instead of being told.",
+        about: "Watchers on a stream that was not read for a long time silently skipped the \
+                compacted events instead of being canceled.",
         issue: Some(17529),
         run: overtaken,
     },
     Scenario {
         name: "a watcher far behind does not stop writes",
-        about: "A watcher hundreds of thousands of revisions behind had all of them searched, \
-                again and again, for the few that fit into a response, and nothing could be \
-                written meanwhile.",
+        about: "For a watcher that lagged by hundreds of thousands of revisions, all of them were \
+                scanned again for each response, which blocked all writes.",
         issue: Some(22264),
         run: far_behind,
     },
 ];
 
-/// Events in the order of revisions, none twice.
+/// Checks that events and progress notifications arrive in revision order.
 fn in_order(watching: &Watching) -> Result<(), Failure> {
-    match watching.travels_back() {
+    match watching.first_out_of_order() {
         Some(what) => ensure(false, || what),
         None => Ok(()),
     }
@@ -63,7 +62,7 @@ fn progress_among_events(seed: u64) -> Report {
         |world, is_quiet| {
             let large = "v".repeat(40_000);
             let last = world.put_many(60, &large)?;
-            world.rest()?;
+            world.settle()?;
             let mut watches = Vec::new();
             for id in world.ids() {
                 let mut create = WatchCreateRequest { progress_notify: true, ..watch_all(2) };
@@ -80,12 +79,12 @@ fn progress_among_events(seed: u64) -> Report {
                 world.put_many(sent, "small")?;
                 for watching in &mut watches {
                     world.ask_progress(watching)?;
-                    world.look(watching)?;
+                    world.read_some(watching)?;
                     world.ask_progress(watching)?;
                     world.tick_watch(watching)?;
                 }
             }
-            world.rest()?;
+            world.settle()?;
             for watching in &mut watches {
                 world.complete(watching)?;
                 in_order(watching)?;
@@ -93,12 +92,12 @@ fn progress_among_events(seed: u64) -> Report {
                 let seen = watching.revisions(0);
                 let all = if *is_quiet { 0 } else { revision - 1 };
                 ensure(seen.len() as i64 == all, || format!("{} events of {all}", seen.len()))?;
-                // Without an event, too, there is an answer.
+                // A progress request must be answered even if there is no new event.
                 let known = watching.progress().len();
                 world.ask_progress(watching)?;
                 let reported = watching.progress().get(known).copied();
                 ensure(reported == Some(revision), || {
-                    format!("of {revision} ({last} at first) {reported:?} is told")
+                    format!("progress is {reported:?}, expected {revision} (initially {last})")
                 })?;
             }
             world.finish()
@@ -106,7 +105,7 @@ fn progress_among_events(seed: u64) -> Report {
     )
 }
 
-/// Two puts and a deletion in one revision.
+/// A transaction with two puts and a deletion in one revision.
 fn three_in_one(number: u64) -> Call {
     let put =
         |key: String| Request::RequestPut(PutRequest { key: key.into(), ..Default::default() });
@@ -124,7 +123,7 @@ fn three_in_one(number: u64) -> Call {
     Call::Txn(TxnRequest { success: success.into(), ..TxnRequest::default() })
 }
 
-/// The events that a watcher must receive, by revision and key.
+/// The revisions and keys of the received events, from revision `from` on.
 fn events_of(watching: &Watching, from: i64) -> Vec<(i64, Vec<u8>)> {
     let events = watching.responses.iter().flat_map(|response| &response.events);
     let kvs = events.filter_map(|event| event.kv.as_ref());
@@ -134,7 +133,7 @@ fn events_of(watching: &Watching, from: i64) -> Vec<(i64, Vec<u8>)> {
 
 fn begun_at_any_moment(seed: u64) -> Report {
     once(seed, 1, |world| {
-        let one = world.until_led()?;
+        let one = world.wait_for_leader()?;
         let mut first = world.watch(one, watch_all(1))?;
         let mut others = Vec::new();
         for number in 0..quick_or(60, 200) as u64 {
@@ -144,14 +143,14 @@ fn begun_at_any_moment(seed: u64) -> Report {
             world.run_for(Duration::from_micros(micros))?;
             let from = (world.revision(one).get() - 30).max(2);
             let mut other = world.watch(one, watch_all(from))?;
-            world.look(&mut other)?;
+            world.read_some(&mut other)?;
             others.push((from, other));
-            world.look(&mut first)?;
+            world.read_some(&mut first)?;
             if number % 4 == 0 {
                 world.commit_database(one)?;
             }
         }
-        world.rest()?;
+        world.settle()?;
         world.complete(&mut first)?;
         let all = events_of(&first, 0);
         ensure(all.is_sorted_by_key(|(at, _)| *at), || format!("not in order: {all:?}"))?;
@@ -166,11 +165,11 @@ fn begun_at_any_moment(seed: u64) -> Report {
     })
 }
 
-/// Watchers on one stream.
+/// The number of watchers that share one stream.
 const TOGETHER: i64 = 12;
 
-/// Each watcher has everything without a gap, or everything up to some revision and then the
-/// compaction.
+/// Checks that each watcher received all events without a gap, or a prefix of them and then a
+/// compaction notice. Returns the number of canceled watchers.
 fn are_complete(watching: &Watching, from: i64, last: i64) -> Result<usize, Failure> {
     let mut overtaken = 0;
     for watch in 0..TOGETHER {
@@ -186,42 +185,45 @@ fn are_complete(watching: &Watching, from: i64, last: i64) -> Result<usize, Fail
                 })?;
             }
             None => ensure(next == last + 1, || {
-                format!("watcher {watch} hears nothing after {next}, the last is {last}")
+                format!("watcher {watch} stops before {next}, but the last is {last}")
             })?,
         }
     }
     Ok(overtaken)
 }
 
-/// The compaction comes before the stream is read again, after a little, or between two slices of
-/// the history that it reads.
+/// Varies whether the compaction happens before the stream is read again, after a few reads, or
+/// between two slices of history.
 fn overtaken(seed: u64) -> Report {
     each(
         seed,
         0..4,
         |_| Plan::quiet(seed, 1),
         |world, variant| {
-            let one = world.until_led()?;
+            let one = world.wait_for_leader()?;
             let from = world.put("many/00", "")? + 1;
             let creates =
                 (0..TOGETHER).map(|_| WatchCreateRequest { prev_kv: true, ..watch_all(from) });
             let mut watching = world.watch_together(one, creates)?;
-            world.look_through(&mut watching)?;
-            // One stream's queue holds fewer.
+            world.read_all(&mut watching)?;
+            // Write more events than the stream's queue can hold.
             let size = if *variant == 3 { 30_000 } else { 10 };
             let mut last = world.put_many(120, &"v".repeat(size))?;
             if *variant >= 1 {
-                world.look(&mut watching)?;
+                world.read_some(&mut watching)?;
                 last = world.put_many(60, "after")?;
             }
             let revision = last - if *variant == 2 { 100 } else { 0 };
-            world.insist(&Call::Compact(CompactionRequest { revision, physical: true }))?;
+            world.call_with_retries(&Call::Compact(CompactionRequest {
+                revision,
+                physical: true,
+            }))?;
             let last = world.put_many(5, "newest")?;
-            world.look_through(&mut watching)?;
+            world.read_all(&mut watching)?;
             let overtaken = are_complete(&watching, from, last)?;
-            ensure(*variant != 0 || overtaken > 0, || "nobody was overtaken".to_owned())?;
+            ensure(*variant != 0 || overtaken > 0, || "no watcher was canceled".to_owned())?;
             world.put("later", "")?;
-            world.look_through(&mut watching)?;
+            world.read_all(&mut watching)?;
             are_complete(&watching, from, last + 1)?;
             world.finish()
         },
@@ -230,18 +232,18 @@ fn overtaken(seed: u64) -> Report {
 
 fn far_behind(seed: u64) -> Report {
     once(seed, 1, |world| {
-        let one = world.until_led()?;
+        let one = world.wait_for_leader()?;
         let rare = world.put("rare", "")?;
         let count = quick_or(2_200, 5_500);
         world.put_many(count, "")?;
         let create =
             WatchCreateRequest { key: "rare".into(), range_end: "".into(), ..watch_all(rare) };
         let mut watching = world.watch(one, create)?;
-        ensure(!world.look(&mut watching)?, || "the history of one key is scanned for".into())?;
+        ensure(!world.read_some(&mut watching)?, || "a single-key watch scans the history".into())?;
         let mut of_all = world.watch(one, watch_all(rare))?;
         let (mut slices, mut more) = (0, true);
         while more {
-            more = world.look(&mut of_all)?;
+            more = world.read_some(&mut of_all)?;
             slices += 1;
             let begun = world.now();
             let outcome = world.ask(one, put("others", "write"))?;
@@ -251,15 +253,16 @@ fn far_behind(seed: u64) -> Report {
         ensure(slices >= count / 1000, || {
             format!("{count} revisions are read in {slices} slices")
         })?;
-        // And it makes progress: as many slices as there is to read, with what is written
-        // meanwhile.
+        // The watcher must also catch up, with few extra slices for the concurrent writes.
         ensure(slices <= count / 1000 + 2, || format!("{count} revisions take {slices} slices"))?;
         let seen = watching.revisions(0);
-        ensure(seen == [rare], || format!("it sees {seen:?}, not {rare}"))?;
+        ensure(seen == [rare], || format!("the watcher sees {seen:?}, not {rare}"))?;
         let again = world.put("rare", "again")?;
         world.complete(&mut watching)?;
         let seen = watching.revisions(0);
-        ensure(seen == [rare, again], || format!("it sees {seen:?}, not {rare} and {again}"))?;
+        ensure(seen == [rare, again], || {
+            format!("the watcher sees {seen:?}, not {rare} and {again}")
+        })?;
         world.finish()
     })
 }

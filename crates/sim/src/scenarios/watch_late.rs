@@ -1,4 +1,4 @@
-//! Watchers at a member that lags behind, and that a snapshot moves ahead.
+//! Scenarios with watchers on a lagging member that catches up through a snapshot.
 
 use std::time::Duration;
 
@@ -15,22 +15,22 @@ use crate::world::{Failure, World};
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
         name: "a watch does not go back in time when its member gets a snapshot",
-        about: "After a partition a watcher got events again that it had before, when its member \
-                was brought up to date by a snapshot.",
+        about: "After a partition, a watcher received events a second time when its member caught \
+                up through a snapshot.",
         issue: Some(15271),
         run: snapshot_under_a_watch,
     },
     Scenario {
         name: "a watch from a future revision gets nothing older",
-        about: "A watch from a revision that its member did not have yet was told of older \
-                revisions, and given their events, when the member got a snapshot.",
+        about: "A watch from a future revision received progress and events of older revisions \
+                when its member installed a snapshot.",
         issue: Some(20221),
         run: future_revision,
     },
 ];
 
-/// A follower and watchers there; it is cut off, the others go on, and a snapshot brings it back.
-/// In the meantime the streams are read, or not.
+/// Isolates a follower until it needs a snapshot, and then reconnects it. `looks` selects whether
+/// its watch streams are read in the meantime.
 fn caught_up_by_snapshot(
     world: &mut World,
     lagging: MemberId,
@@ -43,9 +43,9 @@ fn caught_up_by_snapshot(
     for watching in watches.iter_mut().filter(|_| looks) {
         world.ask_progress(watching)?;
         world.tick_watch(watching)?;
-        world.look_through(watching)?;
+        world.read_all(watching)?;
     }
-    world.mend();
+    world.restore_links();
     while world.coverage.count(Mark::SnapshotInstalled) == installed {
         if !world.step()? {
             break;
@@ -57,20 +57,20 @@ fn caught_up_by_snapshot(
     for watching in watches.iter_mut() {
         world.ask_progress(watching)?;
         world.tick_watch(watching)?;
-        world.look(watching)?;
+        world.read_some(watching)?;
         world.ask_progress(watching)?;
     }
     world.put_many(40, "after")?;
-    world.rest()
+    world.settle()
 }
 
 fn is_complete(watching: &Watching, from: i64, last: i64) -> Result<(), Failure> {
-    if let Some(what) = watching.travels_back() {
+    if let Some(what) = watching.first_out_of_order() {
         return ensure(false, || what);
     }
     let (seen, expected) = (watching.revisions(0), (from..=last).collect::<Vec<i64>>());
-    ensure(seen == expected, || format!("from {from} to {last} it sees {seen:?}"))?;
-    ensure(!seen.is_empty(), || format!("from {from} on there is nothing to see"))
+    ensure(seen == expected, || format!("from {from} to {last} the watch sees {seen:?}"))?;
+    ensure(!seen.is_empty(), || format!("there are no events from revision {from}"))
 }
 
 fn snapshot_under_a_watch(seed: u64) -> Report {
@@ -81,18 +81,19 @@ fn snapshot_under_a_watch(seed: u64) -> Report {
         |_| Plan::quiet(seed, 3),
         |world, (rounds, looks)| {
             world.put_many(20, "before")?;
-            world.rest()?;
+            world.settle()?;
             let lagging = world.follower()?;
             let newest = world.revision(lagging).get();
-            // From the past, from now on, and one that is not read at all for long.
+            // Watch from the start, from now, and from a recent revision. Only the first is read
+            // now.
             let mut watches = vec![
                 world.watch(lagging, watch_all(2))?,
                 world.watch(lagging, watch_all(0))?,
                 world.watch(lagging, watch_all(newest - 3))?,
             ];
-            world.look_through(&mut watches[0])?;
+            world.read_all(&mut watches[0])?;
             for _ in 0..*rounds {
-                // This long a leader retains what follows a snapshot that it has sent.
+                // After sending a snapshot, a leader does not compact its log for this long.
                 world.run_for(Duration::from_secs(31))?;
                 caught_up_by_snapshot(world, lagging, &mut watches, *looks)?;
             }
@@ -114,7 +115,7 @@ fn future_revision(seed: u64) -> Report {
         |_| Plan::quiet(seed, 3),
         |world, (ahead, looks)| {
             world.put_many(20, "before")?;
-            world.rest()?;
+            world.settle()?;
             let lagging = world.follower()?;
             let from = world.revision(lagging).get() + 1 + ahead;
             let create = WatchCreateRequest { progress_notify: true, ..watch_all(from) };
@@ -126,7 +127,7 @@ fn future_revision(seed: u64) -> Report {
                 world.complete(watching)?;
                 is_complete(watching, from, last)?;
                 let early = watching.progress().into_iter().find(|at| *at < from);
-                ensure(early.is_none(), || format!("from {from} on it is told of {early:?}"))?;
+                ensure(early.is_none(), || format!("a watch from {from} got progress {early:?}"))?;
             }
             world.finish()
         },

@@ -1,7 +1,7 @@
-//! Members that are added, promoted, and removed, as by an operator.
+//! Adds, promotes and removes members, as an operator would.
 //!
-//! *Contract.* The checks are those of `node::requests::membership`, made by the member that is
-//! asked; so is the flow of `server::cluster::members`.
+//! *Contract.* The member that receives a request runs the checks of `node::requests::membership`,
+//! in the same flow as `server::cluster::members`.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use proto::raftpb::ConfChange;
 use super::{Absence, Failure, World};
 use crate::coverage::Mark;
 
-/// How long a reachable member counts as connected.
+/// The connection age that is reported for every reachable member.
 const CONNECTED: Duration = Duration::from_secs(10);
 
 impl World {
-    /// The voters, in the leader's view, or else the initial members.
+    /// The voters according to the leader; empty if there is no leader.
     pub(super) fn voters(&self) -> Vec<MemberId> {
         let leader = self.leader().and_then(|leader| self.member_ref(leader));
         let Some(leader) = leader else { return Vec::new() };
@@ -25,8 +25,8 @@ impl World {
         members.into_iter().filter(|one| !one.is_learner).map(|one| one.id).collect()
     }
 
-    /// Asks `by` for one change: a learner is added or promoted, or a member removed. Those that
-    /// lost their disks are removed first.
+    /// Asks `by` for one random membership change. Members that have lost their disks are removed
+    /// first.
     pub(super) fn change_members(&mut self, by: MemberId) -> Result<(), Failure> {
         let Some(member) = self.member_ref(by) else { return Ok(()) };
         let members = member.shared().members();
@@ -45,8 +45,8 @@ impl World {
                 let is_learner = !self.rng.one_in(4);
                 membership::add(&newcomer(id, is_learner))
             }
-            // With less, one that has lost its commit index could need the vote of the one that was
-            // removed, and knows it. (So it is with etcd.)
+            // With fewer voters, a member that has lost its commit index could need the vote of the
+            // removed member, which no longer votes. etcd has the same limitation.
             _ if voters.len() > 3 => membership::remove(*self.rng.pick(&voters)),
             _ => return Ok(()),
         };
@@ -100,7 +100,7 @@ impl World {
         self.follow(by)
     }
 
-    /// A change that a member had proposed is in force: an added member is started.
+    /// Handles an applied membership change, and starts the member if one was added.
     pub(super) fn client_changed(&mut self, by: MemberId, request: base::RequestId, is_ok: bool) {
         let Some(change) = self.clients.changes.remove(&(by, request)) else { return };
         let id = MemberId(change.node_id());
@@ -123,7 +123,7 @@ impl World {
         self.plan_start(id, Duration::from_millis(20));
     }
 
-    /// An operator starts members that were added although the answer was lost.
+    /// Starts members that were added although the response was lost, as an operator would.
     pub(super) fn start_forgotten(&mut self) {
         let newest = self.running().max_by_key(|member| member.node().status().applied);
         let members = newest.map(|newest| newest.shared().members()).unwrap_or_default();
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// Adds a member with a vote, or a learner; it starts when the change is applied.
+    /// Adds a voter or a learner, which starts when the change is applied.
     pub fn add_member(&mut self, by: MemberId, is_learner: bool) -> Result<MemberId, Failure> {
         let id = MemberId(self.next_member);
         self.next_member += 1;

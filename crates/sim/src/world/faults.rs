@@ -1,4 +1,4 @@
-//! The faults, and their timing.
+//! Schedules and injects faults.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,14 +26,14 @@ pub(super) enum Fault {
     Full,
     SyncError,
     WriteError,
-    Rot,
+    Corruption,
     Jump,
     SlowApply,
     Blackout,
-    /// A disk has space again.
-    Room(MemberId),
-    /// A leader is cut off while another one takes over: clients still reach both.
-    Desert(MemberId),
+    /// A full disk has free space again.
+    RestoreDiskSpace(MemberId),
+    /// A leader is isolated during a leadership transfer. Clients still reach both leaders.
+    IsolateLeaderDuringTransfer(MemberId),
 }
 
 const KINDS: [Fault; 14] = [
@@ -47,22 +47,22 @@ const KINDS: [Fault; 14] = [
     Fault::Full,
     Fault::SyncError,
     Fault::WriteError,
-    Fault::Rot,
+    Fault::Corruption,
     Fault::Jump,
     Fault::SlowApply,
     Fault::Blackout,
 ];
 
-/// The longest time that something is suspended, stalled, slow or full.
-const TROUBLE_MAX: Duration = Duration::from_secs(4);
+/// The maximum duration of a pause, a disk stall, slow applying or a full disk.
+const FAULT_DURATION_MAX: Duration = Duration::from_secs(4);
 
 /// The furthest that a clock jumps.
 const JUMP_MAX: Duration = Duration::from_secs(2);
 
-/// The delay between a transfer's start and the leader being cut off.
-const DESERT_DELAY_MAX: Duration = Duration::from_millis(12);
+/// The maximum delay between the start of a transfer and the isolation of the leader.
+const ISOLATION_DELAY_MAX: Duration = Duration::from_millis(12);
 
-/// Operations of a disk before it stops.
+/// The maximum number of disk operations before an injected crash.
 const CRASH_OPERATIONS_MAX: u64 = 60;
 
 impl Faults {
@@ -78,17 +78,17 @@ impl Faults {
             Fault::Full => self.full,
             Fault::SyncError => self.sync_error,
             Fault::WriteError => self.write_error,
-            Fault::Rot => self.rot,
+            Fault::Corruption => self.corruption,
             Fault::Jump => self.jump,
             Fault::SlowApply => self.slow_apply,
             Fault::Blackout => self.blackout,
-            Fault::Room(_) | Fault::Desert(_) => None,
+            Fault::RestoreDiskSpace(_) | Fault::IsolateLeaderDuringTransfer(_) => None,
         }
     }
 }
 
 impl World {
-    /// Plans the first fault of each kind.
+    /// Schedules the first fault of each kind.
     pub(super) fn plan_faults(&mut self) {
         for kind in KINDS {
             self.plan_fault(kind);
@@ -102,19 +102,19 @@ impl World {
         }
     }
 
-    pub(super) fn strike(&mut self, fault: Fault) -> Result<(), Failure> {
-        if let Fault::Room(id) = fault {
-            self.give_room(id);
+    pub(super) fn inject(&mut self, fault: Fault) -> Result<(), Failure> {
+        if let Fault::RestoreDiskSpace(id) = fault {
+            self.restore_disk_space(id);
             return Ok(());
         }
-        if let Fault::Desert(id) = fault {
+        if let Fault::IsolateLeaderDuringTransfer(id) = fault {
             if self.faults.cut.is_some() {
-                self.coverage.add(Mark::LeaderDeserted);
+                self.coverage.add(Mark::LeaderIsolatedDuringTransfer);
                 self.isolate(id);
             }
             return Ok(());
         }
-        // The faults have ended meanwhile.
+        // Random faults were turned off after this one was scheduled.
         if self.faults.mean(fault).is_none() {
             return Ok(());
         }
@@ -133,41 +133,48 @@ impl World {
             }
             Fault::Cut => self.cut_some(),
             Fault::Stop => self.stop(id)?,
-            Fault::Pause => self.suffer(id, Mark::Paused, |slot, until| slot.paused_until = until),
+            Fault::Pause => {
+                self.inject_delay(id, Mark::Paused, |slot, until| slot.paused_until = until)
+            }
             Fault::Stall => {
-                self.suffer(id, Mark::DiskStalled, |slot, until| slot.stalled_until = until);
+                self.inject_delay(id, Mark::DiskStalled, |slot, until| slot.stalled_until = until);
             }
             Fault::SlowApply => {
-                self.suffer(id, Mark::SlowApply, |slot, until| slot.slow_until = until);
+                self.inject_delay(id, Mark::SlowApply, |slot, until| slot.slow_until = until);
             }
             Fault::Change => self.change_members(id)?,
             Fault::Transfer => {
-                self.desert_leader();
+                self.isolate_leader_soon();
                 self.transfer(id)?;
             }
             Fault::Full => self.fill(id),
             Fault::SyncError => self.fail_sync(id),
             Fault::WriteError => self.fail_write(id),
-            Fault::Rot => self.rot(),
+            Fault::Corruption => self.corrupt_disk(),
             Fault::Blackout => self.lose_all_power()?,
             Fault::Jump => self.jump(id),
-            Fault::Crash | Fault::Room(_) | Fault::Desert(_) => {}
+            Fault::Crash | Fault::RestoreDiskSpace(_) | Fault::IsolateLeaderDuringTransfer(_) => {}
         }
         Ok(())
     }
 
     /// Cuts off a leader that is about to transfer leadership, so that it does not learn the
     /// result.
-    fn desert_leader(&mut self) {
+    fn isolate_leader_soon(&mut self) {
         let Some(leader) = self.leader() else { return };
         if self.rng.one_in(2) {
-            let at = self.now() + within(&mut self.rng, DESERT_DELAY_MAX);
-            self.agenda.plan(at, Event::Fault(Fault::Desert(leader)));
+            let at = self.now() + within(&mut self.rng, ISOLATION_DELAY_MAX);
+            self.agenda.plan(at, Event::Fault(Fault::IsolateLeaderDuringTransfer(leader)));
         }
     }
 
-    fn suffer(&mut self, id: MemberId, mark: Mark, how: impl FnOnce(&mut super::Slot, Moment)) {
-        let until = self.now() + within(&mut self.rng, TROUBLE_MAX);
+    fn inject_delay(
+        &mut self,
+        id: MemberId,
+        mark: Mark,
+        how: impl FnOnce(&mut super::Slot, Moment),
+    ) {
+        let until = self.now() + within(&mut self.rng, FAULT_DURATION_MAX);
         let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.member.is_some()) else {
             return;
         };
@@ -175,7 +182,7 @@ impl World {
         self.coverage.add(mark);
     }
 
-    /// Makes each write of a member's log take up to that long, until it starts again.
+    /// Makes each write to a member's log take up to `most`.
     pub fn slow_disk(&mut self, id: MemberId, most: Duration) {
         if let Some(slot) = self.slots.get_mut(&id) {
             slot.setup.pace.log = most;
@@ -198,7 +205,7 @@ impl World {
         }
     }
 
-    /// Slows the applying of a member for a while.
+    /// Makes a member apply entries slowly for a while.
     pub fn slow_apply(&mut self, id: MemberId, duration: Duration) {
         let until = self.now() + duration;
         if let Some(slot) = self.slots.get_mut(&id) {
@@ -216,17 +223,17 @@ impl World {
     }
 
     fn fill(&mut self, id: MemberId) {
-        let until = self.now() + within(&mut self.rng, TROUBLE_MAX);
+        let until = self.now() + within(&mut self.rng, FAULT_DURATION_MAX);
         let room = self.rng.below(200_000);
         let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.member.is_some()) else {
             return;
         };
         slot.disk.set_capacity(Some(slot.disk.used() + room));
         self.coverage.add(Mark::DiskFull);
-        self.agenda.plan(until, Event::Fault(Fault::Room(id)));
+        self.agenda.plan(until, Event::Fault(Fault::RestoreDiskSpace(id)));
     }
 
-    fn give_room(&mut self, id: MemberId) {
+    fn restore_disk_space(&mut self, id: MemberId) {
         if let Some(slot) = self.slots.get_mut(&id) {
             slot.disk.set_capacity(None);
         }
@@ -258,11 +265,11 @@ impl World {
         self.coverage.add(Mark::ClockJumped);
     }
 
-    /// Damages the disk of one member while it is down. Not of a member that the cluster needs:
-    /// entries that only it has would be lost.
-    fn rot(&mut self) {
+    /// Corrupts the database of a running member, or the log of a stopped member. The log is
+    /// corrupted only if the cluster can spare the member, because its entries may be lost.
+    fn corrupt_disk(&mut self) {
         if self.rng.one_in(2) {
-            self.rot_database();
+            self.corrupt_database();
             return;
         }
         let voters = self.voters();
@@ -287,7 +294,7 @@ impl World {
         let (bit, files) = (self.rng.below(8), self.rng.next_u64());
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let Ok(bytes) = slot.disk.read(&path) else { return };
-        // Where something was written: the zeros behind it do not matter.
+        // Corrupt only the written part, because the trailing zeros do not matter.
         let Some(end) = bytes.iter().rposition(|byte| *byte != 0) else { return };
         let offset = files % (end as u64 + 1);
         if slot.disk.corrupt(&path, offset, 1 << bit).is_ok() {

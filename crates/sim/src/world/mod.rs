@@ -1,5 +1,5 @@
-//! A cluster in one thread: members on disks of their own, connections between them, clients, and a
-//! plan of faults.
+//! The simulated world: members with their own disks, the network, the clients and the faults, all
+//! in one thread.
 //!
 //! ```text
 //!  agenda ─► the next event ─► a member works, a packet arrives, a client acts, a fault begins
@@ -7,17 +7,17 @@
 //!                 └─► follow: the member's messages and notifications; when its tasks run next
 //! ```
 //!
-//! *Invariants.* 1. The seed decides everything: no other source of chance, time or order. 2. Two
-//! members share nothing but packets. 3. Checkers see everything that happens, and nothing else.
+//! *Invariants.* 1. The seed decides everything; there is no other source of randomness, time or
+//! order. 2. Members share nothing but packets. 3. The checkers see exactly what happens.
 //!
 //! *Absent.* gRPC and HTTP, TLS, threads: see `docs/testing.md`.
 
 mod change;
-mod end;
+mod corruption;
 mod faults;
-mod lives;
+mod lifecycle;
 mod network;
-mod rot;
+mod recovery;
 pub mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,10 +43,10 @@ use crate::history::History;
 use crate::links::{Links, Packet};
 use crate::member::{Member, Notification, Sent, Setup, Shown, Task};
 use crate::plan::{Faults, Network, Plan};
+use corruption::Corruption;
 use faults::Fault;
-use rot::Rot;
 
-/// How often leaders get the others' versions.
+/// How often leaders receive the other members' versions and round-trip times.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The longest time between an input and the pump's next turn.
@@ -55,10 +55,10 @@ const PUMP_DELAY_MAX: Duration = Duration::from_micros(60);
 /// The pause between two slices of a compaction.
 const SWEEP_PAUSE: Duration = Duration::from_millis(10);
 
-/// The longest time of applying, while it is slow.
+/// The maximum time to apply a batch during a slow-apply fault.
 const SLOW_APPLY_MAX: Duration = Duration::from_millis(400);
 
-/// Events that may happen at one moment: more would be a member that spins.
+/// The maximum number of events at one instant. More indicates a busy loop.
 const AT_ONCE_MAX: u64 = 20_000;
 
 /// Why a run failed.
@@ -88,7 +88,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The events.
+/// An event on the world's agenda.
 enum Event {
     Work { member: MemberId, life: u32, task: Task },
     Packet { from: MemberId, to: MemberId, packet: Packet },
@@ -104,37 +104,37 @@ enum Event {
 /// Why a slot has no running member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Absence {
-    /// It starts again.
+    /// The member is down and will restart.
     Down,
-    /// Its disk is lost: others must remove it.
+    /// The member's disk is unusable, so the cluster must remove it.
     Lost,
-    /// It was removed, and ended.
+    /// The member was removed and has exited.
     Gone,
 }
 
-/// One slot in the cluster, through all its lives.
+/// One member's disk and fault state, which persist across restarts.
 struct Slot {
     disk: SimDisk,
     setup: Setup,
     member: Option<Member>,
     absence: Absence,
-    /// Counts lives: what was planned for one before is void.
+    /// The process generation. Events for an earlier generation are ignored.
     life: u32,
-    /// Whether a task's next run is planned; the pump's is separate.
+    /// Whether each task's next run is scheduled. The pump uses `pump_at` instead.
     planned: [bool; 5],
     pump_at: Option<Moment>,
     paused_until: Moment,
     stalled_until: Moment,
     slow_until: Moment,
-    /// Nothing is applied before.
+    /// The member applies nothing before this time.
     held_until: Moment,
-    /// Errors of its disk that have ended a process already.
+    /// The number of disk errors that have already caused an exit.
     errors: u64,
-    /// Its disk was damaged: it may refuse to start, now or later.
+    /// Whether the log was corrupted, so that the member may refuse to start, now or later.
     is_damaged: bool,
-    /// The damage of its database.
-    rot: Option<Rot>,
-    /// It was removed, and has been notified.
+    /// The corruption of the member's database, if any.
+    corruption: Option<Corruption>,
+    /// Whether the member knows that it was removed.
     is_removed: bool,
     promises: Promises,
 }
@@ -147,19 +147,19 @@ pub struct World {
     pub time: Time,
     /// The plan of this run.
     pub plan: Plan,
-    /// The present faults.
+    /// The current fault frequencies.
     pub faults: Faults,
-    /// The present network.
+    /// The current network faults.
     pub network: Network,
-    /// The history.
+    /// The recorded history of the run.
     pub history: History,
-    /// The coverage.
+    /// The faults and situations that the run has exercised.
     pub coverage: Coverage,
     agenda: Agenda<Event>,
     slots: BTreeMap<MemberId, Slot>,
     links: Links,
     cut: BTreeSet<(MemberId, MemberId)>,
-    /// What messages need longer than others, by sender and receiver.
+    /// The extra delay of slow links, by sender and receiver.
     slow: BTreeMap<(MemberId, MemberId), Duration>,
     identity: Identity,
     founders: Vec<InitialMember>,
@@ -169,17 +169,17 @@ pub struct World {
     pub(crate) clients: Clients,
     digest: Digest,
     events: u64,
-    /// Since when there are no random faults.
-    calm_since: Moment,
-    /// Events so far at this moment.
+    /// The time at which random faults were turned off.
+    fault_free_since: Moment,
+    /// The number of events at the current instant.
     at_once: u64,
     /// The trace, line by line, when it was requested.
     pub trace: Option<Vec<String>>,
-    /// Crashes kill the process only (`Some(true)`), or the power goes; else the seed decides.
+    /// Whether a crash only kills the process (`true`) or cuts the power. If `None`, it is random.
     pub killed: Option<bool>,
 }
 
-/// A duration up to `most`.
+/// Returns a random duration of at most `most`.
 pub(crate) fn within(rng: &mut Rng, most: Duration) -> Duration {
     let nanos = u64::try_from(most.as_nanos()).unwrap_or(u64::MAX - 1);
     Duration::from_nanos(rng.below(nanos + 1))
@@ -191,7 +191,7 @@ impl World {
         let mut rng = Rng::new(plan.seed);
         let time = Time::default();
         time.advance_to(Moment::from_nanos(1_000_000_000));
-        let (founders, ids, identity) = lives::found(plan.founders);
+        let (founders, ids, identity) = lifecycle::found(plan.founders);
         let history = History {
             clocks: crate::history::ClockBounds {
                 drift_ppm: plan.drift_ppm,
@@ -219,7 +219,7 @@ impl World {
             fingerprints: Fingerprints::default(),
             digest: Digest::default(),
             events: 0,
-            calm_since: Moment::default(),
+            fault_free_since: Moment::default(),
             at_once: 0,
             trace: None,
             killed: None,
@@ -255,7 +255,7 @@ impl World {
         let Some((at, event)) = self.agenda.next() else { return Ok(false) };
         self.at_once = if at > self.time.now() { 0 } else { self.at_once + 1 };
         if self.at_once > AT_ONCE_MAX {
-            let what = format!("members work, and no time passes: {}", self.describe());
+            let what = format!("a member is in a busy loop: {}", self.describe());
             return Err(Failure::Liveness(what));
         }
         self.time.advance_to(at);
@@ -272,7 +272,7 @@ impl World {
             }
             Event::Unreachable { at, member } => self.input(at, Input::Unreachable { member })?,
             Event::Start { member, life } => self.start(member, life)?,
-            Event::Fault(fault) => self.strike(fault)?,
+            Event::Fault(fault) => self.inject(fault)?,
             Event::Housekeeping => self.housekeeping()?,
             Event::Client(event) => self.client(event)?,
         }
@@ -309,7 +309,7 @@ impl World {
         let Some(member) = &mut slot.member else { return Ok(()) };
         if task == Task::Pump {
             if slot.pump_at != Some(now) {
-                // It was planned again.
+                // The pump was rescheduled, so this event is obsolete.
                 return Ok(());
             }
             slot.pump_at = None;
@@ -335,7 +335,7 @@ impl World {
         self.follow(id)
     }
 
-    /// After any step of a member: handles its outputs, and plans its tasks.
+    /// Handles a member's outputs and schedules its tasks. Called after every step of the member.
     fn follow(&mut self, id: MemberId) -> Result<(), Failure> {
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
         if slot.disk.crashed() {
@@ -351,7 +351,7 @@ impl World {
             self.show(id, shown)?;
         }
         if let Some(member) = self.slots.get(&id).and_then(|slot| slot.member.as_ref()) {
-            self.observer.looks_at(member, &self.history.log, &mut self.coverage)?;
+            self.observer.check_member(member, &self.history.log, &mut self.coverage)?;
         }
         for one in sent {
             if let (Sent::Message(message), Some(slot)) = (&one, self.slots.get_mut(&id)) {
@@ -362,11 +362,11 @@ impl World {
         for notification in notifications {
             self.notified(id, notification)?;
         }
-        self.take_away(id);
+        self.stop_if_removed(id);
         Ok(())
     }
 
-    /// Passes something to the checkers.
+    /// Passes a member's internal event to the checkers.
     fn show(&mut self, id: MemberId, shown: Shown) -> Result<(), Failure> {
         let now = self.now();
         if let Shown::Installed(index) = &shown {
@@ -388,8 +388,8 @@ impl World {
                 let Some(member) = &slot.member else { return Ok(()) };
                 let whose = (id, member.node().raft().status().term);
                 self.observer.applies(whose, entries, &mut self.history.log)?;
-                // All of it would be read.
-                if slot.rot.is_none() {
+                // Skip a corrupt database, because the fingerprint would read all of it.
+                if slot.corruption.is_none() {
                     self.fingerprints.compare(id, last, &member.shared())?;
                 }
             }
@@ -399,7 +399,7 @@ impl World {
             }
             Shown::Installed(index) => {
                 self.coverage.add(Mark::SnapshotInstalled);
-                slot.rot = None;
+                slot.corruption = None;
                 self.observer.begins(id);
                 if let Some(member) = &slot.member {
                     self.fingerprints.compare(id, index, &member.shared())?;
@@ -437,7 +437,7 @@ impl World {
         Ok(())
     }
 
-    /// The periodic tasks of a server, beside requests.
+    /// Runs the periodic background tasks of each server.
     fn housekeeping(&mut self) -> Result<(), Failure> {
         self.agenda.plan(self.now() + HOUSEKEEPING_INTERVAL, Event::Housekeeping);
         self.start_forgotten();
@@ -475,12 +475,12 @@ impl World {
         here.map(|(id, _)| *id).collect()
     }
 
-    /// The members that run.
+    /// The running members.
     pub fn running(&self) -> impl Iterator<Item = &Member> {
         self.slots.values().filter_map(|slot| slot.member.as_ref())
     }
 
-    /// A member, if it runs.
+    /// Returns the member if it is running.
     pub fn member(&mut self, id: MemberId) -> Option<&mut Member> {
         self.slots.get_mut(&id)?.member.as_mut()
     }
@@ -489,7 +489,7 @@ impl World {
         self.slots.get(&id)?.member.as_ref()
     }
 
-    /// The leader, in the newest term.
+    /// The leader with the highest term.
     pub fn leader(&self) -> Option<MemberId> {
         let leaders = self.running().filter(|member| member.leads());
         leaders.max_by_key(|member| member.node().status().term).map(|member| member.id)
@@ -506,7 +506,7 @@ impl World {
 }
 
 impl Slot {
-    /// Plans the next run of a task; the pump's plan is void when it is planned for sooner.
+    /// Schedules the next run of a task. An earlier time for the pump replaces its schedule.
     fn plan_at(&mut self, agenda: &mut Agenda<Event>, task: Task, at: Moment) {
         let Some(member) = &self.member else { return };
         let event = Event::Work { member: member.id, life: self.life, task };

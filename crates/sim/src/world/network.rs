@@ -1,4 +1,4 @@
-//! The messages between members: delayed, lost, repeated, overtaken, cut.
+//! Delivers messages between members, with delays, losses, duplicates, reordering and partitions.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::member::Sent;
 /// How long a message is held back so that others overtake it.
 const HELD_BACK_MAX: Duration = Duration::from_millis(80);
 
-/// How long a snapshot takes, beside a message's delay.
+/// The maximum transfer time of a snapshot, in addition to the network delay.
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_millis(300);
 
 impl World {
@@ -59,14 +59,13 @@ impl World {
 
     fn send_message(&mut self, from: MemberId, to: MemberId, message: Message, delay: Duration) {
         let now = self.now();
-        // A proposal is repeated by its client.
+        // Never duplicate a proposal; only its client may retry it.
         let may_repeat = message.r#type() != MessageType::MsgProp;
         let copies = 1 + u64::from(may_repeat && self.chance(self.network.repeat_one_in));
         self.coverage.add_if(copies > 1, Mark::MessageRepeated);
         for _ in 0..copies {
             let mut delay = delay;
-            // Overtaken by later ones: only a message on another connection than the stream can be.
-            // rafthttp has such connections (a pipeline beside the streams).
+            // A message can be reordered only if it bypasses the stream, as on rafthttp's pipeline.
             let is_held_back = self.chance(self.network.reorder_one_in);
             if is_held_back {
                 self.coverage.add(Mark::MessageReordered);
@@ -109,7 +108,7 @@ impl World {
         if let Some(member) = self.member(to)
             && !is_cut
         {
-            // A sender may have died, or the connection broken, in the middle.
+            // The file may be truncated if the sender crashed or the connection broke.
             let received = member.receive(message, file);
             ok = received.is_ok();
             if let Err(why) = received {
@@ -125,7 +124,7 @@ impl World {
         Ok(())
     }
 
-    /// Cuts links of one member, in one direction or both, or mends all.
+    /// Restores all links, and then may cut links of one member in one or both directions.
     pub(super) fn cut_some(&mut self) {
         self.cut.clear();
         let ids = self.ids();
@@ -149,13 +148,13 @@ impl World {
         self.coverage.add(mark);
     }
 
-    /// Cuts one direction.
+    /// Cuts the link in one direction, and breaks its connection.
     pub fn cut_link(&mut self, from: MemberId, to: MemberId) {
         self.cut.insert((from, to));
         self.links.reset(from, to);
     }
 
-    /// Cuts one member off.
+    /// Cuts all links of one member.
     pub fn isolate(&mut self, victim: MemberId) {
         for other in self.ids().into_iter().filter(|other| *other != victim) {
             self.cut_link(victim, other);
@@ -163,18 +162,18 @@ impl World {
         }
     }
 
-    /// Delays what one member sends to another, beside the network's delay.
+    /// Adds `delay` to the messages from one member to another.
     pub fn slow_link(&mut self, from: MemberId, to: MemberId, delay: Duration) {
         self.slow.insert((from, to), delay);
     }
 
-    /// Mends all links.
-    pub fn mend(&mut self) {
+    /// Restores all cut and slow links.
+    pub fn restore_links(&mut self) {
         self.cut.clear();
         self.slow.clear();
     }
 
-    /// What a member and those that it is connected with would measure by probes.
+    /// The round-trip times that a member and its connected peers would measure with probes.
     pub(super) fn round_trips(&self, id: MemberId, connected: &[MemberId]) -> Vec<RoundTrips> {
         let slow = |from, to| self.slow.get(&(from, to)).copied().unwrap_or_default();
         let all = [id].into_iter().chain(connected.iter().copied());

@@ -1,4 +1,4 @@
-//! The steps of scenarios: a run that is scripted instead of random.
+//! Operations that scenarios use to script a run.
 
 use std::time::Duration;
 
@@ -11,41 +11,41 @@ use crate::coverage::Mark;
 use crate::history::ClientId;
 use crate::member::{Member, Task};
 
-/// The client of scenarios.
+/// The client ID of a scenario's synchronous calls.
 pub const CLIENT: ClientId = ClientId(u32::MAX);
 
-/// Rounds of writes after which a log must have been cut.
+/// The maximum rounds of writes before the logs must have been compacted.
 const LAG_ROUNDS_MAX: usize = 40;
 
-/// How long a scenario waits for anything, at most.
+/// The timeout of every wait in a scenario.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
 impl World {
     /// Runs the world until a condition holds.
-    pub fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) -> Result<(), Failure> {
+    pub fn until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) -> Result<(), Failure> {
         let until = self.now() + WAIT_MAX;
-        while !is_so(self) {
+        while !condition(self) {
             if self.now() >= until || !self.step()? {
-                return Err(Failure::Liveness(format!("it never comes to this: {what}")));
+                return Err(Failure::Liveness(format!("timed out waiting for {what}")));
             }
         }
         Ok(())
     }
 
-    /// Runs the world until there is a leader that can answer; returns it.
-    pub fn until_led(&mut self) -> Result<MemberId, Failure> {
+    /// Runs the world until a leader can serve reads, and returns that leader.
+    pub fn wait_for_leader(&mut self) -> Result<MemberId, Failure> {
         self.until("a leader", |world| world.running().any(|member| member.serves()))?;
         let serving = self.running().filter(|member| member.serves());
         let newest = serving.max_by_key(|member| member.node().status().term);
         newest.map(|member| member.id).ok_or_else(|| Failure::Liveness("no leader".into()))
     }
 
-    /// A member that follows.
+    /// Returns a running member that is not the leader.
     pub fn follower(&self) -> Result<MemberId, Failure> {
         let leader = self.leader();
         let mut ids = self.running().map(|member| member.id);
         ids.find(|id| Some(*id) != leader)
-            .ok_or_else(|| Failure::Liveness("nobody follows".to_owned()))
+            .ok_or_else(|| Failure::Liveness("there is no follower".to_owned()))
     }
 
     /// The index up to which a member has applied.
@@ -58,17 +58,17 @@ impl World {
         self.member_ref(id).map_or(LogIndex(0), |member| member.node().status().committed)
     }
 
-    /// The index up to which a member's log was cut.
+    /// The index up to which a member's log was compacted.
     pub fn base(&self, id: MemberId) -> LogIndex {
         self.member_ref(id).map_or(LogIndex(0), |member| member.node().raft().log().base().index)
     }
 
-    /// Operations of a member's disk so far.
+    /// The number of operations on a member's disk so far.
     pub fn operations(&self, id: MemberId) -> u64 {
         self.slots.get(&id).map_or(0, |slot| slot.disk.operations())
     }
 
-    /// Until when a member's process is suspended, if it is.
+    /// The end of a member's pause, if its process is suspended.
     pub(crate) fn paused_until(&self, id: MemberId) -> Option<Moment> {
         let until = self.slots.get(&id)?.paused_until;
         (until > self.now()).then_some(until)
@@ -79,22 +79,22 @@ impl World {
         !self.cut.contains(&(one, other)) && !self.cut.contains(&(other, one))
     }
 
-    /// Loses the messages from one member to another, and breaks no connection.
+    /// Drops the messages from one member to another without breaking the connection.
     pub fn silence(&mut self, from: MemberId, to: MemberId) {
         self.cut.insert((from, to));
     }
 
-    /// Stops a member from applying for a while; with no time, it continues.
+    /// Stops a member from applying entries for `duration`. A zero duration releases it.
     pub fn hold_apply(&mut self, id: MemberId, duration: Duration) -> Result<(), Failure> {
         let until = self.now() + duration;
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
         slot.held_until = until;
-        // Work that waits for the end of an earlier hold is planned again.
+        // Reschedule any work that is waiting for the end of an earlier hold.
         slot.planned[Task::Apply as usize] = false;
         self.follow(id)
     }
 
-    /// Lets a member apply one batch now, before it takes its inputs.
+    /// Makes a member apply one batch now, before it processes its inputs.
     pub fn apply_first(&mut self, id: MemberId) -> Result<(), Failure> {
         if let Some(member) = self.slots.get_mut(&id).and_then(|slot| slot.member.as_mut()) {
             let worked = member.work(Task::Apply, &mut self.rng);
@@ -121,17 +121,17 @@ impl World {
         self.member_ref(id).map(|member| member.shared().members()).unwrap_or_default()
     }
 
-    /// Isolates a follower until the others have cut what it lacks out of their logs; returns it.
-    /// It stays isolated.
+    /// Isolates a follower until the others have compacted the entries that it lacks, and returns
+    /// it. The follower stays isolated.
     pub fn lag(&mut self) -> Result<MemberId, Failure> {
-        self.until_led()?;
+        self.wait_for_leader()?;
         let lagging = self.follower()?;
         self.isolate(lagging);
         self.leave_behind(lagging)?;
         Ok(lagging)
     }
 
-    /// Writes until all other members have cut what a member lacks out of the log.
+    /// Writes until all other members have compacted the log entries that `lagging` lacks.
     pub fn leave_behind(&mut self, lagging: MemberId) -> Result<(), Failure> {
         let behind = self.member_ref(lagging).map(|member| member.node().raft().log().last().index);
         let behind = behind.unwrap_or(LogIndex(0));
@@ -142,15 +142,15 @@ impl World {
             }
             self.put_many(32, "more")?;
         }
-        Err(Failure::Liveness("nobody cuts the log".to_owned()))
+        Err(Failure::Liveness("the log was never compacted".to_owned()))
     }
 
-    /// Plans an event of a client.
+    /// Schedules a client event.
     pub(crate) fn plan_client(&mut self, at: Moment, event: clients::Event) {
         self.agenda.plan(at, super::Event::Client(event));
     }
 
-    /// After an input to a member.
+    /// Handles a member's outputs and schedules its tasks after an input was queued.
     pub(crate) fn after(&mut self, id: MemberId) -> Result<(), Failure> {
         self.follow(id)
     }

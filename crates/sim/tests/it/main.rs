@@ -1,3 +1,3 @@
-//! The simulator's own tests: that its runs repeat, and the scenarios.
+//! Tests that simulator runs are reproducible, and runs the scenarios.
 
 mod scenarios;

@@ -1,7 +1,7 @@
-//! Every scenario with one seed, or as set in the environment: `SCENARIO_SEED` is the first seed,
-//! `SCENARIO_SEEDS` their number, `SCENARIO` a part of the names.
+//! Runs every scenario with one seed. `SCENARIO_SEED` sets the first seed, `SCENARIO_SEEDS` the
+//! number of seeds, and `SCENARIO` filters the scenarios by a part of their name.
 
-#![allow(clippy::print_stdout, reason = "the test harness keeps what passes to itself")]
+#![allow(clippy::print_stdout, reason = "the test harness captures the output")]
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).ok().and_then(|number| number.parse().ok()).unwrap_or(otherwise)
 }
 
-/// What is wrong with one.
+/// Runs one scenario, and returns its failure message if it fails.
 fn judge(scenario: &Scenario, seed: u64) -> Option<String> {
     let begun = Instant::now();
     let report = (scenario.run)(seed);
@@ -48,7 +48,7 @@ fn the_same_seed_is_the_same_run() {
 
 #[test]
 fn scenarios_repeat_as_well() {
-    // Short ones.
+    // Use two short scenarios.
     for scenario in scenarios::all().filter(|scenario| scenario.name.contains("removed member")) {
         let run = |seed| {
             let report = (scenario.run)(seed);
@@ -57,7 +57,7 @@ fn scenarios_repeat_as_well() {
         let first = run(3);
         assert!(first.1 > 0 && first.2 > Duration::ZERO);
         assert_eq!(first, run(3), "{}", scenario.name);
-        // And another seed is another run.
+        // A different seed must give a different run.
         assert_ne!(first.0, run(4).0, "{}", scenario.name);
     }
 }

@@ -20,7 +20,7 @@ fn renewal(from: u64, to: u64, ttl: i64) -> KeepAlive {
     }
 }
 
-/// A lease that is granted from 100 ms to 200 ms, and ends by itself at `end`.
+/// A history in which a lease is granted between 100 ms and 200 ms, and expires at `end`.
 fn expired(end: Moment) -> History {
     let mut builder = Builder::new();
     builder.call(1, 100, 200, grant(7, TTL));
@@ -39,7 +39,7 @@ fn a_lease_lasts_from_the_sending_of_its_grant() {
     check(&expired(ms(5_100))).unwrap();
     assert!(found(&expired(ms(5_099))).contains("with its grant sent at Moment(100ms)"));
     let mut asked = expired(ms(1_000));
-    // A client may end it whenever it wants to.
+    // A client may revoke a lease at any time.
     let operation = asked.operations[0].clone();
     asked.operations.push(Operation {
         request: Some(RequestId(2)),
@@ -77,7 +77,7 @@ fn a_lease_lasts_from_the_sending_of_a_renewal() {
     check(&history).unwrap();
     history.keep_alives[0].invoked = ms(3_001);
     assert!(found(&history).contains("with a renewal sent at Moment(3.001s)"));
-    // That of another lease does not count.
+    // A renewal of another lease does not count.
     history.keep_alives[0].lease = LeaseId(8);
     assert!(found(&history).contains("no such lease"));
 }
@@ -98,7 +98,7 @@ fn what_a_replaced_leader_answers_does_not_count_for_a_while() {
     history.keep_alives[0].ttl = 0;
     check(&history).unwrap();
     history.keep_alives[0].ttl = TTL;
-    // But not for long.
+    // A deposed leader is excused only for a limited time.
     for index in [LogIndex(2), LogIndex(3)] {
         history.log.applied.insert((index, MEMBERS[0]), ms(20_000));
     }
@@ -153,11 +153,11 @@ fn a_renewal_of_the_lease_before_does_not_count() {
         history.keep_alives.push(renewal);
         check(&history)
     };
-    // A member that is behind renews the first one, on the fast path.
+    // A lagging member renews the first lease on the fast path.
     let behind = KeepAlive { is_fast: true, answered_by: MEMBERS[2], ..renewal(1_500, 1_550, 60) };
     build(60, behind, 6_200).unwrap();
     build(60, behind, 6_000).unwrap_err();
-    // The renewal of the first one does not make the second one older than it is.
+    // A renewal of the first lease does not let the second lease expire earlier.
     build(TTL, renewal(300, 350, TTL), 6_000).unwrap_err();
     build(TTL, renewal(300, 350, TTL), 6_100).unwrap();
 }
@@ -173,8 +173,8 @@ fn a_renewal_after_the_end_by_a_member_that_is_behind_does_not_count() {
     found(&history);
 }
 
-/// A lease that is granted, and that a client ends: applied at 1 s on the first member, at 2 s on
-/// the second, at 3 s on the third; acknowledged at 4 s.
+/// A history in which a client revokes a lease. The members apply the revocation at 1 s, 2 s and 3
+/// s, and it is acknowledged at 4 s.
 fn revoked() -> History {
     let mut builder = Builder::new();
     builder.call(1, 100, 200, grant(7, TTL));
@@ -195,7 +195,7 @@ fn nothing_renews_a_lease_that_is_gone() {
     judge(renewal(1_000, 9_000, TTL)).unwrap();
     judge(renewal(1_001, 9_000, TTL)).unwrap_err();
     judge(renewal(1_001, 9_000, 0)).unwrap();
-    // On the fast path, only what the answering member has applied counts.
+    // On the fast path, only the entries that the responding member has applied count.
     let fast = |from, member| {
         let slow = renewal(from, 9_000, TTL);
         judge(KeepAlive { is_fast: true, answered_by: member, ..slow })
@@ -204,7 +204,7 @@ fn nothing_renews_a_lease_that_is_gone() {
     fast(2_001, MEMBERS[1]).unwrap_err();
     fast(2_001, MEMBERS[2]).unwrap();
     fast(3_001, MEMBERS[2]).unwrap_err();
-    // Nor a lease that never was, nor for another time than was granted.
+    // A lease that never existed cannot be renewed, and the TTL must be the granted one.
     judge(KeepAlive { lease: LeaseId(8), ..renewal(300, 400, TTL) }).unwrap_err();
     judge(renewal(300, 400, TTL + 1)).unwrap_err();
     judge(renewal(50, 99, TTL)).unwrap_err();
@@ -227,7 +227,7 @@ fn a_lease_that_is_there_is_found() {
         history.keep_alives.push(renewal(from, to, 0));
         check(&history)
     };
-    assert!(judge(201, 999).unwrap_err().what.contains("the lease of entry 1 was there"));
+    assert!(judge(201, 999).unwrap_err().what.contains("the lease of entry 1 existed"));
     judge(200, 999).unwrap();
     judge(201, 1_000).unwrap();
     judge(0, 50).unwrap();
@@ -247,11 +247,11 @@ fn a_lease_does_not_outlive_its_time_by_much() {
     };
     let (start, calm) = (Moment::default(), ms(1_000));
     judge(&history, end, start, &[7]).unwrap();
-    assert!(judge(&history, after, start, &[7]).unwrap_err().contains("still there"));
+    assert!(judge(&history, after, start, &[7]).unwrap_err().contains("still exists"));
     judge(&history, after, calm, &[7]).unwrap();
-    assert!(judge(&history, end, start, &[]).unwrap_err().contains("does not say why"));
-    assert!(judge(&history, end, start, &[7, 8]).unwrap_err().contains("has ended it"));
-    assert!(judge(&history, end, start, &[7, 9]).unwrap_err().contains("not begun"));
+    assert!(judge(&history, end, start, &[]).unwrap_err().contains("has no revocation"));
+    assert!(judge(&history, end, start, &[7, 8]).unwrap_err().contains("was revoked"));
+    assert!(judge(&history, end, start, &[7, 9]).unwrap_err().contains("never granted"));
     history.keep_alives.push(renewal(1_000, 1_100, TTL));
     judge(&history, after, start, &[7]).unwrap();
     history.keep_alives[0].ttl = 0;
@@ -261,7 +261,7 @@ fn a_lease_does_not_outlive_its_time_by_much() {
     judge(&history, after, start, &[7]).unwrap();
 }
 
-/// Leases that are kept alive for a while and then expire, with a leader that scans now and then.
+/// A random history of leases that are renewed for a while and then expire after a scan delay.
 fn random_leases(seed: u64) -> History {
     let mut rng = Rng::new(seed);
     let mut builder = Builder::new();
@@ -297,7 +297,7 @@ fn random_leases_pass_and_corrupted_ones_are_found() {
                 let keep_alive = &mut wrong.keep_alives[at];
                 keep_alive.ttl = TTL - keep_alive.ttl;
             } else {
-                // A second of the lease's time is missing.
+                // Make the lease expire one second early.
                 let index = LogIndex(2 * (1 + rng.below(8)));
                 let at = wrong.log.applied[&(index, MEMBERS[1])];
                 let early = Moment::from_nanos(at.as_nanos() - 1_000_000_000);

@@ -21,11 +21,11 @@ fn overlapping_calls_may_have_any_order_that_explains_them() {
     builder.call_at(2, (ms(0), ms(95), ms(100)), get("a"));
     let mut history = builder.finish();
     check(&history).unwrap();
-    // The read before the put is just as good.
+    // Ordering the read before the put is also valid.
     let read = Model::new().apply(&get("a")).unwrap();
     history.operations[1].outcome = Outcome::Answered(read);
     check(&history).unwrap();
-    // But not when the put has returned before.
+    // That order is invalid if the put returned before the read began.
     history.operations[0].returned = ms(10);
     history.operations[1].invoked = ms(20);
     let what = found(&history);
@@ -57,7 +57,7 @@ fn calls_without_an_answer_happened_if_the_log_has_them() {
 
     let unknown = history.operations.iter_mut().find(|one| one.request == Some(id)).unwrap();
     unknown.outcome = Outcome::Refused;
-    assert!(found(&history).contains("was refused, but took place"));
+    assert!(found(&history).contains("was refused, but took effect"));
 
     let unknown = history.operations.iter_mut().find(|one| one.request == Some(id)).unwrap();
     (unknown.outcome, unknown.invoked) = (Outcome::Unknown, ms(650));
@@ -99,7 +99,7 @@ fn a_compaction_lies_between_reads_that_differ() {
 
 #[test]
 fn a_search_without_an_end_is_undecided() {
-    // Grants of many leases overlap, in any order; a read that cannot be explained comes after.
+    // Many grants overlap and can take any order. An impossible read follows them.
     let mut builder = Builder::new();
     for client in 0..24 {
         let id = i64::from(client) + 1;
@@ -116,7 +116,7 @@ fn a_search_without_an_end_is_undecided() {
     assert!(what.contains("undecided after 4096 states"), "{what}");
 }
 
-/// Changes one answer. `None` when there is nothing to change.
+/// Corrupts one response. Returns `None` if the operation has no response.
 fn corrupt(operation: &mut Operation, rng: &mut Rng) -> Option<()> {
     let Outcome::Answered(response) = &mut operation.outcome else {
         if matches!(operation.outcome, Outcome::Failed(_)) {
@@ -197,7 +197,7 @@ fn random_histories_pass_and_corrupted_answers_are_found() {
     }
     println!("{corrupted} corrupted, {missed} not linearizable and missed, {missed_by_all} by all");
     assert!(corrupted > 400);
-    // A revision that is one off may be explained by calls that overlap: the log knows better.
+    // Overlapping calls can explain an off-by-one revision; the revision checker catches those.
     assert!(missed * 10 <= corrupted && missed_by_all * 100 <= corrupted);
 }
 
@@ -219,7 +219,7 @@ fn the_order_of_the_log_is_only_a_hint() {
 
 #[test]
 fn a_wrong_guess_is_taken_back() {
-    // The log has the compaction first, but a read that overlaps both shows otherwise.
+    // The log has the compaction first, but a read that overlaps both requires the other order.
     let mut builder = Builder::new();
     builder.call(1, 0, 10, put("a", "1")).call(1, 10, 20, put("a", "2"));
     builder.call_at(1, (ms(30), ms(40), ms(100)), compact(3));
@@ -230,7 +230,7 @@ fn a_wrong_guess_is_taken_back() {
     builder.record(2, (ms(70), ms(80)), read, Outcome::Answered(old), None);
     let mut history = builder.finish();
     check(&history).unwrap();
-    // Not when the compaction has returned before.
+    // That order is invalid if the compaction returned before the read began.
     history.operations[2].returned = ms(65);
     found(&history);
 }
@@ -252,14 +252,14 @@ fn a_violation_names_the_call_at_which_the_best_attempt_ended() {
     assert!(what.starts_with(begins), "{what}");
     assert!(what.contains("after 4 others at revision 1"), "{what}");
     assert_eq!(what.matches("call 3").count(), 1, "{what}");
-    // The other read could be placed beside it; it is no neighbour any more.
-    assert!(what.ends_with("beside it: "), "{what}");
+    // The other read could be placed, so it is not listed as concurrent.
+    assert!(what.ends_with("concurrent calls: "), "{what}");
 
     let Outcome::Answered(Response::Range(range)) = &mut history.operations[4].outcome else {
         panic!("a range")
     };
     range.count = 1;
-    assert!(found(&history).contains("beside it: call 4 of client 8"));
+    assert!(found(&history).contains("concurrent calls: call 4 of client 8"));
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn writes_that_change_places_are_found() {
     let mut found = 0;
     for seed in 0..100 {
         let mut history = random(seed, 200, 8, 12).finish();
-        // One write returns before another that has an earlier revision begins.
+        // Swap two writes in time: the later revision returns before the earlier one is sent.
         let puts: Vec<usize> = (0..200)
             .filter(|at| {
                 let operation = &history.operations[*at];
@@ -291,6 +291,6 @@ fn a_thousand_calls_take_milliseconds() {
     check(&history).unwrap();
     let taken = start.elapsed();
     println!("1000 calls of 8 clients: {taken:?}");
-    // Debug builds on a busy machine are slow; a search that explodes is slower by far.
+    // The bound is generous for debug builds on a busy machine; an exponential search exceeds it.
     assert!(taken.as_secs() < 5, "{taken:?}");
 }

@@ -1,4 +1,4 @@
-//! Properties of calls and answers that need no state.
+//! Stateless helpers that classify calls and responses.
 
 use base::Revision;
 use proto::etcdserverpb::request_op::Request;
@@ -8,8 +8,8 @@ use store::{ApplyError, Response};
 
 use crate::history::Call;
 
-/// Whether an answer is the predicted one. The store decides the time to live of a lease: it may
-/// give more than was asked for, but not less.
+/// Whether a response matches the prediction. The store may grant a longer TTL than was requested,
+/// but not a shorter one.
 pub fn agrees(
     predicted: &Result<Response, ApplyError>,
     seen: Result<&Response, ApplyError>,
@@ -24,7 +24,7 @@ pub fn agrees(
     }
 }
 
-/// The revision in the header of an answer.
+/// The revision in the header of a response.
 pub fn header_revision(response: &Response) -> Option<Revision> {
     let header = match response {
         Response::Put(response) => response.header,
@@ -44,7 +44,7 @@ pub fn header_revision(response: &Response) -> Option<Revision> {
     header.map(|header| Revision(header.revision))
 }
 
-/// Whether the answer shows that keys were changed. That of a revocation does not.
+/// Whether the response shows that keys were changed. A revocation's response never does.
 pub fn reports_changes(response: &Response) -> bool {
     match response {
         Response::Put(_) => true,
@@ -72,7 +72,7 @@ pub fn is_read(call: &Call) -> bool {
     }
 }
 
-/// Whether a member may answer a call from its own state, however old that is.
+/// Whether a member may answer the call from its local state, however stale.
 pub fn is_serializable(call: &Call) -> bool {
     match call {
         Call::Range(request) => request.serializable,

@@ -1,7 +1,7 @@
 //! Constructed and random histories, for the tests of all checkers.
 //!
-//! *Invariants.* What a builder makes is correct: every request takes effect at one moment between
-//! its call and its return. Tests corrupt it afterwards.
+//! *Invariants.* The builder produces only correct histories: every request takes effect at one
+//! moment between its call and its return. Tests corrupt the histories afterwards.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use store::{ApplyError, Response};
 use super::{Model, is_read, is_serializable};
 use crate::history::{Call, ClientId, History, Operation, Outcome};
 
-/// The members of every run here.
+/// The members of every test history.
 pub(crate) const MEMBERS: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
 
 pub(crate) fn ms(millis: u64) -> Moment {
@@ -119,12 +119,12 @@ impl Builder {
         id
     }
 
-    /// The log's entry of a request.
+    /// The outcome that the log records for a request.
     pub(crate) fn outcome(&self, id: RequestId) -> Result<Response, ApplyError> {
         self.history.log.outcomes[&id].clone()
     }
 
-    /// A call that takes effect at `at` and is answered.
+    /// Adds an answered call. `times` are its invocation, its effect and its return.
     pub(crate) fn call_at(&mut self, client: u32, times: (Moment, Moment, Moment), call: Call) {
         let (invoked, at, returned) = times;
         let (request, result) = if is_read(&call) {
@@ -140,7 +140,7 @@ impl Builder {
         self.record(client, (invoked, returned), call, outcome, request);
     }
 
-    /// The same, in milliseconds, in the middle of its time.
+    /// Adds an answered call that takes effect halfway between `from` and `to` milliseconds.
     pub(crate) fn call(&mut self, client: u32, from: u64, to: u64, call: Call) -> &mut Self {
         self.call_at(client, (ms(from), ms(u64::midpoint(from, to)), ms(to)), call);
         self
@@ -159,14 +159,14 @@ impl Builder {
         self.history.operations.push(operation);
     }
 
-    /// The history, its calls in the order in which they were sent.
+    /// Returns the history, with its calls sorted by invocation time.
     pub(crate) fn finish(mut self) -> History {
         self.history.operations.sort_by_key(|operation| operation.invoked);
         self.history
     }
 }
 
-/// The keys and leases of random calls.
+/// The numbers of keys and leases that random calls choose from.
 pub(crate) struct Space {
     pub(crate) keys: u64,
     pub(crate) leases: u64,
@@ -243,7 +243,7 @@ impl Space {
         TxnRequest { compare: vec![compare], success: ops(success), failure: ops(failure) }
     }
 
-    /// Any call that a client may send.
+    /// Generates a random call of any kind.
     pub(crate) fn call(&self, rng: &mut Rng, model: &Model) -> Call {
         match rng.below(32) {
             0..=9 => Call::Put(self.put(rng)),
@@ -266,7 +266,7 @@ impl Space {
     }
 }
 
-/// A correct history of `calls` calls, and its builder's states.
+/// Builds a random correct history of `calls` calls.
 pub(crate) fn random(seed: u64, calls: usize, clients: usize, keys: u64) -> Builder {
     let mut rng = Rng::new(seed);
     let space = Space { keys, leases: 4 };
@@ -286,7 +286,7 @@ pub(crate) fn random(seed: u64, calls: usize, clients: usize, keys: u64) -> Buil
         let name = client as u32;
         let interval = (times.0, times.2);
         if rng.one_in(40) {
-            // A member ends a lease by itself.
+            // Simulate a lease expiry, which no client requested.
             let lease = builder.model.leases().next();
             if let Some(LeaseId(id)) = lease {
                 builder.commit(times.1, &revoke(id));
@@ -314,7 +314,6 @@ pub(crate) fn random(seed: u64, calls: usize, clients: usize, keys: u64) -> Buil
     builder
 }
 
-/// A duration.
 pub(crate) fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }

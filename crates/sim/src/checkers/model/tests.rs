@@ -1,4 +1,4 @@
-//! The model against what etcd answers, case by case.
+//! Checks the model against etcd's known responses, case by case.
 
 use proto::etcdserverpb::{LeaseGrantResponse, PutResponse, RangeResponse};
 

@@ -1,4 +1,4 @@
-//! The log, replayed through the model: the expected history.
+//! Replays the log through the model to compute the expected history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,37 +12,37 @@ use store::{ApplyError, Response};
 
 use super::{Change, Keys, Model, agrees};
 use crate::checkers::Violation;
-use crate::checkers::rights::{Rights, Who, is_barred};
+use crate::checkers::rights::{Rights, Who, is_auth_error};
 use crate::history::{Call, Log};
 
 const CHECKER: &str = "model";
 
-/// Revisions between two stored states.
+/// The number of revisions between two cached model states.
 const KEEP_EVERY: usize = 64;
 
-/// An entry that holds a request.
+/// A log entry that contains a request.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Logged {
-    /// Its index.
+    /// The index of the entry.
     pub index: LogIndex,
-    /// Its term.
+    /// The term of the entry.
     pub term: Term,
     /// The id of the request.
     pub request: RequestId,
-    /// The caller.
+    /// The user who sent the request.
     pub who: Who,
-    /// The call for keys and leases; `None` for everything else.
+    /// The key or lease request; `None` for any other request.
     pub call: Option<Call>,
-    /// The request about users and roles, if it is one.
+    /// The request, if it changes users or roles.
     auth_request: Option<Box<InternalRaftRequest>>,
-    /// The request about a member's `NOSPACE` alarm, if it is one. No other alarm is simulated.
+    /// The request, if it concerns a `NOSPACE` alarm. No other alarm is simulated.
     alarm: Option<AlarmRequest>,
 }
 
-/// The requests of a log, in order.
+/// Decodes the requests of a log, in order.
 ///
 /// # Errors
-/// Its index is behind a gap, it is no request, or it has the id of another one.
+/// The log has a gap, an entry is not a valid request, or two requests have the same ID.
 pub fn logged(log: &Log) -> Result<Vec<Logged>, Violation> {
     let mut all = Vec::with_capacity(log.entries.len());
     let mut ids = BTreeMap::new();
@@ -82,7 +82,7 @@ fn decode(index: LogIndex, entry: &Entry) -> Result<Option<Logged>, String> {
         }
         Ok(EntryType::EntryConfChange) => {
             let change = ConfChange::decode(data).map_err(|error| error.to_string())?;
-            // The first members of a cluster are not added by a request.
+            // The founding members are added by entries without a request ID.
             if change.id() == 0 {
                 return Ok(None);
             }
@@ -106,22 +106,22 @@ fn call(request: InternalRaftRequest) -> Option<Call> {
         .or(revoke.map(Call::LeaseRevoke))
 }
 
-/// One revision.
+/// The changes of one revision, and the request that made them.
 #[derive(Debug, Clone)]
 struct Made {
     by: RequestId,
     changes: Arc<[Change]>,
-    /// The newest compaction when it was made.
+    /// The latest compacted revision when this revision was created.
     compacted: i64,
 }
 
-/// The result of the log, by the model.
+/// The expected history, as the model computes it from the log.
 #[derive(Debug, Clone)]
 pub struct Truth {
-    /// The first is revision 2: a new cluster has 1.
+    /// The revisions from 2 on. A new cluster starts at revision 1.
     made: Vec<Made>,
     compactions: Vec<Revision>,
-    /// States, [`KEEP_EVERY`] revisions apart.
+    /// Cached model states, [`KEEP_EVERY`] revisions apart.
     states: Vec<Model>,
     newest: Model,
     rights: Rights,
@@ -133,7 +133,7 @@ impl Truth {
     /// Replays a log.
     ///
     /// # Errors
-    /// A request is in the log twice, or had another outcome than it must have had.
+    /// A request occurs twice in the log, or its outcome differs from the model's.
     pub fn of(log: &Log) -> Result<Self, Violation> {
         let newest = Model::new();
         let states = vec![newest.clone()];
@@ -165,7 +165,7 @@ impl Truth {
         }
         let ids: BTreeSet<RequestId> = all.iter().map(|entry| entry.request).collect();
         for (id, outcome) in &log.outcomes {
-            // An entry without an answer may be no request at all.
+            // An empty outcome may belong to an entry that is not a request.
             if *outcome != Ok(Response::Empty) && !ids.contains(id) {
                 let what = format!("request {id} has an outcome, but is not in the log");
                 return Err(Violation::new(CHECKER, what));
@@ -179,18 +179,18 @@ impl Truth {
         let compacted = self.newest.compacted;
         let seen = log.outcomes.get(&entry.request);
         let seen = seen.map(|seen| seen.as_ref().map_err(|error| *error));
-        let was_barred = matches!(seen, Some(Err(error)) if is_barred(error));
-        if was_barred != self.rights.bar(&entry.who, call, self.newest.keys.values()) {
+        let was_denied = matches!(seen, Some(Err(error)) if is_auth_error(error));
+        if was_denied != self.rights.bar(&entry.who, call, self.newest.keys.values()) {
             let (index, who, done) =
-                (entry.index, &entry.who, if was_barred { "refused" } else { "done" });
+                (entry.index, &entry.who, if was_denied { "refused" } else { "done" });
             let what =
                 format!("entry {index} by {who:?} is {done}: {}, {:?}", short(call), self.rights);
             return Err(Violation::new("rights", what));
         }
-        if was_barred {
+        if was_denied {
             return Ok(());
         }
-        // Scenarios with a quota send no transactions.
+        // Transactions need no quota check, because scenarios with a quota send none.
         let predicted = match call {
             Call::Put(_) | Call::LeaseGrant(_) if !self.full_members.is_empty() => {
                 Err(ApplyError::NoSpace)
@@ -226,7 +226,7 @@ impl Truth {
         self.newest.revision()
     }
 
-    /// The key space at the end.
+    /// The key space after the last entry.
     pub fn newest(&self) -> &Model {
         &self.newest
     }
@@ -240,7 +240,7 @@ impl Truth {
         usize::try_from(revision.get() - 2).ok().and_then(|at| self.made.get(at))
     }
 
-    /// The changes of a revision, in order; none for one that is not there.
+    /// The changes of a revision, in order. Empty if the revision does not exist.
     pub fn changes(&self, revision: Revision) -> &[Change] {
         self.at(revision).map_or(&[], |made| &made.changes)
     }
@@ -250,8 +250,8 @@ impl Truth {
         self.at(revision).map(|made| made.by)
     }
 
-    /// The key space when `revision` was the newest one, with no compaction that came after it;
-    /// without its leases. `None` for a revision that is not there.
+    /// The key space when `revision` was the newest, without later compactions and without leases.
+    /// Returns `None` if the revision does not exist.
     pub fn model_at(&self, revision: Revision) -> Option<Model> {
         let made = usize::try_from(revision.get() - 1).ok().filter(|at| *at <= self.made.len())?;
         let mut model = self.states[made / KEEP_EVERY].clone();
@@ -269,7 +269,7 @@ impl Truth {
     }
 }
 
-/// The beginning of a value's debug output, for a message of one line.
+/// Truncates a value's debug output for a one-line message.
 pub(crate) fn short(what: &impl std::fmt::Debug) -> String {
     const CHARS_MAX: usize = 400;
     let text = format!("{what:?}");

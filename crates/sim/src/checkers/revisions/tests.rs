@@ -44,7 +44,7 @@ fn acknowledged_answers_equal_those_in_the_log() {
     assert!(found(&lost).contains("has no request"));
     let mut failed = simple();
     failed.operations[1].outcome = Outcome::Failed(ApplyError::LeaseNotFound);
-    assert!(found(&failed).contains("was told Err(LeaseNotFound)"));
+    assert!(found(&failed).contains("received Err(LeaseNotFound)"));
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn linearizable_calls_cover_what_anybody_knew() {
     let old = Truth::of(&history.log).unwrap().model_at(Revision(2)).unwrap().apply(&get("a"));
     *answer(&mut history, 3) = old.unwrap();
     assert!(found(&history).contains("at revision 2, when 3 was known"));
-    // Not when they overlap.
+    // A stale result is valid if the read overlaps the write.
     history.operations[1].returned = ms(50);
     history.operations[2].outcome = Outcome::Unknown;
     check(&history).unwrap();
@@ -99,7 +99,7 @@ fn one_client_never_goes_back() {
     let truth = Truth::of(&history.log).unwrap();
     let old = truth.model_at(Revision(2)).unwrap().apply(&get("a")).unwrap();
     *answer(&mut history, 3) = old;
-    // Its own stale read at the same moment has shown revision 3.
+    // The client's own serializable read returned revision 3 at the same timestamp.
     history.operations[2].returned = ms(50);
     assert!(found(&history).contains("at revision 2, when 3 was known"));
 }

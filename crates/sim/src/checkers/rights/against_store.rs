@@ -1,5 +1,5 @@
-//! A user without the rights to a key can neither see nor change it: random users, roles, ranges
-//! and requests through the real store and its checks, compared with the model.
+//! Checks that a user without permission for a key can neither read nor change it. Random users,
+//! roles, ranges and requests go through the real store, and are compared with the model.
 //!
 //! ```text
 //!  request ─► checked and applied by the real store ─► keys in the answer, keys that changed
@@ -162,7 +162,7 @@ impl World {
         self.must(InternalRaftRequest { auth_role_grant_permission, ..Default::default() });
     }
 
-    /// A key, or a range that is not empty.
+    /// Returns a random single key or non-empty range.
     fn keys(&mut self) -> (Bytes, Bytes) {
         let first = self.rng.below(LETTERS.len() as u64) as usize;
         let key = Bytes::copy_from_slice(&LETTERS[first..=first]);
@@ -197,7 +197,7 @@ impl World {
         DeleteRangeRequest { key, range_end, prev_kv }
     }
 
-    /// Writes at most one key, so that nothing else is wrong with it.
+    /// Generates a transaction that writes at most one key, so that it is otherwise valid.
     fn txn(&mut self, depth: u32, writes: bool) -> TxnRequest {
         let compare = (0..self.rng.below(2)).map(|_| {
             let (key, range_end) = self.keys();
@@ -220,7 +220,7 @@ impl World {
         TxnRequest { compare, success, failure }
     }
 
-    /// Everything that is stored.
+    /// Returns all stored rows.
     fn rows(&self) -> Vec<KeyValue> {
         let (key, range_end) = (Bytes::from_static(&[0]), Bytes::from_static(&[0]));
         let request = RangeRequest { key, range_end, ..Default::default() };
@@ -232,7 +232,7 @@ impl World {
     }
 }
 
-/// The keys whose values an answer shows.
+/// The rows whose values a response reveals.
 fn shown(answer: &Response) -> Vec<KeyValue> {
     match answer {
         Response::Range(range) => range.kvs.clone(),
@@ -255,14 +255,14 @@ fn shown_in(txn: &TxnResponse) -> Vec<KeyValue> {
         .collect()
 }
 
-/// A caller, authenticated at some time.
+/// A caller and the auth revision at which it was authenticated.
 struct Caller {
     user: &'static str,
     revision: u64,
 }
 
 impl World {
-    /// One request by one caller; returns whether it was allowed.
+    /// Sends one random request as `caller`. Returns whether it was allowed.
     fn case(&mut self, caller: &Caller) -> bool {
         let who = Identity { user: caller.user, revision: caller.revision };
         let (before, mut named) = (self.rows(), Named::default());
@@ -299,7 +299,7 @@ impl World {
             6 if self.rng.one_in(8) => {
                 let call = Call::LeaseRevoke(LeaseRevokeRequest { id: lease });
                 named.call(&call, before.iter());
-                let ended = self.carry_out(who, call);
+                let ended = self.execute(who, call);
                 if ended.is_ok() {
                     let lease_grant = Some(LeaseGrantRequest { id: lease, ttl: 1_000 });
                     self.must(InternalRaftRequest { lease_grant, ..Default::default() });
@@ -313,7 +313,7 @@ impl World {
                     _ => Call::Txn(self.txn(3, true)),
                 };
                 named.call(&call, before.iter());
-                self.carry_out(who, call)
+                self.execute(who, call)
             }
         };
         let asked = Who { user: caller.user.to_owned(), revision: caller.revision };
@@ -322,15 +322,15 @@ impl World {
         judged.is_ok()
     }
 
-    /// Checks as a server does before it reads.
+    /// Checks permissions as a server does before a read.
     fn judge(&self, who: Identity<'_>, request: &dyn plan::Request) -> Result<(), ApplyError> {
         let shared = self.store.handle();
         let lessor = shared.lessor();
         shared.auth().read(|auth| plan::rights(request, &mut |need| auth.judge(who, need, lessor)))
     }
 
-    /// Applies it as an entry in the caller's name, where it is checked, and compares its effect.
-    fn carry_out(&mut self, who: Identity<'_>, call: Call) -> Result<(), ApplyError> {
+    /// Applies a call as the caller's log entry, and checks its effect against the model.
+    fn execute(&mut self, who: Identity<'_>, call: Call) -> Result<(), ApplyError> {
         let before = self.rows();
         let answer = self.apply(call.into(), who)?;
         let after = self.rows();
@@ -364,7 +364,7 @@ fn no_request_finds_a_way_to_a_key_that_is_not_its_callers() {
                 world.change();
             }
             let caller = &mut callers[world.rng.below(USERS.len() as u64) as usize];
-            // Some are authenticated at an old revision.
+            // Refresh only some callers, so that others keep an old auth revision.
             if world.rng.one_in(4) {
                 caller.revision = world.revision();
             }

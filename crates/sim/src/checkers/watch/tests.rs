@@ -8,8 +8,8 @@ use proto::etcdserverpb::{DeleteRangeRequest, ResponseHeader, WatchCreateRequest
 use super::super::model::fixtures::*;
 use super::*;
 
-/// What a correct member sends a watcher: everything from the start to `to`, in responses of at
-/// most `per_response` revisions.
+/// The responses of a correct member: all events from the start to `to`, with at most
+/// `per_response` revisions in each response.
 fn delivered(
     truth: &Truth,
     create: WatchCreateRequest,
@@ -90,7 +90,7 @@ fn judge(stream: Stream) -> Result<(), Violation> {
     check_with(&history, &truth)
 }
 
-/// A complete stream is right, and wrong once it is changed.
+/// Asserts that a correct stream passes, and fails with `complaint` after `change`.
 fn finds(create: WatchCreateRequest, change: impl FnOnce(&mut Stream), complaint: &str) {
     let stream = delivered(&simple().1, create, 4, 7, 1);
     judge(stream.clone()).unwrap();
@@ -145,17 +145,17 @@ fn events_that_are_missing_or_wrong_or_repeated_are_found() {
         response(stream, 1).events[0].kv.as_mut().unwrap().value = "9".into();
     };
     finds(all(2), value, "must be a put");
-    finds(all(2), |stream| response(stream, 3).events[0].prev_kv = None, "the row before");
+    finds(all(2), |stream| response(stream, 3).events[0].prev_kv = None, "the previous row");
     let wrong = |stream: &mut Stream| {
         response(stream, 1).events[0].prev_kv = Some(proto::mvccpb::KeyValue::default());
     };
-    finds(all(2), wrong, "the row before must be None");
+    finds(all(2), wrong, "the previous row must be None");
     let unasked = WatchCreateRequest { prev_kv: false, ..all(2) };
     let given = |stream: &mut Stream| {
         let (_, truth) = simple();
         response(stream, 3).events[0].prev_kv = truth.changes(Revision(4))[0].before.clone();
     };
-    finds(unasked, given, "the row before must be None");
+    finds(unasked, given, "the previous row must be None");
     let foreign = |stream: &mut Stream| stream.create = create("b", "", 2);
     finds(all(2), foreign, "must be a put");
     let behind = |stream: &mut Stream| {
@@ -168,7 +168,7 @@ fn events_that_are_missing_or_wrong_or_repeated_are_found() {
 
 #[test]
 fn marks_of_responses_must_fit() {
-    finds(all(2), |stream| drop(stream.responses.remove(0)), "does not say");
+    finds(all(2), |stream| drop(stream.responses.remove(0)), "does not create");
     finds(all(2), |stream| response(stream, 1).created = true, "created twice");
     finds(all(2), |stream| response(stream, 1).watch_id = 4, "for another watcher");
     finds(all(2), |stream| response(stream, 1).header = None, "no header");
@@ -195,7 +195,7 @@ fn a_refused_request_has_one_answer() {
     stream.responses.truncate(1);
     let refusal = response(&mut stream, 0);
     (refusal.canceled, refusal.watch_id) = (true, NO_WATCH);
-    assert!(judge(stream.clone()).unwrap_err().what.contains("without its marks"));
+    assert!(judge(stream.clone()).unwrap_err().what.contains("needs the watch ID -1"));
     response(&mut stream, 0).cancel_reason = "mvcc: watcher range is empty".into();
     judge(stream.clone()).unwrap();
     let after = stream.responses[0].clone();
@@ -209,7 +209,7 @@ fn progress_promises_that_everything_was_sent() {
         let progress = stream.responses.pop().unwrap();
         stream.responses.insert(6, progress);
     };
-    finds(all(2), early, "revision 7 was not told before");
+    finds(all(2), early, "reported before revision 7");
     let future = delivered(&simple().1, all(8), 4, 7, 1);
     assert!(judge(future).unwrap_err().what.contains("has not begun"));
     let kind = |stream: &mut Stream| response(stream, 7).fragment = true;
@@ -229,7 +229,7 @@ fn fragments_follow_one_another() {
     };
     judge(fragmented(true)).unwrap();
     let found = |stream| judge(stream).unwrap_err().what;
-    assert!(found(fragmented(false)).contains("nobody asked for"));
+    assert!(found(fragmented(false)).contains("were not requested"));
     let mut wrong = fragmented(true);
     response(&mut wrong, 3).fragment = false;
     assert!(found(wrong).contains("only a part of revision 4"));
@@ -253,7 +253,7 @@ fn what_a_calm_end_owes_is_found() {
         let last = response(stream, 7);
         (last.canceled, last.watch_id, last.cancel_reason) = (true, 3, "why not".into());
     };
-    finds(all(2), canceled, "canceled, in a time without failures");
+    finds(all(2), canceled, "canceled, although there were no faults");
 }
 
 #[test]
@@ -304,12 +304,12 @@ fn a_compaction_cancels_only_what_it_has_overtaken() {
     idle.responses.push(canceled(0, 5).responses[1].clone());
     assert!(found(&idle).contains("revision 5 comes next"), "progress was made");
 
-    // The row before the deletes of revision 5 may be gone, that before revision 7 is not.
+    // The previous rows of the deletes in revision 5 may be compacted, but not that of revision 7.
     let mut gone = delivered(&truth, all(5), 7, 7, 1);
     response(&mut gone, 1).events[0].prev_kv = None;
     judge(&gone).unwrap();
     response(&mut gone, 3).events[0].prev_kv = None;
-    assert!(found(&gone).contains("the row before"));
+    assert!(found(&gone).contains("the previous row"));
 }
 
 #[test]
@@ -393,17 +393,17 @@ fn a_resumed_stream_leaves_nothing_out() {
         history.streams = vec![first.clone(), second.clone()];
         check_with(&history, &truth).map_err(|violation| violation.what)
     };
-    // It has received 3; of what follows, only 5 is of that key.
+    // The watcher has received revision 3. The next change of its key is revision 5.
     judge(&first, 4).unwrap();
     judge(&first, 5).unwrap();
-    assert!(judge(&first, 6).unwrap_err().contains("was not told of revision 5"));
-    assert!(judge(&first, 3).unwrap_err().contains("was told everything up to 3"));
-    // A stream that was never created leaves its own start.
+    assert!(judge(&first, 6).unwrap_err().contains("never received revision 5"));
+    assert!(judge(&first, 3).unwrap_err().contains("had received everything up to 3"));
+    // If a stream was never created, its successor must begin at the same start revision.
     first.responses.clear();
     first.complete_to = None;
     first.create.start_revision = 4;
     judge(&first, 5).unwrap();
-    assert!(judge(&first, 6).unwrap_err().contains("was not told of revision 5"));
+    assert!(judge(&first, 6).unwrap_err().contains("never received revision 5"));
     history.streams = vec![second];
     assert!(check_with(&history, &truth).unwrap_err().what.contains("resumes nothing"));
 }
@@ -426,7 +426,7 @@ fn half_a_revision_is_resumed_from_its_beginning() {
     }
 }
 
-/// Changes something in one of the responses, or leaves one out.
+/// Corrupts, repeats, reorders or drops one response.
 fn corrupt(stream: &mut Stream, rng: &mut Rng) {
     let at = rng.below(stream.responses.len() as u64 - 2) as usize + 1;
     match rng.below(7) {

@@ -1,7 +1,7 @@
-//! Keepers: clients that keep a lease alive for a while, and then let it expire or revoke it.
+//! Simulated clients that keep a lease alive for a while, and then let it expire or revoke it.
 //!
-//! *Contract.* The renewal follows `server::cluster::leases`: a leader answers from its own lessor,
-//! after it has applied what is committed; others ask the leader.
+//! *Contract.* Renewals mirror `server::cluster::leases`. A leader answers from its own lessor
+//! after it has applied all committed entries; other members forward to the leader.
 
 use std::time::Duration;
 
@@ -11,19 +11,19 @@ use node::{Input, Ticket};
 use proto::etcdserverpb::{LeaseRevokeRequest, PutRequest};
 use store::Response;
 
-use super::{Event, OperationId, WAY_MAX, Waiter, Waits};
+use super::{CLIENT_DELAY_MAX, Event, OperationId, Waiter, Waits};
 use crate::coverage::Mark;
 use crate::history::{self, Call, ClientId, Outcome};
 use crate::plan::HEARTBEAT;
 use crate::world::{Failure, World, within};
 
-/// After so many lengths of a tick without a round of the pump, leadership is to be confirmed.
+/// If the pump has not run for this many ticks, a leader must confirm its leadership first.
 const SILENT_TICKS: u32 = 3;
 
-/// Between two questions to leaders that could not answer.
+/// The pause before a renewal is retried after no leader could answer it.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How often a leader checks whether it has applied what is committed.
+/// How often a leader checks whether it has applied all committed entries.
 const APPLY_POLL: Duration = Duration::from_millis(1);
 
 /// How long a renewal may take.
@@ -46,24 +46,24 @@ pub(super) struct Keeper {
 /// The progress of a renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// A member was asked.
+    /// The renewal has been sent to a member.
     Asked,
-    /// Its leadership is confirmed, or need not be.
+    /// The member's leadership is confirmed, or needs no confirmation.
     Confirmed,
-    /// It waits for this entry to be applied.
+    /// The renewal waits until this entry is applied.
     Applying(base::LogIndex),
 }
 
-/// A renewal under way.
+/// A lease renewal in progress.
 #[derive(Debug, Clone)]
 pub(crate) struct Renewal {
     keeper: ClientId,
     lease: LeaseId,
     invoked: Moment,
     until: Moment,
-    /// Where the client is connected.
+    /// The member to which the client is connected.
     asked: MemberId,
-    /// The member that has it now.
+    /// The member that is currently handling the renewal.
     at: MemberId,
     step: Step,
 }
@@ -87,7 +87,7 @@ impl World {
             return;
         };
         if now >= keeper.until || self.clients.is_over {
-            // It is not kept alive any more; sometimes it is revoked.
+            // Stop renewing the lease, and sometimes revoke it.
             keeper.lease = None;
             if self.rng.one_in(3) && !self.clients.is_over {
                 keeper.is_busy = true;
@@ -107,13 +107,13 @@ impl World {
             at: random_member,
             step: Step::Asked,
         };
-        let way = within_way(self);
+        let way = client_delay(self);
         self.plan_renewal(Box::new(renewal), way);
         let seconds = u64::try_from(ttl).unwrap_or(1);
         self.plan_client(now + Duration::from_millis(seconds * 1000 / 3), Event::Act(id));
     }
 
-    /// A call of a keeper is answered.
+    /// Handles the outcome of a keeper's call.
     pub(super) fn keeper_finished(&mut self, id: ClientId, operation: OperationId) {
         let done = &self.history.operations[operation];
         let (call, outcome, member) = (done.call.clone(), done.outcome.clone(), done.member);
@@ -135,7 +135,7 @@ impl World {
         self.plan_act(id, Duration::from_millis(300));
     }
 
-    /// A renewal by a client that has no other call; its id.
+    /// Sends a renewal from a new client, and returns that client's ID.
     pub(super) fn ask_renewal(&mut self, member: MemberId, lease: LeaseId) -> ClientId {
         let now = self.now();
         self.clients.renewals += 1;
@@ -149,7 +149,7 @@ impl World {
             at: member,
             step: Step::Asked,
         };
-        let way = within_way(self);
+        let way = client_delay(self);
         self.plan_renewal(Box::new(renewal), way);
         keeper
     }
@@ -171,8 +171,8 @@ impl World {
         let is_fast = self.clients.is_fast;
         let is_forwarded = renewal.at != renewal.asked;
         let Some(member) = self.member(at) else {
-            // The member that was asked has ended, and with it the connection; a leader that has
-            // ended is looked up again.
+            // If the client's own member has exited, the renewal is lost with the connection. If
+            // the leader has exited, the member looks for the new leader.
             self.look_for_leader(renewal);
             return Ok(());
         };
@@ -208,10 +208,10 @@ impl World {
         }
         match answer {
             KeepAlive::Response(answer) => {
-                let arrives = self.now() + within_way(self);
+                let arrives = self.now() + client_delay(self);
                 self.plan_client(arrives, Event::Renewed(renewal, answer.ttl));
             }
-            // It is being revoked: the answer would come when it is gone.
+            // The lease is being revoked. A server would respond only after the revocation.
             KeepAlive::Expiring => {}
             KeepAlive::Checkpointed { .. } => {
                 self.plan_renewal(renewal, APPLY_POLL);
@@ -222,7 +222,7 @@ impl World {
         Ok(())
     }
 
-    /// A member that cannot answer reports that, and is asked for the leader again.
+    /// Returns the renewal to the client's member, which looks for the leader again.
     fn look_for_leader(&mut self, mut renewal: Box<Renewal>) {
         if renewal.at == renewal.asked && self.member(renewal.asked).is_none() {
             return;
@@ -247,7 +247,7 @@ impl World {
 
     pub(super) fn confirmed(&mut self, mut renewal: Box<Renewal>, is_confirmed: bool) {
         let leads = self.member(renewal.at).is_some_and(|member| member.leads());
-        // Without confirmation the answer is an error.
+        // If leadership is not confirmed, the renewal fails and nothing is recorded.
         if is_confirmed && leads {
             renewal.step = Step::Confirmed;
             self.plan_renewal(renewal, Duration::ZERO);
@@ -275,6 +275,6 @@ impl World {
     }
 }
 
-fn within_way(world: &mut World) -> Duration {
-    within(&mut world.rng, WAY_MAX)
+fn client_delay(world: &mut World) -> Duration {
+    within(&mut world.rng, CLIENT_DELAY_MAX)
 }

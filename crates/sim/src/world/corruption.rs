@@ -1,7 +1,7 @@
-//! Databases whose disk returns other bytes than were written.
+//! Corrupts databases, so that the disk returns different bytes than were written.
 //!
-//! *Invariant.* Damage that a random fault makes goes when the process ends: without syncs of the
-//! checksums, what rots before a power loss may be taken for good after it (decision 46).
+//! *Invariant.* Corruption from a random fault is undone when the process exits. The checksums are
+//! not synced, so corruption before a power loss could go undetected after it (decision 46).
 
 use std::path::{Path, PathBuf};
 
@@ -14,20 +14,20 @@ use super::{Failure, World};
 use crate::coverage::Mark;
 use crate::member::ROOT;
 
-/// Bytes of a page of the database.
+/// The size of a database page.
 const PAGE: usize = 4096;
 
-/// The first page behind the two meta pages: one of those may be damaged without harm.
+/// The first page after the two meta pages. Damage to one meta page may be harmless.
 const FIRST: usize = 2;
 
-/// Where a meta page has the number of its commit.
+/// The offset of the transaction ID in a meta page.
 const TXID: usize = 64;
 
-/// Damage of a database.
-pub(super) struct Rot {
-    /// Pages as they were written, and as they are read.
+/// The corrupted pages of a database.
+pub(super) struct Corruption {
+    /// Each page's number, original contents and corrupted contents.
     pages: Vec<(usize, Vec<u8>, Vec<u8>)>,
-    /// Whether it goes when the process ends.
+    /// Whether the corruption is undone when the process exits.
     heals: bool,
 }
 
@@ -40,8 +40,8 @@ fn pages(disk: &SimDisk) -> Vec<Vec<u8>> {
     bytes.chunks_exact(PAGE).map(<[u8]>::to_vec).collect()
 }
 
-impl Rot {
-    /// Flips a bit in these pages, at the place that `at` names.
+impl Corruption {
+    /// Flips bits in the database. Each entry of `at` is a page, a byte offset and a bit mask.
     fn begin(disk: &SimDisk, heals: bool, at: &[(usize, usize, u8)]) -> Self {
         let path = database();
         let before = pages(disk);
@@ -57,7 +57,7 @@ impl Rot {
         rot
     }
 
-    /// The process has ended. Pages that were written anew stay as they are.
+    /// Undoes temporary corruption when the process exits, except in pages that were rewritten.
     fn end(self, disk: &SimDisk) -> Option<Self> {
         if !self.heals {
             return Some(self);
@@ -79,16 +79,16 @@ fn flip_back(disk: &SimDisk, path: &Path, start: usize, good: &[u8], bad: &[u8])
 }
 
 impl super::Slot {
-    pub(super) fn end_rot(&mut self) {
-        self.rot = self.rot.take().and_then(|rot| rot.end(&self.disk));
+    pub(super) fn end_corruption(&mut self) {
+        self.corruption = self.corruption.take().and_then(|rot| rot.end(&self.disk));
     }
 }
 
 impl World {
-    /// Lets a bit of a running member's database rot, if others have all that it has.
-    pub(super) fn rot_database(&mut self) {
+    /// Flips a bit in a running member's database, if enough other members have the same data.
+    pub(super) fn corrupt_database(&mut self) {
         let running: Vec<MemberId> = self.running().map(|member| member.id).collect();
-        if running.len() < 3 || self.slots.values().any(|slot| slot.rot.is_some()) {
+        if running.len() < 3 || self.slots.values().any(|slot| slot.corruption.is_some()) {
             return;
         }
         let id = *self.rng.pick(&running);
@@ -101,40 +101,41 @@ impl World {
             .collect();
         if !used.is_empty() {
             let flip = draw(rng, &used);
-            slot.rot = Some(Rot::begin(&slot.disk, true, &[flip]));
+            slot.corruption = Some(Corruption::begin(&slot.disk, true, &[flip]));
             self.coverage.add(Mark::DatabaseDamaged);
         }
     }
 
-    /// Damages the head of each page of a member's database, for good.
+    /// Permanently damages the header of every page of a member's database.
     pub fn damage_database(&mut self, id: MemberId) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let heads: Vec<_> = (FIRST..pages(&slot.disk).len()).map(|page| (page, 3, 1)).collect();
-        slot.rot = Some(Rot::begin(&slot.disk, false, &heads));
+        slot.corruption = Some(Corruption::begin(&slot.disk, false, &heads));
         self.trace(|| format!("the database of {id} is damaged"));
     }
 
-    /// Flips a bit in the first copy of a text in each page of a member's database, for good.
+    /// Permanently flips a bit in the first occurrence of `text` in each page of a member's
+    /// database.
     pub fn damage_text(&mut self, id: MemberId, text: &[u8]) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let find = |page: &[u8]| page.windows(text.len()).position(|found| found == text);
         let all = pages(&slot.disk).into_iter().enumerate();
         let flips: Vec<_> = all.filter_map(|(at, page)| Some((at, find(&page)?, 1))).collect();
-        slot.rot = Some(Rot::begin(&slot.disk, false, &flips));
+        slot.corruption = Some(Corruption::begin(&slot.disk, false, &flips));
     }
 
-    /// Damages the meta page with the last commit of a member's database, for good.
+    /// Permanently damages the newest meta page of a member's database.
     pub fn damage_newest_meta(&mut self, id: MemberId) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let all = pages(&slot.disk);
         let txid = |at: &usize| all[*at][TXID..].first_chunk().copied().map(u64::from_le_bytes);
         let newest = (0..FIRST).max_by_key(txid).unwrap_or(0);
-        slot.rot = Some(Rot::begin(&slot.disk, false, &[(newest, TXID, 1)]));
+        slot.corruption = Some(Corruption::begin(&slot.disk, false, &[(newest, TXID, 1)]));
     }
 
     /// Whether a member still has the database that was damaged.
-    pub fn has_rot(&self, id: MemberId) -> bool {
-        self.slots.get(&id).is_some_and(|slot| slot.rot.is_some())
+    pub fn is_corrupt(&self, id: MemberId) -> bool {
+        self.slots.get(&id).is_some_and(|slot| slot.corruption.is_some())
     }
 
     /// Removes the checksums of a member's database.
@@ -143,9 +144,10 @@ impl World {
         DataDir::new(ROOT).forget_sums(&slot.disk).unwrap_or_default();
     }
 
-    /// A reader could not read the state of a member: that is reported where the disk is to blame.
+    /// Handles a failed read: reports it to a member with a corrupt database, or else fails the
+    /// run.
     pub(crate) fn unreadable(&mut self, id: MemberId, what: String) -> Result<(), Failure> {
-        if self.slots.get(&id).is_none_or(|slot| slot.rot.is_none()) {
+        if self.slots.get(&id).is_none_or(|slot| slot.corruption.is_none()) {
             return Err(Failure::Crash(format!("member {id}: {what}")));
         }
         self.input(id, Input::Damaged { by: Finder::Reader, what })

@@ -1,5 +1,5 @@
-//! After all faults: a majority heals and must make progress, then all members heal and must
-//! converge to the same state.
+//! The recovery phase of a run: a healed majority must make progress, and then all members are
+//! healed and must converge to the same state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,37 +14,37 @@ use crate::coverage::Mark;
 use crate::history::{Call, Outcome};
 use crate::plan::{Faults, Network};
 
-/// How long a healed majority has for a write and a read of a client, elections included.
+/// The time within which a healed majority must serve a write and a read, elections included.
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How long a healed cluster has to become idle.
 const REST_TIME_MAX: Duration = Duration::from_secs(180);
 
-/// Events that such a time may take: more would be a loop.
+/// The maximum number of events while waiting for an idle cluster. More indicates a livelock.
 const EVENTS_MAX: u64 = 3_000_000;
 
-/// Longer than any short lease: after this they must have ended.
+/// A time after which every short lease must have expired.
 const LEASES_TIME: Duration = Duration::from_secs(12);
 
-/// Longer than it takes until members remove old files.
+/// A time after which members have purged their old files.
 const PURGE_TIME: Duration = Duration::from_secs(31);
 
-/// How often it is checked whether the cluster is idle.
+/// The interval between two checks of the cluster's state.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl World {
-    /// No random faults any more; what is broken stays so.
-    pub fn calm(&mut self) {
-        self.calm_since = self.time.now();
-        self.trace(|| "nothing goes wrong by itself any more".to_owned());
+    /// Stops injecting random faults. Existing faults are not repaired.
+    pub fn stop_faults(&mut self) {
+        self.fault_free_since = self.time.now();
+        self.trace(|| "random faults stop".to_owned());
         self.faults = Faults::default();
         self.network = Network::QUIET;
     }
 
     /// Repairs everything: links, disks, paused processes; members that are down start.
     pub fn heal(&mut self) {
-        self.calm();
-        self.mend();
+        self.stop_faults();
+        self.restore_links();
         for id in self.ids() {
             self.heal_one(id);
         }
@@ -53,7 +53,7 @@ impl World {
     fn heal_one(&mut self, id: MemberId) {
         let never = Moment::default();
         let Some(slot) = self.slots.get_mut(&id) else { return };
-        slot.end_rot();
+        slot.end_corruption();
         slot.disk.set_capacity(None);
         slot.disk.crash_at(u64::MAX);
         (slot.paused_until, slot.stalled_until) = (never, never);
@@ -63,38 +63,38 @@ impl World {
         }
     }
 
-    /// The end of a run: a majority continues without the rest, then all members do.
+    /// Ends a run: checks progress with a majority, heals all members, and runs the checkers.
     pub fn finish(&mut self) -> Result<(), Failure> {
-        self.calm();
+        self.stop_faults();
         self.clients.calls_left = 0;
         if let Some(left_out) = self.choose_left_out() {
-            self.majority_goes_on(&left_out)?;
+            self.check_majority_progress(&left_out)?;
         }
         self.heal();
         self.replace_lost()?;
         self.progress("the healed cluster")?;
         self.clients.is_over = true;
         self.run_for(LEASES_TIME)?;
-        // The disk of a member that started meanwhile may be damaged.
+        // A member that restarted meanwhile may have found its disk damaged.
         self.replace_lost()?;
-        self.rest()?;
+        self.settle()?;
         if self.rng.one_in(4) {
-            self.all_come_back()?;
+            self.restart_after_power_loss()?;
         }
         self.complete_watches()?;
         self.check()
     }
 
-    /// The state is still there after a power loss of all members.
-    fn all_come_back(&mut self) -> Result<(), Failure> {
+    /// Cuts the power of all members, and checks that the cluster recovers.
+    fn restart_after_power_loss(&mut self) -> Result<(), Failure> {
         self.run_for(PURGE_TIME)?;
         self.lose_all_power()?;
         self.progress("the cluster after a power loss")?;
-        self.rest()
+        self.settle()
     }
 
-    /// A minority that can be left out: while no change of the members is under way, that is less
-    /// than half of the voters.
+    /// Sometimes chooses a minority of the voters to stay isolated. Returns `None` while a
+    /// membership change may be pending.
     fn choose_left_out(&mut self) -> Option<BTreeSet<MemberId>> {
         let voters = self.voters();
         let spare = voters.len().saturating_sub(1) / 2;
@@ -115,10 +115,10 @@ impl World {
         (left_out.len() == spare).then_some(left_out)
     }
 
-    /// Whether any log has a change that its member has not applied.
+    /// Whether any member may have a membership change that it has not applied.
     fn has_pending_change(&self) -> bool {
         let is_down = self.ids().into_iter().any(|id| self.member_ref(id).is_none());
-        // One may be on its way to a log.
+        // A requested change may not have reached any log yet.
         let is_asked = !self.clients.changes.is_empty();
         is_down
             || is_asked
@@ -132,9 +132,9 @@ impl World {
             })
     }
 
-    fn majority_goes_on(&mut self, left_out: &BTreeSet<MemberId>) -> Result<(), Failure> {
-        self.mend();
-        self.trace(|| format!("all but {left_out:?} are mended"));
+    fn check_majority_progress(&mut self, left_out: &BTreeSet<MemberId>) -> Result<(), Failure> {
+        self.restore_links();
+        self.trace(|| format!("all but {left_out:?} are healed"));
         for id in self.ids() {
             if left_out.contains(&id) {
                 self.isolate(id);
@@ -147,7 +147,7 @@ impl World {
         Ok(())
     }
 
-    /// A write and a linearizable read of a client are answered in time.
+    /// Checks that a write and a linearizable read succeed in time.
     pub fn progress(&mut self, who: &str) -> Result<(), Failure> {
         self.progress_without(who, &BTreeSet::new())
     }
@@ -224,12 +224,12 @@ impl World {
         }
     }
 
-    /// Waits until the cluster is idle: all members have applied and stored the same.
-    pub fn rest(&mut self) -> Result<(), Failure> {
+    /// Waits until the cluster is idle: all members have applied and stored the same entries.
+    pub fn settle(&mut self) -> Result<(), Failure> {
         let (until, most) = (self.now() + REST_TIME_MAX, self.events() + EVENTS_MAX);
-        while !self.is_at_rest() {
+        while !self.is_settled() {
             if self.now() >= until || self.events() >= most {
-                let what = format!("the cluster does not come to rest: {}", self.describe());
+                let what = format!("the cluster never becomes idle: {}", self.describe());
                 return Err(Failure::Liveness(what));
             }
             self.run_for(LOOK_INTERVAL)?;
@@ -238,17 +238,17 @@ impl World {
     }
 
     /// The members of the cluster, in its leader's view.
-    pub fn belonging(&self) -> Option<BTreeSet<MemberId>> {
+    pub fn cluster_members(&self) -> Option<BTreeSet<MemberId>> {
         let leader = self.member_ref(self.leader()?)?;
         Some(leader.shared().members().into_iter().map(|member| member.id).collect())
     }
 
-    fn is_at_rest(&self) -> bool {
-        let Some(belonging) = self.belonging() else { return false };
+    fn is_settled(&self) -> bool {
+        let Some(cluster_members) = self.cluster_members() else { return false };
         let committed = self.running().map(|member| member.node().status().committed).max();
         self.clients.is_idle()
             && self.running().any(|member| member.leads())
-            && belonging.iter().all(|id| {
+            && cluster_members.iter().all(|id| {
                 self.member_ref(*id).is_some_and(|member| {
                     let status = member.node().status();
                     Some(status.applied) == committed
@@ -262,14 +262,14 @@ impl World {
     /// Gives every watcher the time to receive everything.
     fn complete_watches(&mut self) -> Result<(), Failure> {
         self.run_for(Duration::from_secs(6))?;
-        self.rest()?;
+        self.settle()?;
         self.complete_streams()
     }
 
     /// Runs all checkers.
     pub fn check(&mut self) -> Result<(), Failure> {
-        let belonging = self.belonging().unwrap_or_default();
-        let members: Vec<_> = belonging
+        let cluster_members = self.cluster_members().unwrap_or_default();
+        let members: Vec<_> = cluster_members
             .iter()
             .filter_map(|id| self.member_ref(*id))
             .map(|one| one.shared())
@@ -287,7 +287,7 @@ impl World {
         watch::check_with(history, &truth)?;
         leases::check(history)?;
         let remaining = members.first().map(|shared| shared.lessor().leases()).unwrap_or_default();
-        leases::check_expired(history, self.time.now(), self.calm_since, &remaining)?;
+        leases::check_expired(history, self.time.now(), self.fault_free_since, &remaining)?;
         self.count_expired();
         Ok(())
     }

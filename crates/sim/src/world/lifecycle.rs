@@ -1,4 +1,4 @@
-//! The start, end and restart of members.
+//! Starts, stops, crashes and restarts members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::member::{Found, Member, ROOT, Setup};
 
 const TOKEN: &str = "cluster";
 
-/// How long a member that ended is down, at most.
+/// The maximum downtime of a member before it restarts.
 const DOWN_MAX: Duration = Duration::from_secs(3);
 
 /// The initial members of a cluster of `count`.
@@ -54,7 +54,7 @@ impl World {
         self.slots.insert(id, Slot::new(disk, setup));
     }
 
-    /// Plans the start of a member that is down.
+    /// Schedules the start of a member that is down.
     pub(super) fn plan_start(&mut self, id: MemberId, after: Duration) {
         let Some(slot) = self.slots.get(&id) else { return };
         let event = Event::Start { member: id, life: slot.life };
@@ -87,7 +87,7 @@ impl World {
             Err(error) => return self.refused_to_start(id, &error),
         };
         if !found.is_damaged() {
-            slot.rot = None;
+            slot.corruption = None;
         }
         slot.promises.keeps(id, found.restored())?;
         self.observer.begins(id);
@@ -101,7 +101,7 @@ impl World {
         self.follow(id)
     }
 
-    /// A member whose disk was damaged may refuse to start, and no other.
+    /// Handles a failed start, which is legitimate only if the member's disk failed or is damaged.
     fn refused_to_start(&mut self, id: MemberId, error: &StartError) -> Result<(), Failure> {
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
         if !slot.has_failed() && !slot.is_damaged {
@@ -111,7 +111,7 @@ impl World {
         slot.errors = slot.disk.errors();
         slot.end_machine_after_failed_sync(&mut self.rng)?;
         if is_in_trouble {
-            // It is restarted again and again, as by a supervisor, until the disk works.
+            // Like a supervisor, keep restarting the member until its disk works.
             slot.end_life();
             self.plan_start(id, Duration::from_millis(700));
             return Ok(());
@@ -124,7 +124,7 @@ impl World {
         Ok(())
     }
 
-    /// The disk has stopped: the process was killed, or the power went.
+    /// Handles a crash: the process was killed, or the machine lost power.
     pub(super) fn crashed(&mut self, id: MemberId) -> Result<(), Failure> {
         let killed = self.killed.unwrap_or_else(|| self.rng.one_in(3));
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
@@ -139,16 +139,16 @@ impl World {
         }
         self.trace(|| format!("{id} {how}"));
         self.links.reset_all(id);
-        self.clients_lose(id);
+        self.disconnect_clients(id);
         let down = within(&mut self.rng, DOWN_MAX);
         self.plan_start(id, down);
         Ok(())
     }
 
-    /// A worker failed with this line, and the process ended.
+    /// Handles a member's exit after a worker failed with the error `line`.
     pub(super) fn stopped_by(&mut self, id: MemberId, line: &str) -> Result<(), Failure> {
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
-        if !slot.has_failed() && !slot.is_damaged && slot.rot.is_none() {
+        if !slot.has_failed() && !slot.is_damaged && slot.corruption.is_none() {
             return Err(Failure::Crash(format!("member {id} stops: {line}")));
         }
         self.coverage.add(Mark::StoppedByDisk);
@@ -160,13 +160,13 @@ impl World {
         slot.end_machine_after_failed_sync(&mut self.rng)?;
         slot.errors = slot.disk.errors();
         self.links.reset_all(id);
-        self.clients_lose(id);
+        self.disconnect_clients(id);
         let down = within(&mut self.rng, DOWN_MAX);
         self.plan_start(id, down);
         Ok(())
     }
 
-    /// The member has stopped as requested.
+    /// Handles the end of a graceful stop.
     pub(super) fn stopped(&mut self, id: MemberId) -> Result<(), Failure> {
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
         let Some(member) = slot.member.take() else { return Ok(()) };
@@ -185,16 +185,15 @@ impl World {
         slot.end_machine_after_failed_sync(&mut self.rng)?;
         self.trace(|| format!("{id} has stopped"));
         self.links.reset_all(id);
-        self.clients_lose(id);
+        self.disconnect_clients(id);
         let down = within(&mut self.rng, DOWN_MAX);
         self.plan_start(id, down);
         Ok(())
     }
 
-    /// Ends a removed member, but not before another one has applied the removal: a leader that
-    /// leaves a member which has not, and which needs its vote, leaves no quorum. (So it is with
-    /// etcd.)
-    pub(super) fn take_away(&mut self, id: MemberId) {
+    /// Stops a removed member, but only after another member has applied the removal. Otherwise the
+    /// remaining members might still need its vote and lose their quorum, as in etcd.
+    pub(super) fn stop_if_removed(&mut self, id: MemberId) {
         if !self.slots.get(&id).is_some_and(|slot| slot.is_removed) {
             return;
         }
@@ -209,18 +208,18 @@ impl World {
             self.coverage.add(Mark::Removed);
             self.trace(|| format!("{id} was removed"));
             self.links.reset_all(id);
-            self.clients_lose(id);
+            self.disconnect_clients(id);
         }
     }
 
-    /// Stops the disk of a member after so many operations.
+    /// Crashes a member after `operations` more disk operations.
     pub fn crash(&mut self, id: MemberId, operations: u64) {
         if let Some(slot) = self.slots.get(&id) {
             slot.disk.crash_at(slot.disk.operations() + operations);
         }
     }
 
-    /// Ends a member's process now, and, unless `killed` is set otherwise, the power.
+    /// Crashes a member now. [`World::killed`] decides whether the machine also loses power.
     pub fn kill(&mut self, id: MemberId) -> Result<(), Failure> {
         if let Some(slot) = self.slots.get_mut(&id) {
             slot.disk.crash_at(slot.disk.operations());
@@ -229,7 +228,7 @@ impl World {
         self.crashed(id)
     }
 
-    /// A power loss of all members at once.
+    /// Cuts the power of all members at once.
     pub fn lose_all_power(&mut self) -> Result<(), Failure> {
         self.coverage.add(Mark::Blackout);
         let before = self.killed.replace(false);
@@ -240,7 +239,7 @@ impl World {
         Ok(())
     }
 
-    /// Stops a member.
+    /// Asks a member to stop gracefully.
     pub fn stop(&mut self, id: MemberId) -> Result<(), Failure> {
         let connected = self.reachable(id);
         let Some(member) = self.member(id).filter(|member| !member.stopping) else {
@@ -268,7 +267,7 @@ impl Slot {
             held_until: never,
             errors: 0,
             is_damaged: false,
-            rot: None,
+            corruption: None,
             is_removed: false,
             promises: Promises::default(),
         }
@@ -283,30 +282,30 @@ impl Slot {
         (self.slow_until, self.held_until) = (never, never);
     }
 
-    /// What was planned for this life is void.
+    /// Ends the current process, which invalidates all events that were scheduled for it.
     fn end_life(&mut self) {
-        self.end_rot();
+        self.end_corruption();
         self.member = None;
         self.life += 1;
         self.absence = Absence::Down;
     }
 
-    /// Whether the disk has failed since that ended a process last.
+    /// Whether the disk has had an error since the last exit that a disk error caused.
     fn has_failed(&self) -> bool {
         self.disk.errors() > self.errors
     }
 
-    /// After a failed sync the machine ends in half of the cases. In the others the next process
-    /// sees what was lost.
+    /// After a failed sync, cuts the power in half of the cases. Otherwise the next process still
+    /// sees the data that never reached the disk.
     fn end_machine_after_failed_sync(&mut self, rng: &mut Rng) -> Result<(), Failure> {
         if self.disk.sync_failed() && rng.one_in(2) { self.lose_power(rng) } else { Ok(()) }
     }
 
-    /// The power goes and comes back.
+    /// Replaces the disk with a random state that a power loss could leave.
     fn lose_power(&mut self, rng: &mut Rng) -> Result<(), Failure> {
         let image = self.disk.image(rng);
         let disk = SimDisk::from_image(&image, rng.next_u64());
-        self.disk = disk.map_err(|error| Failure::Crash(format!("an image: {error}")))?;
+        self.disk = disk.map_err(|error| Failure::Crash(format!("invalid disk image: {error}")))?;
         self.errors = 0;
         Ok(())
     }
