@@ -1,9 +1,9 @@
-//! `cargo xtask ci`: the gate. One step after another; the first that fails ends it.
+//! `cargo xtask ci`: runs all CI checks in order, and stops at the first step that fails.
 //!
 //! *Invariants.* A step whose tool is missing is reported as skipped. With `CI=true` it fails
 //! instead. No failed test is run again; see [`comparison`] for expectations about timing.
 //!
-//! *Absent.* Parallel steps: on two cores they would only take turns. The exception is [`lint`],
+//! *Absent.* Parallel steps, which would not be faster on two cores. The exception is [`lint`],
 //! which uses the time that the comparison with etcd spends waiting.
 
 mod comparison;
@@ -19,11 +19,11 @@ use anyhow::{Result, bail, ensure};
 use crate::count;
 use crate::job::{Counts, Job, cargo};
 
-/// What a step comes to.
+/// The result of a step that did not fail.
 enum Outcome {
-    /// It went well, with so many tests.
+    /// The step passed, with these test counts.
     Done(Counts),
-    /// It could not run here, for this reason.
+    /// The step could not run on this machine, for this reason.
     Skipped(&'static str),
 }
 
@@ -39,13 +39,13 @@ const STEPS: [Step; 7] = [
     ("compat", compat),
 ];
 
-/// How long each decoder is fed.
+/// How long each decoder is fuzzed.
 const FUZZ_SECONDS: &str = "1";
 
-/// For how long complete clusters are simulated.
+/// How long the cluster simulation runs.
 const SIM_TIME: &str = "25s";
 
-/// The store with locks that tests schedule: a build of its own.
+/// The cargo arguments for the store build in which tests control the order of locks.
 const INTERLEAVE: [&str; 4] = ["-p", "store", "--features", "interleave"];
 
 /// Runs all steps.
@@ -110,7 +110,7 @@ fn seconds(time: Duration) -> String {
     format!("{:.1} s", time.as_secs_f64())
 }
 
-/// The time of a first build, and how many packages it takes.
+/// Builds the server, and prints the build time and the number of packages.
 fn build(root: &Path) -> Result<Outcome> {
     let is_cold = !root.join("target/release").exists();
     let begun = Instant::now();
@@ -119,17 +119,17 @@ fn build(root: &Path) -> Result<Outcome> {
     println!("{} build of the member: {took}", if is_cold { "cold" } else { "repeated" });
     let member = tree(root, &["normal"])?;
     println!("packages in it: {}", member.len());
-    // Whoever builds the member first, and then the tests, does not want to wait twice.
+    // Building the tests after the server must not rebuild dependencies with other features.
     let all = tree(root, &["all", "--workspace"])?;
     let others: Vec<&String> = member.difference(&all).collect();
     ensure!(
         others.is_empty(),
-        "tests need these with other features, and build them again: {others:?}"
+        "the tests rebuild these packages with different features: {others:?}"
     );
     Ok(Outcome::Done(Counts::default()))
 }
 
-/// Packages with their features, as a build by these words has them.
+/// Lists the packages and their features that `cargo tree` reports for these arguments.
 fn tree(root: &Path, words: &[&str]) -> Result<BTreeSet<String>> {
     let words = [&["tree", "--prefix", "none", "--format", "{p} [{f}]", "--edges"], words].concat();
     let output = Command::new(cargo()).args(words).current_dir(root).output()?;
@@ -142,7 +142,7 @@ fn test(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(Job::cargo(&["test", "--workspace"]).run(root)?))
 }
 
-/// What the step before has built, for longer.
+/// Runs the fuzz tests that the previous step built, for longer.
 fn fuzz(root: &Path) -> Result<Outcome> {
     let words = ["test", "--workspace", "fuzz::", "--", "--nocapture", "--test-threads=2"];
     let job = Job::cargo(&words).env("FUZZ_SECONDS", FUZZ_SECONDS);
@@ -157,9 +157,9 @@ fn fuzz_sockets(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(crate::fuzz::replay(root)?))
 }
 
-/// Drawn runs from fresh seeds, and deliberate bugs that must be found. One build serves both: the
-/// bugs are switched off in the first. The scenarios are tests. Then what the simulator, which is
-/// one thread, cannot see: others that meet, in many orders.
+/// Runs random simulations from fresh seeds, and checks that a sample of the deliberate bugs is
+/// found. One build serves both, because the bugs are off by default. The scenarios run as ordinary
+/// tests. Then tests thread interleavings, which the single-threaded simulator cannot.
 fn sim(root: &Path) -> Result<Outcome> {
     let mut counts = Counts::default();
     let run = ["run", "--release", "-p", "sim", "--features", "mutants", "--"];
@@ -171,7 +171,7 @@ fn sim(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(counts))
 }
 
-/// Instructions of hot paths, which may not rise much without being written down.
+/// Fails if the instruction count of a hot path has risen well above the recorded count.
 fn count_instructions(root: &Path) -> Result<Outcome> {
     if let Some(obstacle) = count::obstacle(root)? {
         return Ok(Outcome::Skipped(obstacle));
@@ -180,13 +180,13 @@ fn count_instructions(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(Counts::default()))
 }
 
-/// The comparison with etcd, and beside it the lint steps at the lowest priority.
+/// Runs the comparison with etcd, and concurrently the lint steps at the lowest priority.
 fn compat(root: &Path) -> Result<Outcome> {
     if !Job::new("go", &["version"]).is_possible(root) {
         run_lint(root)?;
         return Ok(Outcome::Skipped("Go is not installed"));
     }
-    // The comparison needs these, and must not wait for cargo's lock while the lint steps hold it.
+    // Build the examples now: the comparison needs them, and lint will hold cargo's lock.
     Job::cargo(&["build", "--workspace", "--examples"]).run(root)?;
     let program = std::env::current_exe()?;
     let lint = Job::new("nice", &["-n", "19", &program.to_string_lossy(), "lint"]);

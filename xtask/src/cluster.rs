@@ -1,9 +1,8 @@
-//! A cluster on this machine, to try one: as many members as asked for, on the ports of etcd's own
-//! Procfile, until ctrl-c.
+//! Runs a local cluster for experiments until ctrl-c, on the ports of etcd's Procfile.
 //!
-//! Members have process groups of their own, so that ctrl-c reaches this program alone, which then
-//! ends them in order. A member that ends by itself is reported and not restarted: that is what a
-//! cluster is for.
+//! Each member has its own process group, so that ctrl-c reaches only this program, which then
+//! stops the members gracefully. A member that exits is reported but not restarted, so that users
+//! can watch the cluster tolerate the failure.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -20,23 +19,23 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::job::Job;
 
-/// More would run out of ports: the n-th member listens on n * 10,000 and some.
+/// The maximum cluster size. Member n uses ports above n * 10,000, so a seventh would not fit.
 const MEMBERS_MAX: u16 = 6;
 
-/// How often members are looked at.
+/// How often the member processes are polled.
 const POLL: Duration = Duration::from_millis(100);
 
-/// How long members have to end; then they are killed.
+/// How long members have to stop before they are killed.
 const STOP_MAX: Duration = Duration::from_secs(15);
 
-/// One member, and whether its end was reported.
+/// A member process, and whether its exit was reported.
 struct Member {
     name: String,
     child: Child,
-    is_over: bool,
+    has_exited: bool,
 }
 
-/// The port of etcd's Procfile with that number at its end: the first member has 2379 for clients.
+/// The client port of a member, as in etcd's Procfile. The first member uses 2379.
 fn client_port(number: u16) -> u16 {
     if number == 1 { 2_379 } else { number * 10_000 + 2_379 }
 }
@@ -47,7 +46,8 @@ fn peer_port(number: u16) -> u16 {
 
 /// Runs `count` members until ctrl-c.
 pub(crate) fn run(root: &Path, count: &str) -> Result<()> {
-    let count: u16 = count.parse().with_context(|| format!("{count:?} is no number of members"))?;
+    let count: u16 =
+        count.parse().with_context(|| format!("{count:?} is not a valid number of members"))?;
     ensure!((1..=MEMBERS_MAX).contains(&count), "1 to {MEMBERS_MAX} members can be started");
     Job::cargo(&["build", "--release"]).run(root)?;
     let asked_to_stop = Arc::new(AtomicBool::new(false));
@@ -102,10 +102,10 @@ fn start(root: &Path, directory: &Path, number: u16, initial: &str) -> Result<Me
         let name = name.clone();
         std::thread::spawn(move || copy(&name, lines));
     }
-    Ok(Member { name, child, is_over: false })
+    Ok(Member { name, child, has_exited: false })
 }
 
-/// Shows what a member logs, as goreman does: whose line it is comes first.
+/// Prints a member's log lines, each prefixed with the member's name.
 fn copy(name: &str, lines: ChildStderr) {
     for line in BufReader::new(lines).lines() {
         let Ok(line) = line else { return };
@@ -113,34 +113,34 @@ fn copy(name: &str, lines: ChildStderr) {
     }
 }
 
-/// Returns when the operator asks for the end, or when no member is left.
+/// Waits until the user requests a stop. Fails if all members have exited.
 fn watch(members: &mut [Member], asked_to_stop: &AtomicBool) -> Result<()> {
     while !asked_to_stop.load(Ordering::Relaxed) {
         std::thread::sleep(POLL);
-        for member in members.iter_mut().filter(|member| !member.is_over) {
+        for member in members.iter_mut().filter(|member| !member.has_exited) {
             if let Some(status) = member.child.try_wait()? {
-                println!("{} | ended: {status}", member.name);
-                member.is_over = true;
+                println!("{} | exited: {status}", member.name);
+                member.has_exited = true;
             }
         }
-        if members.iter().all(|member| member.is_over) {
-            bail!("every member has ended");
+        if members.iter().all(|member| member.has_exited) {
+            bail!("all members have exited");
         }
     }
     Ok(())
 }
 
-/// Ends all members, kindly at first.
+/// Stops all members with SIGTERM, and kills those that do not exit in time.
 fn stop(members: &mut [Member]) {
-    for member in members.iter().filter(|member| !member.is_over) {
-        // A process that has ended needs no signal.
+    for member in members.iter().filter(|member| !member.has_exited) {
+        // Ignore the error if the process has already exited.
         let _gone = kill_process(Pid::from_child(&member.child), Signal::TERM);
     }
     let until = Instant::now() + STOP_MAX;
     for member in members.iter_mut() {
         while matches!(member.child.try_wait(), Ok(None)) {
             if Instant::now() >= until {
-                println!("{} | does not end, and is killed", member.name);
+                println!("{} | did not stop in time; killing it", member.name);
                 drop(member.child.kill());
             }
             std::thread::sleep(POLL);

@@ -1,14 +1,14 @@
-//! `cargo xtask count`: the instructions that hot paths execute, beside those of before.
+//! `cargo xtask count`: compares the instruction counts of hot paths with the recorded counts.
 //!
 //! ```text
 //!  crates/sim/examples/count ─► callgrind ─► instructions an operation ─► bench/instructions.txt
 //! ```
 //!
-//! Times differ from run to run, and on a busy machine they mean little. Instructions repeat, so
-//! that a rise of a few per cent is a change of the code.
+//! Timings vary between runs, especially on a busy machine. Instruction counts are reproducible, so
+//! a rise of a few percent means that the code has changed.
 //!
-//! *Absent.* What instructions do not show: waiting, caches, system calls. `cargo xtask bench`
-//! measures those.
+//! *Absent.* Waiting, cache misses and system calls, which instruction counts do not show. `cargo
+//! xtask bench` measures those.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,30 +19,30 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::job::Job;
 
-/// What is compared with.
+/// The file with the recorded counts.
 const FILE: &str = "bench/instructions.txt";
-/// The function of the program whose instructions count, with all that it calls.
+/// Makes callgrind count only the function `counted` and its callees.
 const COUNTED: &str = "--toggle-collect=count::counted*";
-/// A rise of so many per cent is a failure.
+/// A rise of this many percent fails the check.
 const RISE_MAX: u64 = 5;
 
-/// Instructions an operation, by the name of the path.
+/// The instructions per operation for each hot path.
 type Counts = BTreeMap<String, u64>;
 
-/// Why nothing can be compared here, if that is so.
+/// Returns the reason why the counts cannot be compared on this machine, if there is one.
 pub(crate) fn obstacle(root: &Path) -> Result<Option<&'static str>> {
     if !Job::new("valgrind", &["--version"]).is_possible(root) {
         return Ok(Some("valgrind is missing"));
     }
     let is_of_here = stored(root)?.contains(std::env::consts::ARCH);
-    Ok((!is_of_here).then_some("the instructions in the file are those of another processor"))
+    Ok((!is_of_here).then_some("the recorded counts are for another CPU architecture"))
 }
 
 fn stored(root: &Path) -> Result<String> {
     std::fs::read_to_string(root.join(FILE)).context(FILE)
 }
 
-/// Counts, and compares with the file.
+/// Counts the instructions, and compares them with the recorded counts.
 pub(crate) fn run(root: &Path) -> Result<()> {
     if let Some(obstacle) = obstacle(root)? {
         bail!("{obstacle}");
@@ -51,40 +51,44 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     let (lines, failures) = compare(&read(&text)?, &count(root)?);
     print!("{lines}");
     if !text.contains(&compiler(root)?) {
-        println!("{FILE} is of another compiler, which explains differences");
+        println!("{FILE} was recorded with another compiler, which may explain differences");
     }
     ensure!(
         failures.is_empty(),
-        "{}; if that is meant, `cargo xtask count --write` renews {FILE}",
+        "{}; if that is intended, `cargo xtask count --write` updates {FILE}",
         failures.join(", ")
     );
     Ok(())
 }
 
-/// Counts, and renews the file.
+/// Counts the instructions, and records the new counts.
 pub(crate) fn renew(root: &Path) -> Result<()> {
     let counts = count(root)?;
     std::fs::write(root.join(FILE), written(&counts, &compiler(root)?)).context(FILE)?;
     counts.iter().for_each(|(name, count)| println!("{name:22} {count:>9}"));
-    println!("{FILE} is renewed");
+    println!("{FILE} was updated");
     Ok(())
 }
 
-/// The compiler, and what it compiles for.
+/// Returns the compiler version and the host target.
 fn compiler(root: &Path) -> Result<String> {
     let output = Command::new("rustc").arg("-vV").current_dir(root).output()?;
     let text = String::from_utf8(output.stdout)?;
     let line = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
     let (release, host) = (line("release: "), line("host: "));
-    Ok(format!("rustc {}, {}", release.context("a release")?, host.context("a host")?))
+    Ok(format!(
+        "rustc {}, {}",
+        release.context("rustc printed no release")?,
+        host.context("rustc printed no host")?
+    ))
 }
 
 fn count(root: &Path) -> Result<Counts> {
-    // With the member's package, so that dependencies are those that its own build has made.
+    // Include the `quorate` package, so that cargo reuses the dependencies of the release build.
     let words = ["build", "--release", "-p", "quorate", "-p", "sim", "--example", "count"];
     Job::cargo(&words).run(root)?;
     let program = root.join("target/release/examples/count");
-    let output = Command::new(&program).output().context("the program that is counted")?;
+    let output = Command::new(&program).output().context("cannot run the count example")?;
     let names = String::from_utf8(output.stdout)?;
     names.lines().map(|name| Ok((name.to_owned(), count_path(&program, name)?))).collect()
 }
@@ -102,15 +106,15 @@ fn count_path(program: &Path, name: &str) -> Result<u64> {
     let collected = log.lines().find_map(|line| line.split_once("Collected : "));
     let instructions: u64 = collected.context("valgrind printed no count")?.1.trim().parse()?;
     let each = instructions / operations;
-    ensure!(each > 0, "{name}: nothing was counted; `{COUNTED}` must name what the program calls");
+    ensure!(each > 0, "{name}: nothing was counted; `{COUNTED}` must match the counted function");
     Ok(each)
 }
 
 fn written(counts: &Counts, compiler: &str) -> String {
     let mut text = format!(
-        "# Instructions an operation of the hot paths in crates/sim/examples/count.\n\
-         # `cargo xtask count` fails when one rises by {RISE_MAX} % or more. If that is meant, or the\n\
-         # compiler is another one: `cargo xtask count --write` renews this file.\n\
+        "# Instructions per operation for the hot paths in crates/sim/examples/count.\n\
+         # `cargo xtask count` fails when one rises by {RISE_MAX} % or more. If that is intended,\n\
+         # or the compiler has changed, `cargo xtask count --write` updates this file.\n\
          # Counted with {compiler}.\n"
     );
     for (name, count) in counts {
@@ -133,7 +137,7 @@ fn read(text: &str) -> Result<Counts> {
     Ok(counts)
 }
 
-/// A line for each path, and what must not be.
+/// Returns a report with one line per hot path, and the list of failures.
 fn compare(before: &Counts, now: &Counts) -> (String, Vec<String>) {
     let (mut lines, mut failures) = (String::new(), Vec::new());
     for (name, &count) in now {

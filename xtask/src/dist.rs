@@ -1,9 +1,9 @@
-//! `cargo xtask dist`: the binary as it is published, and its symbols in a file of their own.
+//! `cargo xtask dist`: builds the release binary, with its symbols in a separate file.
 //!
-//! *Invariants.* The binary names the file with its symbols; wherever both lie in one folder,
-//! debuggers, `perf` and the member's own profiles find it.
+//! *Invariants.* The binary has a debug link to the symbol file. If both are in one directory,
+//! debuggers, `perf` and the member's own profiler find the symbols.
 //!
-//! *Absent.* Archives, packages and images: they are made from the two files.
+//! *Absent.* Archives, packages and images, which are built from these two files.
 
 use std::path::Path;
 
@@ -18,12 +18,12 @@ const FOLDER: &str = "target/dist";
 pub(crate) fn run(root: &Path) -> Result<()> {
     Job::cargo(&["build", "--locked", "--profile", "dist", "--features", "jemalloc"]).run(root)?;
     let folder = root.join(FOLDER);
-    // Another name of cargo's own file, which stays unstripped: the next build starts from it.
+    // This is a hard link to cargo's own file, which must stay unstripped for the next build.
     let unstripped = folder.join("deps/quorate.whole");
     std::fs::rename(folder.join("quorate"), &unstripped)?;
     let objcopy = |words: &[&str]| Job::new("objcopy", words).run(&folder).map(drop);
     objcopy(&["--only-keep-debug", "deps/quorate.whole", "quorate.debug"])
-        .context("objcopy of binutils parts binary and symbols")?;
+        .context("cannot split off the symbols; objcopy from binutils is required")?;
     objcopy(&[
         "--strip-debug",
         "--add-gnu-debuglink=quorate.debug",

@@ -20,7 +20,7 @@ const CARGO_FUZZ: &str = "cargo-fuzz@0.13.2";
 const LIBFUZZER_FLAGS: [&str; 6] = [
     // Templates expand to megabytes, so the inputs themselves can stay shorter.
     "-max_len=65536",
-    // Longer than the target's own wait for an answer, whose message says more.
+    // Longer than the target's own response timeout, which has a more useful message.
     "-timeout=120",
     "-rss_limit_mb=4096",
     // Otherwise the largest inputs would take nearly all of the time.
@@ -29,11 +29,15 @@ const LIBFUZZER_FLAGS: [&str; 6] = [
     "-print_final_stats=1",
 ];
 
-/// Builds the targets, and runs those named, or all, for `seconds`.
+/// Builds the targets, and runs the named targets (or all) for `seconds`.
 pub(crate) fn run(root: &Path, seconds: &str, names: &[&str]) -> Result<()> {
-    let seconds: std::num::NonZeroU32 = seconds.parse().context("the number of seconds")?;
+    let seconds: std::num::NonZeroU32 =
+        seconds.parse().context("SECONDS must be a positive number")?;
     let names = if names.is_empty() { &TARGETS } else { names };
-    ensure!(names.iter().all(|name| TARGETS.contains(name)), "the targets are {TARGETS:?}");
+    ensure!(
+        names.iter().all(|name| TARGETS.contains(name)),
+        "unknown target; expected one of {TARGETS:?}"
+    );
     build(root)?;
     let mut children = Vec::new();
     for name in names {
@@ -56,7 +60,7 @@ pub(crate) fn run(root: &Path, seconds: &str, names: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// The short run of CI: the seeds and mutations of them, on the build of the tests.
+/// Runs the short CI version: replays the seeds and mutations of them on the test build.
 pub(crate) fn replay(root: &Path) -> Result<Counts> {
     Job::cargo(&["build", "--workspace", "--example", "replay"]).run(root)?;
     let isolated = root.join("fuzzing/isolated");
@@ -121,7 +125,7 @@ fn finish(root: &Path, name: &str, mut child: Child) -> Result<String> {
     figures(&String::from_utf8_lossy(&fs::read(path)?)).context("libFuzzer printed no figures")
 }
 
-/// Seconds, executions, edges at the start and at the end, and inputs in the corpus.
+/// Parses the seconds, executions, initial and final edge coverage, and corpus size from a log.
 fn figures(log: &str) -> Option<String> {
     let word_after = |line_mark: &str, label: &str| {
         let line = log.lines().find(|line| line.contains(line_mark))?;

@@ -7,20 +7,20 @@ use std::process::{Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// Of a quiet program that failed, this many last lines are shown.
+/// The number of log lines that are shown when a quiet program fails.
 const TAIL_LINES_MAX: usize = 300;
 
-/// What follows this in a line is evidence.
+/// The text after this marker in an output line goes on the evidence page.
 const EVIDENCE: &str = "evidence: ";
 
-/// Tests as cargo and Go report them.
+/// The test results that cargo and Go report.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) passed: usize,
     pub(crate) failed: usize,
-    /// Their names; Go alone has them.
+    /// The names of skipped tests. Only Go reports them.
     pub(crate) skipped: Vec<String>,
-    /// What the program printed as evidence.
+    /// The evidence lines that the program printed.
     pub(crate) evidence: Vec<String>,
 }
 
@@ -32,7 +32,7 @@ impl Counts {
         self.evidence.extend(other.evidence.iter().cloned());
     }
 
-    /// Takes in one line of output; returns whether a quiet program shows it too.
+    /// Parses one line of output. Returns whether the line is shown even in quiet mode.
     fn take(&mut self, line: &str) -> bool {
         if let Some((_, evidence)) = line.split_once(EVIDENCE) {
             self.evidence.push(evidence.trim().to_owned());
@@ -66,7 +66,7 @@ impl Counts {
     }
 }
 
-/// The cargo that runs this program, or else the one on the path.
+/// The cargo binary that runs this program, or else the one in `PATH`.
 pub(crate) fn cargo() -> String {
     std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned())
 }
@@ -76,7 +76,7 @@ pub(crate) struct Job {
     program: String,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
-    /// Everything goes there, and only what matters is shown.
+    /// If set, all output goes to this file, and only results and evidence are printed.
     log: Option<PathBuf>,
 }
 
@@ -86,7 +86,7 @@ impl Job {
         Job { program: program.to_owned(), arguments, environment: Vec::new(), log: None }
     }
 
-    /// The cargo that runs this program.
+    /// A job that runs cargo.
     pub(crate) fn cargo(arguments: &[&str]) -> Job {
         Job::new(&cargo(), arguments)
     }
@@ -108,24 +108,27 @@ impl Job {
         command
     }
 
-    /// The line that a person would type.
+    /// The job as a shell command line.
     pub(crate) fn shown(&self) -> String {
         let program = if self.program.ends_with("cargo") { "cargo" } else { &self.program };
         let mut words: Vec<String> =
             self.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
         words.push(program.to_owned());
-        words.extend(self.arguments.iter().cloned());
+        let needs_quotes = |word: &str| word.contains([' ', '(', '|', '*', '$']);
+        let quote =
+            |word: &String| if needs_quotes(word) { format!("'{word}'") } else { word.clone() };
+        words.extend(self.arguments.iter().map(quote));
         words.join(" ")
     }
 
-    /// Whether the program is there and content.
+    /// Whether the program exists and exits successfully.
     pub(crate) fn is_possible(&self, directory: &Path) -> bool {
         let mut command = self.command(directory);
         command.stdout(Stdio::null()).stderr(Stdio::null());
         command.status().is_ok_and(|status| status.success())
     }
 
-    /// Runs the program to its end, which must be a good one.
+    /// Runs the program, and fails unless it succeeds with no failed tests.
     pub(crate) fn run(&self, directory: &Path) -> Result<Counts> {
         let (status, counts) = self.run_to_any_end(directory)?;
         if status.success() && counts.failed == 0 {
@@ -141,20 +144,26 @@ impl Job {
         bail!("`{}`: {status}, {} tests failed", self.shown(), counts.failed)
     }
 
-    /// Runs a program whose tests must fail, and print how as evidence.
+    /// Runs a program whose tests are expected to fail and to print the reason as evidence.
     pub(crate) fn run_to_failure(&self, directory: &Path) -> Result<Counts> {
         let (status, counts) = self.run_to_any_end(directory)?;
         ensure!(
             !status.success() && counts.failed > 0,
-            "`{}` must fail, and does not",
+            "`{}` was expected to fail, but passed",
             self.shown()
         );
-        ensure!(!counts.evidence.is_empty(), "`{}` does not say why it fails", self.shown());
-        let evidence = counts.evidence.iter().map(|line| format!("fails as it must: {line}"));
+        ensure!(
+            !counts.evidence.is_empty(),
+            "`{}` printed no evidence of its failure",
+            self.shown()
+        );
+        // The text after a colon describes one failed case; the page needs only the total.
+        let totals = counts.evidence.iter().filter_map(|line| line.split(": ").next());
+        let evidence = totals.map(|total| format!("fails as expected: {total}"));
         Ok(Counts { passed: 1, evidence: evidence.collect(), ..Counts::default() })
     }
 
-    /// Runs a program to its end, whatever that is.
+    /// Runs the program, and returns its exit status even if it failed.
     pub(crate) fn run_to_any_end(&self, directory: &Path) -> Result<(ExitStatus, Counts)> {
         let shown = self.shown();
         let mut command = self.command(directory);
@@ -167,7 +176,7 @@ impl Job {
             None => None,
         };
         let mut child = command.stdout(Stdio::piped()).spawn().with_context(|| shown.clone())?;
-        let output = child.stdout.take().context("the program's output is a pipe")?;
+        let output = child.stdout.take().context("the program has no stdout pipe")?;
         let mut counts = Counts::default();
         for line in BufReader::new(output).split(b'\n') {
             let line = String::from_utf8_lossy(&line?).into_owned();
@@ -189,6 +198,12 @@ impl Job {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shown_command_can_be_pasted_into_a_shell() {
+        let job = Job::new("go", &["test", "-run", "^(TestA|TestB)$", "."]).env("SEED", "1");
+        assert_eq!(job.shown(), "SEED=1 go test -run '^(TestA|TestB)$' .");
+    }
 
     #[test]
     fn tests_are_counted() {

@@ -23,26 +23,28 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 
 const USAGE: &str = "usage: cargo xtask TASK
-  ci                   everything that must hold before a change lands
-  lint                 its steps that only read the source: format, clippy, docs, licences
-  tidy                 house rules that a program can check
-  cluster [MEMBERS]    three members on 2379, 22379 and 32379, until ctrl-c
-  dist                 the binary as it is published, and its symbols, in target/dist/
-  codegen              the Rust code of the wire messages, from crates/proto/proto
-  count [--write]      instructions of hot paths beside bench/instructions.txt; needs valgrind
-  bench [FLAGS] [NAME=BINARY ...]  servers under load, in turn: real etcd (needs Go) and
-                       target/dist/quorate, or those named, the first being compared with
+  ci                   run all checks that a change must pass
+  lint                 run the checks that only read the source: format, clippy, docs, licences
+  tidy                 check the project's own style rules
+  cluster [MEMBERS]    run three members on 2379, 22379 and 32379, until ctrl-c
+  dist                 build the release binary and its symbol file in target/dist/
+  codegen              generate the Rust code of the wire messages from crates/proto/proto
+  count [--write]      compare instruction counts with bench/instructions.txt; needs valgrind
+  bench [FLAGS] [NAME=BINARY ...]
+                       benchmark etcd (needs Go) and target/dist/quorate, or the named
+                       binaries; the first server is the baseline
     --members 1  --rounds 3  --loads put,get
-  bench memory         what a million keys take, beside real etcd
-  bench snapshot       what writes feel while a member gets a snapshot, beside real etcd
-  bench backup         how fast a client gets a snapshot, and what that costs, beside real etcd
+  bench memory         compare the memory use for a million keys with etcd
+  bench snapshot       compare the write latency during a snapshot transfer with etcd
+  bench backup         compare the speed and cost of a backup with etcd
+  bench kubernetes     compare the rate of node lease renewals with etcd
   fuzz SECONDS [TARGET ...]  coverage-guided fuzzing of the sockets: grpc, gateway, v2, peer
-  upstream VERSION     what a release of etcd has that ours has not; needs Go and a release build
-  prove [NAME [SEED]]  a check at full size, told in docs/evidence/NAME.md; --small for a trial";
+  upstream VERSION     list the differences from an etcd release; needs Go and a release build
+  prove [NAME [SEED]]  run a full-size check and write docs/evidence/NAME.md; --small for a trial";
 
 /// The root of the workspace.
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask lies in the workspace").into()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is inside the workspace").into()
 }
 
 fn main() -> ExitCode {
@@ -62,7 +64,7 @@ fn codegen() -> Result<()> {
     codegen::write()
 }
 
-/// Builds this program once more, with what compiles proto files.
+/// Rebuilds and reruns this program with the feature that compiles proto files.
 #[cfg(not(feature = "codegen"))]
 fn codegen() -> Result<()> {
     let words = ["run", "--quiet", "-p", "xtask", "--features", "codegen", "--", "codegen"];

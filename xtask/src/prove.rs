@@ -1,10 +1,10 @@
-//! `cargo xtask prove NAME [SEED] [--small]`: checks at full size, too long for the gate, and the
-//! page with their results.
+//! `cargo xtask prove NAME [SEED] [--small]`: runs a full-size check that is too slow for CI, and
+//! writes a page with its results.
 //!
-//! *Invariants.* `docs/evidence/NAME.md` is written only if every command went well (one that must
-//! fail, to show that a check can, has failed) and the sizes were the full ones; it names the
-//! commit, the seed and the commands, so that the same can be run again. Figures are the lines that
-//! a command prints with `evidence: ` in them.
+//! *Invariants.* `docs/evidence/NAME.md` is written only after a full-size run in which every
+//! command had its expected result. (Some commands must fail, to show that a check can fail.) The
+//! page names the commit, the seed and the commands, so that the run can be repeated. The results
+//! are the lines that the commands print with `evidence: `, condensed by [`results`].
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -18,6 +18,7 @@ use crate::job::{Counts, Job};
 
 mod curves;
 mod proofs;
+mod results;
 
 use proofs::{PROOFS, Proof};
 
@@ -26,7 +27,7 @@ const SEED: &str = "1";
 /// Settings that the caller's environment overrides. The page shows the value that was used.
 const ADJUSTABLE: [&str; 1] = ["COMPAT_SOAK_MINUTES"];
 
-/// Where the commands of a proof may leave plots for its page.
+/// The directory in which the commands of a proof may leave plots for its page.
 const PLOTS: &str = "target/plots";
 
 /// Runs the proof of that name and writes its page; without a name, lists the proofs.
@@ -49,7 +50,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     let proof = PROOFS
         .iter()
         .find(|proof| proof.name == name)
-        .with_context(|| format!("no proof `{name}`; `cargo xtask prove` lists them"))?;
+        .with_context(|| format!("unknown proof `{name}`; `cargo xtask prove` lists them"))?;
     let start = Instant::now();
     let plot = root.join(bench::PLOT);
     if plot.exists() {
@@ -65,7 +66,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
         let mut job = match sized.as_slice() {
             ["cargo", words @ ..] => Job::cargo(words),
             [program, words @ ..] => Job::new(program, words),
-            [] => bail!("a command without words"),
+            [] => bail!("a command of the proof is empty"),
         };
         for (variable, value) in line.environment {
             let chosen = std::env::var(variable).ok().filter(|_| ADJUSTABLE.contains(variable));
@@ -86,7 +87,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     ensure!(counts.skipped.is_empty(), "skipped: {}", counts.skipped.join(", "));
     if small {
         println!("{}", counts.evidence.join("\n"));
-        println!("{} passed, {} failed; a trial leaves no page", counts.passed, counts.failed);
+        println!("the trial passed; a trial writes no page");
         return Ok(());
     }
     let took = start.elapsed().as_secs();
@@ -104,11 +105,11 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     let page = page(proof, seed, &commit(root)?, &shown, &counts, took);
     let path = root.join("docs/evidence").join(format!("{name}.md"));
     std::fs::write(&path, page).with_context(|| path.display().to_string())?;
-    println!("{} passed, {} failed; docs/evidence/{name}.md", counts.passed, counts.failed);
+    println!("the check passed; wrote docs/evidence/{name}.md");
     Ok(())
 }
 
-/// Copies the files in [`PLOTS`] beside the page of a proof, and returns the lines that show them.
+/// Copies the files in [`PLOTS`] next to a proof's page, and returns their Markdown image links.
 fn publish_plots(root: &Path, proof: &str) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     if !root.join(PLOTS).exists() {
@@ -125,16 +126,16 @@ fn publish_plots(root: &Path, proof: &str) -> Result<Vec<String>> {
     Ok(lines)
 }
 
-/// Resolves a word that has a number for a proof and one for a trial.
+/// Picks the full or the trial size from an argument such as `200/4`.
 fn size(word: &str, small: bool) -> &str {
     let is_sized = word.starts_with(|first: char| first.is_ascii_digit());
     if is_sized { setting(word, "", small) } else { word }
 }
 
-/// What a setting comes to.
+/// Resolves a setting: `SEED` becomes the seed, and `FULL/TRIAL` becomes one of the two sizes.
 fn setting<'a>(value: &'a str, seed: &'a str, small: bool) -> &'a str {
     match value.split_once('/') {
-        // A path is not two sizes.
+        // The slash belongs to a path and does not separate two sizes.
         Some(("" | "." | "..", _)) => value,
         Some((_, trial)) if small => trial,
         Some((full, _)) => full,
@@ -149,11 +150,11 @@ fn commit(root: &Path) -> Result<String> {
         ensure!(output.status.success(), "git {}", words.join(" "));
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
-    // Pages of other proofs change nothing that is proven.
+    // Changes to other evidence pages do not affect the tested code.
     let changed =
         !git(&["status", "--porcelain", "--untracked-files=no", "--", ".", ":!docs/evidence"])?
             .is_empty();
-    let note = if changed { " with changes on top" } else { "" };
+    let note = if changed { " with uncommitted changes" } else { "" };
     Ok(git(&["rev-parse", "HEAD"])? + note)
 }
 
@@ -168,20 +169,16 @@ fn page(
     let mut page = format!("# {}\n\n{}\n\n", proof.name, proof.claim);
     let _ = writeln!(page, "| | |\n|---|---|");
     let _ = writeln!(page, "| commit | `{commit}` |");
-    let _ = writeln!(page, "| seed | {seed} |");
-    let _ = writeln!(page, "| tests | {} passed, {} failed |", counts.passed, counts.failed);
-    let _ = writeln!(page, "| time | {took_seconds} s |");
-    let _ = writeln!(page, "| again | `cargo xtask prove {} {seed}` |", proof.name);
-    let _ = writeln!(page, "\nIt runs\n\n```sh\n{}\n```", commands.join("\n"));
-    if !counts.evidence.is_empty() {
-        page.push_str("\nFigures:\n\n");
-        for line in &counts.evidence {
-            // Tables, what is between them, and pictures stay what they are.
-            let is_item = !line.is_empty() && !line.starts_with(['|', '!']);
-            let item = if is_item { "- " } else { "" };
-            let _ = writeln!(page, "{item}{line}");
-        }
+    // A page is written only if no test failed, and benchmarks run no tests at all.
+    if counts.passed > 0 {
+        let _ = writeln!(page, "| tests passed | {} |", counts.passed);
     }
+    let _ = writeln!(page, "| duration | {took_seconds} s |");
+    let _ = writeln!(page, "| to repeat | `cargo xtask prove {} {seed}` |", proof.name);
+    if !counts.evidence.is_empty() {
+        let _ = write!(page, "\n## Results\n\n{}", results::markdown(&counts.evidence));
+    }
+    let _ = writeln!(page, "\n## Commands\n\n```sh\n{}\n```", commands.join("\n"));
     page
 }
 
@@ -197,13 +194,19 @@ mod tests {
         for part in [
             "# compat\n",
             "`abc`",
-            "| seed | 7 |",
+            "| tests passed | 3 |",
             "prove compat 7",
             "go test .",
-            "- 50 kills\n| a |\n\n![ratios](a.svg)\n",
+            "- 50 kills\n\n| a |\n\n![ratios](a.svg)\n",
         ] {
             assert!(page.contains(part), "{page}");
         }
+    }
+
+    #[test]
+    fn a_page_without_tests_has_no_test_count() {
+        let page = page(&PROOFS[0], "7", "abc", &[], &Counts::default(), 9);
+        assert!(!page.contains("passed") && !page.contains("Results"), "{page}");
     }
 
     #[test]

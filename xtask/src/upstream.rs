@@ -1,17 +1,16 @@
-//! `cargo xtask upstream VERSION`: what a release of etcd has and does that ours has not and does
-//! not.
+//! `cargo xtask upstream VERSION`: lists the differences between an etcd release and Quorate.
 //!
 //! ```text
 //! VERSION ─► Go module in target/upstream/VERSION ─┬─► its messages, beside ours
 //!                                                  └─► etcd, etcdctl, etcdutl ─► compat/
 //! ```
 //!
-//! The tests of `compat/` that go through complete lists (flags, helps, commands, requests,
-//! metrics, paths) run with that release in place of the one that `compat/go.mod` names; what
-//! differs fails there and is reported line by line. To follow a release: `base::etcd` and
-//! `compat/go.mod` get its number, and this command lists the rest.
+//! The tests of `compat/` that compare complete lists (flags, help, commands, requests, metrics,
+//! paths) run against that release instead of the one in `compat/go.mod`. Each difference fails a
+//! test and is reported. To move to a new release, put its number into `base::etcd` and
+//! `compat/go.mod`; this command lists the remaining work.
 //!
-//! *Absent.* A judgement: differences are its result, not its failure.
+//! *Absent.* A verdict: differences are the command's output and do not make it fail.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,7 +26,7 @@ const TESTS: &str = "^(TestCases|TestCtl|TestCtlCorpus|TestUtl|TestFlagsTable|Te
                      TestFlagsAccepted|TestFlagsTexts|TestMetrics|TestMetricsAll|TestDoors|\
                      TestLogs|TestGateway|TestKeysOnlyLeases)$";
 
-/// The modules of a release.
+/// The Go modules of an etcd release.
 const MODULES: [&str; 5] = ["api", "client", "etcdctl", "etcdutl", "server"];
 
 pub(crate) fn run(root: &Path, version: &str) -> Result<()> {
@@ -35,7 +34,7 @@ pub(crate) fn run(root: &Path, version: &str) -> Result<()> {
     let is_version = |text: &str| {
         text.split(['.', '-']).take(3).filter(|part| part.parse::<u32>().is_ok()).count() == 3
     };
-    ensure!(is_version(version), "{version} is no release of etcd, such as 3.7.0");
+    ensure!(is_version(version), "{version} is not an etcd version such as 3.7.0");
     let (compat, folder) = (root.join("compat"), root.join("target/upstream").join(version));
     prepare(&compat, &folder)?;
     for module in MODULES {
@@ -46,14 +45,14 @@ pub(crate) fn run(root: &Path, version: &str) -> Result<()> {
     let tools = ["./cmd/etcd", "./cmd/etcdctl", "go.etcd.io/etcd/etcdutl/v3"];
     Job::new("go", &[&["build", "-o", "bin/"], &tools[..]].concat()).run(&folder)?;
 
-    println!("\nmessages that differ from those of the release that ours follows:");
+    println!("\nmessages that differ from the etcd release that Quorate targets:");
     let (ours, theirs) = (messages(&compat)?, messages(&folder)?);
     ours.difference(&theirs).for_each(|line| println!("  - {line}"));
     theirs.difference(&ours).for_each(|line| println!("  + {line}"));
 
-    println!("\nwhat the tests of compat/ find, with etcd {version} in place of that release:");
+    println!("\nresults of the tests in compat/ against etcd {version}:");
     let bin = folder.join("bin");
-    let bin = bin.to_str().context("the folder's name is text")?;
+    let bin = bin.to_str().context("the directory name is not valid UTF-8")?;
     let log = folder.join("compat.log");
     let compared = Job::new("go", &["test", "-v", "-count=1", "-timeout=30m", "-run", TESTS, "."])
         .env("COMPAT_ETCD", bin)
@@ -74,7 +73,7 @@ pub(crate) fn run(root: &Path, version: &str) -> Result<()> {
     Ok(())
 }
 
-/// A Go module that builds the tools as `compat/` does, without a release chosen yet.
+/// Creates a Go module that builds the same tools as `compat/`, with no etcd release chosen yet.
 fn prepare(compat: &Path, folder: &Path) -> Result<()> {
     for name in ["etcd", "etcdctl", "messages"] {
         let (from, to) = (compat.join("cmd").join(name), folder.join("cmd").join(name));

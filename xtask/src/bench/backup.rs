@@ -1,14 +1,15 @@
-//! What a backup costs: a client downloads the complete database while others write.
+//! Measures the cost of a backup: a client downloads the complete database while others write.
 //!
-//! One member with a database of about 1 GiB; `etcdctl snapshot save` takes it, in quiet and while
-//! writes come in at a steady rate. How fast the download is, how much memory the member takes for
-//! it, and the latency of the writes, beside that without a download. The client takes processor
-//! time from the member and the load as well; so the same is measured with one that yields to both.
+//! `etcdctl snapshot save` downloads a database of about 1 GiB from one member, first while the
+//! member is idle and then under a steady write load. The report has the download speed, the
+//! member's additional memory, and the write latency with and without a download. The client
+//! competes with the member and the load generator for CPU, so the latency is also measured with a
+//! client at idle priority.
 //!
-//! The file that the client writes would compete with the member's log for the disk, so `prove`
-//! keeps both in memory.
+//! The downloaded file would compete with the member's log for the disk, so `prove` keeps both in
+//! memory.
 //!
-//! *Absent.* Saturating load: it would measure how fast the machine is, not what a backup costs.
+//! *Absent.* Saturating load, which would measure the machine instead of the cost of a backup.
 
 use std::fmt::Write as _;
 use std::process::{Command, Stdio};
@@ -22,28 +23,28 @@ use anyhow::{Context, Result, bail, ensure};
 use super::snapshot::latencies;
 use super::{Contestant, Server, Tools, benchmark, median_of};
 
-/// How often everything is measured.
+/// The number of measurement rounds.
 const ROUNDS: usize = 5;
-/// What the database holds: 125,000 keys with values of 8 KiB.
+/// The load that fills the database: 125,000 keys with values of 8 KiB.
 const FILL: &str = "put --total=125000 --clients=64 --conns=16 --key-size=8 --val-size=8192 \
                     --sequential-keys --key-space-size=125000";
-/// Eight seconds of writes.
+/// A steady load of eight seconds of writes.
 const STEADY: &str = "put --total=8000 --rate=1000 --clients=64 --conns=16 --key-size=8 \
                       --val-size=256 --sequential-keys --key-space-size=1000";
-/// Between the beginning of the writes and that of the first download.
+/// The delay between the start of the writes and the first download.
 const START_AFTER: Duration = Duration::from_millis(300);
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// How a client is run.
+/// The CPU priority of the downloading client.
 #[derive(Clone, Copy)]
 enum Client {
-    /// With ordinary priority.
+    /// Normal priority.
     Plain,
-    /// It gets the processors when no other process needs them.
+    /// Idle priority: the client runs only when no other process needs the CPU.
     Yielding,
 }
 
-/// What writes felt, in milliseconds.
+/// Write latencies in milliseconds.
 #[derive(Clone, Copy)]
 struct Latencies {
     p50: f64,
@@ -57,17 +58,17 @@ impl Latencies {
     }
 }
 
-/// One round.
+/// The results of one round.
 struct Round {
-    /// MiB a second of a download in quiet.
+    /// The download speed from an idle member, in MiB/s.
     alone: f64,
-    /// How much more memory was resident at most, in MiB.
+    /// The peak growth of the member's resident memory during the download, in MiB.
     grew: f64,
-    /// MiB a second of the downloads during the writes.
+    /// The download speed under the write load, in MiB/s.
     meanwhile: f64,
     quiet: Latencies,
     busy: Latencies,
-    /// With a client that yields.
+    /// The write latencies while an idle-priority client downloads.
     yielded: Latencies,
 }
 
@@ -112,8 +113,8 @@ pub(super) fn run(tools: &Tools, contestants: &[Contestant]) -> Result<String> {
 }
 
 fn round(tools: &Tools, server: &Server) -> Result<Round> {
-    // What was written before must not be on its way to the disk while latencies are taken.
-    ensure!(Command::new("sync").status()?.success(), "the file system does not sync");
+    // Flush earlier writes, so that they do not disturb the latency measurement.
+    ensure!(Command::new("sync").status()?.success(), "`sync` failed");
     let quiet = Latencies::of(&benchmark(tools, &server.endpoint, STEADY)?)?;
     let before = server.memory_mib("VmRSS:")?;
     server.forget_peak()?;
@@ -124,7 +125,7 @@ fn round(tools: &Tools, server: &Server) -> Result<Round> {
     Ok(Round { alone, grew, meanwhile: median_of(rates), quiet, busy, yielded })
 }
 
-/// The latency of writes while one download follows the other, and how fast these are.
+/// Downloads repeatedly under the write load. Returns the write latencies and download speeds.
 fn during_downloads(
     tools: &Tools,
     server: &Server,
@@ -141,16 +142,16 @@ fn during_downloads(
     };
     sleep(START_AFTER);
     let mut rates = Vec::new();
-    // Ends with the load, which is bounded.
+    // The loop ends because the load has a fixed number of writes.
     while !done.load(Ordering::Acquire) {
         rates.push(download(tools, server, client)?);
     }
     let Ok(output) = load.join() else { bail!("the load generator's thread panicked") };
-    ensure!(!rates.is_empty(), "no download fell into the writes");
+    ensure!(!rates.is_empty(), "the writes finished before the first download started");
     Ok((Latencies::of(&output?)?, rates))
 }
 
-/// Saves a snapshot and removes it; MiB a second.
+/// Saves a snapshot and deletes the file. Returns the speed in MiB/s.
 fn download(tools: &Tools, server: &Server, client: Client) -> Result<f64> {
     let file = server.directory.path().join("backup.db");
     let began = Instant::now();

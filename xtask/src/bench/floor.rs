@@ -1,4 +1,4 @@
-//! What the machine takes for the least there is to do: no server can be better than that.
+//! Measures the machine's lower bounds, which no server can beat.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -10,25 +10,25 @@ use anyhow::Result;
 use super::Contestant;
 use crate::job::Job;
 
-/// The name of the server that responds at once.
+/// The report's name for the baseline server, which responds immediately.
 pub(super) const NAME: &str = "floor";
 
-/// So many syncs and copies are timed.
+/// The number of timed syncs and copies.
 const TIMES: usize = 200;
 const SYNCED_BYTES: usize = 256;
-/// What a list of 20,000 keys of 1 KiB comes to.
+/// The size of a list of 20,000 keys of 1 KiB.
 const COPIED_BYTES: usize = 20 << 20;
 
-/// A server on our HTTP/2 that responds at once, and stores nothing.
+/// Builds the baseline server, which uses our HTTP/2, responds immediately and stores nothing.
 pub(super) fn build(root: &Path) -> Result<Contestant> {
-    // With the member's package, so that dependencies are those that its own build has made.
+    // Include the `quorate` package, so that cargo reuses the dependencies of the release build.
     let program = ["build", "--release", "-p", "quorate", "-p", "grpc", "--example", "at_once"];
     Job::cargo(&program).run(root)?;
     let binary = root.join("target/release/examples/at_once");
     Ok(Contestant { name: NAME.to_owned(), binary })
 }
 
-/// A sync where the servers have their data, and a copy in memory, as a table.
+/// Times a sync on the servers' file system and a memory copy, and returns a table.
 pub(super) fn disk_and_memory() -> Result<String> {
     let directory = tempfile::tempdir()?;
     let mut file = File::create(directory.path().join("log"))?;
@@ -49,7 +49,7 @@ pub(super) fn disk_and_memory() -> Result<String> {
         + &row("20 MiB copied in memory", copy))
 }
 
-/// The median and the 99th percentile, in microseconds.
+/// Times `work`, and returns the median and the 99th percentile in microseconds.
 fn timed(mut work: impl FnMut() -> std::io::Result<()>) -> Result<[f64; 2]> {
     let mut times = Vec::with_capacity(TIMES);
     for _ in 0..TIMES {

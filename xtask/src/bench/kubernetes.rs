@@ -1,10 +1,10 @@
-//! How many nodes one member carries, and what a million of them would need.
+//! Measures how many Kubernetes nodes one member supports, and extrapolates to a million.
 //!
-//! A node renews its lease every ten seconds. That is measured alone, and in the mix of requests
-//! that API servers send, each time with two API servers that watch everything. What a million
-//! nodes need follows from the CPU of a renewal: the cores of one member that does nothing else.
+//! A node renews its lease every ten seconds. Renewals are measured alone and within the request
+//! mix of API servers, each time with two API servers that watch everything. The CPU time per
+//! renewal gives the cores that one member would need for a million nodes.
 //!
-//! *Absent.* The objects of a million nodes: they would take longer to create than to measure.
+//! *Absent.* The objects of a million nodes, which would take longer to create than to measure.
 
 use std::fmt::Write as _;
 
@@ -14,16 +14,16 @@ use super::{Contestant, Server, Tools, benchmark, median_of, number_after};
 
 /// How often each load is measured.
 const ROUNDS: usize = 3;
-/// Creating the objects takes one request in thirty of these.
+/// The loads to measure. Creating the objects accounts for about one request in thirty.
 const LOADS: [(&str, &str); 2] = [
     ("renewals alone", "kubernetes --nodes=2000 --pods-per-node=1 --duration=8s --only-renewals"),
     ("all that API servers send", "kubernetes --nodes=1000 --pods-per-node=10 --duration=8s"),
 ];
-/// What a million nodes send in a second.
+/// The lease renewals per second of a million nodes.
 const RENEWALS_WANTED: f64 = 100_000.0;
 
-/// One round: renewals a second, their 99th percentile in ms, and CPU microseconds for each, with
-/// everything beside it.
+/// The results of one round: renewals per second, their 99th percentile in ms, and the total server
+/// CPU time per renewal in microseconds.
 type Round = [f64; 3];
 
 /// Measures each contestant in turn, and returns a table of medians.
@@ -60,10 +60,14 @@ fn measure(tools: &Tools, contestant: &Contestant, arguments: &str) -> Result<Ro
     server.stop()?;
     let rate = number_after(&output, "Renewals/sec:");
     let rate = rate.with_context(|| format!("the load generator printed: {output}"))?;
-    // Requests, per second, 50 %, 90 %, 99 %.
-    let row =
-        output.lines().find_map(|line| line.strip_prefix("renewal ")).context("no renewals")?;
+    // The columns are requests, requests per second, p50, p90 and p99.
+    let row = output
+        .lines()
+        .find_map(|line| line.strip_prefix("renewal "))
+        .context("the output has no renewal row")?;
     let row: Vec<f64> = row.split_whitespace().filter_map(|word| word.parse().ok()).collect();
-    let [count, _, _, _, p99, ..] = row[..] else { anyhow::bail!("a short line: {output}") };
+    let [count, _, _, _, p99, ..] = row[..] else {
+        anyhow::bail!("the renewal row is incomplete: {output}")
+    };
     Ok([rate, p99, cpu * 1e6 / count])
 }

@@ -1,4 +1,4 @@
-//! The loads, in the words of etcd's `benchmark`, and one measurement.
+//! Defines the benchmark loads as arguments of etcd's `benchmark` tool, and measures one load.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -10,17 +10,17 @@ use super::report::Figures;
 use super::server::Server;
 use super::{Contestant, Tools, benchmark, floor, number_after};
 
-/// What is written before, and what is measured.
+/// A benchmark load: the data to prepare, and the requests to measure.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Load {
-    /// For `--loads`.
+    /// The name that `--loads` accepts.
     pub(super) name: &'static str,
-    /// For people.
+    /// The title in the report.
     pub(super) title: &'static str,
     setup: Setup,
     operations: u32,
     arguments: &'static str,
-    /// A server that responds at once is measured beside.
+    /// Whether the baseline server, which responds immediately, is measured too.
     pub(super) has_floor: bool,
 }
 
@@ -156,11 +156,11 @@ pub(super) const LOADS: [Load; 14] = [
 pub(super) fn named(name: &str) -> Result<&'static Load> {
     LOADS.iter().find(|load| load.name == name).with_context(|| {
         let known: Vec<&str> = LOADS.iter().map(|load| load.name).collect();
-        format!("no load {name}; there are {}", known.join(","))
+        format!("unknown load {name}; expected one of {}", known.join(","))
     })
 }
 
-/// Gives `etcdctl` one transaction that puts `rows`.
+/// Writes `rows` in one `etcdctl` transaction.
 fn put_all(tools: &Tools, endpoint: &str, rows: &[(String, String)]) -> Result<()> {
     let mut child = Command::new(&tools.etcdctl)
         .args(["--endpoints", endpoint, "txn"])
@@ -172,7 +172,7 @@ fn put_all(tools: &Tools, endpoint: &str, rows: &[(String, String)]) -> Result<(
         writeln!(script, "put {key} {value}")?;
     }
     script.push_str("\n\n");
-    child.stdin.take().context("no input")?.write_all(script.as_bytes())?;
+    child.stdin.take().context("etcdctl has no stdin pipe")?.write_all(script.as_bytes())?;
     ensure!(child.wait()?.success(), "filling the store failed");
     Ok(())
 }
@@ -189,7 +189,7 @@ fn prepare(tools: &Tools, endpoint: &str, setup: Setup) -> Result<()> {
     }
 }
 
-/// Starts a server, puts the load on it, and ends it.
+/// Starts a server, measures it under the load, and stops it.
 pub(super) fn measure(
     tools: &Tools,
     contestant: &Contestant,
@@ -201,10 +201,10 @@ pub(super) fn measure(
         prepare(tools, &server.endpoint, load.setup)?;
     }
     let (cpu, written) = (server.cpu_seconds()?, server.written_bytes()?);
-    // Without the flag it rounds to a tenth of a millisecond.
+    // Without `--precise`, latencies are rounded to a tenth of a millisecond.
     let arguments = format!("--precise {}", load.arguments);
     let output = benchmark(tools, &server.endpoint, &arguments)?;
-    // Of several reports the last one counts. It leaves out percentiles of zero.
+    // Use the last of several reports. The tool omits percentiles that are zero.
     let output = &output[output.rfind("Summary:").unwrap_or(0)..];
     let cpu = server.cpu_seconds()? - cpu;
     let written = server.written_bytes()? - written;

@@ -1,7 +1,7 @@
-//! What a million keys take in memory: after they are written, while one response holds all of
-//! them, and after a restart.
+//! Measures the memory use with a million keys: after writing them, during a response that contains
+//! them all, and after a restart.
 //!
-//! Peaks are those of the step named: the kernel's high-water mark is set back before each.
+//! The kernel's high-water mark is reset before each step, so each peak belongs to one step.
 
 use std::fmt::Write as _;
 use std::process::{Command, Stdio};
@@ -53,7 +53,7 @@ fn ensure_all_there(tools: &Tools, server: &Server) -> Result<()> {
     let output = etcdctl(tools, server, &words).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let count = text.lines().find_map(|line| line.strip_prefix("\"Count\" : "));
-    ensure!(count == Some(KEYS), "not all keys are there: {text}");
+    ensure!(count == Some(KEYS), "keys are missing after the load: {text}");
     Ok(())
 }
 

@@ -1,12 +1,12 @@
-//! `cargo xtask bench`: servers under the same load, in turn, in one run.
+//! `cargo xtask bench`: measures several servers under the same load, alternating within one run.
 //!
 //! ```text
 //!  loads ─► each round, each contestant: a new server ─► figures ─┬─► report: tables, as evidence
-//!  floor ─► what the machine takes for the least there is to do ──┘└─► plot: ratios, as a picture
+//!  floor ─► the lower bounds of this machine ─────────────────────┘└─► plot: ratios, as a picture
 //! ```
 //!
-//! What counts is the ratio within one round: absolute figures are noise on a shared machine.
-//! Servers run one at a time on loopback; every load is bounded in count.
+//! Only ratios within one round are meaningful, because absolute figures are noisy on a shared
+//! machine. Servers run one at a time on loopback, and every load has a fixed size.
 //!
 //! *Absent.* Instructions, which repeat exactly on any machine: `cargo xtask count`.
 
@@ -33,31 +33,31 @@ use sizes::Sizes;
 
 pub(crate) use plot::escaped;
 
-/// Where the picture of a run is, from the root.
+/// The path of the generated plot, relative to the workspace root.
 pub(crate) const PLOT: &str = "target/bench.svg";
 
-/// A server to measure, by the name that the report gives it.
+/// A server binary to measure, and its name in the report.
 #[derive(Debug, PartialEq, Eq)]
 struct Contestant {
     name: String,
     binary: PathBuf,
 }
 
-/// A load generator and a client, called as etcd's.
+/// The paths of a load generator and a client that accept the arguments of etcd's tools.
 #[derive(Clone)]
 struct Tools {
     benchmark: PathBuf,
     etcdctl: PathBuf,
 }
 
-/// What a run is to measure.
+/// The command-line options of a benchmark run.
 #[derive(Debug, PartialEq, Eq)]
 struct Options {
-    /// Sizes of clusters, one after another.
+    /// The cluster sizes to measure.
     members: Vec<usize>,
     rounds: usize,
     loads: Vec<&'static Load>,
-    /// None for real etcd and ours.
+    /// The servers to compare. If empty, etcd and Quorate are compared.
     contestants: Vec<Contestant>,
 }
 
@@ -83,8 +83,8 @@ impl Options {
                 }
                 _ => {
                     let named = word.split_once('=').filter(|_| !word.starts_with('-'));
-                    let (name, binary) =
-                        named.with_context(|| format!("{word} is no flag, and no NAME=BINARY"))?;
+                    let (name, binary) = named
+                        .with_context(|| format!("{word} is neither a flag nor NAME=BINARY"))?;
                     options
                         .contestants
                         .push(Contestant { name: name.into(), binary: binary.into() });
@@ -92,12 +92,12 @@ impl Options {
             }
         }
         let has_members = options.members.iter().all(|members| *members > 0);
-        ensure!(options.rounds > 0 && has_members, "no rounds or no members, no figures");
+        ensure!(options.rounds > 0 && has_members, "--rounds and --members must be at least 1");
         Ok(options)
     }
 }
 
-/// Measures what the words ask for, and prints the tables as evidence.
+/// Runs the benchmark that the arguments select, and prints the tables as evidence.
 pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     let beside_etcd: fn(&Tools, &[Contestant]) -> Result<String> = match words {
         ["memory"] => memory::run,
@@ -124,13 +124,13 @@ fn run_loads(root: &Path, mut options: Options) -> Result<()> {
     for Contestant { name, binary } in &options.contestants {
         ensure!(
             binary.is_file(),
-            "{name}: there is no {}; `cargo xtask dist` makes ours",
+            "{name}: {} does not exist; `cargo xtask dist` builds Quorate",
             binary.display()
         );
     }
     let links = tempfile::tempdir()?;
     let tools = own_tools(root, links.path())?;
-    // Where clusters are compared by size, the floor has nothing to tell.
+    // The baseline server is not a cluster, so skip it when cluster sizes are compared.
     let has_sizes = options.members.len() > 1;
     let floor = if has_sizes { None } else { Some(floor::build(root)?) };
     let (mut report, mut sizes) = (Report::default(), Sizes::default());
@@ -159,11 +159,11 @@ fn run_loads(root: &Path, mut options: Options) -> Result<()> {
     let path = root.join(PLOT);
     std::fs::write(&path, plot::draw(report.ratios()))
         .with_context(|| path.display().to_string())?;
-    println!("the ratios as a picture: {PLOT}");
+    println!("plot of the ratios: {PLOT}");
     Ok(())
 }
 
-/// Prints tables as evidence, and an empty line behind them.
+/// Prints tables as evidence lines, followed by an empty line.
 fn print_evidence(tables: &str) {
     for line in tables.lines().chain([""]) {
         println!("evidence: {line}");
@@ -190,13 +190,13 @@ fn etcd_and_ours(root: &Path, bin: &Path) -> [Contestant; 2] {
     ]
 }
 
-/// Links to our binary, which is the tool that its name says. Its load generator takes less of the
-/// machine from the servers than etcd's.
+/// Creates links to our binary, which selects the tool by the link's name. Our load generator takes
+/// less CPU away from the servers than etcd's.
 fn own_tools(root: &Path, links: &Path) -> Result<Tools> {
     let built =
         ["dist", "release"].map(|profile| root.join("target").join(profile).join("quorate"));
     let Some(binary) = built.iter().find(|binary| binary.is_file()) else {
-        bail!("the load generator is ours: `cargo xtask dist` or `cargo build --release` makes it");
+        bail!("no quorate binary for the load; run `cargo xtask dist` or `cargo build --release`");
     };
     let link = |name: &str| -> Result<PathBuf> {
         let link = links.join(name);
@@ -216,7 +216,7 @@ fn benchmark(tools: &Tools, endpoint: &str, arguments: &str) -> Result<String> {
         + &String::from_utf8_lossy(&output.stderr))
 }
 
-/// The last number behind some text.
+/// Returns the number after the last occurrence of `before`.
 fn number_after(output: &str, before: &str) -> Option<f64> {
     let at = output.rfind(before)? + before.len();
     output[at..].split_whitespace().next()?.parse().ok()

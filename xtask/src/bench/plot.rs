@@ -1,5 +1,5 @@
-//! Ratios as a picture: a bar for each load, to the left of the line at 1 when the figure is less
-//! than the first server's. The scale is logarithmic: half and double are as long.
+//! Plots the ratios as one bar per load. A bar points left of the line at 1 if the figure is lower
+//! than the first server's. The scale is logarithmic, so half and double are equally long.
 //!
 //! *Invariants.* Text stays text, so that it can be read, searched and compared.
 
@@ -7,34 +7,34 @@ use std::fmt::Write as _;
 
 use super::report::{CPU, Ratios, Spread};
 
-/// What is drawn: a title, which of `report::METRICS` it is, and whether more is better.
+/// The panels: a title, an index into `report::METRICS`, and whether higher is better.
 const PANELS: [(&str, usize, bool); 4] =
     [("ops/s", 0, true), ("p99", 2, false), ("server CPU", CPU, false), ("peak memory", 5, false)];
 
 const TITLE_WIDTH: f64 = 370.0;
 const PANEL_WIDTH: f64 = 170.0;
-/// From the line at 1 to what is still drawn.
+/// The maximum length of a bar, measured from the line at 1.
 const HALF_WIDTH: f64 = 60.0;
 const ROW_HEIGHT: f64 = 22.0;
 const HEAD_HEIGHT: f64 = 30.0;
-/// The greatest ratio that fits, and the least is its inverse.
+/// The largest ratio that fits in a panel. The smallest is its inverse.
 const RATIO_MAX: f64 = 8.0;
 
 const BETTER: &str = "#2a9d6f";
 const WORSE: &str = "#d1603d";
 const TEXT: &str = "#808080";
 
-/// How far from the line at 1.
+/// The horizontal distance of `ratio` from the line at 1.
 fn offset(ratio: f64) -> f64 {
     (ratio.ln() / RATIO_MAX.ln()).clamp(-1.0, 1.0) * HALF_WIDTH
 }
 
-/// Text as SVG wants it.
+/// Escapes text for SVG.
 pub(crate) fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// The picture, as SVG.
+/// Draws the plot as SVG.
 pub(super) fn draw(rows: &[Ratios]) -> String {
     let width = TITLE_WIDTH + PANEL_WIDTH * PANELS.len() as f64;
     let height = HEAD_HEIGHT + ROW_HEIGHT * rows.len() as f64;
@@ -66,7 +66,7 @@ fn line_at_one(panel: usize) -> f64 {
     TITLE_WIDTH + PANEL_WIDTH * panel as f64 + HALF_WIDTH
 }
 
-/// The median as a bar, the spread as a line across it, and the number beside.
+/// Draws the median as a bar, the range as a line across it, and the median's value.
 fn bar(out: &mut String, one: f64, top: f64, spread: &Spread, more_is_better: bool) {
     let Spread { median, least, greatest } = *spread;
     let colour = if (median >= 1.0) == more_is_better { BETTER } else { WORSE };
@@ -100,7 +100,7 @@ mod tests {
         let mut spreads = vec![None; METRICS.len()];
         (spreads[0], spreads[4]) = (spread(8.0), spread(0.125));
         let picture = draw(&[Ratios { title: "a < b".to_owned(), spreads }]);
-        // More operations to the right, less CPU to the left; both are better.
+        // Higher throughput points right and lower CPU points left; both are coloured as better.
         for part in [
             "a &lt; b",
             "<rect x=\"430.0\" y=\"35\" width=\"60.0\" height=\"12\" fill=\"#2a9d6f\"/>",

@@ -1,14 +1,14 @@
-//! Figures of several rounds as tables: medians, and ratios with their spread.
+//! Formats the results of several rounds as tables of medians and of ratios with their ranges.
 
 use std::fmt::Write as _;
 
-/// One round: a figure for each of [`METRICS`].
+/// The results of one round: one value for each of [`METRICS`].
 pub(super) type Figures = [f64; METRICS.len()];
 
-/// What is measured.
+/// A measured quantity, which is one column of the report.
 pub(super) struct Metric {
     title: &'static str,
-    /// Digits after the point.
+    /// The number of decimal places.
     digits: usize,
 }
 
@@ -26,10 +26,10 @@ pub(super) const METRICS: [Metric; 7] = [
     metric("written B/op", 0),
 ];
 
-/// Where [`METRICS`] has the CPU of a request.
+/// The index in [`METRICS`] of the CPU time per request.
 pub(super) const CPU: usize = 4;
 
-/// The median of some rounds, with the least and the greatest of them.
+/// The median, minimum and maximum over several rounds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Spread {
     pub(super) median: f64,
@@ -38,7 +38,7 @@ pub(super) struct Spread {
 }
 
 impl Spread {
-    /// `None` where there is nothing to compare with.
+    /// Returns `None` if there are no values, or if a value is not finite.
     fn of(values: Vec<f64>) -> Option<Spread> {
         let is_known = values.iter().all(|value| value.is_finite());
         let least = values.iter().copied().reduce(f64::min)?;
@@ -47,20 +47,20 @@ impl Spread {
     }
 }
 
-/// The value in the middle, or the mean of the two that are there.
+/// Returns the median. For an even count, it is the mean of the two middle values.
 pub(super) fn median_of(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2])
 }
 
-/// A server beside the first one, under one load.
+/// The ratios between one server and the first server under one load.
 pub(super) struct Ratios {
     pub(super) title: String,
-    /// One for each of [`METRICS`].
+    /// One entry for each of [`METRICS`].
     pub(super) spreads: Vec<Option<Spread>>,
 }
 
-/// Grows load by load.
+/// The benchmark report, which is built up one load at a time.
 #[derive(Default)]
 pub(super) struct Report {
     medians: String,
@@ -68,8 +68,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Takes the rounds of all servers under a load. The first `compared` of them are compared: the
-    /// others with the first, round by round.
+    /// Adds the rounds of all servers under one load. Among the first `compared` servers, each is
+    /// compared with the first, round by round.
     pub(super) fn add(&mut self, load: &str, servers: Vec<(&str, Vec<Figures>)>, compared: usize) {
         for (name, rounds) in &servers {
             let mut line = format!("| {load} | {name} |");
@@ -97,7 +97,7 @@ impl Report {
         &self.ratios
     }
 
-    /// As Markdown.
+    /// Formats the report as Markdown tables.
     pub(super) fn tables(&self) -> String {
         let titles: String = METRICS.iter().map(|metric| format!(" {} |", metric.title)).collect();
         let rule = "---|".repeat(METRICS.len());
@@ -105,7 +105,7 @@ impl Report {
         if self.ratios.is_empty() {
             return out;
         }
-        let _ = write!(out, "\n| ratio, and its least and greatest |{titles}\n|---|{rule}\n");
+        let _ = write!(out, "\n| median ratio (minimum to maximum) |{titles}\n|---|{rule}\n");
         for Ratios { title, spreads } in &self.ratios {
             let _ = write!(out, "| {title} |");
             for spread in spreads {

@@ -1,6 +1,6 @@
-//! Members under load: their processes, what these take, and their end.
+//! Starts and stops the members under test, and reads their resource use.
 //!
-//! *Invariants.* They listen on loopback, and their data lies in a temporary directory.
+//! *Invariants.* Members listen on loopback and keep their data in a temporary directory.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -16,20 +16,20 @@ use anyhow::{Context, Result, bail, ensure};
 const READY_MAX: Duration = Duration::from_secs(30);
 /// How long a server may take to stop.
 const STOP_MAX: Duration = Duration::from_secs(10);
-/// Below the ports that the kernel gives to connections, one of which could take the port of a
-/// member that does not listen yet; and below those of `compat/`.
+/// The ports for members. They are below the ephemeral range, where an outgoing connection could
+/// take a member's port before it listens, and below the ports of `compat/`.
 const PORTS: Range<u16> = 10_000..12_000;
 /// Clock ticks a second in `/proc/PID/stat`; fixed at 100 on Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// The unit of a disk's counters, whatever its own sectors are.
+/// The unit of `/sys/dev/block/*/stat`, regardless of the disk's real sector size.
 const SECTOR_BYTES: f64 = 512.0;
 
-/// One member, or several that are a cluster.
+/// A running cluster of one or more members.
 pub(super) struct Server {
-    /// What starts each of them, and started it last.
+    /// The command that started each member, for restarts.
     commands: Vec<Command>,
     members: Vec<Child>,
-    /// Of all members, with commas between them.
+    /// The client endpoints of all members, separated by commas.
     pub(super) endpoint: String,
     pub(super) directory: tempfile::TempDir,
 }
@@ -39,7 +39,7 @@ impl Server {
         Self::start_on(binary, members, tempfile::tempdir()?, &[])
     }
 
-    /// Starts members on what earlier ones left, with these flags, too.
+    /// Starts members on the data in `directory`, with additional `flags`.
     pub(super) fn start_on(
         binary: &Path,
         members: usize,
@@ -94,7 +94,7 @@ impl Server {
             while !healthy(endpoint) {
                 let has_ended = |member: &mut Child| matches!(member.try_wait(), Ok(Some(_)));
                 let (at, what) = match self.members.iter_mut().position(has_ended) {
-                    Some(at) => (at, "has ended"),
+                    Some(at) => (at, "has exited"),
                     None if started.elapsed() > READY_MAX => (waited_for, "is not healthy"),
                     None => {
                         std::thread::sleep(Duration::from_millis(50));
@@ -108,20 +108,20 @@ impl Server {
         Ok(())
     }
 
-    /// Kills a member as a lost machine does.
+    /// Kills a member with SIGKILL.
     pub(super) fn kill(&mut self, member: usize) -> Result<()> {
         self.members[member].kill()?;
         self.members[member].wait()?;
         Ok(())
     }
 
-    /// Starts a member again that was killed.
+    /// Restarts a member that was killed.
     pub(super) fn restart(&mut self, member: usize) -> Result<()> {
         self.members[member] = self.commands[member].spawn()?;
         Ok(())
     }
 
-    /// A figure of every member's process, added up.
+    /// Sums a figure over the processes of all members.
     fn sum(&self, of: impl Fn(u32) -> Result<f64>) -> Result<f64> {
         self.members.iter().map(|member| of(member.id())).sum()
     }
@@ -133,20 +133,20 @@ impl Server {
             let fields: Vec<&str> =
                 text.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
             let ticks = |at: usize| -> Result<f64> {
-                Ok(fields.get(at).context("a short stat line")?.parse::<f64>()?)
+                Ok(fields.get(at).context("/proc/PID/stat has too few fields")?.parse::<f64>()?)
             };
             Ok((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
         })
     }
 
-    /// The most memory that was ever resident, in MiB.
+    /// The sum of the members' peak resident memory, in MiB.
     pub(super) fn peak_mib(&self) -> Result<f64> {
         self.memory_mib("VmHWM:")
     }
 
-    /// Bytes that were written to the disk of the directories, by whomever; none where it is
-    /// memory. What the kernel counts for a process is no measure: a large folio of the page cache
-    /// counts as a whole for each small write to it.
+    /// The bytes that any process has written to the data directory's disk; 0 for a RAM file
+    /// system. The per-process counter is unusable, because it counts a whole page cache folio for
+    /// each small write.
     pub(super) fn written_bytes(&self) -> Result<f64> {
         let device = std::fs::metadata(self.directory.path())?.dev();
         let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
@@ -154,22 +154,26 @@ impl Server {
         else {
             return Ok(0.0);
         };
-        let sectors = text.split_whitespace().nth(6).context("a short line of a disk")?;
+        let sectors =
+            text.split_whitespace().nth(6).context("the disk's stat file has too few fields")?;
         Ok(sectors.parse::<f64>()? * SECTOR_BYTES)
     }
 
-    /// A line of the processes' status, in MiB.
+    /// Sums the field `name` of the members' `/proc/PID/status`, in MiB.
     pub(super) fn memory_mib(&self, name: &str) -> Result<f64> {
         self.sum(|process| {
             let text = std::fs::read_to_string(format!("/proc/{process}/status"))?;
-            let line =
-                text.lines().find(|line| line.starts_with(name)).context("no such figure")?;
-            let kib: f64 = line.split_whitespace().nth(1).context("no figure")?.parse()?;
+            let line = text
+                .lines()
+                .find(|line| line.starts_with(name))
+                .context("the field is missing from /proc/PID/status")?;
+            let kib: f64 =
+                line.split_whitespace().nth(1).context("the status field has no value")?.parse()?;
             Ok(kib / 1024.0)
         })
     }
 
-    /// Sets the peak back to what is resident now (proc_pid_clear_refs(5)).
+    /// Resets the peak to the current resident memory (proc_pid_clear_refs(5)).
     pub(super) fn forget_peak(&self) -> Result<()> {
         for member in &self.members {
             std::fs::write(format!("/proc/{}/clear_refs", member.id()), "5")?;
@@ -177,7 +181,7 @@ impl Server {
         Ok(())
     }
 
-    /// Ends the members, and returns their directory.
+    /// Stops the members, and returns their data directory.
     pub(super) fn stop(mut self) -> Result<tempfile::TempDir> {
         for member in &self.members {
             Command::new("kill").arg(member.id().to_string()).status()?;
@@ -199,7 +203,7 @@ fn healthy(endpoint: &str) -> bool {
     fetch(endpoint, "/health").is_ok_and(|response| response.contains("\"health\":\"true\""))
 }
 
-/// A member's response to a GET, with its head.
+/// Sends a GET request to a member, and returns the response including its headers.
 pub(super) fn fetch(endpoint: &str, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(endpoint)?;
     stream.set_read_timeout(Some(Duration::from_secs(2)))?;
@@ -209,7 +213,7 @@ pub(super) fn fetch(endpoint: &str, path: &str) -> std::io::Result<String> {
     Ok(response)
 }
 
-/// So many different ports on which nobody listens.
+/// Returns `count` distinct unused ports.
 fn free_ports(count: usize) -> Result<Vec<u16>> {
     let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
     let ports: Vec<_> = PORTS.filter(is_free).take(count).collect();
@@ -223,9 +227,9 @@ mod tests {
 
     #[test]
     fn a_member_that_ends_is_reported_with_its_last_line() {
-        // It knows none of the flags.
+        // The test binary rejects the member's flags and exits.
         let error = Server::start(&std::env::current_exe().unwrap(), 1).err().unwrap();
         let cause = error.root_cause().to_string();
-        assert!(cause.starts_with("m0 has ended: ") && cause.contains("name"), "{cause}");
+        assert!(cause.starts_with("m0 has exited: ") && cause.contains("name"), "{cause}");
     }
 }

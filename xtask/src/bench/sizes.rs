@@ -1,24 +1,24 @@
-//! What a request costs in clusters of several sizes: tables as `prove::curves` draws them.
+//! Tabulates the CPU time per request by cluster size, in the form that `prove::curves` plots.
 
 use std::fmt::Write as _;
 
-/// By their names, in the order in which they came.
+/// Named values in insertion order.
 type Named<T> = Vec<(String, T)>;
 
-/// What each server takes under each load, at one size after another.
+/// The CPU time per request for each server, load and cluster size.
 #[derive(Default)]
 pub(super) struct Sizes {
     servers: Named<Named<Vec<f64>>>,
 }
 
 impl Sizes {
-    /// Notes what a request takes at the next size, in microseconds of CPU.
+    /// Records the CPU time per request, in microseconds, for the next cluster size.
     pub(super) fn add(&mut self, server: &str, load: &str, cost: f64) {
         let loads = entry(&mut self.servers, server);
         entry(loads, load).push(cost);
     }
 
-    /// As Markdown.
+    /// Formats one Markdown table per server.
     pub(super) fn tables(&self, members: &[usize]) -> String {
         let mut out = String::new();
         for (server, loads) in &self.servers {
@@ -40,7 +40,7 @@ impl Sizes {
     }
 }
 
-/// The value of a name, which is new if there is none.
+/// Returns the value for `name`, inserting a default if there is none.
 fn entry<'a, T: Default>(all: &'a mut Named<T>, name: &str) -> &'a mut T {
     let at = all.iter().position(|(of, _)| of == name).unwrap_or_else(|| {
         all.push((name.to_owned(), T::default()));

@@ -1,14 +1,13 @@
-//! The latency of writes while a member that lagged behind gets the complete database.
+//! Measures the write latency while a lagging member receives the complete database.
 //!
-//! A follower of three members is killed, and starts again when the log has forgotten what it
-//! needs, while writes come in at a steady rate through the other two: their latency then, beside
-//! their latency when one is down and nothing happens. That a snapshot was installed is seen from
-//! outside, by a database file that is another one than before.
+//! One follower of three members is killed, and restarted after the log entries that it needs have
+//! been discarded. Meanwhile the other two receive a steady write load. Their latency is compared
+//! with the latency while the follower is just down. The installation of the snapshot is detected
+//! by the new inode of the database file.
 //!
-//! Members that share a disk would measure how it is shared, so `prove` keeps their directories in
-//! memory.
+//! Members on one disk would compete for it, so `prove` keeps their directories in memory.
 //!
-//! *Absent.* Saturating load: it would measure how fast the machine is, not what a snapshot costs.
+//! *Absent.* Saturating load, which would measure the machine instead of the cost of a snapshot.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::MetadataExt;
@@ -20,34 +19,34 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::{Contestant, Server, Tools, benchmark, fetch, median_of, number_after};
 
-/// How often a member gets a snapshot.
+/// The number of snapshot transfers that are measured.
 const ROUNDS: usize = 3;
-/// What the database holds: 300,000 keys with values of 1 KiB.
+/// The load that fills the database: 300,000 keys with values of 1 KiB.
 const FILL: &str = "put --total=300000 --clients=128 --conns=16 --key-size=8 --val-size=1024 \
                     --sequential-keys --key-space-size=300000";
-/// More entries than a member retains for one that lags behind.
+/// A load with more entries than a leader retains for a lagging follower.
 const FORGET: &str = "put --total=12000 --clients=128 --conns=16 --key-size=8 --val-size=256 \
                       --sequential-keys --key-space-size=1000";
-/// Six seconds of writes.
+/// A steady load of six seconds of writes.
 const STEADY: &str = "put --total=9000 --rate=1500 --clients=64 --conns=16 --key-size=8 \
                       --val-size=256 --sequential-keys --key-space-size=1000";
-/// When, after the writes began, the member starts again.
+/// The delay between the start of the writes and the member's restart.
 const START_AFTER: Duration = Duration::from_millis(500);
-/// A leader that has sent a snapshot forgets nothing for so long (`releaseDelayAfterSnapshot` of
-/// etcd's server.go), so that the next snapshot needs more time between.
+/// After sending a snapshot, a leader does not compact its log for this long (etcd's
+/// `releaseDelayAfterSnapshot`), so the next round has to wait.
 const RELEASE: Duration = Duration::from_secs(31);
 /// How long the snapshot may take.
 const INSTALL_MAX: Duration = Duration::from_secs(60);
-/// Members retain 5,000 entries behind a snapshot, and take one this often.
+/// Makes members take snapshots often. They retain 5,000 entries before each snapshot.
 const FLAGS: [&str; 1] = ["--snapshot-count=1000"];
 
-/// One round: latencies in milliseconds, in quiet and while the snapshot was on its way.
+/// The results of one round: latencies in milliseconds, without and during a snapshot transfer.
 struct Round {
     quiet_p50: f64,
     quiet_p99: f64,
     sent_p50: f64,
     sent_p99: f64,
-    /// From the member's start to its new database, in seconds.
+    /// The seconds from the member's restart until its new database is in place.
     install: f64,
 }
 
@@ -89,8 +88,8 @@ fn round(tools: &Tools, server: &mut Server) -> Result<Round> {
     let others = others.join(",");
     server.kill(victim)?;
     benchmark(tools, &others, FORGET)?;
-    // What was written before must not be on its way to the disk while latencies are taken.
-    ensure!(Command::new("sync").status()?.success(), "the file system does not sync");
+    // Flush earlier writes, so that they do not disturb the latency measurement.
+    ensure!(Command::new("sync").status()?.success(), "`sync` failed");
     let (quiet_p50, quiet_p99) = latencies(&benchmark(tools, &others, STEADY)?)?;
 
     let old = std::fs::metadata(database(server, victim))?.ino();
@@ -102,7 +101,7 @@ fn round(tools: &Tools, server: &mut Server) -> Result<Round> {
     server.restart(victim)?;
     let started = Instant::now();
     while std::fs::metadata(database(server, victim)).map_or(old, |file| file.ino()) == old {
-        ensure!(started.elapsed() < INSTALL_MAX, "the member that lagged behind gets no snapshot");
+        ensure!(started.elapsed() < INSTALL_MAX, "the lagging member received no snapshot");
         sleep(Duration::from_millis(5));
     }
     let install = started.elapsed().as_secs_f64();
@@ -116,22 +115,22 @@ fn database(server: &Server, member: usize) -> std::path::PathBuf {
     server.directory.path().join(format!("data{member}/member/snap/db"))
 }
 
-/// A member that does not lead.
+/// Returns the index of a member that is not the leader.
 fn follower(endpoints: &[String]) -> Result<usize> {
     for (at, endpoint) in endpoints.iter().enumerate() {
         if fetch(endpoint, "/metrics")?.contains("\netcd_server_is_leader 0") {
             return Ok(at);
         }
     }
-    bail!("no member follows")
+    bail!("no member is a follower")
 }
 
-/// The median and the 99th percentile, in milliseconds.
+/// Parses the median and the 99th percentile from the load generator's output, in milliseconds.
 pub(super) fn latencies(output: &str) -> Result<(f64, f64)> {
     let of = |name: &str| {
         number_after(output, name)
             .map(|seconds| seconds * 1e3)
-            .with_context(|| format!("the load generator said: {output}"))
+            .with_context(|| format!("the load generator printed: {output}"))
     };
     Ok((of("50% in ")?, of("99% in ")?))
 }

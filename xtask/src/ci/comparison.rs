@@ -1,7 +1,7 @@
 //! Runs the comparisons with real etcd in `compat/`, and decides whether they have passed.
 //!
 //! *Invariants.* Every failure that Go reports is final: a failed check, a panic of a test or of a
-//! member, a hang. Only an expectation that a test has marked with `harness.Timing` gets another
+//! member, or a hang. Only an expectation that a test has marked with `harness.Timing` gets another
 //! chance. In the first run the harness logs such a miss instead of failing the test. The test must
 //! then pass alone, with the same seed and with the marked expectations enforced.
 //!
@@ -21,30 +21,37 @@ const TIMEOUT: &str = "-timeout=20m";
 /// How many tests run at once. Most of them wait most of the time.
 const PARALLEL: &str = "-parallel=6";
 
-/// More tests than this with a missed timing expectation are not a coincidence.
+/// If more tests than this miss a timing expectation, the run fails without reruns.
 const RERUN_TESTS_MAX: usize = 5;
 
-/// How often in a row such a test must pass alone.
+/// How many times in a row a test that missed a timing expectation must pass alone.
 const ALONE_TIMES: usize = 2;
 
-/// How many last lines are shown of each failed test's output.
+/// The number of lines shown from the end of each failed test's output.
 const OUTPUT_LINES_MAX: usize = 100;
 
-/// How many first lines of that output are repeated at the end of the report.
+/// The number of lines from the start of a failed test's output that end the report.
 const SUMMARY_LINES_MAX: usize = 8;
 
-/// Precedes the test's name in the line that `harness.Timing` logs.
+/// The text before the test's name in the line that `harness.Timing` logs.
 const TIMING_MARK: &str = ": timing failure in ";
 
-/// Begins the line that `TestMain` prints for a panic in a member's log.
+/// The prefix of the line that `TestMain` prints for a panic in a member's log.
 const PANIC_MARK: &str = "panic of a member: ";
+
+/// Marks the message in which `corpus` logs a command and its output. A corpus logs hundreds of
+/// them, which would push the failure message out of the report.
+const TRANSCRIPT_MARK: &str = ": transcript of line ";
+
+/// Go indents the continuation lines of a logged message by at least this much.
+const CONTINUATION: &str = "        ";
 
 /// Runs all comparisons.
 pub(super) fn run(root: &Path) -> Result<Counts> {
     let module = root.join("compat");
     Job::new("go", &["vet", "./..."]).run(&module)?;
     let seed = seed()?;
-    println!("COMPAT_SEED={seed} repeats what is drawn");
+    println!("COMPAT_SEED={seed} reproduces the random choices");
     let go_test = |words: &[&str]| {
         Job::new("go", &[&["test", "-v", "-vet=off", "-count=1", TIMEOUT], words].concat())
             .env("QUORATE_BIN", &root.join("target/release/quorate").to_string_lossy())
@@ -64,14 +71,14 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
                 .run(&module)?;
             ensure!(alone.passed > 0 && alone.skipped.is_empty(), "{name} did not run alone");
         }
-        println!("missed a timing expectation beside others, passed twice alone: {name}");
+        println!("missed a timing expectation in parallel, but passed twice alone: {name}");
     }
     // The tests that a missed expectation ended early have passed now.
     counts.passed += std::mem::take(&mut counts.skipped).len();
     Ok(counts)
 }
 
-/// The value of `COMPAT_SEED`, or else another number each time.
+/// Returns the value of `COMPAT_SEED`, or else a seed derived from the clock.
 fn seed() -> Result<String> {
     if let Ok(seed) = std::env::var("COMPAT_SEED") {
         return Ok(seed);
@@ -117,9 +124,9 @@ fn top_level(name: &str) -> &str {
     name.split('/').next().unwrap_or(name)
 }
 
-/// The output of the tests that failed or missed a timing expectation. If the run broke off, also
-/// the start of Go's explanation. The messages of failed tests are repeated at the end, because a
-/// reader of the last lines would otherwise see only the logs of their members.
+/// Formats the output of the tests that failed or missed a timing expectation, and the start of the
+/// panic if the run was aborted. The messages of failed tests are repeated at the end, because the
+/// last lines would otherwise show only the logs of their members.
 fn report(log: &str) -> String {
     let mut report = String::new();
     for name in with_result(log, "FAIL").union(&missed_timing(log)) {
@@ -137,9 +144,10 @@ fn report(log: &str) -> String {
     report
 }
 
-/// The lines that one test or subtest printed. Go interleaves those of parallel tests.
+/// Returns the lines that one test or subtest printed, without its command transcripts. Go
+/// interleaves the output of parallel tests.
 fn output_of<'a>(log: &'a str, name: &str) -> Vec<&'a str> {
-    let mut is_current = false;
+    let (mut is_current, mut in_transcript) = (false, false);
     let mut lines = Vec::new();
     for line in log.lines() {
         if let Some(rest) = line.strip_prefix("=== ") {
@@ -147,7 +155,12 @@ fn output_of<'a>(log: &'a str, name: &str) -> Vec<&'a str> {
         } else if line.starts_with("--- ") {
             is_current = false;
         } else if is_current {
-            lines.push(line);
+            if !line.starts_with(CONTINUATION) {
+                in_transcript = line.contains(TRANSCRIPT_MARK);
+            }
+            if !in_transcript {
+                lines.push(line);
+            }
         }
     }
     lines
@@ -230,7 +243,20 @@ mod tests {
     }
 
     #[test]
+    fn a_failure_in_the_middle_of_a_long_corpus_is_shown() {
+        let passing = "    s_test.go:9: transcript of line 1: get a (2ms)\n        a\n        \n";
+        let passing = passing.repeat(OUTPUT_LINES_MAX);
+        let failure = "    s_test.go:7: ctl.txt:80: del a\n        etcd: 1\n        ours: 0\n";
+        let log = format!("=== RUN   TestA\n{passing}{failure}{passing}--- FAIL: TestA (1s)\n");
+        let expected =
+            format!("-- output of TestA\n{failure}-- TestA failed; its output begins:\n{failure}");
+        assert_eq!(report(&log), expected);
+    }
+
+    #[test]
     fn the_harness_prints_these_marks() {
+        let corpus = include_str!("../../../compat/script_test.go");
+        assert!(corpus.contains(TRANSCRIPT_MARK.trim_start_matches([':', ' '])));
         let timing = include_str!("../../../compat/harness/timing.go");
         assert!(timing.contains(&format!("\"{}\"", TIMING_MARK.trim_start_matches([':', ' ']))));
         assert!(include_str!("../../../compat/main_test.go").contains(PANIC_MARK));

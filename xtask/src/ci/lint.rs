@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: the steps of the gate that only read the source.
+//! `cargo xtask lint`: the CI steps that only read the source.
 
 use std::path::Path;
 
@@ -32,7 +32,7 @@ fn clippy(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(counts))
 }
 
-/// The wire messages and services are those of the proto files.
+/// Checks that the generated messages and services match the proto files.
 fn codegen(root: &Path) -> Result<Outcome> {
     let words = ["test", "-p", "xtask", "--features", "codegen", "codegen::"];
     Ok(Outcome::Done(Job::cargo(&words).run(root)?))
@@ -52,7 +52,7 @@ fn deny(root: &Path) -> Result<Outcome> {
     if !Job::cargo(&["deny", "--version"]).is_possible(root) {
         return Ok(Outcome::Skipped("cargo-deny is not installed"));
     }
-    // Without the flag only the dependencies of the root package are checked.
+    // Without `--workspace`, only the dependencies of the root package are checked.
     let words = ["deny", "--workspace", "check", "bans", "licenses", "sources"];
     Ok(Outcome::Done(Job::cargo(&words).run(root)?))
 }

@@ -1,9 +1,8 @@
-//! How costs grow, as a picture: a panel for each row that tables have in common, and in it a curve
-//! for each table. Both scales are logarithmic and the same in all panels: what costs as much at
-//! every size is level.
+//! Plots how costs grow with size: one panel per table row, with one curve per table. Both axes are
+//! logarithmic and equal in all panels, so a constant cost is a horizontal line.
 //!
-//! *Invariants.* Only tables of sizes count: `| SERVER, WHAT | 10000 keys | 100000 keys |`. Text
-//! stays text, so that it can be read, searched and compared.
+//! *Invariants.* Only tables with a header like `| SERVER, WHAT | 10000 keys | 100000 keys |` are
+//! plotted. Labels remain SVG text, so that they can be read, searched and compared.
 
 use std::fmt::Write as _;
 
@@ -12,16 +11,16 @@ use crate::bench::escaped;
 const PANELS_IN_A_ROW: usize = 4;
 const PANEL_WIDTH: f64 = 220.0;
 const PANEL_HEIGHT: f64 = 150.0;
-/// Around the curves, for the text.
+/// The space around the curves for labels.
 const MARGIN: f64 = 22.0;
-/// Right of the curves, for the last figures.
+/// The space to the right of the curves for their last values.
 const FIGURE_WIDTH: f64 = 36.0;
 
-/// One for each table.
+/// The colour of each table's curves.
 const COLOURS: [&str; 3] = ["#d1603d", "#2a9d6f", "#3d7fd1"];
 const TEXT: &str = "#808080";
 
-/// What a server takes for each kind of request, at each size.
+/// One server's cost for each kind of request at each size.
 #[derive(Debug, PartialEq)]
 struct Table {
     server: String,
@@ -29,7 +28,7 @@ struct Table {
     rows: Vec<(String, Vec<f64>)>,
 }
 
-/// The number that a text begins with.
+/// Parses the number at the start of `text`.
 fn number(text: &str) -> Option<f64> {
     let end = text.find(|letter: char| !letter.is_ascii_digit() && letter != '.');
     text[..end.unwrap_or(text.len())].parse().ok()
@@ -37,7 +36,7 @@ fn number(text: &str) -> Option<f64> {
 
 fn tables(lines: &[String]) -> Vec<Table> {
     let mut tables: Vec<Table> = Vec::new();
-    // What a row belongs to: `None` outside of tables, `Some(false)` in one that does not count.
+    // Whether the current table is plotted; `None` outside of tables.
     let mut is_counted: Option<bool> = None;
     for line in lines {
         let Some(cells) = line.strip_prefix('|') else {
@@ -63,7 +62,7 @@ fn tables(lines: &[String]) -> Vec<Table> {
     tables
 }
 
-/// As short as a label is to be: 87000 is 87k.
+/// Abbreviates a number for a label: 87000 becomes 87k.
 fn short(number: f64) -> String {
     match number {
         1e6.. => format!("{}M", (number / 1e5).round() / 10.0),
@@ -73,19 +72,19 @@ fn short(number: f64) -> String {
     }
 }
 
-/// Where a number lies between two, from 0 to 1.
+/// Returns the position of `number` in a range, from 0 to 1 on a logarithmic scale.
 fn part(number: f64, (least, greatest): (f64, f64)) -> f64 {
     (number.max(least) / least).ln() / (greatest / least).ln().max(f64::EPSILON)
 }
 
 fn range(numbers: impl Iterator<Item = f64>) -> (f64, f64) {
     numbers.fold((f64::INFINITY, 1.0), |(least, greatest), number| {
-        // There is no logarithm of zero.
+        // Clamp to 1, because zero has no logarithm.
         (least.min(number.max(1.0)), greatest.max(number))
     })
 }
 
-/// The picture, as SVG, if there is a table of sizes.
+/// Draws the plot as SVG. Returns `None` if the evidence has no table of sizes.
 pub(super) fn draw(evidence: &[String]) -> Option<String> {
     let tables = tables(evidence);
     let titles: Vec<&str> = tables.first()?.rows.iter().map(|(title, _)| title.as_str()).collect();

@@ -1,21 +1,21 @@
-//! The checks at full size: what each shows, and its commands.
+//! The list of full-size checks, each with its claim and its commands.
 
 /// A check at full size.
 pub(super) struct Proof {
     pub(super) name: &'static str,
-    /// One sentence: what is shown if it passes.
+    /// The claim that holds if the check passes.
     pub(super) claim: &'static str,
-    /// The commands, in order; `SEED` in a setting becomes the seed, `200/4` a size: the full one,
-    /// and the one of a trial.
+    /// The commands, in order. In a setting, `SEED` is replaced by the seed, and `200/4` means 200
+    /// in a full run and 4 in a trial.
     pub(super) commands: &'static [Line],
 }
 
-/// A command with its folder and the settings of its environment.
+/// A command with its working directory and environment variables.
 pub(super) struct Line {
     pub(super) folder: &'static str,
     pub(super) environment: &'static [(&'static str, &'static str)],
     pub(super) words: &'static [&'static str],
-    /// It is to fail.
+    /// Whether the command is expected to fail.
     pub(super) fails: bool,
 }
 
@@ -37,10 +37,10 @@ const fn failing(
 
 const BUILD: Line = line(".", &[], &["cargo", "build", "--release"]);
 
-/// Figures are those of what is published.
+/// Builds the published binary, on which performance is measured.
 const DIST: Line = line(".", &[], &["cargo", "xtask", "dist"]);
 
-/// The settings of `TestWatchCrowd`; without the first one its directories are on the disk.
+/// The environment of `TestWatchCrowd`. Without the first variable, its data is on disk.
 const CROWD: &[(&str, &str)] = &[
     ("TMPDIR", "/dev/shm"),
     ("QUORATE_BIN", "../target/dist/quorate"),
@@ -48,7 +48,7 @@ const CROWD: &[(&str, &str)] = &[
     ("COMPAT_STUCK", "1000/50"),
 ];
 
-/// A complete member on the simulated disk, without other processes.
+/// The crash tests, which run a complete member in one process on the simulated disk.
 const CRASH_TESTS: &[&str] =
     &["cargo", "test", "--release", "-p", "worker", "--test", "it", "--", "--nocapture", "crash::"];
 const CRASH_TEST: &[&str] = &[
@@ -64,14 +64,14 @@ const CRASH_TEST: &[&str] = &[
     "nothing_acknowledged_is_lost",
 ];
 
-/// The simulator with these words.
+/// Runs the simulator with these arguments.
 macro_rules! sim {
     ($($words:literal),+) => {
         line(".", &[], &["cargo", "run", "--release", "-p", "sim", $($words),+])
     };
 }
 
-/// Tests of `compat/` by name, with two hours to run, and in full size: with all combinations.
+/// Runs the named tests of `compat/` with all combinations and a timeout of two hours.
 macro_rules! compat {
     ($names:literal, $environment:expr) => {
         line(
@@ -85,14 +85,14 @@ macro_rules! compat {
 pub(super) const PROOFS: &[Proof] = &[
     Proof {
         name: "compat",
-        claim: "Every comparison with real etcd, with all mixes of products, releases, tools and ways \
-                to stop, of which the gate draws some each time.",
+        claim: "Every comparison with etcd passes for all combinations of products, releases, \
+                tools and ways to stop. CI runs only a random subset.",
         commands: &[BUILD, compat!(".", &[("COMPAT_SEED", "SEED")])],
     },
     Proof {
         name: "stress",
-        claim: "In forty drawn schedules of faults, the clients of Quorate fare no worse than those \
-                of etcd, are served again within ten seconds, and see linearizable histories.",
+        claim: "In forty random fault schedules, clients of Quorate do no worse than clients of \
+                etcd, are served again within ten seconds, and see linearizable histories.",
         commands: &[
             BUILD,
             line(
@@ -118,7 +118,7 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "soak",
-        claim: "Three members run under mixed load and faults: no check fails, and memory, \
+        claim: "Three members run under mixed load and faults. No check fails, and memory, file \
                 descriptors, threads and file sizes level off.",
         commands: &[
             BUILD,
@@ -140,8 +140,8 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "crashes",
-        claim: "Fifty times killed under load, nothing acknowledged is missing, revisions do not \
-                go back, and real etcd reads the same from the directory.",
+        claim: "A member is killed fifty times under load. No acknowledged write is lost, \
+                revisions never decrease, and etcd reads the same data from the directory.",
         commands: &[
             BUILD,
             compat!("^TestCrash$", &[("COMPAT_CRASHES", "50/2"), ("COMPAT_SEED", "SEED")]),
@@ -149,10 +149,10 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "power-loss",
-        claim: "Two hundred directories as a power loss leaves them, taken between any two \
-                operations of the disk, open in ours and in real etcd with everything that was \
-                acknowledged; so do, in ours, those of five hundred histories, and of one cut off \
-                before each of its operations. Without syncs the same test fails.",
+        claim: "Power is cut between random disk operations. Quorate and etcd both open 200 such \
+                directories with every acknowledged write. Quorate also recovers in 500 random \
+                histories, and in one history that is cut before each of its operations. With \
+                syncs turned off, the same test fails.",
         commands: &[
             BUILD,
             compat!("^TestPowerLoss$", &[("COMPAT_IMAGE_COUNT", "200/4"), ("COMPAT_SEED", "SEED")]),
@@ -170,9 +170,9 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "random-history",
-        claim: "After twenty thousand random requests, with compactions in between, every answer, \
-                the HashKV and the watch streams equal real etcd's, and each goes on with the \
-                other's directory.",
+        claim: "After 20,000 random requests, including compactions, every response, the HashKV \
+                and the watch streams equal etcd's. Each product then continues on the other's \
+                data directory.",
         commands: &[
             BUILD,
             compat!("^TestRandomHistory$", &[("COMPAT_OPS", "20000/500"), ("COMPAT_SEED", "SEED")]),
@@ -180,8 +180,9 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "performance",
-        claim: "Load on one member beside real etcd in one run, three rounds in turn: medians, \
-                then the ratios of each round. At last what a million keys take in memory.",
+        claim: "Benchmarks one member of Quorate and one of etcd in three alternating rounds. The \
+                tables show the medians, the ratios within a round, and the memory use with a \
+                million keys.",
         commands: &[
             DIST,
             line(".", &[], &["cargo", "xtask", "bench", "--rounds", "3/1"]),
@@ -190,8 +191,8 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "performance-cluster",
-        claim: "Load on three members beside three of real etcd, as above; CPU and memory are \
-                those of all together.",
+        claim: "Benchmarks three members of Quorate and three of etcd in three alternating \
+                rounds. CPU and memory are summed over the members.",
         commands: &[
             DIST,
             line(".", &[], &["cargo", "xtask", "bench", "--members", "3", "--rounds", "3/1"]),
@@ -199,8 +200,8 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "performance-sizes",
-        claim: "Puts and linearizable gets on clusters of one, three, five and seven members beside \
-                as many of real etcd; CPU and memory are those of all together.",
+        claim: "Benchmarks puts and linearizable gets on Quorate and etcd clusters of one, three, \
+                five and seven members. CPU and memory are summed over the members.",
         commands: &[
             DIST,
             line(
@@ -222,8 +223,8 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "scale",
-        claim: "What each kind of request costs as the store grows, beside real etcd; how long a \
-                hundred thousand leases take that end in one second.",
+        claim: "Measures the cost of each kind of request as the store grows, compared with etcd, \
+                and the time to remove 100,000 leases that expire within one second.",
         commands: &[
             DIST,
             compat!(
@@ -239,10 +240,10 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "watchers",
-        claim: "Watchers catch up at least as fast as on etcd, and puts meanwhile are no slower than \
-                on etcd: each ratio in the figures should be at most 1. Also the cost of watchers \
-                that do not read. The second run has the data directories in memory, so that the \
-                disk's own pauses are not among the slowest writes.",
+        claim: "Watchers catch up at least as fast as on etcd, and concurrent puts are no slower, \
+                so each ratio should be at most 1. Also measures the cost of watchers that do not \
+                read. The second run keeps the data directories in memory, to exclude pauses of \
+                the disk.",
         commands: &[
             DIST,
             compat!("^TestWatchCrowd$", CROWD.split_at(1).1),
@@ -251,8 +252,8 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "large",
-        claim: "A database of 10 GB under a limit of memory of 1 GiB: its start, a complete read in \
-                pages, and a new member that gets all of it.",
+        claim: "With a 10 GB database and a memory limit of 1 GiB, a member starts, serves a \
+                complete paginated read, and sends the database to a new member.",
         commands: &[
             DIST,
             compat!(
@@ -263,15 +264,16 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "kubernetes",
-        claim: "How many renewals of node leases a member carries, alone and in the mix of requests \
-                that API servers send, beside real etcd, and what a million nodes would need.",
+        claim: "Measures how many node lease renewals one member handles, alone and within the \
+                request mix of API servers. Compares with etcd, and extrapolates to a million \
+                nodes.",
         commands: &[DIST, line(".", &[], &["cargo", "xtask", "bench", "kubernetes"])],
     },
     Proof {
         name: "churn",
-        claim: "Half an hour of writes and deletes on a member that is compacted all the time: its \
-                file stays below twice what is in use; how long writes take beside those of one that \
-                is not compacted.",
+        claim: "During half an hour of writes, deletes and continuous compaction, the database \
+                file stays below twice the size in use. Also compares the write latency with and \
+                without compaction.",
         commands: &[
             DIST,
             compat!(
@@ -282,9 +284,9 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "performance-snapshot",
-        claim: "The latency of writes while a member that lagged behind gets the database, beside \
-                that in quiet; of three members, and of three of real etcd. All directories are in \
-                memory: on one disk for all, that disk would be measured.",
+        claim: "Measures the write latency of three members of Quorate and of etcd, with and \
+                without a snapshot transfer to a lagging member. The data directories are in \
+                memory, because a shared disk would dominate the result.",
         commands: &[
             DIST,
             line(".", &[("TMPDIR", "/dev/shm")], &["cargo", "xtask", "bench", "snapshot"]),
@@ -292,10 +294,10 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "backup",
-        claim: "In quiet a client downloads a database of 1 GiB at 200 MB/s or more, the member \
-                takes less than 64 MiB of memory for it, and neither the download nor the writes \
-                beside it are slower than on real etcd. Directories and files are in \
-                memory: on one disk for all, that disk would be measured.",
+        claim: "A client downloads a 1 GiB database from an idle member at 200 MB/s or more, and \
+                the member needs less than 64 MiB of additional memory. Neither the download nor \
+                concurrent writes are slower than on etcd. All files are in memory, because a \
+                shared disk would dominate the result.",
         commands: &[
             DIST,
             line(".", &[("TMPDIR", "/dev/shm")], &["cargo", "xtask", "bench", "backup"]),
@@ -303,17 +305,19 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "hostile",
-        claim: "While somebody lets a log block, fills its disk, scrapes without reading, half \
-                opens TLS connections, sends bodies a byte at a time or requests without a \
-                message, writes go on with at most twice the p99 of quiet, and memory is bounded; \
-                real etcd is measured beside.",
+        claim: "Writes continue with at most twice their normal p99 latency, and memory stays \
+                bounded, while the log output blocks, the log's disk is full, or clients \
+                misbehave: they scrape without reading, leave TLS handshakes unfinished, send \
+                bodies byte by byte, or send requests without a message. etcd is measured for \
+                comparison.",
         commands: &[BUILD, compat!("^TestHostileClients$", &[("COMPAT_HOSTILE", "3/0")])],
     },
     Proof {
         name: "auth",
-        claim: "What users cost, beside etcd in one run: logins; reads and writes without users, with \
-                them, with a thousand roles and ten thousand ranges. And what a user who asks for all \
-                that it can, under a limit, costs another one.",
+        claim: "Compares the cost of authentication with etcd: logins, and reads and writes \
+                without users, with users, and with 1,000 roles and 10,000 key ranges. Also \
+                measures how much a rate-limited user who floods the member slows down another \
+                user.",
         commands: &[
             BUILD,
             compat!("^(TestAuthFigures|TestNoisyUser)$", &[("COMPAT_AUTH_CALLS", "5000/50")]),
@@ -321,8 +325,8 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "proxy",
-        claim: "What a call costs the gRPC proxy, beside etcd's in one run; five thousand equal watches \
-                before it are one behind it.",
+        claim: "Compares the cost of a call through the gRPC proxy with etcd's proxy. The proxy \
+                merges 5,000 identical watches into one watch on the cluster.",
         commands: &[
             BUILD,
             compat!(
@@ -333,9 +337,10 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "tools",
-        claim: "etcdctl prints the same against ours and real etcd, and so does `quorate ctl`; \
-                etcdutl and `quorate utl` print and leave the same, and refuse the same; a cluster is \
-                made of what is left of one; what cannot be used is not touched.",
+        claim: "etcdctl prints the same output for Quorate and for etcd, and `quorate ctl` \
+                matches it. etcdutl and `quorate utl` print the same output, write the same files \
+                and reject the same input. A cluster can be rebuilt from its surviving \
+                directories, and unusable directories are left unchanged.",
         commands: &[
             BUILD,
             line(
@@ -355,11 +360,11 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "doors",
-        claim: "Every flag, variable and key of the configuration file, every certificate, every \
-                route of the JSON gateway, every HTTP path, every metric and every kind of log \
-                output beside real etcd; locks and elections; members that find each other by \
-                DNS and by a discovery service; kubeadm's flags; every alert in its fault and in \
-                quiet; directories of etcd 3.5 and 3.6.",
+        claim: "Compares the external interfaces with etcd: every flag, variable and \
+                configuration key, certificates, JSON gateway routes, HTTP paths, metrics and log \
+                outputs. Also checks locks and elections, discovery by DNS and by a discovery \
+                service, kubeadm's flags, each alert with and without its fault, and data \
+                directories of etcd 3.5 and 3.6.",
         commands: &[
             BUILD,
             compat!(
@@ -376,10 +381,10 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "cluster",
-        claim: "The leader of three members is killed under load, a hundred times: another one \
-                leads after it, nothing acknowledged is lost, the application's watch is \
-                unbroken, and HashKV and history are equal on all members. Beside it the same \
-                of real etcd.",
+        claim: "The leader of three members is killed a hundred times under load. Each time a new \
+                leader is elected, no acknowledged write is lost, the application's watch misses \
+                nothing, and HashKV and history are equal on all members. etcd is measured for \
+                comparison.",
         commands: &[
             BUILD,
             compat!(
@@ -394,11 +399,11 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "mixed",
-        claim: "Members of Quorate and of etcd 3.5 to 3.7 are one cluster: bootstrapped together \
-                or joined later, under a random workload with leases, transactions and \
-                compactions, leadership handed around with etcdctl, HashKV and history are equal \
-                on all. Who lags behind gets a snapshot, in every direction, and one product \
-                finishes what was killed in the other.",
+        claim: "Members of Quorate and of etcd 3.5 to 3.7 form one cluster, whether they start \
+                together or join later. After a random workload with leases, transactions, \
+                compactions and leadership transfers, HashKV and history are equal on all \
+                members. Lagging members receive snapshots in every direction, and each product \
+                completes an installation that was interrupted in the other.",
         commands: &[
             BUILD,
             compat!(
@@ -409,7 +414,7 @@ pub(super) const PROOFS: &[Proof] = &[
                     ("COMPAT_SEED", "SEED"),
                 ]
             ),
-            // Where 3.6 takes part it must be there first: it joins no cluster of version 3.7.
+            // etcd 3.6 must be a founding member, because it cannot join a cluster of version 3.7.
             compat!(
                 "^TestClusterJoined$",
                 &[
@@ -434,10 +439,9 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "migration",
-        claim: "Three members of real etcd become three of Quorate and go back, one after the \
-                other, in place and by new members, under an application that notices nothing \
-                but delays: no request fails in the end, no revision goes back, its watch misses \
-                nothing.",
+        claim: "Three etcd members are migrated to Quorate and back one at a time, both in place \
+                and by adding new members. The application notices only delays: every request \
+                eventually succeeds, revisions never decrease, and its watch misses nothing.",
         commands: &[
             BUILD,
             compat!(
@@ -453,10 +457,10 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "upgrade",
-        claim: "Three members of the last release of Quorate are upgraded one after the other, in \
-                place and by new members, and downgraded again, under an application that \
-                notices nothing but delays. Both builds lead a common cluster and send each other \
-                snapshots, with equal HashKV.",
+        claim: "Three members of the last Quorate release are upgraded and downgraded one at a \
+                time, both in place and by adding new members. The application notices only \
+                delays. Both builds can lead a mixed cluster and send each other snapshots, with \
+                equal HashKV.",
         commands: &[
             BUILD,
             // The tests build that release from git, unless COMPAT_RELEASED names its binary.
@@ -472,9 +476,9 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "membership",
-        claim: "Thirty random changes of the membership in a row under load, pure and mixed: \
-                members come, learn, vote, move, are killed and go, the leader among them. What \
-                must be refused is refused in etcd's words.",
+        claim: "Thirty consecutive random membership changes succeed under load, in pure and \
+                mixed clusters. Members, including the leader, are added, promoted, moved, killed \
+                and removed. Invalid changes are rejected with etcd's error texts.",
         commands: &[
             BUILD,
             compat!(
@@ -494,10 +498,10 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "faults",
-        claim: "The network between the members fails in every way - cut, silent, one way only, \
-                slow, lossy - and members are killed at random: what clients were answered is \
-                linearizable, and a connected majority serves. Bad frames, broken snapshots, \
-                impostors and a peer that stops reading cost neither memory nor data.",
+        claim: "The network between members is cut, silent, one-way, slow or lossy, and members \
+                are killed at random. All responses are linearizable, and a connected majority \
+                keeps serving. Invalid frames, broken snapshots, impostors and a peer that stops \
+                reading cause neither memory growth nor data loss.",
         commands: &[
             BUILD,
             compat!(
@@ -528,12 +532,12 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "rounds",
-        claim: "Directories of etcd 3.5, 3.6 and 3.7 with a million keys, values up to 1.4 MiB, \
-                users, leases and alarms go from product to product, stopped and killed, down to \
-                3.5 and up again, and hold the same at each hop; killed under load nothing \
-                acknowledged is lost. Snapshots of all of them are restored by the tools of all \
-                of them. What cannot be started on is refused and untouched; beside it, what etcd \
-                does.",
+        claim: "Data directories of etcd 3.5, 3.6 and 3.7 with a million keys, values up to 1.4 \
+                MiB, users, leases and alarms are passed between the products, including down to \
+                3.5 and back up. Their contents stay equal after each stop or kill, and no \
+                acknowledged write is lost. Each product's tools restore the snapshots of all \
+                others. An unusable directory is rejected and left unchanged; etcd's behaviour is \
+                shown for comparison.",
         commands: &[
             BUILD,
             compat!(
@@ -559,10 +563,10 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "simulation",
-        claim: "Twenty thousand clusters of one to seven members, each drawn from a seed with its \
-                own network, disks, clocks, faults and clients, keep every promise while anything \
-                may break, and go on when a majority is mended. So do the told runs, one for each \
-                regression that etcd's users paid for.",
+        claim: "20,000 simulated clusters of one to seven members, each with a random network, \
+                disks, clocks, faults and clients, violate no safety property, and make progress \
+                once a majority has recovered. The same holds for the scripted scenarios, which \
+                reproduce known bugs of etcd and Quorate.",
         commands: &[
             sim!("--", "scenario", "all"),
             sim!("--", "--seeds", "1..20001/1..301", "-j", "2"),
@@ -570,22 +574,23 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "mutants",
-        claim: "Deliberate bugs, each built into the product behind a switch that only the \
-                simulator has, are all found by the same checkers within a bounded number of \
-                runs.",
+        claim: "The simulator's checkers find every deliberate bug within a bounded number of \
+                runs. Each bug is built into the product behind a switch that exists only in the \
+                simulator.",
         commands: &[sim!("--features", "mutants", "--", "mutants", "-j", "2")],
     },
     Proof {
         name: "fuzz-sockets",
-        claim: "libFuzzer, guided by coverage, finds no bytes for gRPC, the JSON gateway, the v2 API \
-                or the peer port that make a member panic, fail or stop answering.",
+        claim: "Coverage-guided fuzzing with libFuzzer finds no input for gRPC, the JSON gateway, \
+                the v2 API or the peer port that makes a member panic, fail or stop responding.",
         commands: &[line(".", &[("FUZZ_SEED", "SEED")], &["cargo", "xtask", "fuzz", "900/10"])],
     },
     Proof {
         name: "fuzz",
-        claim: "Files, messages of other members, requests and answers that are almost right are \
-                refused or mean something, for every decoder: no panic, no hang, no memory that \
-                a number in them asks for, and the same outcome in whatever pieces they come.",
+        claim: "Every decoder either rejects or correctly parses almost valid files, peer \
+                messages, requests and responses. No decoder panics, hangs or allocates memory \
+                just because a length field asks for it, and the result does not depend on how \
+                the input is split.",
         commands: &[
             line(
                 ".",
@@ -600,20 +605,20 @@ pub(super) const PROOFS: &[Proof] = &[
                     "--test-threads=2",
                 ],
             ),
-            // All other tests that draw cases, with all of them.
+            // Run all other randomized tests with their full number of cases.
             line(".", &[("FUZZ_ALL", "1")], &["cargo", "test", "--workspace"]),
         ],
     },
     Proof {
         name: "v2-users",
-        claim: "Programs that were written for the v2 API run on it: python-etcd, and Patroni, which \
-                keeps two PostgreSQL servers and loses the one that leads.",
+        claim: "Programs written for the v2 API work with Quorate: python-etcd, and Patroni, \
+                which manages two PostgreSQL servers and fails over when the primary is lost.",
         commands: &[BUILD, line("compat", &[], &["go", "run", "./cmd/v2users"])],
     },
     Proof {
         name: "dist",
-        claim: "The published binary carries no debugging information, and yet profiles of its \
-                time and memory name its functions.",
+        claim: "The published binary contains no debugging information, but its CPU and memory \
+                profiles still show function names.",
         commands: &[
             DIST,
             compat!(

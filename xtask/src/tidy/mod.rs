@@ -1,7 +1,7 @@
-//! `cargo xtask tidy`: house rules that a program can check.
+//! `cargo xtask tidy`: checks the project's own style rules.
 //!
-//! *Invariants.* Every finding names a file and a line, and what to do instead. Only files that git
-//! tracks (or would track) are looked at, so that the result depends on nothing else.
+//! *Invariants.* Every finding names a file, a line and a remedy. Only files that git tracks or
+//! would track are checked, so that the result depends on nothing else.
 //!
 //! *Absent.* What rustfmt, clippy, rustdoc and cargo-deny check: formatting, the length of
 //! functions, missing documentation, licenses.
@@ -24,9 +24,9 @@ use anyhow::{Context, Result, ensure};
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
     file: String,
-    /// Counted from 1.
+    /// The line number, starting at 1.
     line: usize,
-    /// What is wrong, and what to do instead.
+    /// The problem and its remedy.
     advice: String,
 }
 
@@ -38,7 +38,7 @@ impl fmt::Display for Finding {
 
 /// A tracked file.
 pub(crate) struct File {
-    /// Relative to the root, with `/`.
+    /// The path relative to the workspace root, with `/` as separator.
     pub(crate) path: String,
     pub(crate) text: String,
 }
@@ -85,7 +85,7 @@ fn check(files: &[File], paths: &[String]) -> Vec<Finding> {
     findings
 }
 
-/// All text files that git tracks or would add, and the paths of all of them.
+/// Returns the text files that git tracks or would add, and the paths of all such files.
 fn tracked(root: &Path) -> Result<(Vec<File>, Vec<String>)> {
     let output = Command::new("git")
         .args(["ls-files", "--cached", "--others", "--exclude-standard", "-z"])
@@ -104,7 +104,7 @@ fn tracked(root: &Path) -> Result<(Vec<File>, Vec<String>)> {
     let mut files = Vec::new();
     for path in &paths {
         let bytes = std::fs::read(root.join(PathBuf::from(path))).with_context(|| path.clone())?;
-        // What is not UTF-8 is a fixture of bytes.
+        // Files that are not UTF-8 are binary fixtures, and are not checked.
         if let Ok(text) = String::from_utf8(bytes) {
             files.push(File { path: path.clone(), text });
         }
@@ -126,7 +126,7 @@ mod tests {
         found.iter().map(Finding::to_string).collect()
     }
 
-    /// The findings begin with these, in order.
+    /// Asserts that the findings contain the `expected` texts, in order.
     pub(super) fn expect(path: &str, text: &str, expected: &[&str]) {
         let found = findings(path, text);
         assert_eq!(found.len(), expected.len(), "{found:#?}");
@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn machine_paths() {
         let text = format!("one\ncp {}me/x y\n", concat!("/ho", "me/"));
-        expect("a.sh", &text, &["a.sh:2: a path of one machine"]);
+        expect("a.sh", &text, &["a.sh:2: machine-specific path"]);
         let lock = "source = \"registry+https://github.com/rust-lang/crates.io-index\"\n\
                     source = \"registry+https://mirror.example/index\"\n";
         expect("Cargo.lock", lock, &["Cargo.lock:2: another registry"]);

@@ -1,15 +1,15 @@
-//! The release of etcd that is followed stands in one place, and the comparison is with the same
-//! one.
+//! Checks that the targeted etcd release is named in only one file, and that the comparison tests
+//! use the same release.
 
 use super::{File, Finding};
 
-/// Where it stands.
+/// The file that names the targeted etcd release.
 const HOME: &str = "crates/base/src/etcd.rs";
 
-/// What builds the release to compare with.
+/// The Go module file that selects the etcd release for the comparison tests.
 const ORACLE: &str = "compat/go.mod";
 
-/// Files about earlier releases, or with the version something was measured with.
+/// The files that may name a release, because they record history or measurements.
 const HISTORY: [&str; 5] =
     ["CHANGELOG.md", "compat/go.", "docs/evidence/", "docs/performance.md", "Cargo.lock"];
 
@@ -17,7 +17,7 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
     let Some(home) = files.iter().find(|file| file.path == HOME) else { return Vec::new() };
     let Some(release) = read(&home.text) else {
         return vec![
-            home.finding(1, "no `release!(MAJOR, MINOR, PATCH)`: say which one is followed"),
+            home.finding(1, "no `release!(MAJOR, MINOR, PATCH)`: name the targeted etcd release"),
         ];
     };
     let mut findings = Vec::new();
@@ -26,7 +26,7 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
             let wanted = format!("go.etcd.io/etcd/server/v3 v{release}");
             if !file.text.lines().any(|line| line.trim() == wanted) {
                 findings
-                    .push(file.finding(1, format!("the release that is followed is {release}")));
+                    .push(file.finding(1, format!("require the targeted etcd release, {release}")));
             }
         }
         if file.path == HOME || HISTORY.iter().any(|start| file.path.starts_with(start)) {
@@ -34,8 +34,7 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
         }
         for (index, line) in file.text.lines().enumerate() {
             if line.contains(&release) {
-                let advice =
-                    "a release of etcd by its number: take it from `base::etcd`, or name its line";
+                let advice = "hard-coded etcd release: use `base::etcd`, or write only MAJOR.MINOR";
                 findings.push(file.finding(index + 1, advice));
             }
         }
@@ -43,7 +42,7 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-/// The three numbers, with dots between them.
+/// Extracts the release as `MAJOR.MINOR.PATCH`.
 fn read(text: &str) -> Option<String> {
     let numbers =
         text.lines().find_map(|line| line.strip_prefix("release!(")?.strip_suffix(");"))?;

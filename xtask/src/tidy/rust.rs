@@ -1,14 +1,14 @@
-//! Rules for Rust files: shape, unfinished code.
+//! Checks Rust files for length, width, a module header and unfinished code.
 
 use super::source::{Line, lines};
 use super::{File, Finding, determinism, words};
 
-/// A file is at most this long.
+/// The maximum number of lines in a file.
 const LINES_MAX: usize = 1200;
-/// A line is at most this wide.
+/// The maximum width of a line.
 const COLUMNS_MAX: usize = 100;
 
-/// What must not stay in finished code, and what to do instead.
+/// The constructs that finished code must not contain, each with its remedy.
 const UNFINISHED: [(&str, &str); 4] = [
     ("todo!", "finish it, or return an error that says what is missing"),
     ("unimplemented!", "finish it, or return an error that says what is missing"),
@@ -50,7 +50,7 @@ fn shape(file: &File, lines: &[Line]) -> Vec<Finding> {
         findings.push(file.finding(LINES_MAX + 1, advice));
     }
     if !file.text.starts_with("//!") {
-        let advice = "no header: begin the file with `//!` and what it is for in one sentence";
+        let advice = "no header: begin the file with `//!` and one sentence on its purpose";
         findings.push(file.finding(1, advice));
     }
     for (index, Line { columns, .. }) in lines.iter().enumerate() {
@@ -62,7 +62,7 @@ fn shape(file: &File, lines: &[Line]) -> Vec<Finding> {
     findings
 }
 
-/// Whether `word` stands in `code` and does not end a longer one.
+/// Whether `code` contains `word` other than as the end of a longer identifier.
 pub(super) fn has_word(code: &str, word: &str) -> bool {
     code.match_indices(word).any(|(at, _)| {
         let before = code[..at].chars().last();

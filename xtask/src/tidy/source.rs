@@ -3,11 +3,11 @@
 /// One line of a source file.
 #[derive(Debug, Default)]
 pub(super) struct Line {
-    /// The code; what stands in strings, characters and comments is blank.
+    /// The code, with strings, character literals and comments replaced by spaces.
     pub(super) code: String,
-    /// The width, without what stands in strings: that is not rustfmt's to wrap.
+    /// The width without string contents, because rustfmt cannot wrap strings.
     pub(super) columns: usize,
-    /// The line belongs to something under `#[cfg(test)]` or `#[test]`.
+    /// Whether the line belongs to an item under `#[cfg(test)]` or `#[test]`.
     pub(super) is_test: bool,
 }
 
@@ -15,9 +15,9 @@ pub(super) struct Line {
 enum State {
     Code,
     Text,
-    /// A raw string that ends with a quote and so many hashes.
+    /// Inside a raw string that ends with a quote and this many hashes.
     Raw(usize),
-    /// Comments nest.
+    /// Inside a block comment, at this nesting depth.
     Comment(usize),
 }
 
@@ -45,7 +45,7 @@ pub(super) fn lines(text: &str) -> Vec<Line> {
     lines
 }
 
-/// Reads the next piece of a line: its length, whether it is code, and what comes after.
+/// Scans the next token. Returns its length, whether it is code, and the next state.
 fn step(state: State, rest: &str, before: Option<char>) -> (usize, bool, State) {
     let first = rest.chars().next().map_or(0, char::len_utf8);
     match state {
@@ -93,7 +93,7 @@ fn step(state: State, rest: &str, before: Option<char>) -> (usize, bool, State) 
     }
 }
 
-/// The length of `r##"` or `br"` at the start, and its hashes.
+/// If `rest` starts a raw string such as `r##"`, returns the prefix length and hash count.
 fn raw_start(rest: &str) -> Option<(usize, usize)> {
     let after = rest.strip_prefix("br").or(rest.strip_prefix("cr")).or(rest.strip_prefix('r'))?;
     let hashes = after.len() - after.trim_start_matches('#').len();
@@ -111,8 +111,7 @@ fn character(rest: &str) -> Option<usize> {
     chars.next().filter(|(_, c)| *c == '\'').map(|(at, _)| at + 1)
 }
 
-/// Marks each item that stands under `#[cfg(test)]` or `#[test]`, to its closing brace or
-/// semicolon.
+/// Marks each item under `#[cfg(test)]` or `#[test]`, up to its closing brace or semicolon.
 fn mark_tests(lines: &mut [Line]) {
     let mut at = 0;
     while at < lines.len() {
@@ -126,7 +125,7 @@ fn mark_tests(lines: &mut [Line]) {
         let mut over = false;
         while at < lines.len() && !over {
             lines[at].is_test = true;
-            // Brackets count too, so that a semicolon in an array's type ends nothing.
+            // Track brackets too, so that the semicolon in an array type does not end the item.
             for c in lines[at].code.chars() {
                 match c {
                     '{' | '(' | '[' => {

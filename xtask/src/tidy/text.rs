@@ -1,10 +1,9 @@
-//! Rules for documents and for all text: links resolve, named files exist, nothing names one
-//! machine.
+//! Checks documents and other text: links resolve, named files exist, and no path is specific to
+//! one machine.
 
 use super::{File, Finding};
 
-/// Beginnings of paths that exist on one machine only. Put together here, so that this file does
-/// not find itself.
+/// The prefixes of machine-specific paths. They are split so that this file passes the check.
 const MACHINE_PATHS: [&str; 5] = [
     concat!("/ho", "me/"),
     concat!("/ro", "ot/"),
@@ -16,16 +15,16 @@ const MACHINE_PATHS: [&str; 5] = [
 /// The only source of crates.
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
-/// Folders whose files documents name in backquotes.
+/// A path in backquotes must exist if it starts with one of these directories.
 const TREES: [&str; 6] = ["bench/", "compat/", "crates/", "docs/", "src/", "xtask/"];
 
-/// Paths of one machine, and registries of one place.
+/// Reports machine-specific paths and crate registries other than crates.io.
 pub(super) fn check_machine_paths(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (index, line) in file.text.lines().enumerate() {
         if MACHINE_PATHS.iter().any(|path| names(line, path)) {
             let advice =
-                "a path of one machine: name it relative to the repository, or by a variable";
+                "machine-specific path: use a path relative to the repository, or a variable";
             findings.push(file.finding(index + 1, advice));
         }
         let registry = line.contains("registry+") && file.path.ends_with("Cargo.lock");
@@ -41,7 +40,7 @@ pub(super) fn check_machine_paths(file: &File) -> Vec<Finding> {
     findings
 }
 
-/// Whether a line has a path that begins so, rather than one that has it in its middle.
+/// Whether `line` contains a path that starts with `path`; a match inside a path is ignored.
 fn names(line: &str, path: &str) -> bool {
     line.match_indices(path).any(|(at, _)| {
         let before = line[..at].chars().last();
@@ -49,7 +48,7 @@ fn names(line: &str, path: &str) -> bool {
     })
 }
 
-/// Links to other files, and files named in backquotes.
+/// Reports links and backquoted paths that point to missing files.
 pub(super) fn check_links(file: &File, paths: &[String]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut in_code = false;
@@ -68,13 +67,13 @@ pub(super) fn check_links(file: &File, paths: &[String]) -> Vec<Finding> {
                 continue;
             }
             if !exists(&resolve(&file.path, target), paths) {
-                let advice = format!("link to `{target}`, which is not there: mend or drop it");
+                let advice = format!("link to `{target}`, which does not exist: fix or remove it");
                 findings.push(file.finding(index + 1, advice));
             }
         }
         for named in line.split('`').skip(1).step_by(2) {
             if is_path(named) && !exists(named.trim_end_matches('/'), paths) {
-                let advice = format!("`{named}` is not there: name the file that is meant now");
+                let advice = format!("`{named}` does not exist: update the path");
                 findings.push(file.finding(index + 1, advice));
             }
         }
@@ -82,23 +81,23 @@ pub(super) fn check_links(file: &File, paths: &[String]) -> Vec<Finding> {
     findings
 }
 
-/// What stands in the round brackets of `[text](target)`.
+/// Returns the targets of the Markdown links `[text](target)` in a line.
 fn links(line: &str) -> impl Iterator<Item = &str> {
     line.split("](").skip(1).filter_map(|rest| {
         let target = rest.split(')').next()?;
-        // A title may follow.
+        // Drop the optional title after the target.
         target.split_whitespace().next()
     })
 }
 
-/// A path of the repository, without patterns or placeholders.
+/// Whether `text` is a repository path without patterns or placeholders.
 fn is_path(text: &str) -> bool {
     TREES.iter().any(|tree| text.starts_with(tree))
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c))
         && text.contains('.')
 }
 
-/// The path that `target` means in a document at `from`.
+/// Resolves the link `target` relative to the document `from`.
 fn resolve(from: &str, target: &str) -> String {
     let mut parts: Vec<&str> = from.split('/').collect();
     parts.pop();
@@ -122,7 +121,7 @@ fn exists(path: &str, paths: &[String]) -> bool {
     path.is_empty() || paths.iter().any(|known| known == path || known.starts_with(&folder))
 }
 
-/// Every proto file has a header, and is compiled.
+/// Checks that every proto file has a header and is compiled.
 pub(super) fn check_protos(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let codegen = files.iter().find(|file| file.path == "xtask/src/codegen.rs");

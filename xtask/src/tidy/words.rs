@@ -1,15 +1,15 @@
-//! Words that the names in Rust code do not use, since etcd, raft, databases and Rust have a term
-//! for what is meant.
+//! Rejects vague words in Rust identifiers where etcd, raft, databases or Rust have a standard
+//! term.
 //!
-//! *Invariants.* Only names count: strings (log lines, errors, threads' names) and comments are not
-//! looked at. Tests are. A name is reported once in a file, where it first stands.
+//! *Invariants.* Only identifiers are checked, including those in tests; strings and comments are
+//! not. Each name is reported once per file, at its first occurrence.
 
 use std::collections::BTreeSet;
 
 use super::source::Line;
 use super::{File, Finding};
 
-/// The words, and what a name has instead.
+/// The banned words, each with suggested replacements.
 const WORDS: [(&[&str], &str); 11] = [
     (
         &["tell", "tells", "told"],
@@ -37,7 +37,7 @@ pub(super) fn check(file: &File, lines: &[Line]) -> Vec<Finding> {
                 continue;
             };
             if reported.insert(name) {
-                let advice = format!("the name `{name}`: use a term for what it is: {instead}");
+                let advice = format!("the name `{name}`: use a precise term: {instead}");
                 findings.push(file.finding(index + 1, advice));
             }
         }
@@ -50,7 +50,7 @@ fn instead_of(part: &str) -> Option<&'static str> {
     WORDS.iter().find(|(words, _)| words.contains(&part.as_str())).map(|(_, instead)| *instead)
 }
 
-/// The identifiers in code, keywords among them.
+/// Returns the identifiers and keywords in `code`.
 fn names(code: &str) -> impl Iterator<Item = &str> {
     code.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|name| !name.is_empty())
 }
@@ -104,7 +104,7 @@ mod tests {
             "crates/cli/src/a.rs",
             text,
             &[
-                "a.rs:2: the name `EffectLane`: use a term for what it is: `queue`",
+                "a.rs:2: the name `EffectLane`: use a precise term: `queue`",
                 "a.rs:3: the name `DOORS`",
                 "a.rs:4: the name `is_told`",
                 "a.rs:9: the name `nobody_waits`",
