@@ -1,7 +1,7 @@
 #!/bin/sh
 # Shows a live migration on this machine: three members of real etcd become three of Quorate, one
 # after the other, by new members that join; then they go back, in place, on the same directories.
-# An application works on the cluster all the while, and says at the end what it noticed.
+# An application uses the cluster the whole time, and reports any errors at the end.
 #
 #   scripts/migrate-live.sh
 #
@@ -15,7 +15,7 @@ root=$(cd "$(dirname "$0")/.." && pwd)
 bin=$root/compat/bin
 QUORATE=${QUORATE:-$root/target/release/quorate}
 PORT=${PORT:-23790}
-WRITES=${WRITES:-3} # seconds in which the application works between two steps
+WRITES=${WRITES:-3} # seconds of application load between two steps
 dir=$(mktemp -d)
 
 say() { printf '\n== %s\n' "$*"; }
@@ -24,7 +24,7 @@ fail() {
     exit 1
 }
 
-# Ends what was started here, and nothing else.
+# Kills only the processes that this script started.
 cleanup() {
     for file in "$dir"/*.pid; do
         [ -f "$file" ] && kill -9 "$(cat "$file")" 2>/dev/null || :
@@ -34,7 +34,7 @@ cleanup() {
 trap cleanup EXIT
 trap 'exit 1' INT TERM
 
-[ -f "$QUORATE" ] && [ -x "$QUORATE" ] || fail "no $QUORATE; build it (cargo build --release) or name it in QUORATE"
+[ -f "$QUORATE" ] && [ -x "$QUORATE" ] || fail "$QUORATE not found; run cargo build --release, or set QUORATE"
 if [ -z "${ETCD:-}" ] || [ -z "${ETCDCTL:-}" ]; then
     say "building real etcd"
     (cd "$root/compat" && go build -o bin/ ./cmd/etcd ./cmd/etcdctl)
@@ -45,7 +45,7 @@ fi
 client() { echo "http://127.0.0.1:$((PORT + 10 * $1))"; }
 peer() { echo "http://127.0.0.1:$((PORT + 10 * $1 + 1))"; }
 
-# The members that are there, by number: 1 to 3 at first.
+# The numbers of the current members.
 members="1 2 3"
 endpoints() {
     list=
@@ -61,10 +61,10 @@ ctl() {
     printf '$ etcdctl %s\n' "$*"
     "$ETCDCTL" --endpoints="$(endpoints)" "$@"
 }
-# ask is ctl without a word.
+# ask: like ctl, but does not print the command.
 ask() { "$ETCDCTL" --endpoints="$(endpoints)" "$@"; }
 
-# start PRODUCT NUMBER STATE: starts a member and waits until it is healthy.
+# start PRODUCT NUMBER STATE: starts a member in the background.
 start() {
     program=$ETCD
     [ "$1" = etcd ] || program=$QUORATE
@@ -84,21 +84,21 @@ healthy() {
         sleep 0.1
     done
     tail -5 "$dir/m$1.log" >&2
-    fail "m$1 does not become healthy"
+    fail "m$1 did not become healthy"
 }
 running() { kill -0 "$(cat "$dir/m$1.pid")" 2>/dev/null; }
-# gone NUMBER: waits until a member's process has ended.
+# gone NUMBER: waits until a member's process has exited.
 gone() {
     for _ in $(seq 300); do
         running "$1" || return 0
         sleep 0.1
     done
-    fail "m$1 runs on"
+    fail "m$1 did not exit"
 }
 id() { ask member list | sed -n "s/^\([0-9a-f]*\), [a-z]*, m$1, .*/\1/p"; }
 leader() { ask endpoint status | awk -F ', ' '$9 == "true" { print $2 }'; }
-# again COMMAND: what is refused while a new member is not yet connected, or not yet up to date, is
-# granted a little later.
+# again COMMAND: retries a command, because membership changes are rejected until a new member is
+# connected and up to date.
 again() {
     printf '$ etcdctl %s\n' "$*"
     for _ in $(seq 300); do
@@ -106,7 +106,7 @@ again() {
         sleep 0.2
     done
     cat "$dir/said" >&2
-    fail "refused for a minute"
+    fail "the command was still rejected after a minute"
 }
 table() { ctl endpoint status -w table; }
 
@@ -115,19 +115,19 @@ for n in 1 2 3; do start etcd $n new; done
 for n in 1 2 3; do healthy $n; done
 table
 
-say "an application begins to work"
+say "starting an application that reads, writes and watches"
 "$bin/load" --endpoints "$(endpoints)" >"$dir/load.out" 2>&1 &
 load=$!
 echo $load >"$dir/load.pid"
 sleep "$WRITES"
 
-say "to Quorate: a new member learns, votes, and an old one goes"
+say "migrating to Quorate: add a learner, promote it, and remove an old member"
 for old in 1 2 3; do
     new=$((old + 3))
     again member add m$new --peer-urls="$(peer $new)" --learner
     members="$members $new"
     start quorate $new existing
-    members=${members% *} # it answers no client's reads before it votes
+    members=${members% *} # a learner does not serve clients until it is promoted
     sleep 0.5
     joined=$(ask member list | sed -n "s#^\([0-9a-f]*\), [a-z]*, [^,]*, $(peer $new), .*#\1#p")
     again member promote "$joined"
@@ -159,11 +159,11 @@ for n in $members; do
 done
 table
 
-say "what the application noticed"
+say "the application's report"
 kill $load
 if ! wait $load; then
     cat "$dir/load.out"
-    fail "it noticed more than delays"
+    fail "the application saw errors, not only delays"
 fi
 rm -f "$dir/load.pid"
 cat "$dir/load.out"

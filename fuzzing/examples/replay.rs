@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use base::Rng;
 use fuzzing::Target;
 
-/// How many mutated seeds each target gets.
+/// The number of mutated seeds that are sent to each target.
 const MUTATIONS: usize = 200;
 
 /// The longest piece that a mutation moves or removes.
@@ -27,7 +27,7 @@ const TARGETS: [(&str, Target, &str); 4] = [
 static CURRENT: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
 fn main() {
-    // The member contains a panic in a connection's task, but here that is a failure too.
+    // The member survives a panic in a connection's task, but the fuzzer must report it.
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         print(info);

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-/// `isolated` sets this variable to the network namespace that it has left.
+/// The `isolated` script sets this variable to the network namespace that it has left.
 const OUTER_NAMESPACE: &str = "FUZZ_OUTER_NETWORK";
 
 /// Panics unless this process is in a new network namespace that has no route to another host.

@@ -22,10 +22,10 @@ use member::{Member, Verdict};
 /// A member is replaced after this many inputs, which bounds its keys, leases and users.
 const INPUTS_PER_MEMBER_MAX: usize = 1000;
 
-/// The member outlives one input, because a start costs as much as many inputs.
+/// The member is reused across inputs, because a start costs as much as many inputs.
 static MEMBER: Mutex<Option<(Member, usize)>> = Mutex::new(None);
 
-/// What is fuzzed. The first three share the client port, and differ in seeds and dictionaries.
+/// The interface to fuzz. The first three share the client port, but have different seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     /// gRPC over HTTP/2.

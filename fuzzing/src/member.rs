@@ -9,13 +9,13 @@ use tempfile::TempDir;
 use crate::template::Ids;
 use crate::{Target, isolation, socket};
 
-/// A member that has not answered for this long hangs.
+/// A member that does not answer within this time counts as hung.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The pause between attempts of an ordinary request.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
 
-/// The default advertised URLs stay, so the ids of the member and its cluster are etcd's defaults.
+/// The member's flags. The advertised URLs are the defaults, so the IDs are etcd's defaults too.
 const FLAGS: [&str; 10] = [
     "--listen-client-urls=http://127.0.0.1:0",
     "--advertise-client-urls=http://localhost:2379",
@@ -33,15 +33,15 @@ const FLAGS: [&str; 10] = [
 /// raised an alarm.
 const REFUSALS: [&str; 3] = ["user name is empty", "database space exceeded", "corrupt cluster"];
 
-/// What a member must do when a leader's heartbeats keep naming entries that it does not have
-/// (decision 026). etcd panics at the first such heartbeat.
+/// The error with which a member must exit when a leader's heartbeats keep naming entries that it
+/// does not have (decision 026). etcd panics at the first such heartbeat.
 const LOST_LOG: &str = "Was the raft log corrupted, truncated, or lost?";
 
 /// How the error begins when a committed entry cannot be decoded or applied. Members trust each
 /// other's proposals, so a peer can put such an entry into the log. etcd panics on it.
 const INVALID_ENTRY: &str = "log entry ";
 
-/// Whether a member can take the next input.
+/// Whether a member can be reused for the next input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Unchanged,
@@ -68,7 +68,7 @@ impl Member {
         let Ok(Outcome::Serve(config, _)) = config::from_command_line(&flags, &[]) else {
             panic!("invalid flags: {flags:?}");
         };
-        // Log lines quote the input, so they are formatted, and only then dropped.
+        // Log lines quote the input, so format them even though they go to /dev/null.
         telemetry::log::configure(&config.log).expect("the log can be opened");
         let handle = Server::start(*config).expect("the member starts");
         handle.wait_ready(ANSWER_TIME_MAX).expect("the member becomes ready");
@@ -102,7 +102,7 @@ impl Member {
         self.ids
     }
 
-    /// Where inputs go.
+    /// The address to which inputs are sent.
     pub(crate) fn address(&self) -> &str {
         match self.target {
             Target::Peer => &self.handle.peer_addresses()[0],

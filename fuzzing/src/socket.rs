@@ -1,4 +1,4 @@
-//! The fuzzer's side of a connection, and the ordinary requests beside it.
+//! The fuzzer's side of a connection, and the ordinary requests that check the member.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 /// How long a read or write waits. Many inputs are incomplete and never get a response.
 const WAIT_MAX: Duration = Duration::from_millis(4);
 
-/// A long segment gets one more [`WAIT_MAX`] for every so many bytes, since closing the connection
+/// A long segment gets one more [`WAIT_MAX`] per this many bytes, because closing the connection
 /// cancels the requests that have not been handled yet.
 const BYTES_PER_WAIT: usize = 16 << 10;
 
-/// The most such additional waits.
+/// The maximum number of additional waits for a long segment.
 const EXTRA_WAITS_MAX: usize = 32;
 
 /// How long one segment is offered to a member that reads slowly.
@@ -20,7 +20,7 @@ const SEND_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long a response is read after the last segment.
 const CLOSE_TIME_MAX: Duration = Duration::from_millis(200);
 
-/// How much of a response is returned. The rest is read and dropped.
+/// The maximum size of the returned response. The rest is read and dropped.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// How long an ordinary request waits for each read.
@@ -63,7 +63,7 @@ impl Connection {
         self.response
     }
 
-    /// Reads once. Returns whether anything came.
+    /// Reads once. Returns whether any bytes arrived.
     fn receive(&mut self) -> bool {
         let mut buffer = vec![0; RESPONSE_BYTES_MAX];
         let length = self.stream.read(&mut buffer).unwrap_or(0);

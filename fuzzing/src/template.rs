@@ -9,19 +9,19 @@
 
 use std::io::Write;
 
-/// The most bytes that a template expands to. The largest limit of a client request is 16 MiB.
+/// The maximum size of an expanded template. The largest limit on a client request is 16 MiB.
 const OUTPUT_BYTES_MAX: usize = 20 << 20;
 
-/// The most bytes that are copied on the way, since each enclosing group copies its body.
+/// The maximum number of bytes copied during expansion. Each enclosing group copies its body.
 const COPIED_BYTES_MAX: usize = 4 * OUTPUT_BYTES_MAX;
 
-/// The most parts that are expanded, which ends repeats that produce little.
+/// The maximum number of expansion steps, which stops repeats that produce little output.
 const STEPS_MAX: usize = 500_000;
 
-/// Deeper groups are taken as plain text.
+/// The maximum nesting depth. Deeper groups are treated as plain text.
 const DEPTH_MAX: usize = 32;
 
-/// The most pauses. Later ones are ignored.
+/// The maximum number of pauses in a template. Further pauses are ignored.
 const PAUSES_MAX: usize = 8;
 
 /// The largest HTTP/2 frame that every server accepts.
@@ -171,7 +171,7 @@ impl Expander {
             b'z' => {
                 let mut encoder = flate2::write::GzEncoder::new(out, flate2::Compression::fast());
                 encoder.write_all(&body).and_then(|()| encoder.try_finish()).expect("in memory");
-                // Compressed output is short, but the work was not.
+                // Charge for the compression work, which the short output does not reflect.
                 self.spend(8 * body.len() + (64 << 10));
                 return;
             }
@@ -182,7 +182,7 @@ impl Expander {
 
     fn repeat(&mut self, times: u64, parts: &[Part<'_>], out: &mut Vec<u8>) {
         if let [Part::Text(text)] = parts {
-            // Long values need no step for each byte.
+            // Repeat plain text in one step, so that long values do not exhaust the step limit.
             let times = times.min((OUTPUT_BYTES_MAX / text.len()) as u64);
             return out.extend(text.repeat(times as usize));
         }

@@ -1,4 +1,4 @@
-//! Several processes that are one store.
+//! Tests clusters of several server processes.
 
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt;
@@ -12,7 +12,7 @@ use tempfile::tempdir;
 
 use crate::process::{Server, run};
 
-/// How long a cluster may take to find its leader, and to take a write.
+/// How long a cluster may take to elect a leader and accept a write.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 const RETRY: Duration = Duration::from_millis(50);
@@ -25,8 +25,8 @@ struct MemberConfig {
     directory: PathBuf,
 }
 
-/// A port that is free, and that the kernel gives to no other test meanwhile: who asks for any gets
-/// a higher one.
+/// Returns a free port below the ephemeral range, so that the kernel cannot give it to another test
+/// before the member binds it.
 fn port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(20_000);
     loop {
@@ -45,7 +45,7 @@ fn members(root: &Path, count: usize) -> Vec<MemberConfig> {
     (0..count).map(member).collect()
 }
 
-/// The value of `--initial-cluster` for these.
+/// The value of `--initial-cluster` for these members.
 fn initial(members: &[MemberConfig]) -> String {
     let each = |member: &MemberConfig| format!("{}=http://127.0.0.1:{}", member.name, member.peer);
     members.iter().map(each).collect::<Vec<_>>().join(",")
@@ -86,7 +86,7 @@ fn start_all(members: &[MemberConfig]) -> Vec<Server> {
     servers
 }
 
-/// Runs a command of the tool until it succeeds: a cluster may be without a leader for a moment.
+/// Retries a `ctl` command until it succeeds, because the cluster may briefly have no leader.
 fn ctl(endpoints: &str, words: &[&str]) -> String {
     let until = Instant::now() + PATIENCE;
     let flag = format!("--endpoints={endpoints}");
@@ -100,7 +100,7 @@ fn ctl(endpoints: &str, words: &[&str]) -> String {
     }
 }
 
-/// The position of the leader among these, by the status of each.
+/// Returns the index of the leader in `members`, according to their status.
 fn leader(members: &[MemberConfig]) -> usize {
     let until = Instant::now() + PATIENCE;
     loop {
@@ -123,7 +123,7 @@ fn leader(members: &[MemberConfig]) -> usize {
     }
 }
 
-/// The hash of everything, from each of these.
+/// Returns the HashKV of each member.
 fn hashes(members: &[MemberConfig]) -> Vec<String> {
     let text = ctl(&endpoints(members), &["endpoint", "hashkv"]);
     text.lines().map(|line| line.split_once(", ").unwrap().1.to_owned()).collect()
@@ -203,7 +203,7 @@ fn one_of_two_goes_on_alone_when_it_is_forced_to() {
     let servers = start_all(&members);
     let one = endpoints(&members[..1]);
     ctl(&one, &["put", "a", "1"]);
-    // The first one ends in order: what it acknowledged is in its database. The other one is gone.
+    // Kill the second member. Stop the first gracefully, so that its database has all writes.
     let mut servers = servers.into_iter();
     let (first, second) = (servers.next().unwrap(), servers.next().unwrap());
     second.end(Signal::KILL);

@@ -30,14 +30,14 @@ fn understood(arguments: &[String], environment: &[(String, String)]) -> Box<Con
     }
 }
 
-/// The lines of a unit or an environment file, `KEY=VALUE`; a key may come again.
+/// Parses the `KEY=VALUE` lines of a systemd unit or an environment file. Keys may repeat.
 fn pairs(text: &str) -> Vec<(String, String)> {
     let lines = text.lines().filter(|line| !line.starts_with(['#', ';', '[']));
     let pair = |line: &str| line.split_once('=').map(|(a, b)| (a.to_owned(), b.to_owned()));
     lines.filter(|line| !line.trim().is_empty()).map(|line| pair(line).expect(line)).collect()
 }
 
-/// Words as a shell takes them, with single quotes alone.
+/// Splits a line into words like a shell, supporting only single quotes.
 fn words(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     for (at, part) in line.split('\'').enumerate() {
@@ -80,7 +80,7 @@ fn the_unit_is_ready_by_notify_and_its_environment_is_understood() {
     let text = read("deploy/systemd/quorate.env");
     let config = understood(&command[1..], &pairs(&text));
     assert_eq!(config.data_dir, format!("/var/lib/{}", of("StateDirectory")));
-    // What is there to be switched on is understood, too.
+    // The commented-out settings must be valid too.
     let all: Vec<_> = text.lines().map(|line| line.trim_start_matches("#ETCD_")).collect();
     let all: Vec<_> = all
         .into_iter()
@@ -183,7 +183,7 @@ fn the_members_of_the_procfile_are_one_cluster() {
 
 #[test]
 fn the_page_for_operators_names_flags_that_there_are() {
-    // Flags of the tools and of other programs.
+    // These flags belong to the tools or to other programs, not to the server.
     let others = [
         "cluster",
         "endpoints",

@@ -1,4 +1,4 @@
-//! The API by a foreign gRPC client: texts and codes that clients match, and long responses.
+//! Tests the API with a third-party gRPC client: error texts, status codes and long responses.
 
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
@@ -61,11 +61,11 @@ async fn sizes_are_bounded_in_etcds_words() {
 async fn a_long_range_is_complete_plain_and_compressed() {
     let fixture = fixture().await;
     let client = fixture.client.clone().with_response_bytes_max(usize::MAX);
-    // More than is held in memory at once, in rows of uneven sizes.
+    // Write more than the server buffers at once, in rows of uneven sizes.
     let sizes: Vec<usize> = (0..40).map(|number| (number * 37_123) % 400_000 + number).collect();
     let mut rng = base::Rng::new(1);
     for (number, size) in sizes.iter().enumerate() {
-        // Some are noise, so that the compressed response has several pieces, too.
+        // Make some values random, so that the compressed response also has several chunks.
         let mut value = vec![b'x'; *size];
         if number % 7 == 1 {
             value.fill_with(|| rng.next_u64() as u8);

@@ -1,4 +1,4 @@
-//! Plain HTTP on the ports of a member.
+//! Tests the plain HTTP endpoints of a member.
 
 use base::etcd::VERSION;
 use std::io::{Read, Write};
@@ -8,7 +8,7 @@ use tempfile::tempdir;
 
 use crate::process::Server;
 
-/// Status, headers in lower case, body.
+/// Sends a request. Returns the status, the headers in lower case, and the body.
 pub(crate) fn request(
     address: &str,
     method: &str,
@@ -66,7 +66,7 @@ fn client_port() {
 #[test]
 fn alarms_and_metrics() {
     let directory = tempdir().unwrap();
-    // The database takes this much from the start.
+    // Even an empty database exceeds this quota.
     let server = Server::start(directory.path(), &["--quota-backend-bytes=1000"]);
     let metrics = || request(&server.client, "GET", "/metrics", "").2;
     let before = metrics();

@@ -1,4 +1,4 @@
-//! Starts, stops and refusals of the process.
+//! Tests how the server process starts, stops and rejects invalid settings.
 
 use std::os::unix::process::ExitStatusExt;
 

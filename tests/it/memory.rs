@@ -1,4 +1,4 @@
-//! The memory limit: long reads stay below it, and short ones go on.
+//! Tests the memory limit: long reads stay below it, and short reads keep working.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use crate::process::Server;
 
-/// Values of 500,000 bytes.
+/// The number of stored values, each of 500,000 bytes.
 const VALUES: usize = 60;
 const READERS: usize = 24;
 const LIMIT_BYTES: usize = 256 << 20;
@@ -46,7 +46,7 @@ async fn put(client: &Client, number: usize) {
     client.unary(&PUT, &put).await.unwrap();
 }
 
-/// A member with this limit that has all values.
+/// Starts a member with this memory limit, and writes all values.
 async fn filled(limit: &str) -> (TempDir, Server, Client) {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path(), &[&format!("--memory-limit={limit}")]);
@@ -57,8 +57,8 @@ async fn filled(limit: &str) -> (TempDir, Server, Client) {
     (directory, server, client)
 }
 
-/// Asks for all values in descending order, sorted by value, or in a transaction. Returns how many
-/// the response has.
+/// Reads all values in descending order, sorted by value, or in a transaction. Returns the number
+/// of rows in the response.
 async fn read_all(client: &Client, reader: usize) -> Result<usize, Status> {
     let by_value = RangeRequest { sort_target: SortTarget::Value as i32, ..all(SortOrder::Ascend) };
     let range = match reader % 3 {
@@ -72,8 +72,8 @@ async fn read_all(client: &Client, reader: usize) -> Result<usize, Status> {
     Ok(range.kvs.len())
 }
 
-/// Clients that read everything at once. Without a limit they take 720 MB, and so they would if
-/// each thread kept the memory of the response that it has made.
+/// Many clients read everything at once. That would take 720 MB without a limit, or if each thread
+/// kept the memory of its last response.
 #[tokio::test]
 async fn full_ranges_stay_within_the_limit_and_small_reads_go_on() {
     let (_directory, server, client) = filled("256mib").await;
@@ -120,7 +120,7 @@ async fn writes_that_return_all_rows_stay_within_the_limit() {
     assert!(peak < LIMIT_BYTES, "{peak} bytes");
 }
 
-/// The log in memory is cut by its bytes, too, and not only after a number of entries.
+/// The in-memory log is limited by its size in bytes, not only by its number of entries.
 #[tokio::test]
 async fn large_puts_stay_within_the_limit() {
     let (_directory, server, client) = filled("256mib").await;
@@ -133,7 +133,7 @@ async fn large_puts_stay_within_the_limit() {
     assert!(peak < LIMIT_BYTES, "{peak} bytes");
 }
 
-/// The read goes on for a while, and takes its memory.
+/// A read keeps running and holding its memory for a while after its client has given up.
 #[tokio::test]
 async fn the_limit_holds_beside_clients_that_give_up() {
     let (_directory, server, client) = filled("256mib").await;
@@ -165,12 +165,12 @@ async fn reads_of_30_mb_in_any_order_work_under_192_mib() {
 #[tokio::test]
 async fn only_a_sort_that_can_never_fit_is_refused() {
     let (_directory, _server, client) = filled("96000000").await;
-    // With these, the values are more than the limit leaves.
+    // With these additional values, the total exceeds the available memory.
     for number in VALUES..VALUES + 20 {
         put(&client, number).await;
     }
     let one = RangeRequest { key: b"k1".to_vec().into(), ..RangeRequest::default() };
-    // Its response is short, but the sort holds all values.
+    // The response is short, but the sort holds all values in memory.
     let sort_target = SortTarget::Value as i32;
     let by_value = RangeRequest { sort_target, keys_only: true, ..all(SortOrder::Ascend) };
     let in_txn = client.unary(&TXN, &txn(by_value.clone(), 1)).await.map(drop);
@@ -184,7 +184,7 @@ async fn only_a_sort_that_can_never_fit_is_refused() {
     assert_eq!((first.kvs.len(), first.count), (2, VALUES as i64 + 20));
     let descending = client.unary(&RANGE, &all(SortOrder::Descend)).await.unwrap();
     assert_eq!(descending.kvs.len(), VALUES + 20);
-    // More than the budget in all: each gives back what it had.
+    // These reads exceed the budget in total, so each must release its memory.
     for _ in 0..8 {
         let responses = client.unary(&TXN, &txn(one.clone(), 10)).await.unwrap().responses;
         let lengths = responses.into_iter().map(|op| match op.response {

@@ -1,4 +1,4 @@
-//! Runs the binary.
+//! Test helpers that run the binary.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// How long anything may take before the test fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The timeout of every wait in a test.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The binary under test, without an environment of its own.
+/// A command for the binary under test, without inherited `ETCD_*` variables.
 pub(crate) fn quorate(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.args(arguments);
@@ -24,12 +24,12 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command to its end.
+/// Runs the binary with these arguments, and waits for its output.
 pub(crate) fn run(arguments: &[&str]) -> Output {
     quorate(arguments).output().unwrap()
 }
 
-/// A member that serves.
+/// A running server process.
 pub(crate) struct Server {
     child: Child,
     lines: Receiver<Value>,
@@ -60,7 +60,7 @@ impl Server {
         let (send, lines) = channel();
         std::thread::spawn(move || {
             for line in stderr.lines().map_while(Result::ok) {
-                // Invariant of the log: every line is one JSON object.
+                // Every log line must be a JSON object; `line` fails the test on any other.
                 let line: Value = serde_json::from_str(&line).unwrap_or(Value::String(line));
                 if send.send(line).is_err() {
                     return;
@@ -70,28 +70,28 @@ impl Server {
         Self { child, lines, client: String::new(), peer: String::new() }
     }
 
-    /// Waits until it serves clients.
+    /// Waits until the member serves clients.
     pub(crate) fn serving(&mut self) {
         self.peer = address(&self.line("serving peer traffic"));
         self.client = address(&self.line("serving client traffic insecurely"));
     }
 
-    /// Waits until the process ends by itself.
+    /// Waits until the process exits on its own.
     pub(crate) fn ended(mut self) -> ExitStatus {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status;
             }
-            assert!(Instant::now() < until, "the process goes on");
+            assert!(Instant::now() < until, "the process did not exit");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// Waits for a line whose message begins so.
+    /// Waits for a log line whose message starts with `msg`.
     pub(crate) fn line(&self, msg: &str) -> Value {
         loop {
-            let line = self.lines.recv_timeout(PATIENCE).expect(msg);
+            let line = self.lines.recv_timeout(TIMEOUT).expect(msg);
             assert!(line.is_object(), "not a log line: {line}");
             for field in ["level", "ts", "caller", "msg"] {
                 assert!(line[field].as_str().is_some_and(|text| !text.is_empty()), "{line}");
@@ -102,21 +102,21 @@ impl Server {
         }
     }
 
-    /// Sends a signal and waits for the end.
+    /// Sends a signal, and waits until the process exits.
     pub(crate) fn end(mut self, signal: Signal) -> ExitStatus {
         let pid = Pid::from_raw(self.child.id().cast_signed()).unwrap();
         kill_process(pid, signal).unwrap();
         self.child.wait().unwrap()
     }
 
-    /// The most memory that it had, in bytes.
+    /// The peak resident memory of the process, in bytes.
     pub(crate) fn peak_memory(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
         peak.trim().strip_suffix(" kB").unwrap().parse::<usize>().unwrap() * 1024
     }
 
-    /// Runs a command of the tool against this member, and returns what it prints.
+    /// Runs a `ctl` command against this member, and returns its output.
     pub(crate) fn ctl(&self, words: &[&str]) -> String {
         let endpoint = format!("--endpoints={}", self.client);
         let output = run(&[&["ctl", &endpoint], words].concat());
@@ -127,7 +127,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Fails when it has ended already.
+        // These calls fail harmlessly if the process has already exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }

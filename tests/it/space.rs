@@ -1,4 +1,4 @@
-//! The space quota: what a user sees who fills it, and deletes.
+//! Tests what a user sees who exceeds the space quota and then deletes keys.
 
 use std::time::{Duration, Instant};
 
@@ -14,9 +14,9 @@ use tonic::{Code, Status};
 
 use crate::process::Server;
 
-/// How long a user waits for room at most.
+/// The maximum time until writes are accepted again.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Longer than a member needs to end an alarm.
+/// Longer than a member needs to clear an alarm.
 const STAYS: Duration = Duration::from_secs(2);
 
 struct Full {
@@ -39,7 +39,7 @@ impl Full {
         Self::open(self.directory, &[]).await
     }
 
-    /// A member that has refused a put.
+    /// Starts a member, and fills it until it rejects a put.
     async fn start(flags: &[&str]) -> Self {
         Self::open(tempfile::tempdir().unwrap(), flags).await.fill().await
     }
@@ -148,7 +148,7 @@ async fn deletions_from_before_the_alarm_and_small_ones_remove_no_history() {
     let full = member.fill().await;
     full.delete("k00", "").await;
     full.stays_full().await;
-    // Nor does a file that an earlier alarm has left make them count.
+    // A file left by an earlier alarm must not make the old deletions count either.
     std::fs::write(full.directory.path().join("m.etcd/member/quota-alarm"), "1\n").unwrap();
     full.restart().await.stays_full().await;
 }

@@ -1,11 +1,11 @@
-//! Tests that go through many cases of which each takes long.
+//! Runs slow test cases in parallel.
 
 use std::num::NonZero;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-/// What `work` makes of each item, in their order; every core takes the next one. A panic in one of
-/// them is a panic here.
+/// Calls `work` on each item, using all cores, and returns the results in order. A panic in `work`
+/// is propagated to the caller.
 pub fn on_all_cores<I, R>(items: I, work: impl Fn(I::Item) -> R + Sync) -> Vec<R>
 where
     I: IntoIterator,

@@ -1,23 +1,22 @@
-//! Feeds decoders with bytes that are almost right; for tests only.
+//! Feeds almost valid input to decoders. Used only by tests.
 //!
-//! A property gets random choices ([`Unstructured`]), makes an input of them, usually a valid one
-//! with a few [`mutate`]d bytes, and looks at what the decoder makes of it. [`fuzz`] repeats that
-//! for a time and says how often. A panic, an input that takes longer than [`HANG`], and memory
-//! beyond [`MEMORY_BYTES_MAX`] are findings; so is a property that never sees an input taken or
-//! never sees one refused, because then it looks at one half only.
+//! A property builds an input from random choices ([`Unstructured`]), usually a valid input with a
+//! few [`mutate`]d bytes, and checks the decoder's result. [`fuzz`] repeats the property for a
+//! fixed time and prints the counts. The test fails on a panic, on an input that takes longer than
+//! [`HANG`], and on memory growth beyond [`MEMORY_BYTES_MAX`]. It also fails if no input is
+//! accepted or none is rejected, because the property then covers only half of the decoder.
 //!
-//! The environment says how:
+//! Environment variables:
 //!
 //! * `FUZZ_SECONDS`: how long each property is tried; a fraction is allowed. Default: 0.15.
-//! * `FUZZ_ALL=1`: tests that draw cases draw all of them, not a part ([`few_or`]).
-//! * `FUZZ_SEED`: a number from which all inputs follow. Default: another one in each run.
-//! * `ARBTEST_SEED=0x…`: tries the one input that a failure has printed, and nothing else. Together
-//!   with the name of the test: `ARBTEST_SEED=0x… cargo test -p storage --test it fuzz::wal`.
-//! * `FUZZ_TRACE=1`: prints the seed of each input before it is tried, for failures after which
-//!   nothing more can be printed: a stack that is too small, a process that is killed.
+//! * `FUZZ_ALL=1`: randomized tests run all of their cases instead of a subset ([`few_or`]).
+//! * `FUZZ_SEED`: the seed for all inputs. Default: a different one in each run.
+//! * `ARBTEST_SEED=0x…`: runs only the input that a failure printed. Name the test too, as in
+//!   `ARBTEST_SEED=0x… cargo test -p storage --test it fuzz::wal`.
+//! * `FUZZ_TRACE=1`: prints the seed of each input before it runs. This helps with failures that
+//!   print nothing, such as a stack overflow or a killed process.
 //!
-//! *Absent.* Coverage as a guide, which needs an unstable compiler: a property must build its
-//! inputs so that they reach deep.
+//! *Absent.* Coverage guidance. A property must build inputs that reach deep into the decoder.
 
 mod cores;
 mod mutate;
@@ -34,47 +33,47 @@ pub use base::cases::{few_or, quick_or};
 pub use cores::on_all_cores;
 pub use mutate::{int, mutate, mutate_text, pieces};
 
-/// What a decoder made of an input.
+/// Whether a decoder accepted or rejected an input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// A value.
+    /// The decoder returned a value.
     Taken,
-    /// An error.
+    /// The decoder returned an error.
     Refused,
 }
 
 impl Verdict {
-    /// What a result comes to.
+    /// Converts a decoder's result to a verdict.
     pub fn of<T, E>(result: &std::result::Result<T, E>) -> Self {
         if result.is_ok() { Self::Taken } else { Self::Refused }
     }
 }
 
-/// No input takes so long, on a machine that is busy with other things, too.
+/// An input that runs for this long counts as a hang, even on a busy machine.
 pub const HANG: Duration = Duration::from_secs(20);
 
-/// Address space that a process may take while a property is tried, other tests beside it included.
-/// No property keeps more than a few MiB.
+/// The maximum growth of the process's address space while a property runs, including concurrent
+/// tests. No property needs more than a few MiB.
 pub const MEMORY_BYTES_MAX: u64 = 256 << 20;
 
-/// How long a property is tried when nobody says it.
+/// How long each property runs if `FUZZ_SECONDS` is not set.
 const SECONDS_DEFAULT: f64 = 0.15;
 
-/// From so many inputs on, some must have been taken and some refused.
+/// After this many inputs, some must have been accepted and some rejected.
 const JUDGED_FROM: u64 = 500;
 
-/// Random bytes of an input: from few, that all choices can be varied, to many.
+/// The numbers of random bytes that an input may be built from.
 const SIZES: [u32; 6] = [64, 128, 256, 512, 2_048, 8_192];
 
-/// The input that is being tried.
+/// The seed and the start time of the running input.
 type Current = Mutex<Option<(u64, Instant)>>;
 
-/// Tries a property with one input after the other until the time is up.
+/// Runs a property on random inputs until the time is up.
 ///
 /// # Panics
 ///
-/// When the property does, after printing the seed of the input.
-#[expect(clippy::print_stdout, reason = "what it says is evidence, and shown with --nocapture")]
+/// If the property panics. The seed of the input is printed first.
+#[expect(clippy::print_stdout, reason = "the output is evidence, shown with --nocapture")]
 pub fn fuzz(name: &str, mut property: impl FnMut(&mut Unstructured<'_>) -> Result<Verdict>) {
     if std::env::var_os("ARBTEST_SEED").is_some() {
         arbtest::arbtest(|u| property(u).map(drop)).run();
@@ -94,7 +93,7 @@ pub fn fuzz(name: &str, mut property: impl FnMut(&mut Unstructured<'_>) -> Resul
         *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((input, Instant::now()));
         let mut verdict = None;
         let tried = catch_unwind(AssertUnwindSafe(|| {
-            // An input that ran out of choices is one like any other.
+            // An input that runs out of random bytes is not a failure.
             let once = |u: &mut Unstructured<'_>| {
                 verdict = property(u).ok();
                 Ok(())
@@ -114,32 +113,32 @@ pub fn fuzz(name: &str, mut property: impl FnMut(&mut Unstructured<'_>) -> Resul
     drop(current);
     let (count, took) = (taken + refused, start.elapsed().as_secs_f64());
     println!(
-        "evidence: {name}: {count} inputs in {took:.1} s, {:.0} a second; {taken} taken, {refused} \
-         refused; seed {seed}",
+        "evidence: {name}: {count} inputs in {took:.1} s, {:.0} per second; {taken} accepted, \
+         {refused} rejected; seed {seed}",
         count as f64 / took
     );
     let grown = address_space().saturating_sub(before);
-    assert!(grown < MEMORY_BYTES_MAX, "{name}: {grown} bytes of address space were taken");
+    assert!(grown < MEMORY_BYTES_MAX, "{name}: the address space grew by {grown} bytes");
     let one_sided = count >= JUDGED_FROM && (taken == 0 || refused == 0);
-    assert!(!one_sided, "{name}: {taken} inputs taken, {refused} refused: it shows too little");
+    assert!(!one_sided, "{name}: one-sided test: {taken} inputs accepted, {refused} rejected");
 }
 
 fn seconds() -> f64 {
     let given = std::env::var("FUZZ_SECONDS").ok();
-    given.map_or(SECONDS_DEFAULT, |text| text.parse().expect("FUZZ_SECONDS is a number"))
+    given.map_or(SECONDS_DEFAULT, |text| text.parse().expect("FUZZ_SECONDS must be a number"))
 }
 
 fn seed() -> u64 {
     match std::env::var("FUZZ_SEED") {
-        Ok(text) => text.parse().expect("FUZZ_SEED is a number"),
+        Ok(text) => text.parse().expect("FUZZ_SEED must be a number"),
         Err(_) => SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .map_or(0, |since| since.as_secs() * 1_000_000 + u64::from(since.subsec_micros())),
     }
 }
 
-/// Has the process ended when an input takes too long: a loop cannot be ended otherwise. One thread
-/// watches all properties.
+/// Registers a property with the watchdog thread. The watchdog aborts the process if an input
+/// hangs, because an endless loop cannot be stopped in any other way.
 fn watch(name: &str, current: &Arc<Current>) {
     static WATCHED: Mutex<Vec<(String, Weak<Current>)>> = Mutex::new(Vec::new());
     static WATCHER: Once = Once::new();
@@ -148,30 +147,29 @@ fn watch(name: &str, current: &Arc<Current>) {
     WATCHER.call_once(|| {
         thread::spawn(move || {
             loop {
-                watched().retain(|(name, current)| is_moving(name, current));
+                watched().retain(|(name, current)| is_running(name, current));
                 thread::sleep(Duration::from_millis(200));
             }
         });
     });
 }
 
-/// False when a property is over; ends the process when it hangs.
-#[expect(clippy::print_stderr, reason = "the last words of the process")]
-fn is_moving(name: &str, current: &Weak<Current>) -> bool {
+/// Returns false if the property has finished. Aborts the process if the property hangs.
+#[expect(clippy::print_stderr, reason = "the process aborts next")]
+fn is_running(name: &str, current: &Weak<Current>) -> bool {
     let Some(current) = current.upgrade() else { return false };
     let tried = *current.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((input, since)) = tried
         && since.elapsed() > HANG
     {
-        eprintln!("{name}: hangs\n    Seed: 0x{input:016x}");
+        eprintln!("{name}: an input hangs\n    Seed: 0x{input:016x}");
         std::process::abort();
     }
     true
 }
 
-/// The most address space that the process has had, but for what is set aside without a right to
-/// use it: 64 MiB for each thread that allocates, however many there are. 0 where the system does
-/// not say it.
+/// The peak address space of the process, without inaccessible reservations such as the allocator's
+/// 64 MiB per thread. Returns 0 if the system does not report it.
 fn address_space() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmPeak:"));
@@ -179,7 +177,7 @@ fn address_space() -> u64 {
     (kib.unwrap_or(0) * 1024).saturating_sub(reserved())
 }
 
-/// Address space without a right to use it.
+/// The size of the process's inaccessible (`PROT_NONE`) mappings.
 fn reserved() -> u64 {
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
     let len = |line: &str| {

@@ -1,8 +1,8 @@
-//! Changes to bytes such as rot, cuts and liars make.
+//! Mutates bytes to imitate corruption, truncation and false length fields.
 
 use arbtest::arbitrary::{Result, Unstructured};
 
-/// Numbers at which decoders change their mind.
+/// Boundary values at which decoders tend to change their behaviour.
 const INTS: [u64; 18] = [
     0,
     1,
@@ -24,10 +24,10 @@ const INTS: [u64; 18] = [
     u64::MAX,
 ];
 
-/// Longest stretch that one change inserts, removes or copies.
+/// The maximum number of bytes that one mutation removes, fills or copies.
 const STRETCH_MAX: usize = 600;
 
-/// A number that is likely to matter, or any.
+/// Returns a number that is usually a boundary value, and sometimes random.
 pub fn int(u: &mut Unstructured<'_>) -> Result<u64> {
     Ok(match u.int_in_range(0..=5)? {
         0 => u.arbitrary()?,
@@ -37,8 +37,8 @@ pub fn int(u: &mut Unstructured<'_>) -> Result<u64> {
     })
 }
 
-/// Makes up to four changes: flips bits, writes numbers, cuts, removes, inserts, doubles and moves
-/// stretches.
+/// Applies up to four mutations: flips bits, writes boundary values, truncates, and removes,
+/// inserts, fills or duplicates byte ranges.
 pub fn mutate(u: &mut Unstructured<'_>, bytes: &mut Vec<u8>) -> Result<()> {
     for _ in 0..u.int_in_range(1..=4)? {
         change(u, bytes)?;
@@ -81,11 +81,11 @@ fn write(bytes: &mut [u8], at: usize, new: &[u8]) {
     bytes[at..at + count].copy_from_slice(&new[..count]);
 }
 
-/// The same of a text, which stays one.
+/// Like [`mutate`], but for text. The result is valid UTF-8.
 pub fn mutate_text(u: &mut Unstructured<'_>, text: &str) -> Result<String> {
     let mut bytes = text.as_bytes().to_vec();
     if u.ratio(1, 3)? {
-        // A number in it becomes another one.
+        // Replace one number in the text with another.
         let digits: Vec<usize> =
             (0..bytes.len()).filter(|at| bytes[*at].is_ascii_digit()).collect();
         if !digits.is_empty() {
@@ -101,7 +101,7 @@ pub fn mutate_text(u: &mut Unstructured<'_>, text: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Cuts bytes into pieces, as a connection may deliver them; some are empty.
+/// Splits bytes at random points, as a connection may deliver them. Pieces may be empty.
 pub fn pieces<'a>(u: &mut Unstructured<'_>, bytes: &'a [u8]) -> Result<Vec<&'a [u8]>> {
     let mut cuts = Vec::new();
     for _ in 0..u.int_in_range(0..=12)? {

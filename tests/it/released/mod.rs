@@ -1,5 +1,5 @@
-//! Directories as releases left them, each killed and stopped: the binary under test opens them and
-//! finds everything.
+//! Tests that the binary opens the data directories of earlier releases, both after a kill and
+//! after a graceful stop, and finds all their data.
 //!
 //! ```text
 //!  tests/released/RELEASE/expected.json     what was acknowledged
@@ -7,7 +7,7 @@
 //!  tests/released/offered.txt               see `offered`
 //! ```
 //!
-//! With `RELEASED_AS=RELEASE` in the environment the binary under test leaves its own first.
+//! With `RELEASED_AS=RELEASE`, the binary under test first records its own directories.
 
 mod offered;
 mod pack;
@@ -24,7 +24,7 @@ use tempfile::tempdir;
 
 use crate::process::Server;
 
-/// The ways in which a member ended whose directories are archived.
+/// The two ways in which the archived members were stopped.
 const ENDS: [(&str, Signal); 2] = [("killed", Signal::KILL), ("stopped", Signal::TERM)];
 
 /// Values above this size are recorded as their digests.
@@ -34,7 +34,7 @@ fn releases() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
 }
 
-/// The member in `directory`, on free ports.
+/// Starts the member in `directory` on free ports.
 fn start(directory: &Path, flags: &[&str]) -> Server {
     let data = format!("--data-dir={}", directory.display());
     let own = [
@@ -54,7 +54,7 @@ fn query(server: &Server, words: &str) -> Value {
     serde_json::from_str(&server.ctl(&words)).unwrap()
 }
 
-/// Keys with their values as they are recorded.
+/// Returns all keys at `revision`, with long values replaced by their digests.
 fn keys(server: &Server, revision: u64) -> Value {
     let response = query(server, &format!("get  --from-key --rev={revision}"));
     let mut keys = response["kvs"].clone();
@@ -69,7 +69,7 @@ fn keys(server: &Server, revision: u64) -> Value {
     keys
 }
 
-/// The state of a member by its API, also at these revisions.
+/// Reads a member's state through its API, including the keys and hashes at `revisions`.
 fn state(server: &Server, revisions: &[u64]) -> Value {
     let status = &query(server, "endpoint status")[0]["Status"];
     let leases = query(server, "lease list");
@@ -117,13 +117,13 @@ fn directories_of_releases_are_opened_completely() {
     assert!(opened >= 4, "{} lacks a release", releases().display());
 }
 
-/// Opens a directory without users, and compares all that the release has recorded.
+/// Opens a directory without users, and compares it with the recorded state.
 fn check(directory: &Path, expected: &Value) {
     let history = expected["history"].as_array().unwrap().iter();
     let revisions: Vec<u64> = history.map(|at| at["revision"].as_u64().unwrap()).collect();
     let server = start(directory, &[]);
     assert_eq!(state(&server, &revisions), *expected, "{}", directory.display());
-    // And goes on from there.
+    // The member must also accept new writes, and keep them after a crash.
     server.ctl(&["put", "k", "new"]);
     server.end(Signal::KILL);
     let again = start(directory, &[]);

@@ -1,4 +1,4 @@
-//! Every command, flag, route and metric of the releases is still there.
+//! Tests that every command, flag, route and metric of earlier releases still exists.
 //!
 //! A line of `tests/released/offered.txt` is `route PATH`, `metric NAME`, or `quorate`, the words
 //! of a command, and its flags.
@@ -12,7 +12,7 @@ use super::{releases, start};
 use crate::http::request;
 use crate::process::run;
 
-/// The lines that begin with this word, without it.
+/// Returns the remaining words of each line that starts with `kind`.
 fn offered(kind: &str) -> Vec<Vec<String>> {
     let text = fs::read_to_string(releases().join("offered.txt")).unwrap();
     let lines = text.lines().filter_map(|line| line.strip_prefix(kind));
@@ -32,7 +32,7 @@ fn commands_and_flags_of_releases_remain() {
         let help = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         let words: BTreeSet<&str> =
             help.split(|letter: char| !letter.is_alphanumeric() && letter != '-').collect();
-        // The help of a parent command, which an unknown subcommand gets, lacks the name.
+        // Check the command's name too: an unknown subcommand prints its parent's help.
         for word in flags.iter().chain(command.iter().skip(1).next_back()) {
             assert!(words.contains(word), "the help of {command:?} lacks {word}");
         }

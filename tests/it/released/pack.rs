@@ -1,11 +1,11 @@
-//! Archives complete data directories in one small file: segments of a log are mostly zeros, and
-//! one directory is mostly like the next.
+//! Archives complete data directories in one small file. Blocks are deduplicated, because log
+//! segments are mostly zeros and the directories are similar.
 //!
 //! ```text
 //!  gzip( {"PATH": {"length": BYTES, "blocks": [NUMBER, ..]}, ..} \n block 1, block 2, .. )
 //! ```
 //!
-//! Block 0 is of zeros and not there; those at the end of a file are not named.
+//! Block 0 is all zeros and is not stored. Zero blocks at the end of a file are not listed.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -54,7 +54,7 @@ pub(super) fn archive(root: &Path, pack: &Path) {
     out.finish().unwrap();
 }
 
-/// Makes the files of `pack` anew below `root`.
+/// Extracts the files of `pack` into `root`.
 pub(super) fn restore(pack: &Path, root: &Path) {
     let mut bytes = Vec::new();
     GzDecoder::new(File::open(pack).unwrap()).read_to_end(&mut bytes).unwrap();

@@ -1,4 +1,4 @@
-//! Leaves the directories of a release: of a member that has lived a little, killed and stopped.
+//! Records a release's data directories after a short workload, one killed and one stopped.
 
 use std::fs;
 use std::path::Path;
@@ -10,41 +10,41 @@ use tonic::transport::Channel;
 
 use super::{ENDS, pack, start, state};
 
-/// Its time begins anew when the directory is opened.
+/// A lease whose TTL restarts when the directory is opened.
 const LEASE: LeaseGrantRequest = LeaseGrantRequest { ttl: 1_000_000, id: 7 };
 
-/// The history before it is compacted away.
+/// The revision at which the history is compacted.
 const COMPACTED: i64 = 150;
 
-/// A revision whose state is recorded, beside the last one.
+/// A revision whose state is recorded in addition to the last one.
 const MIDDLE: u64 = 200;
 
-/// Makes the files of a release in `target`.
+/// Writes the archive and the expected state of a release into `target`.
 pub(super) fn release(target: &Path) {
     let root = tempdir().unwrap();
-    let lives = ENDS.map(|(end, signal)| {
-        // So that there are snapshots, and a log that goes on behind them.
+    let states = ENDS.map(|(end, signal)| {
+        // Use a low snapshot count, so that there are snapshots and log entries after them.
         let server = start(&root.path().join(end), &["--snapshot-count=100"]);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.unwrap().block_on(live(&server.client));
+        runtime.unwrap().block_on(run_workload(&server.client));
         let last = state(&server, &[])["revision"].as_u64().unwrap();
         let expected = state(&server, &[MIDDLE, last]);
         server.end(signal);
         expected
     });
-    assert_eq!(lives[0], lives[1], "the same was done twice");
+    assert_eq!(states[0], states[1], "the same was done twice");
     fs::create_dir_all(target).unwrap();
-    write(&target.join("expected.json"), &lives[0]);
+    write(&target.join("expected.json"), &states[0]);
     pack::archive(root.path(), &target.join("directories.gz"));
 }
 
-/// Every key in a line, for people.
+/// Writes the expected state with one key per line, so that people can read it.
 pub(super) fn write(path: &Path, expected: &Value) {
     let text = expected.to_string().replace("{\"create_revision\"", "\n{\"create_revision\"");
     fs::write(path, text + "\n").unwrap();
 }
 
-async fn live(address: &str) {
+async fn run_workload(address: &str) {
     let channel = Channel::from_shared(format!("http://{address}")).unwrap();
     let channel = channel.connect().await.unwrap();
     let client = rpc::Client::new(channel);
@@ -58,7 +58,7 @@ async fn live(address: &str) {
     for number in 0..300 {
         put(format!("k/{}", number % 70), format!("value {number}"), 0).await;
     }
-    // More than a page of the database.
+    // This value is larger than a database page.
     put("big".into(), "0123456789abcdef".repeat(10_000), 0).await;
     let deletion = DeleteRangeRequest { key: "k/3".into(), ..DeleteRangeRequest::default() };
     client.unary(&rpc::kv::DELETE_RANGE, &deletion).await.unwrap();

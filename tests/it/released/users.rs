@@ -9,7 +9,7 @@ use super::{query, start};
 use crate::http::request;
 use crate::process::{Server, run};
 
-/// Opens the directory, and compares all that the release has recorded.
+/// Opens the directory, and compares it with the recorded state.
 pub(super) fn check(directory: &Path, expected: &Value) {
     let flags: Vec<&str> = expected["flags"].as_str().unwrap().split(' ').collect();
     let server = start(directory, &flags);
