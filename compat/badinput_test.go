@@ -12,15 +12,15 @@ import (
 	"quorate/compat/harness"
 )
 
-// flip changes one bit.
+// flip inverts one bit.
 func flip(part []byte) { part[0] ^= 0x10 }
 
-// spoiled is a directory with history, left by a product, that a test may break copies of.
+// spoiled is a data directory with history. Tests corrupt copies of it.
 type spoiled struct {
 	m     *harness.Member
-	clean string // where the unbroken directory is kept
+	clean string // the path of the intact copy
 	state string
-	// The log no longer begins at the beginning: what its snapshots cover is only in the database.
+	// The start of the log has been released, so the older data exists only in the database.
 	released bool
 }
 
@@ -42,7 +42,7 @@ func newSpoiled(t *testing.T, kind harness.Kind, flags ...string) *spoiled {
 	return s
 }
 
-// again restores the directory and makes its member ours.
+// again restores the intact directory and switches its member to Quorate.
 func (s *spoiled) again(t *testing.T) *harness.Member {
 	t.Helper()
 	s.m.Kill()
@@ -54,7 +54,7 @@ func (s *spoiled) again(t *testing.T) *harness.Member {
 	return s.m
 }
 
-// segment is the last segment of the log and its records.
+// segment returns the last segment of the log and its records.
 func (s *spoiled) segment(t *testing.T) (string, []harness.Frame) {
 	t.Helper()
 	files, err := harness.LogFiles(s.m.Dir)
@@ -76,7 +76,7 @@ func patch(t *testing.T, file string, offset int64, change func([]byte), n int) 
 	}
 }
 
-// refused starts the member, which must end by itself with one line.
+// refused starts the member and expects it to exit with a log line that contains all words.
 func refused(t *testing.T, m *harness.Member, words ...string) {
 	t.Helper()
 	if err := m.Spawn(); err != nil {
@@ -85,16 +85,16 @@ func refused(t *testing.T, m *harness.Member, words ...string) {
 	refusal(t, m, words...)
 }
 
-// damaged starts the member, which must refuse in one line: the file, the byte, what is wrong with
-// it, and what to do.
+// damaged starts the member and expects an error that names the file, the byte offset, the kind of corruption and the
+// remedy.
 func damaged(t *testing.T, m *harness.Member, file string, offset int64, words ...string) {
 	t.Helper()
 	at := fmt.Sprintf("%s: damaged at byte %d: ", file, offset)
 	refused(t, m, append(words, at, "; keep the directory: replace the member only if")...)
 }
 
-// TestBadInput breaks data directories and flags: ours must refuse them with a line that says what
-// and where, or repair them and say so.
+// TestBadInput corrupts data directories and passes invalid flags. Quorate must either exit with an error that says
+// what is wrong and where, or repair the damage and log the repair.
 func TestBadInput(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
@@ -142,7 +142,7 @@ func (s *spoiled) flippedLength(t *testing.T) {
 	damaged(t, m, file, f.Offset, "one bit of a length is wrong")
 }
 
-// tear ends the log in such a record.
+// tear appends a partially written record to the log.
 func (s *spoiled) tear(t *testing.T) string {
 	t.Helper()
 	file, frames := s.segment(t)
@@ -157,8 +157,8 @@ func (s *spoiled) tear(t *testing.T) string {
 	return file
 }
 
-// tornTail: a last record of several sectors, of which only the first was written: etcd's sign of
-// a write that nobody was told of.
+// tornTail checks a last record that spans several sectors, of which only the first was written. etcd treats that as a
+// write that was never acknowledged.
 func (s *spoiled) tornTail(t *testing.T) {
 	m := s.again(t)
 	file := s.tear(t)
@@ -174,7 +174,7 @@ func (s *spoiled) tornTail(t *testing.T) {
 		}
 	}
 	if !said {
-		t.Errorf("a repaired tail must be said\n%s", m.LogTail(20))
+		t.Errorf("the repair of the tail must be logged\n%s", m.LogTail(20))
 	}
 	before := state(t, m)
 	if before != s.state {
@@ -189,8 +189,8 @@ func (s *spoiled) tornTail(t *testing.T) {
 	harness.MustStop(t, m)
 }
 
-// lostTail: sectors are missing that the database has seen the entries of, so that they were
-// written once. What goes on from there forgets writes.
+// lostTail checks a log that lacks entries which the database has already applied. Those entries were once synced, so
+// continuing would lose acknowledged writes.
 func (s *spoiled) lostTail(t *testing.T) {
 	m := s.again(t)
 	file, frames := s.segment(t)
@@ -203,7 +203,7 @@ func (s *spoiled) lostTail(t *testing.T) {
 	end := frames[len(frames)-1]
 	from := (f.Offset + 8 + 512 + 511) / 512 * 512
 	patch(t, file, from, func(part []byte) { clear(part) }, int(end.Offset+8+end.Size+8-from))
-	refused(t, m, harness.WALDir(m.Dir)+": it ends at entry ", ", but the database has entry ",
+	refused(t, m, harness.WALDir(m.Dir)+": the log ends at entry ", ", but the database has entry ",
 		"; keep the directory: replace the member only if")
 }
 
@@ -215,8 +215,8 @@ func (s *spoiled) flippedMetas(t *testing.T) {
 	damaged(t, m, file, 72, "checksum")
 }
 
-// flippedMeta: one meta page may be torn by a crash, so the other one must do; nothing may be lost,
-// and it must be said.
+// flippedMeta corrupts one meta page, as a crash can. The member must use the other page, lose no data, and log a
+// warning.
 func (s *spoiled) flippedMeta(t *testing.T) {
 	for page := range int64(2) {
 		m := s.again(t)
@@ -239,8 +239,8 @@ func (s *spoiled) flippedMeta(t *testing.T) {
 	}
 }
 
-// flippedPages breaks headers of pages in use, one at a time; each must be refused, unless nothing
-// needs the page any more.
+// flippedPages corrupts the headers of pages in use, one at a time. The member must refuse to start unless the page is
+// no longer needed.
 func (s *spoiled) flippedPages(t *testing.T) {
 	m := s.again(t)
 	file := harness.DBFile(m.Dir)
@@ -258,8 +258,8 @@ func (s *spoiled) flippedPages(t *testing.T) {
 	}
 }
 
-// leaf finds a leaf page with several rows whose bytes are revisions, and where its elements' keys
-// begin; the first rows are puts. The rows of bucket "key" are the only ones of 17 bytes.
+// leaf finds a leaf page of bucket "key" whose first rows are puts, and returns the offsets of its keys. Only that
+// bucket has keys of 17 bytes, which are revisions.
 func leaf(t *testing.T, file string) (page int64, keys []int64) {
 	t.Helper()
 	bytes, err := os.ReadFile(file)
@@ -275,7 +275,7 @@ func leaf(t *testing.T, file string) (page int64, keys []int64) {
 		head := page * 4096
 		count := number(head+8) >> 16
 		puts := number(head+8)&0xffff == 2 && count >= 4
-		for i := range min(count, 4) { // of 18 bytes are the keys of deletions
+		for i := range min(count, 4) { // the keys of deletions have 18 bytes
 			puts = puts && number(head+16+16*i+8) == 17
 		}
 		if !puts {
@@ -291,8 +291,7 @@ func leaf(t *testing.T, file string) (page int64, keys []int64) {
 	return 0, nil
 }
 
-// flippedElements breaks what stands on a page behind its header: the table of elements, the order
-// of the keys, a row.
+// flippedElements corrupts the body of a page: the element table, the order of the keys, and a row.
 func (s *spoiled) flippedElements(t *testing.T) {
 	file := harness.DBFile(s.again(t).Dir)
 	head, keys := leaf(t, file)
@@ -314,7 +313,7 @@ func (s *spoiled) flippedElements(t *testing.T) {
 		patch(t, file, one.at, flip, 1)
 		sums := filepath.Join(m.Dir, "member", "db.sums")
 		if _, err := os.Stat(sums); err == nil && one.at > keys[0] && one.at != keys[1] {
-			// The page is in order, and its content is not what was written.
+			// The page structure is valid, but the content differs from what was written.
 			damaged(t, m, file, head, "the checksum of page")
 			if err := os.Remove(sums); err != nil {
 				t.Fatal(err)
@@ -334,7 +333,8 @@ func (s *spoiled) cutDatabase(t *testing.T) {
 	}
 }
 
-// rebuilt: without a database, the log alone must do when it is whole, and be refused when it is not.
+// rebuilt deletes the database. The member must rebuild it from a complete log, and refuse to start if the log is
+// incomplete.
 func (s *spoiled) rebuilt(t *testing.T) {
 	for _, how := range []func(string) error{
 		os.Remove, func(file string) error { return os.Truncate(file, 0) },
@@ -372,7 +372,7 @@ func (s *spoiled) missingSegment(t *testing.T) {
 	refused(t, m, filepath.Join("member", "wal"), "; keep the directory: replace the member only if")
 }
 
-// badFlags: a flag that makes no sense is named in one line.
+// badFlags checks that the error for an invalid flag names the flag.
 func badFlags(t *testing.T) {
 	for _, flag := range []string{"--nonsense", "--nonsense=1", "--listen-client-urls=nonsense",
 		"--listen-client-urls=http://127.0.0.1", "--heartbeat-interval=x", "--election-timeout=-1",
@@ -394,7 +394,7 @@ func badFlags(t *testing.T) {
 	}
 }
 
-// badPlaces: a place that cannot be used is named in one line.
+// badPlaces checks that the error for an unusable directory or port names it.
 func badPlaces(t *testing.T) {
 	t.Run("the directory is a file", func(t *testing.T) {
 		m := harness.Prepare(t, harness.Ours)

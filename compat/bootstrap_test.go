@@ -15,10 +15,10 @@ import (
 	"quorate/compat/harness"
 )
 
-// registry is where members find each other through a discovery service.
+// registry is the key prefix under which members register at a discovery service.
 const registry = "/_etcd/registry/"
 
-// foundBy sets the members up so that they find each other by these flags, and by no list.
+// foundBy configures the members to find each other through these flags instead of --initial-cluster.
 func foundBy(c *harness.Cluster, flags ...string) {
 	for _, m := range c.Members {
 		m.Bare, m.Flags = true, append([]string{
@@ -36,7 +36,7 @@ func mustPut(t *testing.T, client *clientv3.Client, key, value string) {
 	}
 }
 
-// checkCluster puts a key and finds all members in agreement.
+// checkCluster puts a key and checks that all members agree.
 func checkCluster(t *testing.T, c *harness.Cluster) {
 	t.Helper()
 	client := c.Client()
@@ -55,8 +55,8 @@ func checkCluster(t *testing.T, c *harness.Cluster) {
 	c.SameHistory(c.Settle())
 }
 
-// TestBootstrapDiscovery has members of both products find each other through a discovery service of
-// either product, with and without a password.
+// TestBootstrapDiscovery lets etcd and Quorate members find each other through a discovery service that runs on either
+// server, with and without a password.
 func TestBootstrapDiscovery(t *testing.T) {
 	t.Parallel()
 	for _, one := range []struct {
@@ -75,7 +75,7 @@ func TestBootstrapDiscovery(t *testing.T) {
 			defer client.Close()
 			mustPut(t, client, registry+"some-token/_config/size", "3")
 			flags := []string{"--discovery-token=some-token",
-				// The first one is dead: the next one is asked.
+				// The first endpoint is down, so the members must try the next one.
 				"--discovery-endpoints=127.0.0.1:1," + service.Endpoint()}
 			if one.auth {
 				protect(t, client)
@@ -85,7 +85,7 @@ func TestBootstrapDiscovery(t *testing.T) {
 			foundBy(c, flags...)
 			c.Start(c.Members...)
 			checkCluster(t, c)
-			// With a log, the service is not asked again, and that is said.
+			// A member that has a log skips discovery, and logs that.
 			for _, m := range c.Members[:2] {
 				harness.MustStop(t, m)
 			}
@@ -101,7 +101,8 @@ func TestBootstrapDiscovery(t *testing.T) {
 	}
 }
 
-// TestBootstrapInterrupted ends members while they wait for the others; they begin again, as the same.
+// TestBootstrapInterrupted stops members while they wait for the others. After a restart they must have the same
+// identity.
 func TestBootstrapInterrupted(t *testing.T) {
 	t.Parallel()
 	service := harness.Launch(t, harness.Real)
@@ -144,7 +145,7 @@ func waitFor(t *testing.T, m *harness.Member, msg string) {
 	}
 }
 
-// protect gives a service the user root.
+// protect enables authentication on a discovery service, with the user root.
 func protect(t *testing.T, client *clientv3.Client) {
 	t.Helper()
 	ctx := t.Context()
@@ -163,7 +164,7 @@ func protect(t *testing.T, client *clientv3.Client) {
 	}
 }
 
-// logged is the last line with this message.
+// logged returns the last log line with this message.
 func logged(t *testing.T, m *harness.Member, msg string) map[string]any {
 	t.Helper()
 	var last map[string]any
@@ -179,10 +180,10 @@ func logged(t *testing.T, m *harness.Member, msg string) map[string]any {
 	return last
 }
 
-// startError is why a member does not start, as its log tells it first, and how the process ends.
+// startError returns a member's exit status and the first startup error in its log.
 func startError(t *testing.T, m *harness.Member) string {
 	t.Helper()
-	// etcd would verify the directory that it has just begun, and end before it tells why.
+	// Otherwise etcd verifies the half-created directory and exits before it logs the error.
 	m.Env = append(m.Env, "ETCD_VERIFY=")
 	if err := m.Spawn(); err != nil {
 		return err.Error()
@@ -199,14 +200,15 @@ func startError(t *testing.T, m *harness.Member) string {
 			continue
 		}
 		switch entry["msg"] {
-		case "failed to verify flags", "failed to bootstrap; discovery token was already used", "discovery failed":
+		case "failed to verify flags", "failed to bootstrap; discovery token was already used", "discovery failed",
+			"failed to start":
 			return fmt.Sprintf("%s: %v", m.ExitText(), entry["error"])
 		}
 	}
 	return m.ExitText() + "\n" + m.LogTail(5)
 }
 
-// TestBootstrapErrors compares why members do not find each other.
+// TestBootstrapErrors compares the errors of members that cannot find each other.
 func TestBootstrapErrors(t *testing.T) {
 	t.Parallel()
 	service := harness.Launch(t, harness.Real)
@@ -255,7 +257,7 @@ func TestBootstrapErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var out [2]string
-			// One after the other: both advertise the same URLs.
+			// Run them one after the other, because both advertise the same URLs.
 			for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 				m := harness.NewMember(kind, t.TempDir())
 				t.Cleanup(m.Kill)
@@ -274,7 +276,7 @@ func TestBootstrapErrors(t *testing.T) {
 	}
 }
 
-// TestBootstrapNotify compares what systemd hears, by a socket file and by an abstract one.
+// TestBootstrapNotify compares the notifications to systemd, through a socket file and an abstract socket.
 func TestBootstrapNotify(t *testing.T) {
 	t.Parallel()
 	for _, where := range []string{"file", "abstract", "missing"} {
@@ -298,7 +300,7 @@ func notified(t *testing.T, kind harness.Kind, where string) string {
 	t.Cleanup(m.Kill)
 	m.Env = []string{"NOTIFY_SOCKET=" + address}
 	if where == "missing" {
-		// Nobody hears it: the member serves all the same.
+		// The member must serve even if nothing listens on the socket.
 		if err := m.Start(); err != nil {
 			return err.Error()
 		}
@@ -332,7 +334,7 @@ func notified(t *testing.T, kind harness.Kind, where string) string {
 	case <-time.After(harness.StartTimeout):
 		return "not ready\n" + m.LogTail(5)
 	}
-	// Ready means ready: the first request after it is answered.
+	// The first request after the notification must succeed.
 	client := m.Client()
 	_, err = client.Get(t.Context(), "a")
 	client.Close()
@@ -351,7 +353,7 @@ func stopped(m *harness.Member) string {
 	return " " + m.ExitText()
 }
 
-// TestBootstrapDirectory compares who may read the data directory, and what is said when others may.
+// TestBootstrapDirectory compares the permissions of the data directory, and the warning when other users can read it.
 func TestBootstrapDirectory(t *testing.T) {
 	t.Parallel()
 	for name, mode := range map[string]os.FileMode{"new": 0, "private": 0o700, "open": 0o755, "group": 0o750 | os.ModeSetgid} {
@@ -392,8 +394,8 @@ func TestBootstrapDirectory(t *testing.T) {
 	}
 }
 
-// TestBootstrapSocket compares the file of a unix socket: who may use it, what a killed member leaves,
-// and that the next start is not hindered by it.
+// TestBootstrapSocket compares the permissions of a unix socket file, and checks that the file left by a killed member
+// does not prevent the next start.
 func TestBootstrapSocket(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {

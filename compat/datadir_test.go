@@ -16,11 +16,11 @@ import (
 	"quorate/compat/harness"
 )
 
-// realTwice says that QUORATE_BIN is real etcd too, to prove the tests themselves; what is asked of
-// ours alone is then left out.
+// realTwice reports whether QUORATE_BIN is real etcd, which is how the tests themselves are validated. Checks that
+// apply only to Quorate are then skipped.
 func realTwice() bool { return os.Getenv("COMPAT_REAL_TWICE") != "" }
 
-// TestDataDir moves data directories between the two products.
+// TestDataDir moves data directories between etcd and Quorate.
 func TestDataDir(t *testing.T) {
 	t.Parallel()
 	for _, first := range harness.Draw(t, 1, harness.Real, harness.Ours) {
@@ -51,7 +51,7 @@ func TestDataDir(t *testing.T) {
 	t.Run("another page size", largePages)
 }
 
-// halt ends a member gracefully or by a kill, and reads its directory with etcd's tools.
+// halt stops or kills a member, and reads its directory with etcd's tools.
 func halt(t *testing.T, m *harness.Member, kill bool) {
 	t.Helper()
 	if kill {
@@ -64,7 +64,7 @@ func halt(t *testing.T, m *harness.Member, kill bool) {
 	}
 }
 
-// hops lets the products take turns on one directory.
+// hops runs etcd and Quorate in turn on the same directory.
 func hops(t *testing.T, first harness.Kind, mode string) {
 	var flags []string
 	if strings.Contains(mode, "snapshots") {
@@ -77,7 +77,7 @@ func hops(t *testing.T, first harness.Kind, mode string) {
 		work(t, m, r, 150)
 		before := state(t, m)
 		halt(t, m, strings.HasPrefix(mode, "kill"))
-		if hop != 3 { // once, a product comes back to its own directory
+		if hop != 3 { // in one hop, a server reopens the directory that it wrote itself
 			m.Kind = m.Kind.Other()
 		}
 		harness.MustStart(t, m)
@@ -88,7 +88,7 @@ func hops(t *testing.T, first harness.Kind, mode string) {
 	halt(t, m, false)
 }
 
-// differences shows only the lines in which two states differ.
+// differences returns only the lines in which two states differ.
 func differences(before, after string) string {
 	var out strings.Builder
 	left, right := strings.Split(before, "\n"), strings.Split(after, "\n")
@@ -137,7 +137,7 @@ func segments(t *testing.T, first harness.Kind) {
 	}
 }
 
-// locked starts the other product on a directory that is in use.
+// locked starts a second server on a directory that the first one is using.
 func locked(t *testing.T, first harness.Kind) {
 	m := harness.Launch(t, first)
 	client := m.Client()
@@ -173,7 +173,7 @@ func locked(t *testing.T, first harness.Kind) {
 	}
 }
 
-// restored starts both products on what `etcdutl snapshot restore` makes of a snapshot.
+// restored starts etcd and Quorate on the output of `etcdutl snapshot restore`.
 func restored(t *testing.T, first harness.Kind) {
 	m := harness.Launch(t, first)
 	work(t, m, rand.New(rand.NewSource(3)), 150)
@@ -214,7 +214,7 @@ func restored(t *testing.T, first harness.Kind) {
 	}
 }
 
-// defragmented rewrites the database by `etcdutl defrag`, which uses bbolt's own writer.
+// defragmented rewrites the database with `etcdutl defrag`, which uses bbolt's own writer.
 func defragmented(t *testing.T, first harness.Kind) {
 	m := harness.Launch(t, first)
 	work(t, m, rand.New(rand.NewSource(4)), 200)
@@ -233,7 +233,7 @@ func defragmented(t *testing.T, first harness.Kind) {
 	}
 }
 
-// sameIdentities: a new member computes the ids that etcd computes from the same flags.
+// sameIdentities checks that a new member computes the same IDs as etcd from the same flags.
 func sameIdentities(t *testing.T) {
 	m := harness.Prepare(t, harness.Real, "--initial-cluster-token=some-token")
 	var seen [2]string
@@ -262,7 +262,7 @@ func sameIdentities(t *testing.T) {
 	}
 }
 
-// largePages: the page size is a property of the file.
+// largePages checks that the page size is read from the database file.
 func largePages(t *testing.T) {
 	m := harness.Launch(t, harness.Real)
 	work(t, m, rand.New(rand.NewSource(5)), 200)
@@ -281,8 +281,8 @@ func largePages(t *testing.T) {
 	}
 }
 
-// refusal waits until a member has ended by itself, and looks at how it said why: not by a panic, with
-// a failing exit code, and with one line that holds all words.
+// refusal waits for a member to exit. It expects a failing exit code, no panic, and one log line that contains all
+// words.
 func refusal(t *testing.T, m *harness.Member, words ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)

@@ -21,11 +21,10 @@ import (
 	"quorate/compat/harness"
 )
 
-// flagRow is a flag as a help text has it.
+// flagRow is a flag as the help text lists it.
 type flagRow struct {
-	value   string
-	isTold  bool // the text has a value
-	isGiven bool // the product takes the flag
+	value      string
+	hasDefault bool // the help text shows a default
 }
 
 var helpRow = regexp.MustCompile(`^  --([a-z0-9-]+)(?: +(?:'(.*)'|([^' ].*)))?$`)
@@ -34,13 +33,13 @@ func parseHelp(help string) map[string]flagRow {
 	rows := map[string]flagRow{}
 	for _, line := range splitLines(help) {
 		if m := helpRow.FindStringSubmatch(line); m != nil {
-			rows[m[1]] = flagRow{value: m[2] + m[3], isTold: strings.Contains(line, "'") || m[3] != ""}
+			rows[m[1]] = flagRow{value: m[2] + m[3], hasDefault: strings.Contains(line, "'") || m[3] != ""}
 		}
 	}
 	return rows
 }
 
-// flagBin is the product's binary.
+// flagBin returns the path of the etcd or Quorate binary.
 func flagBin(t testing.TB, kind harness.Kind) string {
 	t.Helper()
 	tools, err := harness.LoadTools()
@@ -53,17 +52,17 @@ func flagBin(t testing.TB, kind harness.Kind) string {
 	return tools.Etcd
 }
 
-// flagEnd is how a process that was not to serve ended.
+// flagEnd is the outcome of a process that is expected to exit at startup.
 type flagEnd struct {
 	code           int
 	stdout, stderr string
-	serves         bool // it had to be ended
+	serves         bool // the process started serving and was killed
 }
 
-// startGrace is how long a process may take to refuse.
+// startGrace is how long a process may take to reject its configuration.
 const startGrace = 30 * time.Second
 
-// flagRun runs the product until it ends by itself or says that it serves.
+// flagRun runs a server until it exits or logs that it is ready.
 func flagRun(t testing.TB, kind harness.Kind, env []string, args ...string) flagEnd {
 	t.Helper()
 	bin := flagBin(t, kind)
@@ -83,7 +82,7 @@ func flagRun(t testing.TB, kind harness.Kind, env []string, args ...string) flag
 	return flagEnd{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String(), ctx.Err() != nil}
 }
 
-// servingBuffer ends the process when it says that it has started its member.
+// servingBuffer collects stderr, and kills the process when it logs that it is ready.
 type servingBuffer struct {
 	mu     sync.Mutex
 	text   bytes.Buffer
@@ -105,8 +104,8 @@ func (b *servingBuffer) String() string {
 	return b.text.String()
 }
 
-// told is the exit code and the one line that says why.
-func (e flagEnd) told() string {
+// outcome returns the exit code and the line that gives the reason.
+func (e flagEnd) outcome() string {
 	if e.serves {
 		return "serves"
 	}
@@ -127,34 +126,49 @@ func (e flagEnd) told() string {
 			}
 		}
 	}
-	return fmt.Sprintf("%d %s", e.code, maskTold(why))
+	return fmt.Sprintf("%d %s", e.code, maskReason(why))
 }
 
 var (
 	yamlReason = regexp.MustCompile(`(error converting YAML to JSON: yaml: ).*`)
 	jsonReason = regexp.MustCompile(`(improperly formatted log rotation config: ).*`)
 	ourWord    = regexp.MustCompile(` \((--log-level|cors)\)$`)
-	portWord   = regexp.MustCompile(`127\.0\.0\.1:\d+`)
+	// Quorate puts the file and line in front of an error, and the expected form after it.
+	fileLine     = regexp.MustCompile(`/\S+\.yml(:\d+)?: `)
+	expectedForm = regexp.MustCompile(`; expected .*`)
+	// etcd describes a value of the wrong type in Go's terms, and Quorate in the file's. Both name the key.
+	goType   = regexp.MustCompile(`error unmarshaling JSON: .* field \w+\.\w+\.(\S+) of type .*`)
+	goFile   = regexp.MustCompile(`error unmarshaling JSON: .* into Go value .*`)
+	ourType  = regexp.MustCompile(`invalid value .* for (the file|[a-z0-9.-]+): expected .*`)
+	portWord = regexp.MustCompile(`127\.0\.0\.1:\d+`)
 )
 
-// maskTold takes away what is another library's wording, or what we add behind etcd's.
-func maskTold(why string) string {
+// maskReason removes the parts of an error that may differ: the wording of other libraries, and what Quorate adds to
+// etcd's text.
+func maskReason(why string) string {
+	// Quorate says "discovery failed" only for the causes that the phrase describes.
+	why = strings.Replace(why, "failed to start: ", "discovery failed: ", 1)
+	why = fileLine.ReplaceAllString(why, "")
+	why = goType.ReplaceAllString(why, "WRONG TYPE of ${1}")
+	why = goFile.ReplaceAllString(why, "WRONG TYPE of the file")
+	why = ourType.ReplaceAllString(why, "WRONG TYPE of ${1}")
+	why = expectedForm.ReplaceAllString(why, "")
 	why = yamlReason.ReplaceAllString(why, "${1}REASON")
 	why = jsonReason.ReplaceAllString(why, "${1}REASON")
 	why = portWord.ReplaceAllString(why, "ADDRESS")
 	return ourWord.ReplaceAllString(why, "")
 }
 
-// hiddenFlags are known to etcd and not listed.
+// hiddenFlags are flags that etcd accepts but does not list in its help.
 var hiddenFlags = []string{"config-file", "cluster-active-size", "cluster-remove-delay",
 	"cluster-sync-interval", "config", "force", "max-result-buffer", "max-retry-attempts",
 	"peer-heartbeat-interval", "peer-election-timeout", "retry-interval", "snapshot", "v", "vv"}
 
-// switches are flags that need no value; their texts do not always say so.
+// switches are boolean flags whose help text shows no default.
 var switches = map[string]bool{"memory-mlock": true, "enable-grpc-gateway": true}
 
-// aValue is one that the flag takes.
-func aValue(name string, row flagRow) string {
+// validValue returns a valid value for the flag.
+func validValue(name string, row flagRow) string {
 	switch {
 	case row.value == "math.MaxUint32":
 		return "4294967295"
@@ -162,7 +176,7 @@ func aValue(name string, row flagRow) string {
 		return "InitialCorruptCheck=true"
 	case strings.HasSuffix(name, "-urls") && row.value == "":
 		return "http://127.0.0.1:1"
-	case row.isTold && row.value != "" && !strings.HasPrefix(row.value, "$"):
+	case row.hasDefault && row.value != "" && !strings.HasPrefix(row.value, "$"):
 		return row.value
 	case switches[name], slices.Contains(hiddenFlags, name) && name != "config-file":
 		return "false"
@@ -174,11 +188,11 @@ func aValue(name string, row flagRow) string {
 	return "x"
 }
 
-// TestFlagsTable takes every flag from etcd's own help: ours must know it, with the same default,
-// unless COMPAT.md has a line about it.
+// TestFlagsTable checks that Quorate has every flag in etcd's help, with the same default, unless COMPAT.md mentions
+// the flag.
 func TestFlagsTable(t *testing.T) {
 	t.Parallel()
-	flagBin(t, harness.Ours) // so that it fails here, where it may
+	flagBin(t, harness.Ours) // fail here, because other goroutines may not call t.Fatal
 	listed := both(func(kind harness.Kind) map[string]flagRow {
 		return parseHelp(flagRun(t, kind, nil, "--help").stdout)
 	})
@@ -192,12 +206,12 @@ func TestFlagsTable(t *testing.T) {
 	isNoted := func(name string) bool { return strings.Contains(string(compat), "`--"+name+"`") }
 	for name, row := range listed[harness.Real] {
 		ours, isListed := listed[harness.Ours][name]
-		// etcd's help has two flags that etcd does not.
+		// etcd's help lists two flags that etcd no longer accepts.
 		isOld := name == "discovery" || name == "discovery-proxy"
 		if !isListed && !isOld && !isNoted(name) {
 			t.Errorf("--%s is not in our help", name)
 		}
-		if isListed && row.isTold && row.value != ours.value && !isNoted(name) {
+		if isListed && row.hasDefault && row.value != ours.value && !isNoted(name) {
 			t.Errorf("--%s is %q by default, ours %q", name, row.value, ours.value)
 		}
 	}
@@ -208,7 +222,7 @@ func TestFlagsTable(t *testing.T) {
 	}
 	names := slices.Concat(flagNames(listed[harness.Real]), hiddenFlags)
 	for _, name := range names {
-		arg := fmt.Sprintf("--%s=%s", name, aValue(name, listed[harness.Real][name]))
+		arg := fmt.Sprintf("--%s=%s", name, validValue(name, listed[harness.Real][name]))
 		ends := both(func(kind harness.Kind) string {
 			end := flagRun(t, kind, nil, arg, "--version")
 			return fmt.Sprint(end.code, " ", strings.HasPrefix(end.stdout, "etcd Version: "+version.Version+"\n"))
@@ -229,13 +243,13 @@ func flagNames(rows map[string]flagRow) []string {
 	return names
 }
 
-// TestFlagsEnvironment gives every flag as a variable: both products say that they used it.
+// TestFlagsEnvironment sets every flag through its variable, and checks that both servers log its use.
 func TestFlagsEnvironment(t *testing.T) {
 	t.Parallel()
 	rows := parseHelp(flagRun(t, harness.Real, nil, "--help").stdout)
 	var env []string
 	for _, name := range slices.Concat(flagNames(rows), hiddenFlags) {
-		value := aValue(name, rows[name])
+		value := validValue(name, rows[name])
 		switch name {
 		case "config-file", "discovery", "discovery-proxy":
 			continue
@@ -246,8 +260,8 @@ func TestFlagsEnvironment(t *testing.T) {
 	env = append(env, "ETCD_VERSION=3", "ETCD_NONSENSE=1", "ETCDCTL_API=3")
 	flagBin(t, harness.Ours)
 	out := both(func(kind harness.Kind) string {
-		var said []string
-		// Of more than a hundred equal lines in a second etcd drops most.
+		var logged []string
+		// etcd samples its log above 100 equal messages per second, so set half of the variables at a time.
 		half := len(env) / 2
 		stderr := flagRun(t, kind, append(env[:half:half], "ETCD_HEARTBEAT_INTERVAL=0")).stderr +
 			flagRun(t, kind, append(env[half:], "ETCD_HEARTBEAT_INTERVAL=0")).stderr
@@ -261,19 +275,19 @@ func TestFlagsEnvironment(t *testing.T) {
 				value := entry["variable-value"]
 				switch entry["variable-name"] {
 				case "ETCD_DISCOVERY_PASSWORD", "ETCD_DISCOVERY_USER":
-					// Shown by etcd alone: COMPAT.md#log-secrets.
+					// Only etcd logs these secrets; see COMPAT.md#log-secrets.
 					if shown := map[bool]string{true: "x", false: "***"}[kind == harness.Real || realTwice()]; value != shown {
 						t.Errorf("%v is shown as %v by %v", entry["variable-name"], value, kind)
 					}
 					value = "hidden"
 				}
-				said = append(said, fmt.Sprint(entry["variable-name"], "=", value))
+				logged = append(logged, fmt.Sprint(entry["variable-name"], "=", value))
 			case "unrecognized environment variable", "cannot set special environment variable":
-				said = append(said, fmt.Sprint(entry["msg"], entry["environment-variable"], entry["key"]))
+				logged = append(logged, fmt.Sprint(entry["msg"], entry["environment-variable"], entry["key"]))
 			}
 		}
-		slices.Sort(said)
-		return joinLines(said)
+		slices.Sort(logged)
+		return joinLines(logged)
 	})
 	if strings.Count(out[harness.Real], "\n") < 100 {
 		t.Errorf("etcd has used too few variables:\n%s", out[harness.Real])
@@ -283,7 +297,7 @@ func TestFlagsEnvironment(t *testing.T) {
 	}
 }
 
-// badFlagSets: what cannot be, one command line a line.
+// badFlagSets are invalid command lines.
 var badFlagSets = []string{
 	"--nosuch", "-nosuch=1", "--experimental-name=a", "---x", "-=3", "--name", "foo", "--pre-vote false",
 	"--heartbeat-interval=abc", "--heartbeat-interval=-1", "--heartbeat-interval=99999999999999999999",
@@ -317,13 +331,13 @@ var badFlagSets = []string{
 	"--initial-cluster=default=http://127.0.0.1:2389", "--initial-cluster=", "--config-file=/nope",
 	"--config-file=/", "--max-wals=-1"}
 
-// badFiles: configuration files that cannot be.
+// badFiles are invalid configuration files.
 var badFiles = []string{
 	"heartbeat-interval: abc", "heartbeat-interval: -1", "heartbeat-interval: 1.5", "heartbeat-interval: 0",
 	"heartbeat-interval: 18446744073709551616", "name: 5", "name: [a]", "name: {a: b}", "name: n", "name: 0x10",
 	"NAME: 5", "pre-vote: 1", "pre-vote: \"yes\"", "log-outputs: a", "log-outputs: [a, 1]", "log-outputs: [a, default]",
 	"cipher-suites: [1]", "max-concurrent-streams: 99999999999", "quota-backend-bytes: 99999999999999999999",
-	"quota-backend-bytes: 9223372036854775808", "grpc-keepalive-interval: 5s", "socket-options: true",
+	"quota-backend-bytes: 9223372036854775808", "grpc-keepalive-interval: 5x", "socket-options: true",
 	"socket-options: {reuse-port: 3}", "peer-transport-security: x", "peer-transport-security: ~",
 	"client-transport-security: {cert-file: 5}", "client-transport-security: {allowed-cn: x}",
 	"discovery-config: {token: 5}", "discovery-config: {token: a}", "discovery-config: {client: {endpoints: x}}",
@@ -342,14 +356,14 @@ var badFiles = []string{
 	"x: &a {cert-file: 7}\nclient-transport-security:\n  <<: *a\n",
 }
 
-// TestFlagsRefused compares what is refused: the exit code, and the line that says why.
+// TestFlagsRefused compares the exit codes and error messages for invalid configurations.
 func TestFlagsRefused(t *testing.T) {
 	t.Parallel()
 	flagBin(t, harness.Ours)
 	var jobs []func() error
 	differ := func(what string, end func(kind harness.Kind) flagEnd) func() error {
 		return func() error {
-			out := both(func(kind harness.Kind) string { return end(kind).told() })
+			out := both(func(kind harness.Kind) string { return end(kind).outcome() })
 			if out[harness.Real] == "serves" {
 				return fmt.Errorf("%q: etcd serves", what)
 			}
@@ -362,7 +376,7 @@ func TestFlagsRefused(t *testing.T) {
 	for _, line := range badFlagSets {
 		jobs = append(jobs, differ(line, func(kind harness.Kind) flagEnd {
 			args := strings.Fields(line)
-			if !strings.Contains(line, "-urls") { // what is refused late has ports of its own
+			if !strings.Contains(line, "-urls") { // some errors occur only after the ports are bound
 				args = append(ownPorts("--", "="), args...)
 			}
 			return flagRun(t, kind, nil, args...)
@@ -399,7 +413,7 @@ func TestFlagsRefused(t *testing.T) {
 	}
 }
 
-// ownPorts are what to listen on, so that members do not meet.
+// ownPorts returns listen and advertise settings with free ports, so that parallel members do not collide.
 func ownPorts(before, between string) []string {
 	client := fmt.Sprintf("http://127.0.0.1:%d", harness.FreePort())
 	return []string{before + "listen-client-urls" + between + client,
@@ -407,7 +421,7 @@ func ownPorts(before, between string) []string {
 		before + "listen-peer-urls" + between + fmt.Sprintf("http://127.0.0.1:%d", harness.FreePort())}
 }
 
-// parallel runs jobs side by side and returns what failed.
+// parallel runs up to `at` jobs at a time and returns their errors.
 func parallel(at int, jobs []func() error) []error {
 	var mu sync.Mutex
 	var failed []error
@@ -429,7 +443,7 @@ func parallel(at int, jobs []func() error) []error {
 	return failed
 }
 
-// goodFlags are values that mean something, all at once.
+// goodFlags sets most flags to valid values, many of them not the defaults.
 var goodFlags = []string{"--snapshot-count=0x100", "--heartbeat-interval=50", "--election-timeout=0b1111101000",
 	"--initial-election-tick-advance=false", "--max-snapshots=3", "--max-wals=1_0", "--quota-backend-bytes=123456789",
 	"--backend-bbolt-freelist-type=array", "--backend-batch-interval=50ms", "--backend-batch-limit=100",
@@ -451,7 +465,7 @@ var goodFlags = []string{"--snapshot-count=0x100", "--heartbeat-interval=50", "-
 	"--downgrade-check-time=1s", "--bootstrap-defrag-threshold-megabytes=1", "--max-learners=2",
 	"--listen-metrics-urls=", "--unsafe-no-fsync", "--cluster-active-size=9", "--vv", "--v=false"}
 
-// startFields are what a member says of its configuration when it starts.
+// startFields returns the configuration that a member logs at startup.
 func startFields(t testing.TB, m *harness.Member) map[string]string {
 	t.Helper()
 	for _, line := range splitLines(m.LastLog()) {
@@ -470,19 +484,18 @@ func startFields(t testing.TB, m *harness.Member) map[string]string {
 	return nil
 }
 
-// saidDifferently are fields of the start that are not about the configuration, or that are
-// rightly different.
-var saidDifferently = []string{"ts", "caller", "git-sha", "go-version", "go-os", "go-arch", "quorate-version",
+// machineFields are the fields of the startup line that describe the build or the machine, and so may differ.
+var machineFields = []string{"ts", "caller", "git-sha", "go-version", "go-os", "go-arch", "quorate-version",
 	"max-cpu-set", "max-cpu-available"}
 
-// compareStarts compares what both say of their configuration, in the fields that both have.
+// compareStarts compares the fields that both servers log about their configuration.
 func compareStarts(t testing.TB, pair [2]*harness.Member) {
 	t.Helper()
-	said := [2]map[string]string{startFields(t, pair[0]), startFields(t, pair[1])}
+	logged := [2]map[string]string{startFields(t, pair[0]), startFields(t, pair[1])}
 	compared := 0
-	for name, etcd := range said[harness.Real] {
-		ours, ok := said[harness.Ours][name]
-		if slices.Contains(saidDifferently, name) || !ok {
+	for name, etcd := range logged[harness.Real] {
+		ours, ok := logged[harness.Ours][name]
+		if slices.Contains(machineFields, name) || !ok {
 			continue
 		}
 		compared++
@@ -491,12 +504,12 @@ func compareStarts(t testing.TB, pair [2]*harness.Member) {
 		}
 	}
 	if compared < 25 {
-		t.Errorf("only %d fields are told by both", compared)
+		t.Errorf("only %d fields are logged by both", compared)
 	}
 }
 
-// TestFlagsAccepted starts both with values that mean something, by flags, by variables, by a file
-// with every key, and compares what they say of their configuration.
+// TestFlagsAccepted starts both servers with valid settings from flags, from variables and from a file with every key,
+// and compares the configuration that they log.
 func TestFlagsAccepted(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -547,7 +560,7 @@ func startPair(t *testing.T, prepare func(*harness.Member)) [2]*harness.Member {
 	return pair
 }
 
-// byFile gives the member's own flags, and these lines, by a configuration file.
+// byFile moves the member's flags into a configuration file that begins with keys.
 func byFile(t testing.TB, m *harness.Member, keys string) string {
 	t.Helper()
 	lines := []string{keys}
@@ -565,7 +578,7 @@ func byFile(t testing.TB, m *harness.Member, keys string) string {
 	return file
 }
 
-// everyKey has every key of 3.7.1 with a value, but for the ports.
+// everyKey sets every key of etcd 3.7.1 except the ports.
 const everyKey = `# every key
 wal-dir: ""
 snapshot-count: 5000
@@ -662,7 +675,7 @@ discovery-config:
 Nonsense: {of: "nobody"}
 `
 
-// oldKeys are what the files of 2.x to 3.4 spell out.
+// oldKeys are the keys that the sample files of etcd 2.x to 3.4 set.
 const oldKeys = `debug: false
 log-package-levels: INFO
 log-output: default

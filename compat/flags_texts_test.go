@@ -10,7 +10,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// inUTF16 is a text as editors of Windows save it: with a mark in front.
+// inUTF16 encodes a text as Windows editors do: UTF-16 with a byte-order mark.
 func inUTF16(text string, littleEndian bool) string {
 	var out []byte
 	for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
@@ -23,7 +23,7 @@ func inUTF16(text string, littleEndian bool) string {
 	return string(out)
 }
 
-// savedAs are the ways in which people save a configuration file.
+// savedAs are the encodings in which editors save a configuration file.
 var savedAs = map[string]func(string) string{
 	"UTF-16 of Windows":       func(text string) string { return inUTF16(strings.ReplaceAll(text, "\n", "\r\n"), true) },
 	"UTF-16 in network order": func(text string) string { return inUTF16(text, false) },
@@ -31,8 +31,8 @@ var savedAs = map[string]func(string) string{
 	"lines of an old Mac":     func(text string) string { return strings.ReplaceAll(text, "\n", "\r") },
 }
 
-// TestFlagsFileSaved gives both products one configuration file as different editors save it: all
-// say the same of their configuration. The first line is a comment, which must not take the others in.
+// TestFlagsFileSaved checks that both servers read the same configuration from a file in each encoding. The first line
+// is a comment, which would swallow the rest if line ends were misread.
 func TestFlagsFileSaved(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -56,8 +56,8 @@ func TestFlagsFileSaved(t *testing.T) {
 	}
 }
 
-// TestFlagsTexts compares what becomes of values that templates, shells and people write: addresses
-// that nobody filled in, levels by their other names.
+// TestFlagsTexts compares how both servers handle typical mistakes: unexpanded template variables in addresses, and
+// other spellings of log levels.
 func TestFlagsTexts(t *testing.T) {
 	t.Parallel()
 	flagBin(t, harness.Ours)
@@ -80,11 +80,11 @@ func TestFlagsTexts(t *testing.T) {
 	}
 }
 
-// sameEnd starts both products so, and compares how that ends.
+// sameEnd starts both servers with args and compares the outcomes.
 func sameEnd(t *testing.T, args ...string) func() error {
 	return func() error {
 		out := both(func(kind harness.Kind) string {
-			return flagRun(t, kind, nil, append(ownPorts("--", "="), args...)...).told()
+			return flagRun(t, kind, nil, append(ownPorts("--", "="), args...)...).outcome()
 		})
 		if out[0] != out[1] {
 			return fmt.Errorf("%q:\n   etcd: %s\nquorate: %s", args, out[0], out[1])

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -16,16 +17,49 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestProcess compares how the processes behave: how they are configured, what they log, how they end.
+// TestProcess compares etcd and Quorate as processes: configuration, logging and shutdown.
 func TestProcess(t *testing.T) {
 	t.Parallel()
 	t.Run("log", processLog)
 	t.Run("environment", processEnvironment)
 	t.Run("called etcd", processLink)
 	t.Run("signals", processSignals)
+	t.Run("failed start", processFailedStart)
 }
 
-// processLog: one JSON object a line, with etcd's own line for being ready.
+// processFailedStart checks that a failed start ends with one plain line on a terminal, and that the log is
+// pure JSON elsewhere.
+func processFailedStart(t *testing.T) {
+	if realTwice() {
+		t.Skip("checks Quorate's own error messages")
+	}
+	args := append(ownPorts("--", "="), "--memory-limit=512", "--initial-cluster=other=http://127.0.0.1:1")
+	piped := flagRun(t, harness.Ours, nil, args...).stderr
+	if !strings.Contains(piped, "--memory-limit is very low") {
+		t.Errorf("no warning about the memory limit\n%s", piped)
+	}
+	for _, line := range splitLines(strings.TrimSpace(piped)) {
+		if !json.Valid([]byte(line)) {
+			t.Errorf("not JSON: %s", line)
+		}
+	}
+
+	// script(1) runs the command on a pseudo-terminal.
+	command := fmt.Sprintf("'%s' %s", flagBin(t, harness.Ours), strings.Join(args, " "))
+	script := exec.CommandContext(t.Context(), "script", "--quiet", "--return", "--command", command, "/dev/null")
+	script.Dir, script.Env = t.TempDir(), harness.CleanEnv()
+	out, err := script.Output()
+	lines := splitLines(strings.TrimSpace(string(out)))
+	if script.ProcessState.ExitCode() != 1 || len(lines) < 2 {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	const plain = `: cannot start: couldn't find local name "default" in the initial cluster configuration. Check that`
+	if !strings.Contains(lines[len(lines)-1], plain) || !json.Valid([]byte(lines[len(lines)-2])) {
+		t.Errorf("the last line must be the only plain one\n%s", out)
+	}
+}
+
+// processLog checks that each log line is a JSON object, and that etcd's readiness line is present.
 func processLog(t *testing.T) {
 	for _, m := range launchPair(t) {
 		ready := false
@@ -51,7 +85,7 @@ func processLog(t *testing.T) {
 	}
 }
 
-// processEnvironment: every flag may come as ETCD_*, but not as both.
+// processEnvironment checks that an ETCD_* variable can replace a flag, and that setting both is an error.
 func processEnvironment(t *testing.T) {
 	out := both(func(kind harness.Kind) string {
 		m := harness.NewMember(kind, t.TempDir())
@@ -62,7 +96,7 @@ func processEnvironment(t *testing.T) {
 		}
 		m.Env = append(m.Env, "ETCD_MAX_TXN_OPS=2", "ETCD_QUOTA_BACKEND_BYTES=123456789", "ETCD_NONSENSE=1")
 		m.Bare, m.Flags = true, []string{"--max-txn-ops=3"}
-		if err := m.Spawn(); err != nil { // set twice: refused
+		if err := m.Spawn(); err != nil { // a flag that is also set by its variable is rejected
 			return err.Error()
 		}
 		select {
@@ -93,7 +127,7 @@ func processEnvironment(t *testing.T) {
 	}
 }
 
-// processLink: called by the name etcd, the binary is the server.
+// processLink checks that the binary runs the server when it is called through a link named etcd.
 func processLink(t *testing.T) {
 	tools, err := harness.LoadTools()
 	if err != nil {
@@ -108,7 +142,7 @@ func processLink(t *testing.T) {
 	harness.MustStop(t, m)
 }
 
-// processSignals: a stop with open streams and calls under way ends soon, in the same way.
+// processSignals checks that both servers stop promptly and alike while streams and calls are open.
 func processSignals(t *testing.T) {
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
 		t.Run(signal.String(), func(t *testing.T) {

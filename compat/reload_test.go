@@ -21,12 +21,12 @@ import (
 	"quorate/compat/harness"
 )
 
-// reloader is a member of ours with a configuration file that changes.
+// reloader is a Quorate member whose configuration file the test changes.
 type reloader struct {
 	*harness.Member
 	t    *testing.T
 	file string
-	base string // what always stands in the file
+	base string // the lines that every version of the file contains
 }
 
 func newReloader(t *testing.T) *reloader {
@@ -42,8 +42,8 @@ func newReloader(t *testing.T) *reloader {
 	return r
 }
 
-// said waits until the log has a new line with all words, and counts from there on.
-func (r *reloader) said(from int, words ...string) {
+// waitLogged waits for a new log line that contains all words. Later calls search after that line.
+func (r *reloader) waitLogged(from int, words ...string) {
 	r.t.Helper()
 	until := time.Now().Add(20 * time.Second)
 	for time.Now().Before(until) {
@@ -63,7 +63,7 @@ func (r *reloader) said(from int, words ...string) {
 	r.t.Fatalf("no line with %q\n%s", words, r.LogTail(15))
 }
 
-// change writes the file anew, and returns where the log stood before.
+// change rewrites the configuration file, and returns the position in the log before the change.
 func (r *reloader) change(keys string) int {
 	r.t.Helper()
 	from := len(r.Log())
@@ -76,8 +76,8 @@ func (r *reloader) change(keys string) int {
 	return from
 }
 
-// TestReload: SIGHUP reads the configuration file again, and what may change while the member runs
-// does.
+// TestReload checks that SIGHUP reloads the configuration file and applies the settings that can change without a
+// restart.
 func TestReload(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
@@ -109,28 +109,28 @@ func reloadQuota(t *testing.T) {
 		t.Fatal(err)
 	}
 	from := r.change("quota-backend-bytes: 4096\nname: other\n")
-	r.said(from, "configuration changed", "quota-backend-bytes", `"from":"default"`, `"to":"4096"`)
-	r.said(from, "with the next start", `"name"`)
+	r.waitLogged(from, "configuration changed", "quota-backend-bytes", `"from":"default"`, `"to":"4096"`)
+	r.waitLogged(from, "with the next start", `"name"`)
 	if err := put(); !errors.Is(err, rpctypes.ErrNoSpace) {
 		t.Fatalf("a put above the new quota: %v", err)
 	}
 	if quota() != 4096 {
-		t.Errorf("the quota is told as %d", quota())
+		t.Errorf("the quota is reported as %d", quota())
 	}
 	if page := fetched("http://" + r.Endpoint() + "/health"); !strings.Contains(page, "NOSPACE") {
 		t.Errorf("health: %s", page)
 	}
 
-	// A file that could not start a member changes nothing, and the member goes on.
+	// An invalid file changes nothing, and the member keeps running.
 	for _, bad := range []string{"quota-backend-bytes: x", "quota-backend-bytes: 1\nheartbeat-interval: 0", "a: ["} {
-		r.said(r.change(bad), "is refused; nothing is changed", r.file)
+		r.waitLogged(r.change(bad), "is refused; nothing is changed", r.file)
 	}
 	if quota() != 4096 {
-		t.Errorf("the quota is told as %d after refused files", quota())
+		t.Errorf("the quota is reported as %d after refused files", quota())
 	}
 
-	r.said(r.change("quota-backend-bytes: 123456789\n"), "configuration changed", `"to":"123456789"`)
-	// The alarm ends by itself.
+	r.waitLogged(r.change("quota-backend-bytes: 123456789\n"), "configuration changed", `"to":"123456789"`)
+	// The alarm clears automatically.
 	until := time.Now().Add(10 * time.Second)
 	err := put()
 	for ; err != nil && time.Now().Before(until); err = put() {
@@ -146,7 +146,7 @@ func reloadCompaction(t *testing.T) {
 	r := newReloader(t)
 	client := r.Client()
 	defer client.Close()
-	// A watcher sees what is written all the time, and that history goes away.
+	// A watcher keeps receiving writes while old history is compacted.
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	watch := client.Watch(ctx, "a", clientv3.WithRev(1))
@@ -165,7 +165,7 @@ func reloadCompaction(t *testing.T) {
 	}
 	write()
 	from := r.change("auto-compaction-retention: 500ms\nauto-compaction-mode: periodic\n")
-	r.said(from, "configuration changed", "auto-compaction-retention", "500ms")
+	r.waitLogged(from, "configuration changed", "auto-compaction-retention", "500ms")
 	for {
 		write()
 		_, err := client.Get(ctx, "a", clientv3.WithRev(2))
@@ -179,9 +179,9 @@ func reloadCompaction(t *testing.T) {
 	}
 	p := <-client.Watch(ctx, "a", clientv3.WithRev(1))
 	if p.CompactRevision == 0 {
-		t.Errorf("a watch from the beginning is not told of the compaction: %v", p.Err())
+		t.Errorf("a watch from the beginning does not report the compaction: %v", p.Err())
 	}
-	r.said(from, "completed auto compaction")
+	r.waitLogged(from, "completed auto compaction")
 	write()
 }
 
@@ -190,7 +190,7 @@ func reloadLog(t *testing.T) {
 	client := r.Client()
 	defer client.Close()
 	from := r.change("log-level: error\n")
-	r.said(from, "configuration changed", "log-level", `"to":"error"`)
+	r.waitLogged(from, "configuration changed", "log-level", `"to":"error"`)
 	quiet := r.change("log-level: error\nquota-backend-bytes: 87654321\n")
 	for {
 		status, err := client.Status(t.Context(), r.Endpoint())
@@ -203,15 +203,15 @@ func reloadLog(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	from = r.change("log-level: info\nquota-backend-bytes: 87654321\n")
-	r.said(from, "configuration changed", "log-level", `"to":"info"`)
+	r.waitLogged(from, "configuration changed", "log-level", `"to":"info"`)
 	if strings.Contains(r.Log()[quiet:], "quota-backend-bytes") {
 		t.Errorf("a line of level info although the level was error\n%s", r.Log()[quiet:])
 	}
-	// From a wordier level than info, too.
+	// The change is also logged when the old level is more verbose than info.
 	from = r.change("log-level: debug\n")
-	r.said(from, "configuration changed", "log-level", `"to":"debug"`)
+	r.waitLogged(from, "configuration changed", "log-level", `"to":"debug"`)
 	from = r.change("log-level: warn\n")
-	r.said(from, "configuration changed", "log-level", `"to":"warn"`)
+	r.waitLogged(from, "configuration changed", "log-level", `"to":"warn"`)
 }
 
 func reloadSlow(t *testing.T) {
@@ -219,23 +219,23 @@ func reloadSlow(t *testing.T) {
 	client := r.Client()
 	defer client.Close()
 	from := r.change("warning-unary-request-duration: 1\nwarning-apply-duration: 1\n")
-	r.said(from, "configuration changed", "warning-unary-request-duration")
+	r.waitLogged(from, "configuration changed", "warning-unary-request-duration")
 	from = len(r.Log())
 	if _, err := client.Put(t.Context(), "a", "b"); err != nil {
 		t.Fatal(err)
 	}
-	r.said(from, "apply request took too long", `"expected-duration":"1ns"`)
-	r.said(from, "/etcdserverpb.KV/Put")
+	r.waitLogged(from, "apply request took too long", `"expected-duration":"1ns"`)
+	r.waitLogged(from, "/etcdserverpb.KV/Put")
 }
 
 func reloadWithoutFile(t *testing.T) {
 	m := harness.Launch(t, harness.Ours)
 	r := &reloader{Member: m, t: t, file: filepath.Join(t.TempDir(), "none")}
-	r.said(r.change(""), "there is no configuration file to read again")
+	r.waitLogged(r.change(""), "there is no configuration file to read again")
 	harness.MustStop(t, m)
 }
 
-// TestFlagsPlaces: what flags say about places.
+// TestFlagsPlaces checks the flags that name directories and addresses.
 func TestFlagsPlaces(t *testing.T) {
 	t.Parallel()
 	t.Run("log of its own directory", func(t *testing.T) {
@@ -300,7 +300,7 @@ func TestFlagsPlaces(t *testing.T) {
 	})
 }
 
-// kubeadmFlags is what kubeadm writes into etcd's static pod, but for what is about TLS.
+// kubeadmFlags returns the flags that kubeadm writes into etcd's static pod, except those for TLS.
 func kubeadmFlags(scheme, client, peer, metrics, dir string) []string {
 	return []string{
 		"--advertise-client-urls=" + scheme + "://" + client,
@@ -317,7 +317,7 @@ func kubeadmFlags(scheme, client, peer, metrics, dir string) []string {
 	}
 }
 
-// kubeadmTLS is the rest, with the files of its PKI.
+// kubeadmTLS returns kubeadm's TLS flags, with the files of its PKI.
 func kubeadmTLS(pki string) []string {
 	return []string{
 		"--cert-file=" + pki + "/server.crt",
@@ -331,7 +331,7 @@ func kubeadmTLS(pki string) []string {
 	}
 }
 
-// TestKubeadm starts etcd as kubeadm's static pod does, old and new, and asks its probes.
+// TestKubeadm starts a member with the static pod flags of old and new kubeadm versions, and calls the pod's probes.
 func TestKubeadm(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -341,7 +341,7 @@ func TestKubeadm(t *testing.T) {
 	}{{"without TLS", false, false}, {"flags of 3.5", false, true}, {"with TLS", true, false}} {
 		t.Run(c.name, func(t *testing.T) {
 			kinds := []harness.Kind{harness.Real, harness.Ours}
-			if c.old { // which 3.7.1 refuses
+			if c.old { // etcd 3.7.1 rejects the old flags
 				kinds = kinds[1:]
 			}
 			for _, kind := range kinds {
@@ -372,7 +372,7 @@ func kubeadm(t *testing.T, kind harness.Kind, tls, old bool) {
 	if err := m.Spawn(); err != nil {
 		t.Fatal(err)
 	}
-	// The probes of the static pod, on the port for metrics.
+	// The static pod's probes use the metrics port.
 	for _, path := range []string{"/readyz", "/livez", "/health?exclude=NOSPACE&serializable=true"} {
 		until := time.Now().Add(harness.StartTimeout)
 		for {
@@ -390,7 +390,7 @@ func kubeadm(t *testing.T, kind harness.Kind, tls, old bool) {
 		}
 	}
 	if old && !strings.Contains(m.LastLog(), "Use '--feature-gates=InitialCorruptCheck=true' instead.") {
-		t.Errorf("nothing is said about the old names\n%s", m.LastLog())
+		t.Errorf("no warning about the deprecated flags\n%s", m.LastLog())
 	}
 	harness.MustStop(t, m)
 }

@@ -51,13 +51,13 @@ func tree(t *testing.T, dir string) string {
 	return out.String()
 }
 
-// A spoiling makes of a whole directory one that no member can start on.
+// A spoiling is one way of damaging an intact data directory, with the expected outcome.
 type spoiling struct {
 	name  string
 	spoil func(t *testing.T, dir string)
 	flags []string // DIR stands for the data directory
-	words []string // of the line; none: ours starts
-	small bool     // on a directory whose log begins at the beginning
+	words []string // expected in the error line; empty if Quorate must start
+	small bool     // use a directory whose log is still complete
 }
 
 func setRow(bucket, key, value string) func(*testing.T, string) {
@@ -115,13 +115,13 @@ func inTurn(all ...func(*testing.T, string)) func(*testing.T, string) {
 	}
 }
 
-// tearLog ends the log in a write that came to the disk in part, which a start would repair.
+// tearLog appends a partial write to the log, which a successful start would repair.
 func tearLog(t *testing.T, dir string) {
 	t.Helper()
 	(&spoiled{m: &harness.Member{Dir: dir}}).tear(t)
 }
 
-// loseLogEnd removes the newest segment, or what is in it.
+// loseLogEnd truncates the last records of the newest log segment.
 func loseLogEnd(t *testing.T, dir string) {
 	t.Helper()
 	files, err := harness.LogFiles(dir)
@@ -137,7 +137,7 @@ func loseLogEnd(t *testing.T, dir string) {
 	}
 }
 
-// spoilings are all ways in which a directory is none to start on.
+// spoilings lists the damaged directories to test.
 func spoilings() []spoiling {
 	const database, log = "member/snap/db", "member/wal/*.wal"
 	zeros := make([]byte, 65536)
@@ -150,11 +150,11 @@ func spoilings() []spoiling {
 		{name: "newer, with a torn log and leftovers", spoil: inTurn(setRow("meta", "storageVersion", "3.8.0"), tearLog,
 			writing("member/snap/db.tmp.1", zeros), writing("member/snap/tmp1", zeros), writing("member/wal/1.tmp", zeros)),
 			words: []string{"storage version 3.8.0"}},
-		{name: "no log", spoil: deleting("member/wal"), words: []string{"write-ahead log", "there is none", "snap/db with entry"}},
-		{name: "an empty log directory", spoil: deleting(log), words: []string{"there is none"}},
-		{name: "no log, no database", spoil: deleting("member/wal", database), words: []string{"there is none", ".snap"}},
+		{name: "no log", spoil: deleting("member/wal"), words: []string{"write-ahead log", "the log is missing", "snap/db with entry"}},
+		{name: "an empty log directory", spoil: deleting(log), words: []string{"the log is missing"}},
+		{name: "no log, no database", spoil: deleting("member/wal", database), words: []string{"the log is missing", ".snap"}},
 		{name: "the log is elsewhere", spoil: func(*testing.T, string) {}, flags: []string{"--wal-dir=DIR/other"},
-			words: []string{"DIR/other", "there is none"}},
+			words: []string{"DIR/other", "the log is missing"}},
 		{name: "another's files at --wal-dir", spoil: inTurn(deleting("member"), writing("other/precious", []byte("mine"))),
 			flags: []string{"--wal-dir=DIR/other"}, words: []string{"DIR/other", "precious"}},
 		{name: "another's files in the log directory", spoil: inTurn(deleting("member"), writing("member/wal/precious", []byte("mine"))),
@@ -181,7 +181,7 @@ func spoilings() []spoiling {
 		{name: "member is a file", spoil: inTurn(deleting("member"), writing("member", []byte("x"))), words: []string{"member"}},
 		{name: "member and proxy", spoil: writing("proxy/cluster", []byte("x")), words: []string{"both member and proxy"}},
 		{name: "proxy alone", spoil: inTurn(deleting("member"), writing("proxy/cluster", []byte("x"))), words: []string{"proxy"}},
-		// These start, as in etcd.
+		// The member starts on the following directories, as etcd does.
 		{name: "no snapshots", spoil: deleting("member/snap/*.snap")},
 		{name: "leftovers", spoil: inTurn(writing("member/snap/db.tmp.1", zeros), writing("member/snap/tmp1", zeros), writing("member/wal/1.tmp", zeros))},
 		{name: "a torn log", spoil: tearLog},
@@ -204,13 +204,13 @@ func spoilings() []spoiling {
 	return all
 }
 
-// TestUntouched starts ours, in every way, on directories that are newer than it knows, copied in part or
-// not etcd's: each is refused with one line and stays what it was, byte for byte. With COMPAT_ROUNDS_REAL
-// etcd 3.7 starts on each of them, too, and what becomes of them is told.
+// TestUntouched starts Quorate with various flags on directories that are too new, partially copied or not etcd's. Each
+// must be rejected with one log line and stay unchanged, byte for byte. With COMPAT_ROUNDS_REAL set, the test also
+// reports what etcd 3.7 does with each directory.
 func TestUntouched(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
-		t.Skip("asks how ours says it")
+		t.Skip("checks Quorate's own error messages")
 	}
 	clean := map[bool]string{}
 	wholes := map[bool]*harness.Member{}
@@ -260,9 +260,12 @@ func untouched(t *testing.T, one spoiling, m *harness.Member, clean string) {
 		{"--initial-cluster-token=other", "--snapshot-count=5", "--unsafe-no-fsync"}, {"--initial-cluster=m9=http://127.0.0.1:1"}} {
 		m.Flags = append(slices.Clone(flags), more...)
 		if len(more) > 0 {
-			words = []string{`"fatal"`, "discovery failed"} // another reason may come first
+			words = []string{`"fatal"`, `"error"`} // these flags may cause a different error first
 		}
 		refused(t, m, words...)
+		if one.name == "the end of the log" && slices.Contains(more, "--force-new-cluster") {
+			refusal(t, m, "adjusted commit index is ahead of the last WAL entry")
+		}
 		if after := tree(t, m.Dir); after != before {
 			t.Errorf("%v: touched\n%s", more, differences(before, after))
 		}
@@ -270,7 +273,7 @@ func untouched(t *testing.T, one spoiling, m *harness.Member, clean string) {
 	t.Logf("refused%s", realOn(t, one, m, clean, flags))
 }
 
-// realOn starts real etcd on such a directory and says what comes of it.
+// realOn starts real etcd on a damaged directory and describes the outcome.
 func realOn(t *testing.T, one spoiling, m *harness.Member, clean string, flags []string) string {
 	t.Helper()
 	if os.Getenv("COMPAT_ROUNDS_REAL") == "" {
@@ -302,7 +305,7 @@ func realOn(t *testing.T, one spoiling, m *harness.Member, clean string, flags [
 	return "\n    etcd 3.7 " + became
 }
 
-// lastError is the line with which a member ended.
+// lastError returns the error with which a member exited.
 func lastLine(m *harness.Member) string {
 	lines := splitLines(m.LastLog())
 	for _, line := range slices.Backward(lines) {
@@ -317,8 +320,8 @@ func lastLine(m *harness.Member) string {
 	return "without a word"
 }
 
-// TestUntouchedRequests is the same where the log has what the database has not yet: a new role, which both
-// apply, and a key of the v2 API, which ours takes up only when it is asked to.
+// TestUntouchedRequests is like TestUntouched for a log with entries that the database has not applied yet: a new role,
+// which both servers apply, and a v2 key, which Quorate imports only on request.
 func TestUntouchedRequests(t *testing.T) {
 	t.Parallel()
 	t.Run("a role", func(t *testing.T) {
@@ -333,7 +336,7 @@ func TestUntouchedRequests(t *testing.T) {
 		if _, err := client.RoleAdd(t.Context(), "one"); err != nil {
 			t.Fatal(err)
 		}
-		// With the second entry after it, the log says that it is committed.
+		// The second entry makes the log record that the first one is committed.
 		for range 2 {
 			if _, err := client.Put(t.Context(), "a", "1"); err != nil {
 				t.Fatal(err)
@@ -341,7 +344,7 @@ func TestUntouchedRequests(t *testing.T) {
 		}
 		client.Close()
 		m.Kill()
-		// As if it had ended before the database was committed.
+		// Simulate an exit before the database was committed.
 		harness.CopyDir(t, old, harness.DBFile(m.Dir))
 		for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
 			m.Kind = kind
@@ -377,7 +380,7 @@ func TestUntouchedRequests(t *testing.T) {
 	})
 }
 
-// untouchedBy starts ours, which refuses and touches nothing.
+// untouchedBy starts Quorate and checks that it exits with an error and changes no file.
 func untouchedBy(t *testing.T, m *harness.Member, words ...string) {
 	t.Helper()
 	before := tree(t, m.Dir)
