@@ -241,13 +241,14 @@ fn a_full_file_is_rotated_and_old_backups_are_removed() {
     };
     let end = deadline();
     let is_done = |names: &[String]| names.len() == 2 && names.iter().all(|n| n.ends_with(".gz"));
-    let mut written = 0;
+    let mut written = 0_u32;
     // Each rotation cleans up the backups of earlier rotations.
     while written < 6 || !is_done(&backups()) {
         assert!(Instant::now() < end, "{:?}", backups());
         sink.write(&entry(line.clone())).expect("written");
         written += 1;
-        std::thread::sleep(Duration::from_millis(50));
+        // Every write adds a backup. Back off, so that a slow machine can finish compressing.
+        std::thread::sleep(Duration::from_millis(50 << (written.clamp(6, 12) - 6)));
     }
     assert_eq!(std::fs::metadata(&path).expect("file").len(), line.len() as u64);
     for name in backups() {
