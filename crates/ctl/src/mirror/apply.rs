@@ -22,7 +22,7 @@ pub(super) fn delete(key: Bytes) -> pb::RequestOp {
     pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) }
 }
 
-/// Replays events. What was one transaction in the source is one here, as far as the limits allow.
+/// Replays events. A transaction of the source stays one transaction, as far as the limits allow.
 pub(super) async fn replay(
     mirror: &Mirror,
     destination: &Client,
@@ -79,7 +79,7 @@ fn is_too_large(error: &RequestError) -> bool {
     match error {
         RequestError::Deadline => false,
         RequestError::Status(status) if status.code() == Code::ResourceExhausted => {
-            // This side's limit on what is sent, or gRPC's on what is taken.
+            // The client's limit on sent messages, or the server's gRPC limit on received ones.
             !status.message().starts_with("etcdserver: ")
         }
         RequestError::Status(status) => TEXTS.contains(&status.message()),

@@ -8,8 +8,8 @@
 //!
 //! *Invariants.* Keys are removed only with `--prune`. A first copy then removes no more keys than
 //! the two sides have in common: otherwise the destination is probably the wrong one. One page of
-//! each side is held. How many keys a page has follows from the sizes in the page before; where
-//! values become large all at once, a page is larger than [`PAGE_BYTES`] until the next one.
+//! each side is in memory. A page's key limit is estimated from the previous page, so one page can
+//! exceed [`PAGE_BYTES`] when values suddenly become large.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -24,14 +24,13 @@ use super::apply::{commit, delete, put};
 use super::{DESTINATION, Interrupt, Mirror, REQUEST_TIME_MAX, SOURCE, log};
 use crate::client::{Client, RequestError, bounded};
 
-/// The limit of a page is such that it would be about so large if it were like the one before.
+/// The target size of a page.
 const PAGE_BYTES: usize = 4 << 20;
-/// No page has more keys, nor more than twice as many as the one before; the first has this many,
-/// since sizes are not known then.
+/// The most keys in a page. The first page is small, because the sizes are unknown, and each
+/// further page at most doubles.
 const PAGE_KEYS_MAX: usize = 1000;
 const PAGE_KEYS_FIRST: usize = 16;
-/// A transaction has at most so many operations, unless `--max-txn-ops` is lower, and about so
-/// many bytes.
+/// The bounds of a transaction, in operations (unless `--max-txn-ops` is lower) and in bytes.
 const BATCH_OPERATIONS_MAX: usize = 128;
 const BATCH_BYTES: usize = 512 << 10;
 
@@ -43,7 +42,7 @@ pub(super) async fn copy(
 ) -> Result<i64, Interrupt> {
     let mut theirs = Pages::new(source, mirror.map.source());
     theirs.fill().await.map_err(|error| Interrupt::of(SOURCE, error))?;
-    // The pages to come show the same moment; changes after it are replayed.
+    // All further pages are read at this revision. Later changes are replayed.
     let revision = theirs.revision_first;
     theirs.revision = revision;
     let mut ours = Pages::new(destination, mirror.map.destination());
@@ -71,7 +70,7 @@ pub(super) async fn copy(
     Ok(revision)
 }
 
-/// Writes what differs, and returns how many keys only the destination had.
+/// Writes the keys that differ, and returns how many keys only the destination had.
 async fn equalize(
     mirror: &Mirror,
     mut theirs: Pages<'_>,
@@ -97,7 +96,7 @@ async fn equalize(
             }
             (Some(key), found) => {
                 let held = found.filter(|found| found.key == key);
-                // A mirrored key has no lease, which would remove it.
+                // A mirrored key must not have a lease, because its expiry would remove the key.
                 let differs = held.filter(|held| held.lease == 0).map(|held| &held.value)
                     != pair.map(|pair| &pair.value);
                 if held.is_some() {
@@ -119,8 +118,8 @@ async fn equalize(
     Ok(extra)
 }
 
-/// Fails when a copy would remove more keys than it would retain. Looked at before the first copy
-/// alone: what this mirror has written is its own.
+/// Fails if a copy would remove more keys than it would retain. Only the first copy is checked,
+/// because afterwards the range belongs to this mirror.
 async fn refuse_foreign(
     mirror: &Mirror,
     source: &Client,
@@ -157,7 +156,7 @@ async fn refuse_foreign(
     Err(Interrupt::End(Failure::new(failure::ERROR, reason)))
 }
 
-/// Writes that wait to be enough for a transaction.
+/// Writes that are collected until they fill a transaction.
 struct Batch<'a> {
     mirror: &'a Mirror,
     destination: &'a Client,
@@ -194,13 +193,13 @@ struct Pages<'a> {
     client: &'a Client,
     key: Bytes,
     range_end: Bytes,
-    /// 0: every page as it is when it is read.
+    /// The revision to read at, or 0 for the current one.
     revision: i64,
     keys_only: bool,
     keys_max: usize,
     page: VecDeque<KeyValue>,
     is_done: bool,
-    /// At which the first page was read.
+    /// The revision at which the first page was read.
     revision_first: i64,
 }
 
@@ -261,7 +260,7 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// How many keys to request after a page of `keys` that had so many `bytes`.
+/// How many keys to request next, after a page of `keys` keys and `bytes` bytes.
 fn keys_max_after(keys: usize, bytes: usize) -> usize {
     let each = (bytes / keys).max(1);
     (PAGE_BYTES / each).clamp(1, PAGE_KEYS_MAX.min(keys * 2))

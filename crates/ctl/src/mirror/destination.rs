@@ -1,11 +1,11 @@
-//! The flags by which the destination is reached.
+//! The flags for the connection to the destination.
 
 use cli::command::Call;
 use cli::failure::{self, Failure, Outcome};
 use cli::password;
 
 use crate::global::{Credentials, Settings};
-use cli::tls::TlsOptions;
+use rpc::TlsOptions;
 
 /// How the destination is reached.
 pub(super) struct Destination {
@@ -40,12 +40,13 @@ pub(super) fn read(call: &Call, endpoint: String) -> Outcome<Destination> {
         return Err(Failure::new(failure::BAD_ARGS, reason));
     }
     // Broken files are reported before anything is sent to the source.
-    tls.dialer(std::slice::from_ref(&endpoint))?;
+    tls.dialer(std::slice::from_ref(&endpoint))
+        .map_err(|error| Failure::new(failure::BAD_ARGS, error))?;
     Ok(Destination { endpoint, credentials, tls })
 }
 
 impl Destination {
-    /// The settings of the source, as far as they hold for the destination.
+    /// The source's settings with the destination's endpoint, credentials and TLS options.
     pub(super) fn settings(self, source: &Settings) -> Settings {
         Settings {
             endpoints: vec![self.endpoint],

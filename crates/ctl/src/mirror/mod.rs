@@ -3,20 +3,19 @@
 //! ```text
 //!                            +-- history is gone --+
 //!                            v                     |
-//!  connect -> look: who? -> copy: compare both -> follow: replay changes, a revision at a time
+//!  connect -> check IDs  -> copy: compare both -> follow: replay changes, a revision at a time
 //!     ^                                                |
 //!     +------------ pause, growing <- a side is unavailable
 //! ```
 //!
-//! *Invariants.* Every change of the source after the copy reaches the destination, in order, and
-//! again if it is not known whether it did. Only with `--prune` does a copy remove what the source
-//! does not have, and then nothing outside the range that the mirror alone maps to, see
-//! [`Map::owns_destination`].
+//! *Invariants.* After the copy, every change of the source reaches the destination in order. A
+//! write with an unknown outcome is repeated. A copy removes keys only with `--prune`, and only in
+//! the range that belongs to the mirror; see [`Map::owns_destination`].
 //!
-//! *Absent.* Leases: a mirrored key has none, as with etcdctl.
+//! *Absent.* Leases: a mirrored key has no lease, as with etcdctl.
 //!
 //! *Contract.* `command/make_mirror_command.go` and `client/v3/mirror/syncer.go` of etcd v3.7;
-//! docs/decisions/019 has where this goes on and etcdctl ends.
+//! docs/decisions/019 lists the failures after which this command continues and etcdctl exits.
 
 mod apply;
 mod copy;
@@ -33,7 +32,7 @@ use std::time::Duration;
 use base::go;
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome};
-use cli::flag::{Flag, HIDDEN, Kind};
+use cli::flag::{Flag, Kind};
 use proto::etcdserverpb as pb;
 use tonic::Code;
 
@@ -46,64 +45,49 @@ use map::Map;
 
 /// How often the number of changes is printed.
 const COUNT_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause after a failure; it doubles up to the greatest while nothing gets better.
+/// The pause after a failure doubles up to `PAUSE_MAX` while the mirror makes no progress.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// A request that takes longer counts as failed, so that it is reported. One that was performed all
-/// the same does no harm: it is made again.
+/// A request that takes longer counts as failed, and is logged and repeated. Repeating a request
+/// that was applied after all does no harm.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) static MAKE_MIRROR: Command = Command {
     name: "make-mirror",
     usage: "[options] <destination>",
-    short: "Makes a mirror at the destination etcd cluster",
+    short: "Copy keys to another cluster, and keep them up to date",
+    example: "# Mirror the keys under /app/ until interrupted\n\
+              {tool} make-mirror --prefix /app/ backup.example.com:2379\n\
+              # Use another prefix, and remove keys that the source does not have\n\
+              {tool} make-mirror --prefix /app/ --dest-prefix /copy/ --prune 10.0.0.2:2379",
     group: Group::Utility,
     flags: &[
-        Flag::text("prefix", "", "Key-value prefix to mirror"),
-        Flag::int("rev", "Specify the kv revision to start to mirror"),
+        Flag::text("prefix", "", "Mirror only the keys with this prefix"),
+        Flag::int("rev", "Skip the initial copy, and replay changes from this revision on"),
         Flag::new(
             "max-txn-ops",
             Kind::Uint,
             "128",
-            "Maximum number of operations permitted in a transaction during syncing updates.",
+            "Send at most this many writes in one transaction",
         ),
-        Flag::text(
-            "dest-prefix",
-            "",
-            "destination prefix to mirror a prefix to a different prefix in the destination \
-             cluster",
-        ),
-        Flag::bool("no-dest-prefix", "mirror key-values to the root of the destination cluster"),
-        Flag::text(
-            "dest-cert",
-            "",
-            "Identify secure client using this TLS certificate file for the destination cluster",
-        ),
-        Flag::text("dest-key", "", "Identify secure client using this TLS key file"),
-        Flag::text(
-            "dest-cacert",
-            "",
-            "Verify certificates of TLS enabled secure servers using this CA bundle",
-        ),
+        Flag::text("dest-prefix", "", "Replace --prefix by this prefix at the destination"),
+        Flag::bool("no-dest-prefix", "Remove --prefix from the keys at the destination"),
+        Flag::text("dest-cert", "", "Client certificate file for the destination"),
+        Flag::text("dest-key", "", "Private key file for --dest-cert"),
+        Flag::text("dest-cacert", "", "CA file that verifies the destination's certificate"),
         Flag::new(
             "dest-insecure-transport",
             Kind::Bool,
             "true",
-            "Disable transport security for client connections",
+            "Allow a connection to the destination without TLS",
         ),
         Flag::text(
             "dest-user",
             "",
-            "Destination username[:password] for authentication (prompt if password is not \
-             supplied)",
+            "Log in at the destination as NAME or NAME:PASSWORD; asks for a missing password",
         ),
-        Flag::text(
-            "dest-password",
-            "",
-            "Destination password for authentication (if this option is used, --user option \
-             shouldn't include password)",
-        ),
-        Flag::bool("prune", HIDDEN),
+        Flag::text("dest-password", "", "Password of --dest-user, which is then only a name"),
+        Flag::bool("prune", "Remove keys under the destination prefix that the source lacks"),
     ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
@@ -137,7 +121,7 @@ async fn run(call: &mut Call) -> Outcome {
         destination: destination.settings(&source),
         source,
         map,
-        // A limit of none is etcdctl's meaning of zero.
+        // As in etcdctl, zero means no limit.
         operations_max: match usize::try_from(values.uint("max-txn-ops")) {
             Ok(max) if max > 0 => max,
             _ => usize::MAX,
@@ -159,24 +143,24 @@ async fn run(call: &mut Call) -> Outcome {
 async fn print_count(total: &Cell<i64>) -> Infallible {
     loop {
         tokio::time::sleep(COUNT_INTERVAL).await;
-        // A count that nobody takes is no reason to end the mirror.
+        // A closed standard output is no reason to stop mirroring.
         let _ = print(format!("{}\n", total.get()).as_bytes());
     }
 }
 
-/// What interrupts a mirror.
+/// Why an attempt to mirror has stopped.
 enum Interrupt {
-    /// It cannot go on.
+    /// The mirror cannot continue.
     End(Failure),
-    /// It goes on after a pause; the texts are what failed and why.
+    /// The mirror retries after a pause.
     Again { side: &'static str, error: String },
-    /// The history to go on from is not retained any more.
+    /// The next revision to replay has been compacted.
     Compacted,
 }
 
 impl Interrupt {
-    /// What an error of a request on one side means: all that time or an operator can mend is
-    /// tried again, and what the command line would have to change is not.
+    /// Classifies a failed request. Errors that may pass, or that an operator can fix in the
+    /// cluster, are retried. Errors that need a different command line are final.
     fn of(side: &'static str, error: RequestError) -> Interrupt {
         let again = match &error {
             RequestError::Deadline => true,
@@ -202,7 +186,7 @@ impl Interrupt {
     }
 }
 
-/// What no waiting mends.
+/// Part of the error for a wrong password, which is never retried.
 const WRONG_PASSWORD: &str = "authentication failed";
 
 const SOURCE: &str = "source";
@@ -213,7 +197,7 @@ struct Mirror {
     destination: Settings,
     map: Map,
     operations_max: usize,
-    /// Whether a copy may be made: not if the user named a revision to begin at.
+    /// Whether a copy may be made. False if the user gave a start revision.
     copies: bool,
     /// Whether a copy removes the keys that the source does not have.
     prunes: bool,
@@ -221,16 +205,16 @@ struct Mirror {
     begun: Cell<bool>,
     /// Whether the destination's range is known to be this mirror's.
     is_known: Cell<bool>,
-    /// The source, and the newest revision of it that was seen.
+    /// The source's cluster ID, and its newest revision seen so far.
     source_seen: Cell<Option<Seen>>,
-    /// The revision to go on from; 0: a copy is due.
+    /// The next revision to replay, or 0 if a copy must be made first.
     next: Cell<i64>,
-    /// Keys copied and changes replayed.
+    /// The number of keys copied and changes replayed.
     total: Cell<i64>,
 }
 
 impl Mirror {
-    /// Mirrors until that is impossible, and returns why it is.
+    /// Mirrors until a final error occurs, and returns that error.
     async fn run(&self) -> Failure {
         let mut pause = PAUSE_MIN;
         loop {
@@ -259,7 +243,7 @@ impl Mirror {
         }
     }
 
-    /// Connects. A login that is refused at first is reported, as by every command.
+    /// Connects to one side. A failure of the very first connection is final.
     async fn open(&self, settings: &Settings, side: &'static str) -> Result<Rc<Client>, Interrupt> {
         match Client::connect_unbounded(settings).await {
             Ok(client) => Ok(Rc::new(client)),
@@ -293,7 +277,7 @@ impl Mirror {
             key,
             range_end,
             start_revision: self.next.get(),
-            // Where nothing changes, this moves the start on, past what may be compacted.
+            // Advances the position while no key changes, so that a compaction does not pass it.
             progress_notify: true,
             ..Default::default()
         };
@@ -342,7 +326,7 @@ mod tests {
     use tonic::Status;
 
     #[test]
-    fn what_time_can_mend_is_tried_again() {
+    fn temporary_errors_are_retried() {
         let kind = |status: Status| match Interrupt::of(SOURCE, status.into()) {
             Interrupt::End(_) => "end",
             Interrupt::Again { .. } => "again",
