@@ -82,7 +82,8 @@ const MODULES: [(&str, Kind); 16] = [
 ];
 
 /// Names that are banned wherever they come from.
-const NAMES: [(&str, Kind); 13] = [
+const NAMES: [(&str, Kind); 14] = [
+    ("Timestamp::now", Kind::Clock),
     ("Instant", Kind::Clock),
     ("SystemTime", Kind::Clock),
     ("UNIX_EPOCH", Kind::Clock),
