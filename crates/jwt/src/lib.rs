@@ -15,6 +15,7 @@
 
 #[cfg(test)]
 mod fuzz;
+mod json;
 mod keys;
 mod method;
 mod rsa;
@@ -86,7 +87,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 fn read_part(part: &str) -> Result<Map<String, Value>, Error> {
     let bytes = BASE64.decode(part).map_err(|_| Error::Malformed)?;
-    serde_json::from_str(&String::from_utf8_lossy(&bytes)).map_err(|_| Error::Malformed)
+    json::parse_object(&bytes).ok_or(Error::Malformed)
 }
 
 /// The time in a claim, in whole seconds. As in Go, 0 means none, and a number that does not fit a
