@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::rc::Rc;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 use super::file;
@@ -240,8 +241,12 @@ fn build(text: &str) -> Result<Node, (usize, String)> {
                 let kind = if event == Event::SequenceEnd { Content::List } else { Content::Map };
                 (Node { line, content: kind(items.into()) }, anchor)
             }
-            Event::Scalar(.., Some(tag)) if tag.to_string().ends_with("binary") => {
-                return Err((line, "!!binary is not supported: write the text in quotes".into()));
+            Event::Scalar(text, _, anchor, Some(tag)) if tag.to_string().ends_with("binary") => {
+                let bytes = BASE64_STANDARD.decode(String::from_iter(text.split_whitespace()));
+                let Some(text) = bytes.ok().and_then(|bytes| String::from_utf8(bytes).ok()) else {
+                    return Err((line, "a !!binary value must be UTF-8 text in base64".into()));
+                };
+                (Node { line, content: Content::Text(text.into()) }, anchor)
             }
             Event::Scalar(text, style, anchor, _) => {
                 let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null");
@@ -302,6 +307,11 @@ mod tests {
     }
 
     #[test]
+    fn a_binary_value_is_decoded() {
+        assert_eq!(users("users: [!!binary YQ==]").unwrap().0, ["a"]);
+    }
+
+    #[test]
     fn mistakes_are_reported_with_file_and_line() {
         let (names, warnings) = users("users: [a]\nusers:\n- team-*\n").unwrap();
         assert_eq!(names, ["team-*"]);
@@ -313,7 +323,7 @@ mod tests {
             assert!(users(text).unwrap().1[0].starts_with(start), "{text}");
         }
         for (text, line, part) in [
-            ("users: !!binary YQ==", 1, "!!binary"),
+            ("users: !!binary /w==", 1, "!!binary"),
             ("\nuser: [a]", 2, "unknown key \"user\": use users, other"),
             ("users:\n- [a]", 2, "expected a single value"),
             ("other: 1\nusers: [*]", 2, "put * in quotes"),
