@@ -230,6 +230,13 @@ func TestAuditDetails(t *testing.T) {
 	c.Must(err)
 	_, err = c.KV.Txn(c.Ctx, &pb.TxnRequest{Compare: []*pb.Compare{{Key: b("a"), Result: pb.Compare_GREATER}}})
 	c.Must(err)
+	watch, err := c.Watcher.Watch(c.Ctx)
+	c.Must(err)
+	c.Must(watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
+		CreateRequest: &pb.WatchCreateRequest{Key: b("a"), StartRevision: -1}}}))
+	if response, err := watch.Recv(); !response.GetCanceled() {
+		t.Errorf("a watcher from a negative revision: %v, %v", response, err)
+	}
 	eventually(t, "the expiry of the lease", func() bool {
 		response, err := c.Lease.LeaseLeases(c.Ctx, &pb.LeaseLeasesRequest{})
 		return err == nil && len(response.Leases) == 0
@@ -240,7 +247,7 @@ func TestAuditDetails(t *testing.T) {
 		found = append(found, line.Method+" "+line.AboutLease+line.AboutMember+line.Branch)
 	}
 	for _, want := range []string{"etcdserverpb.Lease/LeaseGrant ab", "expiry/LeaseRevoke ab", "etcdserverpb.KV/Txn failure",
-		fmt.Sprintf("etcdserverpb.Cluster/MemberAdd %x", added.Member.ID)} {
+		"etcdserverpb.Watch/Watch ", fmt.Sprintf("etcdserverpb.Cluster/MemberAdd %x", added.Member.ID)} {
 		if !slices.Contains(found, want) {
 			t.Errorf("%q is not among %q", want, slices.Compact(found))
 		}

@@ -165,17 +165,21 @@ impl Requests {
             call.received_invalid();
         })?;
         let create = match &request.request_union {
-            // The session refuses a negative revision, whoever sends it.
-            Some(RequestUnion::CreateRequest(create)) if create.start_revision >= 0 => {
-                create.clone()
-            }
+            Some(RequestUnion::CreateRequest(create)) => create.clone(),
             _ => {
                 session.handle(request);
                 self.gauge.set(session.watchers());
                 return Ok(());
             }
         };
-        let operation = call.operation.sibling();
+        let mut operation = call.operation.sibling();
+        // As in etcd, a negative revision is refused before any check of the caller.
+        if create.start_revision < 0 {
+            operation.begin(&WatchedKeys::of(&create), &message);
+            operation.end_with(&Err::<(), _>(Rejected::Compacted));
+            session.handle(request);
+            return Ok(());
+        }
         let mut admission = Box::pin(async move {
             (request, operation.subscribe(&WatchedKeys::of(&create), &message).await)
         });
