@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -113,6 +114,28 @@ func TestGrpcProxyHealthWithUsers(t *testing.T) {
 		m.Kill()
 		reports(http.StatusServiceUnavailable)
 	}
+}
+
+// TestGrpcProxyHealthUnderLimit: the proxy is healthy although callers without a user have used up their rate.
+func TestGrpcProxyHealthUnderLimit(t *testing.T) {
+	t.Parallel()
+	file := write(t, filepath.Join(t.TempDir(), "limits"), `users: [{users: ["*"], bytesPerSecond: 10Ki}]`)
+	c := caller(t, harness.Launch(t, harness.Ours, "--limits="+file))
+	p := startProxy(t, gatewayBins(t)[1], []string{c.M.Endpoint()})
+	c.Put("large=" + strings.Repeat("x", 1<<20))
+	if _, err := c.KV.Range(c.Ctx, &pb.RangeRequest{Key: b("a")}); !strings.Contains(harness.Error(err), "too many") {
+		t.Fatalf("a read in debt: %v", err)
+	}
+	// The debt lasts a minute.
+	for range 10 {
+		response, err := http.Get("http://" + p.address + "/health")
+		c.Must(err)
+		response.Body.Close()
+		if response.StatusCode == http.StatusOK {
+			return
+		}
+	}
+	t.Error("the proxy is never healthy")
 }
 
 // TestGrpcProxyWatchPermissions has two users watch the same key. A watch outlives its token, and ends only for the
