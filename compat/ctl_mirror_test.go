@@ -36,7 +36,7 @@ func mirrorItself(t *testing.T, ours []string, source *harness.Member, a *client
 		t.Fatal(err)
 	}
 	for _, flags := range []string{
-		"", "--rev 5", "--prefix a/", "--prefix a/ --rev 2", "--prefix a/ --no-dest-prefix",
+		"", "--rev 5", "--prefix a/", "--prefix a/b/ --dest-prefix a/ --prune",
 		"--prefix a/ --dest-prefix a/b/ --rev 2",
 	} {
 		args := append([]string{"make-mirror", source.Endpoint()}, strings.Fields(flags)...)
@@ -48,6 +48,11 @@ func mirrorItself(t *testing.T, ours []string, source *harness.Member, a *client
 	if p, err := a.Get(t.Context(), "a/"); err != nil || p.Header.Revision != before.Header.Revision {
 		t.Errorf("something was written: %v %v", p, err)
 	}
+	// As with etcdctl, keys may be mirrored to a shorter prefix of the same cluster.
+	mustPut(t, a, "up/stage/x", "v")
+	upwards := startTool(t, ours, source, "make-mirror", source.Endpoint(), "--prefix=up/stage/", "--dest-prefix=up/")
+	eventually(t, "the copy within one cluster", func() bool { return count(a, "up/x") == 1 })
+	upwards.kill()
 }
 
 func mirrorForeign(t *testing.T, ours []string, source, dest *harness.Member, a, b *clientv3.Client) {

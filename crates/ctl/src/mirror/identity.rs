@@ -1,7 +1,7 @@
 //! Looks, after every connection, whose sides they are.
 //!
-//! *Invariants.* Nothing is written before both are known to be different clusters, or to share
-//! no range. History is gone on with only where it is the history that was followed before.
+//! *Invariants.* Nothing is written before both are known to be different clusters, unless the
+//! mirror is harmless within one cluster. History is gone on with only where it is the history that was followed before.
 //!
 //! *Absent.* A source that was made anew with the same cluster ID and has more revisions by now
 //! than the old one had looks as if it had gone on.
@@ -38,9 +38,11 @@ pub(super) async fn look(
     destination: &Client,
 ) -> Result<(), Interrupt> {
     let now = of_source(mirror, source).await.map_err(|error| Interrupt::of(SOURCE, error))?;
-    if mirror.map.overlaps() && is_source_itself(now, source, destination).await? {
-        let reason = "the destination is the source itself, and what is mirrored would be \
-                      mirrored again: choose a --prefix and a --dest-prefix that do not overlap";
+    // `--prune` would remove the source's own keys from a range that contains them.
+    let is_harmful = mirror.map.is_endless() || mirror.prunes && mirror.map.overlaps();
+    if is_harmful && is_source_itself(now, source, destination).await? {
+        let reason = "the destination is the source itself, and its keys would be mirrored again \
+                      or pruned: choose a --prefix and a --dest-prefix that do not overlap";
         return Err(Interrupt::End(Failure::new(failure::BAD_ARGS, reason)));
     }
     if mirror.source_seen.get().is_some_and(|before| !before.leads_to(now)) {

@@ -41,9 +41,15 @@ impl Map {
         !self.mapped.is_empty() || self.prefix.is_empty()
     }
 
+    /// Whether each mapped key is in the source's range again, so that a mirror within one cluster
+    /// would never end. A key that gets a shorter prefix leaves that range after some steps.
+    pub(super) fn is_endless(&self) -> bool {
+        self.mapped.starts_with(&self.prefix)
+    }
+
     /// Whether a change made in the destination's range may be one in the source's, too.
     pub(super) fn overlaps(&self) -> bool {
-        self.prefix.starts_with(&self.mapped) || self.mapped.starts_with(&self.prefix)
+        self.prefix.starts_with(&self.mapped) || self.is_endless()
     }
 }
 
