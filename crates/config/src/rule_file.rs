@@ -1,4 +1,4 @@
-//! Reads the YAML files of rules that people write: the audit policy and the limits.
+//! Reads hand-written YAML rule files: the audit policy and the limits.
 //!
 //! *Invariants.* 1. Every value knows its line, and every error and warning names file and line.
 //! 2. A scalar is the text that was typed: a user may be called `007` or `no`.
@@ -13,7 +13,7 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 use super::file;
 
-/// In a list of users, it stands for every user, and for callers without one.
+/// In a list of users, this name matches every user, and callers without a user.
 const ANY_USER: &str = "*";
 
 /// The key that merges another mapping into this one.
@@ -36,17 +36,17 @@ enum Content {
     Empty,
     Text(Rc<str>),
     List(Rc<[Node]>),
-    /// Keys and values in turn.
+    /// A mapping, as alternating keys and values.
     Map(Rc<[Node]>),
 }
 
 impl Node {
-    /// Its line, from 1 on.
+    /// The line of this value, counted from 1.
     pub fn line(&self) -> usize {
         self.line
     }
 
-    /// Whether there is no value at all.
+    /// Whether the value is missing.
     pub fn is_empty(&self) -> bool {
         matches!(self.content, Content::Empty)
     }
@@ -66,23 +66,23 @@ impl Node {
 pub struct Users(Vec<String>);
 
 impl Users {
-    /// Every user.
+    /// The set of all users.
     pub fn all() -> Self {
         Self(vec![ANY_USER.to_owned()])
     }
 
-    /// Whether the rule applies to a user. The name is empty for a caller without one.
+    /// Whether the rule applies to a user. The name is empty for an anonymous caller.
     pub fn contains(&self, user: &str) -> bool {
         self.0.iter().any(|name| name == ANY_USER || name == user)
     }
 
-    /// The names as they are written.
+    /// The user names as written in the file.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(String::as_str)
     }
 }
 
-/// A file that is being interpreted, with the warnings about it.
+/// A parsed rule file, and the warnings collected while interpreting it.
 #[derive(Debug)]
 pub struct RuleFile {
     path: String,
@@ -98,7 +98,7 @@ impl RuleFile {
         Self::parse(path, &file::read(path).map_err(with_path)?)
     }
 
-    /// The same for a text.
+    /// Parses the first document of `text`, and names `path` in messages.
     pub fn parse(path: &str, text: &str) -> Result<Self, String> {
         let first = file::first_document(text);
         let root = build(first);
@@ -111,7 +111,7 @@ impl RuleFile {
         Ok(file)
     }
 
-    /// The whole document.
+    /// The root of the document.
     pub fn root(&self) -> &Node {
         &self.root
     }
@@ -121,12 +121,12 @@ impl RuleFile {
         format!("{}:{}: {text}", self.path, about.line)
     }
 
-    /// Notes something that is accepted, but is probably a mistake.
+    /// Records a warning about a value that is accepted, but is probably a mistake.
     pub fn warn(&self, about: &Node, text: impl Display) {
         self.warnings.borrow_mut().push(self.message(about, text));
     }
 
-    /// Takes the warnings.
+    /// Removes and returns the collected warnings.
     pub fn take_warnings(&self) -> Vec<String> {
         self.warnings.take()
     }
@@ -178,7 +178,7 @@ impl RuleFile {
         merged.try_for_each(|node| self.collect_fields(node, keys, values, depth + 1))
     }
 
-    /// A single value.
+    /// The text of a scalar. Anything else is an error.
     pub fn text<'n>(&self, node: &'n Node) -> Result<&'n str, String> {
         match &node.content {
             Content::Text(text) => Ok(text),
@@ -187,7 +187,7 @@ impl RuleFile {
         }
     }
 
-    /// A list of users, in which `*` stands for all.
+    /// Reads a list of users, in which `*` matches all.
     pub fn users(&self, list: &Node) -> Result<Users, String> {
         let name = |node: &Node| {
             let name = self.text(node)?;
@@ -203,7 +203,7 @@ impl RuleFile {
         list.items().iter().map(name).collect::<Result<_, _>>().map(Users)
     }
 
-    /// A prefix of keys.
+    /// Reads a key prefix, and warns if it looks like a pattern.
     pub fn prefix(&self, node: &Node) -> Result<String, String> {
         let prefix = self.text(node)?;
         if let Some((before, _)) = prefix.split_once('*') {
@@ -214,7 +214,7 @@ impl RuleFile {
     }
 }
 
-/// Builds the tree of a document. An error has its line.
+/// Builds the tree of a document. An error includes its line number.
 fn build(text: &str) -> Result<Node, (usize, String)> {
     // The unfinished collections: the line, the anchor and the items of each.
     let mut open: Vec<(usize, usize, Vec<Node>)> = Vec::new();

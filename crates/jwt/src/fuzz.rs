@@ -1,4 +1,4 @@
-//! Almost valid tokens.
+//! Feeds almost valid tokens to the parser.
 
 use fuzz::{Unstructured, Verdict, fuzz, mutate_text};
 

@@ -1,4 +1,4 @@
-//! Keys as files have them: PEM in any of its usual forms, or a secret as it is.
+//! Loads signing keys from PEM files in all common forms, or a raw shared secret.
 
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;
@@ -17,31 +17,31 @@ enum Signer {
     Rsa(RsaKeyPair),
     Curve(EcdsaKeyPair),
     Edwards(Ed25519KeyPair),
-    /// Tokens of others can be checked.
+    /// A public key alone, which can verify tokens but not sign them.
     None,
 }
 
-/// What tokens are signed and checked with.
+/// The keys that sign and verify tokens.
 pub struct Keys {
     method: Method,
     signer: Signer,
-    /// The bits of the public key, without the identifier of its kind.
+    /// The raw public key, without its algorithm identifier.
     public: Vec<u8>,
 }
 
 impl std::fmt::Debug for Keys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Nothing of the keys themselves.
+        // The key material must not reach a log.
         f.debug_struct("Keys").field("method", &self.method).finish_non_exhaustive()
     }
 }
 
-/// The sections of a PEM file; none when it is no PEM.
+/// The sections of a PEM file; empty if the file is not PEM.
 fn sections(file: &[u8]) -> impl Iterator<Item = Pem> {
     Pem::iter_from_buffer(file).map_while(Result::ok)
 }
 
-/// The bits of a public key: it stands by itself, or in a certificate.
+/// Extracts the raw public key from a public key file or a certificate.
 fn read_public(file: &[u8]) -> Option<Vec<u8>> {
     let bits = |info: &SubjectPublicKeyInfo<'_>| info.subject_public_key.data.to_vec();
     sections(file).find_map(|pem| match pem.label.as_str() {
@@ -73,7 +73,8 @@ fn read_private(family: &Family, file: &[u8]) -> Option<Signer> {
 }
 
 impl Keys {
-    /// Takes keys as files have them. With a public one alone, tokens can only be checked.
+    /// Loads keys from the contents of their files. With only a public key, tokens can be verified
+    /// but not signed.
     pub fn read(method: Method, public: &[u8], private: &[u8]) -> Result<Self, Error> {
         let family = method.family();
         if let Family::Secret(algorithm) = family {

@@ -1,15 +1,15 @@
-//! Speaks JSON Web Tokens as etcd's members do.
+//! Signs and verifies JSON Web Tokens, compatibly with etcd.
 //!
 //! ```text
 //!  options ─► Options ─► Keys ─┬─ sign(Claims) ─► header.claims.signature
 //!                              └─ check(token) ─► Claims, or why not
 //! ```
 //!
-//! *Invariants.* A token counts only when it is signed by the one method that was chosen: neither
+//! *Invariants.* A token is valid only if it is signed with the configured algorithm: neither
 //! `none` nor a shared secret can stand in for a key pair.
 //!
-//! *Absent.* Files and clocks: time is an argument, keys come as they were read. Everything of the
-//! standard that etcd does not look at.
+//! *Absent.* Files and clocks: the caller passes the time and the contents of key files. Claims
+//! that etcd ignores are ignored.
 //!
 //! *Contract.* `server/auth/jwt.go` of etcd v3.7, and `golang-jwt` v5 under it.
 
@@ -28,51 +28,51 @@ use thiserror::Error;
 pub use keys::Keys;
 pub use method::Method;
 
-/// Bytes of a token; longer ones are not looked at.
+/// The maximum length of a token. Longer tokens are rejected without parsing.
 pub const TOKEN_BYTES_MAX: usize = 1 << 20;
 
 /// The claims of a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claims {
-    /// The user.
+    /// The name of the user.
     pub user: String,
-    /// The revision of users and roles when it was made.
+    /// The revision of users and roles when the token was issued.
     pub revision: u64,
-    /// Seconds of Unix time from which on it is not good any more; none for one without an end.
+    /// When the token expires, in Unix seconds; `None` if it never does.
     pub expires: Option<u64>,
 }
 
-/// Why a token does not count, or cannot be made.
+/// Why a token is invalid, or cannot be signed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Error {
-    /// The method of the options is none.
+    /// The configured signing algorithm is unknown.
     #[error("auth: invalid auth signature method")]
     Method,
     /// No key was given.
     #[error("auth: missing key data")]
     MissingKey,
     /// A key cannot be used.
-    #[error("the {0} key is none for this signature method")]
+    #[error("the {0} key is not valid for this sign-method")]
     Key(&'static str),
     /// An RSA key, public or private, has too few bits.
     #[error("the {0} key has {1} bits, and at least {min} are needed", min = rsa::BITS_MIN)]
     ShortKey(&'static str, u64),
-    /// Two keys that are none pair.
+    /// The public and the private key do not match.
     #[error("auth: public and private keys don't match")]
     Mismatch,
-    /// Only the public key is there.
+    /// Signing needs the private key, but only the public key was given.
     #[error("auth: token signing attempted with verify-only key")]
     VerifyOnly,
-    /// It is no token.
+    /// The text is not a JSON Web Token.
     #[error("token is malformed")]
     Malformed,
-    /// It was signed by something else.
+    /// The token was signed with another key or algorithm.
     #[error("token signature is invalid")]
     Signature,
-    /// Its time is over, or has not begun.
+    /// The token has expired, or is not valid yet.
     #[error("token is expired")]
     Expired,
-    /// It lacks the claims of etcd's tokens.
+    /// The token lacks a claim that etcd requires.
     #[error("token has no user or revision")]
     Claims,
 }
@@ -99,7 +99,7 @@ fn seconds(claims: &Map<String, Value>, name: &str) -> Result<Option<u64>, Error
 }
 
 impl Keys {
-    /// Makes a token.
+    /// Creates a signed token.
     pub fn sign(&self, claims: &Claims) -> Result<String, Error> {
         let header = format!("{{\"alg\":\"{}\",\"typ\":\"JWT\"}}", self.method().name());
         let mut body = Map::new();
@@ -114,7 +114,7 @@ impl Keys {
         Ok(format!("{signed}.{}", BASE64.encode(signature)))
     }
 
-    /// Reads a token that counts now, in seconds of Unix time.
+    /// Verifies a token at the time `now`, in Unix seconds, and returns its claims.
     pub fn check(&self, token: &str, now: u64) -> Result<Claims, Error> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Error::Malformed);
@@ -138,7 +138,7 @@ impl Keys {
         }
         let user = claims.get("username").and_then(Value::as_str).ok_or(Error::Claims)?;
         let revision = claims.get("revision").and_then(Value::as_f64).ok_or(Error::Claims)?;
-        // As Go turns a number of JSON into one without a sign.
+        // Go converts the JSON number to an unsigned integer in the same way.
         let (user, revision) = (user.to_owned(), revision as u64);
         Ok(Claims { user, revision, expires })
     }

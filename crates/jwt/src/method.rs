@@ -1,37 +1,37 @@
-//! The ways of signing, by the names of the standard.
+//! The signing algorithms of JSON Web Tokens, under their standard names.
 
 use aws_lc_rs::rsa;
 use aws_lc_rs::signature::{self, EcdsaSigningAlgorithm, RsaEncoding, VerificationAlgorithm};
 use aws_lc_rs::{digest, hmac};
 
-/// A way of signing.
+/// A signing algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
-    /// A shared secret.
+    /// HMAC with SHA-256.
     Hs256,
-    /// The same with a longer digest.
+    /// HMAC with SHA-384.
     Hs384,
-    /// The same with the longest one.
+    /// HMAC with SHA-512.
     Hs512,
-    /// RSA with PKCS #1 v1.5.
+    /// RSA PKCS #1 v1.5 with SHA-256.
     Rs256,
-    /// The same with a longer digest.
+    /// RSA PKCS #1 v1.5 with SHA-384.
     Rs384,
-    /// The same with the longest one.
+    /// RSA PKCS #1 v1.5 with SHA-512.
     Rs512,
-    /// RSA with PSS.
+    /// RSA-PSS with SHA-256.
     Ps256,
-    /// The same with a longer digest.
+    /// RSA-PSS with SHA-384.
     Ps384,
-    /// The same with the longest one.
+    /// RSA-PSS with SHA-512.
     Ps512,
-    /// The curve P-256.
+    /// ECDSA on the curve P-256.
     Es256,
-    /// The curve P-384.
+    /// ECDSA on the curve P-384.
     Es384,
-    /// The curve P-521.
+    /// ECDSA on the curve P-521.
     Es512,
-    /// The curve Ed25519.
+    /// EdDSA on the curve Ed25519.
     EdDsa,
 }
 
@@ -65,12 +65,12 @@ impl Method {
         ALL.iter().find(|(known, _)| *known == name).map(|(_, method)| *method)
     }
 
-    /// Its name.
+    /// The standard name of the algorithm, such as `RS256`.
     pub fn name(self) -> &'static str {
         ALL.iter().find(|(_, known)| *known == self).map_or("", |(name, _)| name)
     }
 
-    /// Every method.
+    /// All supported algorithms.
     pub fn all() -> impl Iterator<Item = Self> {
         ALL.iter().map(|(_, method)| *method)
     }
@@ -120,5 +120,5 @@ impl Method {
     }
 }
 
-/// The type of RSA key pairs stands in another module of the library than its encodings.
+/// `aws-lc-rs` defines RSA key pairs in a different module than their padding schemes.
 pub(crate) type RsaKeyPair = rsa::KeyPair;

@@ -1,7 +1,7 @@
-//! What `aws-lc-rs` does not offer for RSA: the size of a key that it refuses, and PSS signatures
-//! whose salt is not as long as the digest.
+//! RSA functions that `aws-lc-rs` lacks: the size of a key that it rejects, and the verification of
+//! PSS signatures with any salt length.
 //!
-//! *Invariants.* Only public values are computed with, so nothing here must run in constant time.
+//! *Invariants.* This module handles only public values, so it need not run in constant time.
 //!
 //! *Contract.* RFC 8017, sections 8.1.2 and 9.1.2. Go detects the length of the salt.
 
@@ -15,7 +15,7 @@ use x509_parser::public_key::RSAPublicKey;
 pub(crate) const BITS_MIN: u64 = 2048;
 const BITS_MAX: u64 = 8192;
 
-/// The last byte of an encoded message.
+/// The last byte of a PSS-encoded message.
 const TRAILER: u8 = 0xbc;
 
 /// The size of a public key in the form of PKCS #1.

@@ -1,4 +1,4 @@
-//! Tokens of every method, by keys in every usual form, and what is none.
+//! Tests every algorithm with keys in every common form, and invalid tokens.
 
 use std::sync::LazyLock;
 
@@ -15,7 +15,7 @@ fn pem(label: &str, der: &[u8]) -> Vec<u8> {
     format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n").into_bytes()
 }
 
-/// A fresh pair for a method: the files of the public and the private key.
+/// Generates a key pair for a method, as the contents of the public and the private key file.
 fn pair(method: Method) -> (Vec<u8>, Vec<u8>) {
     let (public, private) = match method.family() {
         Family::Secret(_) => return (Vec::new(), b"a shared secret\n".to_vec()),
@@ -38,7 +38,7 @@ fn pair(method: Method) -> (Vec<u8>, Vec<u8>) {
     (pem("PUBLIC KEY", &public), pem("PRIVATE KEY", &private))
 }
 
-/// Two pairs for a method. Those of RSA take long to draw, and fit all of its methods.
+/// Two key pairs for a method. RSA keys are slow to generate, so all RSA methods share them.
 fn two_pairs(method: Method) -> [(Vec<u8>, Vec<u8>); 2] {
     static RSA: LazyLock<[(Vec<u8>, Vec<u8>); 2]> =
         LazyLock::new(|| [Method::Rs256, Method::Rs256].map(pair));

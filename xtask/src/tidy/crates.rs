@@ -1,11 +1,11 @@
-//! Dependencies: the arrows between our crates, of which nothing points up, and the foreign ones,
-//! which each have a reason.
+//! Checks dependencies: our crates depend on each other in one direction only, and every external
+//! crate has a recorded reason.
 //!
 //! *Contract.* The table of crates in ARCHITECTURE.md, the list in deny.toml.
 
 use super::{File, Finding};
 
-/// Each crate, bottom up, with those of ours that it may use.
+/// Our crates from the bottom up, each with the crates of ours that it may depend on.
 const ARROWS: [(&str, &[&str]); 28] = [
     ("base", &[]),
     ("fuzz", &["base"]),
@@ -107,7 +107,7 @@ const ARROWS: [(&str, &[&str]); 28] = [
     ("sim", &["base", "proto", "raft", "storage", "store", "node", "worker", "peer"]),
 ];
 
-/// Crates that know no sockets, threads or clocks, and so none of the libraries that bring them.
+/// Crates that must not use sockets, threads or clocks, or libraries that provide them.
 const PURE: [&str; 7] = ["base", "proto", "raft", "storage", "store", "node", "worker"];
 const IMPURE: [&str; 12] = [
     "axum",
@@ -162,7 +162,7 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-/// Each foreign crate in the workspace's list is used, and has its reason in deny.toml.
+/// Checks that each external crate of the workspace is used, and has its reason in deny.toml.
 pub(super) fn check_reasons(files: &[File]) -> Vec<Finding> {
     let text = |path: &str| files.iter().find(|file| file.path == path);
     let (Some(root), Some(deny)) = (text("Cargo.toml"), text("deny.toml")) else {

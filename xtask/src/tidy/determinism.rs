@@ -1,17 +1,17 @@
-//! The code that must do the same with the same inputs, always: it names no clock, no socket, no
-//! thread, no randomness of the process, and no map whose order comes from it.
+//! Checks that the deterministic crates use no clock, socket, thread, global randomness or randomly
+//! ordered map.
 //!
-//! *Invariants.* What is looked for are names, not meanings: a clock that is handed in under
-//! another name passes. So the names themselves are banned, however they are imported.
+//! *Invariants.* The check compares names only, so it bans each name however it is imported. A
+//! clock that is passed in under another name is allowed.
 //!
-//! A map or set with hashes may stay where its order cannot show, with a fixed hasher and with the
-//! reason on the line above: `// order: only looked up by number`.
+//! A hash map or set is allowed if its order cannot affect results. It needs a fixed hasher, and
+//! the reason on the line above: `// order: only looked up by number`.
 
 use super::rust::has_word;
 use super::source::Line;
 use super::{File, Finding};
 
-/// Where it holds.
+/// The directories whose code must be deterministic.
 const TREES: [&str; 8] = [
     "crates/base/src/",
     "crates/node/src/",
@@ -23,15 +23,15 @@ const TREES: [&str; 8] = [
     "crates/worker/src/",
 ];
 
-/// The simulator's own process: it may look at the clock, use threads and write files.
+/// The simulator's command-line program, which may use clocks, threads and files.
 const RUNNERS: [&str; 2] = ["crates/sim/src/main.rs", "crates/sim/src/runner.rs"];
 
-/// The files that reach the file system: the real disk, and what writes a simulated disk out as a
-/// real directory.
+/// The source files that may access the file system: the real disk, and the export of a simulated
+/// disk.
 const REAL_DISK: [&str; 2] =
     ["crates/storage/src/disk/real.rs", "crates/storage/src/disk/image.rs"];
 
-/// What makes a difference from run to run.
+/// A source of nondeterminism.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Clock,
@@ -61,7 +61,7 @@ impl Kind {
     }
 }
 
-/// Modules and crates; everything in them is meant.
+/// Modules and crates that are banned with all their contents.
 const MODULES: [(&str, Kind); 16] = [
     ("std::thread", Kind::Thread),
     ("std::net", Kind::Socket),
@@ -99,20 +99,20 @@ const NAMES: [(&str, Kind); 14] = [
     ("RandomState", Kind::Chance),
 ];
 
-/// Collections whose order comes from hashes, and the parameters they take to name a hasher.
+/// Hash collections, each with the number of type parameters it has when its hasher is named.
 const HASHED: [(&str, usize); 2] = [("HashMap", 3), ("HashSet", 2)];
 
-/// What begins the reason why an order cannot show.
+/// The prefix of a comment that explains why a collection's order does not matter.
 const REASON: &str = "// order:";
 
-/// Checks a file that is no test, if the rule holds for it.
+/// Checks a source file, unless it is a test or need not be deterministic.
 pub(super) fn check(file: &File, lines: &[Line]) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !TREES.iter().any(|tree| file.path.starts_with(tree)) {
         return findings;
     }
     for (at, path) in imports(lines) {
-        // `use std::{fs, thread}`: the full path stands nowhere else.
+        // In `use std::{fs, thread}` the full paths never appear literally.
         for (module, kind) in MODULES {
             let inside = path.strip_prefix(module).is_some_and(|rest| {
                 rest.is_empty() || rest.starts_with("::") || rest.starts_with(" as ")
@@ -156,7 +156,7 @@ fn varies(name: &str, kind: Kind) -> String {
     format!("`{name}` differs from run to run: {}", kind.instead())
 }
 
-/// What is wrong with a line that names a collection with hashes.
+/// The finding for a line that names a hash collection, if there is one.
 fn hashed(code: &str, before: &str, name: &str, parameters: usize) -> Option<String> {
     if default_hasher(code, name, parameters) {
         return Some(format!(
@@ -177,7 +177,7 @@ fn hashed(code: &str, before: &str, name: &str, parameters: usize) -> Option<Str
     }
 }
 
-/// Whether a name stands in `code` by itself.
+/// Whether `code` contains a name as an entire word.
 fn has_name(code: &str, name: &str) -> bool {
     code.match_indices(name).any(|(at, _)| {
         let before = code[..at].chars().last();
@@ -185,11 +185,11 @@ fn has_name(code: &str, name: &str) -> bool {
     })
 }
 
-/// Whether a line names something of a module in full.
+/// Whether a line refers to an item of a module by its full path.
 fn in_full(code: &str, module: &str) -> bool {
     has_word(code, &format!("{module}::"))
         && code.match_indices(module).any(|(at, _)| {
-            // A longer path that ends alike is another one: `base::time::`.
+            // A longer path with the same ending, such as `base::time::`, is a different module.
             !code[..at].ends_with("::") && code[at + module.len()..].starts_with("::")
         })
 }
@@ -226,14 +226,14 @@ fn imports(lines: &[Line]) -> Vec<(usize, String)> {
 /// An import that is being read.
 #[derive(Default)]
 struct Statement {
-    /// What stands before each brace that is open.
+    /// The path prefix of each open brace.
     prefixes: Vec<String>,
     /// The path since the last brace or comma.
     path: String,
 }
 
 impl Statement {
-    /// Takes in a line, and returns whether the statement ends on it.
+    /// Parses one more line, and returns whether the statement ends on that line.
     fn take(&mut self, at: usize, line: &str, found: &mut Vec<(usize, String)>) -> bool {
         for c in line.chars() {
             match c {
@@ -256,7 +256,7 @@ impl Statement {
                 c => self.path.push(c),
             }
         }
-        // The next line goes on after a space, if it goes on at all.
+        // A line break separates words as a space does.
         if !self.path.is_empty() {
             self.path.push(' ');
         }
@@ -264,8 +264,8 @@ impl Statement {
     }
 }
 
-/// Whether a line has the type with fewer parameters than it takes to name a hasher, or makes one
-/// with the default hasher.
+/// Whether a line uses the collection type without naming a hasher, or creates it with the default
+/// hasher.
 fn default_hasher(code: &str, name: &str, parameters: usize) -> bool {
     let mut from = 0;
     while let Some(found) = code[from..].find(name) {
@@ -287,8 +287,8 @@ fn default_hasher(code: &str, name: &str, parameters: usize) -> bool {
     false
 }
 
-/// How many arguments a list that has been opened by `<` holds; none if it goes on in another
-/// line.
+/// The number of arguments in a list that `<` has opened, or `None` if the list continues on the
+/// next line.
 fn arguments(list: &str) -> Option<usize> {
     let mut depth = 1;
     let mut count = 1;

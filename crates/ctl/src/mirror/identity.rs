@@ -1,10 +1,11 @@
-//! Looks, after every connection, whose sides they are.
+//! Checks after every connection which clusters the source and the destination are.
 //!
 //! *Invariants.* Nothing is written before both are known to be different clusters, unless the
-//! mirror is harmless within one cluster. History is gone on with only where it is the history that was followed before.
+//! mirror is harmless within one cluster. Replaying continues only if the source still has
+//! the history that the mirror was following.
 //!
-//! *Absent.* A source that was made anew with the same cluster ID and has more revisions by now
-//! than the old one had looks as if it had gone on.
+//! *Absent.* A recreated source is not detected if it has the same cluster ID and already more
+//! revisions than the old one had.
 
 use cli::failure::{self, Failure};
 use proto::etcdserverpb as pb;
@@ -23,15 +24,15 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Whether `later` can be the same history. Both are read with the leader's consent, so that
-    /// no member that lags is taken for a cluster that was restored.
+    /// Whether `later` can be the same history. Both reads are linearizable, so a lagging member
+    /// is not mistaken for a restored cluster.
     fn leads_to(self, later: Seen) -> bool {
         self.cluster_id == later.cluster_id && self.revision <= later.revision
     }
 }
 
-/// Fails where a mirror would feed itself, or has nothing to go on from. Where the source is
-/// another than before, a copy is due, as if it were the first.
+/// Fails if the mirror would replay its own writes, or cannot resume. If the source is a different
+/// cluster than before, schedules a new first copy.
 pub(super) async fn look(
     mirror: &Mirror,
     source: &Client,
@@ -47,8 +48,8 @@ pub(super) async fn look(
     }
     if mirror.source_seen.get().is_some_and(|before| !before.leads_to(now)) {
         if !mirror.copies {
-            let reason = "the source was restored or made anew: its history is not the one that \
-                          was mirrored";
+            let reason = "the source was restored or made anew, so its history differs from \
+                          the mirrored one; start again without --rev";
             return Err(Interrupt::End(Failure::new(failure::ERROR, reason)));
         }
         mirror.next.set(0);
@@ -82,7 +83,7 @@ async fn is_source_itself(
     Ok(answer.map_err(|error| Interrupt::of(SOURCE, error))?.granted_ttl == PROBE_SECONDS)
 }
 
-/// Reads a key of what is mirrored, whether or not it is there: who may watch may do that.
+/// Reads the source's ID and revision with a key of the mirrored range, which the user may read.
 async fn of_source(mirror: &Mirror, source: &Client) -> Result<Seen, RequestError> {
     let (key, _) = mirror.map.source();
     let request = pb::RangeRequest { key, keys_only: true, ..Default::default() };

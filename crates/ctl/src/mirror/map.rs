@@ -1,4 +1,4 @@
-//! Which key of the destination a key of the source becomes.
+//! Maps keys of the source to keys of the destination.
 
 use bytes::Bytes;
 use cli::command::Arg;
@@ -13,19 +13,19 @@ pub(super) struct Map {
 }
 
 impl Map {
-    /// The map that the flags mean. Without a copy (a later `revision` to begin at), etcdctl takes
-    /// the prefix off unless another is given.
+    /// Builds the map from the flags. With a start `revision`, etcdctl removes the prefix unless
+    /// another prefix is given.
     pub(super) fn new(prefix: &str, given: &str, to_root: bool, revision: i64) -> Map {
         let mapped = if given.is_empty() && !to_root && revision <= 1 { prefix } else { given };
         Map { prefix: prefix.into(), mapped: mapped.into() }
     }
 
-    /// The key and the range end of what is mirrored.
+    /// The key and the range end of the source's keys.
     pub(super) fn source(&self) -> (Bytes, Bytes) {
         every_key(&self.prefix)
     }
 
-    /// The key and the range end of what it becomes.
+    /// The key and the range end of the destination's keys.
     pub(super) fn destination(&self) -> (Bytes, Bytes) {
         every_key(&self.mapped)
     }
@@ -35,7 +35,7 @@ impl Map {
         [self.mapped.as_slice(), rest].concat().into()
     }
 
-    /// Whether every key in the range of the destination is the mirror's. Not so when a part of
+    /// Whether every key in the range of the destination belongs to the mirror. False if a part of
     /// the source becomes the root of the destination, where other keys may live.
     pub(super) fn owns_destination(&self) -> bool {
         !self.mapped.is_empty() || self.prefix.is_empty()
@@ -66,7 +66,7 @@ mod tests {
             (Map::new("", "b/", false, 0), "k", "b/k", true),
             (Map::new("a/", "", true, 0), "a/k", "k", false),
             (Map::new("", "", true, 0), "k", "k", true),
-            // What etcdctl does.
+            // With a start revision, etcdctl drops the prefix.
             (Map::new("a/", "", false, 5), "a/k", "k", false),
             (Map::new("a/", "", false, 1), "a/k", "a/k", true),
             (Map::new("a/", "b/", false, 5), "a/k", "b/k", true),
