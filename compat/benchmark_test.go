@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -148,15 +149,22 @@ func TestBenchmark(t *testing.T) {
 		}
 	}
 	// etcd's tool has no `kubernetes` command, so this one is only checked for errors.
-	args := []string{"bench", "kubernetes", "--nodes=20", "--duration=300ms", "--json", "--endpoints=" + m.Endpoint()}
-	var object struct {
-		Results []struct {
-			Name             string
-			Requests, Failed int
-		}
+	args := []string{"bench", "kubernetes", "--nodes=20", "--json", "--endpoints=" + m.Endpoint()}
+	type result struct {
+		Name             string
+		Requests, Failed int
 	}
-	if err := json.Unmarshal([]byte(benchmarkRun(t, ours, args...)), &object); err != nil || len(object.Results) != 7 {
-		t.Fatalf("%v: %+v", err, object)
+	var object struct{ Results []result }
+	// On a busy machine a short run may end before every kind of request has occurred.
+	for _, duration := range []string{"--duration=300ms", "--duration=5s"} {
+		out := benchmarkRun(t, ours, append(args, duration)...)
+		if err := json.Unmarshal([]byte(out), &object); err != nil || len(object.Results) != 7 {
+			t.Fatalf("%v: %+v", err, object)
+		}
+		if slices.ContainsFunc(object.Results, func(r result) bool { return r.Failed > 0 }) ||
+			!slices.ContainsFunc(object.Results, func(r result) bool { return r.Requests == 0 }) {
+			break
+		}
 	}
 	for _, result := range object.Results {
 		if result.Requests == 0 || result.Failed > 0 {
