@@ -86,8 +86,8 @@ impl Messages {
     }
 
     /// Returns the next message, or `None` after the client's last message.
-    pub fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Status>> + '_ {
-        self.receive(Code::Internal)
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        self.receive(Code::Internal).await
     }
 
     /// Reads one message. `truncated` is the error code for a body that ends inside a message.
