@@ -11,8 +11,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestAbandonedRequests sends writes to a member without a leader and gives them up. They must have
-// no effect when the quorum is back.
+// TestAbandonedRequests sends writes to a member without a leader and cancels them. The writes must have no effect when
+// the quorum is back.
 func TestAbandonedRequests(t *testing.T) {
 	t.Parallel()
 	for _, m := range []mix{"EEE", "QQQ"} {
@@ -42,7 +42,7 @@ func TestAbandonedRequests(t *testing.T) {
 			eventually(t, "the end of the calls", func() bool { return scrape(stays)["etcd_server_proposals_pending"] == 0 })
 			signalOthers(syscall.SIGCONT)
 
-			// This write follows whatever the member still had to propose.
+			// This write is ordered after any proposals that the member still had queued.
 			eventually(t, "a write", func() bool {
 				_, err := alone.KV.Put(alone.Ctx, &pb.PutRequest{Key: b("after")})
 				return err == nil

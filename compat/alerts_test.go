@@ -27,15 +27,15 @@ import (
 
 var rulesPath = filepath.Join(harness.Root(), "..", "deploy", "prometheus", "alerts.yaml")
 
-// scrapeStep is the time between two scrapes as Prometheus sees it. The tests scrape faster: counters,
-// states and distributions are what they are, rates by the second would not be, and no rule has one.
+// scrapeStep is the simulated time between two scrapes, in seconds. The tests really scrape faster. That leaves
+// counters, gauges and histograms valid; it would distort per-second rates, but no rule uses one.
 const scrapeStep = 15.0
 
-// A prometheus scrapes members as Prometheus would, in its own time.
+// A prometheus scrapes members as Prometheus would, on a simulated clock.
 type prometheus struct {
 	t       *testing.T
 	members []*harness.Member
-	wanted  map[string]bool // metrics that rules name
+	wanted  map[string]bool // the metrics that the alert rules use
 	job     string
 	scrapes []scraped
 }
@@ -63,11 +63,11 @@ func namedByRules(t *testing.T) map[string]bool {
 
 func newPrometheus(t *testing.T, members ...*harness.Member) *prometheus {
 	t.Helper()
-	// Long after 1970, so that an offset reaches back.
+	// The simulated clock starts long after 1970, so that queries with an offset can look back.
 	return &prometheus{t: t, members: members, wanted: namedByRules(t), job: "etcd-test"}
 }
 
-// scrape looks at all members so many times, with a pause after each.
+// scrape scrapes all members the given number of times, with a pause after each scrape.
 func (p *prometheus) scrape(times int, pause time.Duration) {
 	p.t.Helper()
 	client := http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
@@ -100,7 +100,7 @@ func (p *prometheus) scrape(times int, pause time.Duration) {
 	}
 }
 
-// keep leaves out what no rule asks for.
+// keep removes the metrics that no alert rule uses.
 func (p *prometheus) keep(text string) string {
 	var kept strings.Builder
 	for line := range strings.Lines(text) {
@@ -132,12 +132,12 @@ var (
 	alertsSeen = map[string]bool{}
 )
 
-// ofSlowness are the alerts that a machine deserves on which other tests run.
+// ofSlowness lists the alerts that may rightly fire on a machine that is busy with other tests.
 var ofSlowness = []string{"etcdHeartbeatsLate", "etcdHighFsyncDurations", "etcdHighCommitDurations",
 	"etcdHighNumberOfLeaderChanges", "etcdMemberCommunicationSlow"}
 
-// expect demands that these alerts have fired, and no others but those that may. Those of slowness always
-// may, but in full size, where this test runs by itself.
+// expect requires that the given alerts have fired, and no others except those in may. Alerts about slowness are also
+// allowed, except in full size, where this test runs alone.
 func (p *prometheus) expect(alerts []string, may ...string) {
 	p.t.Helper()
 	if !harness.Full() {
@@ -164,7 +164,7 @@ func (p *prometheus) expect(alerts []string, may ...string) {
 
 const quickly = 25 * time.Millisecond
 
-// TestAlerts makes each fault that an alert is for, and judges by Prometheus' own engine what fires.
+// TestAlerts causes the fault behind each alert, and evaluates the alert rules with Prometheus's own engine.
 func TestAlerts(t *testing.T) {
 	t.Parallel()
 	faults := map[string]func(*testing.T){
@@ -183,7 +183,7 @@ func TestAlerts(t *testing.T) {
 		}
 	})
 	if int(done.Load()) != len(faults) {
-		return // one was skipped, or not asked for
+		return // a subtest was skipped or not selected
 	}
 	text, err := os.ReadFile(rulesPath)
 	if err != nil {
@@ -196,7 +196,7 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// keepBusy writes, reads and watches until the answer is called.
+// keepBusy writes, reads and watches until the returned function is called.
 func keepBusy(t *testing.T, members ...*harness.Member) (stop func()) {
 	t.Helper()
 	client, err := clientv3.New(clientv3.Config{Endpoints: harness.Endpoints(members), DialTimeout: 5 * time.Second})
@@ -222,7 +222,7 @@ func keepBusy(t *testing.T, members ...*harness.Member) (stop func()) {
 	return func() { cancel(); wg.Wait(); client.Close() }
 }
 
-// alertQuiet: nothing fires while all is well, in a cluster of either product, for 17 minutes.
+// alertQuiet checks that no alert fires for a healthy etcd or Quorate cluster within 17 simulated minutes.
 func alertQuiet(t *testing.T) {
 	kinds := []harness.Kind{harness.Ours}
 	if harness.Full() {
@@ -241,7 +241,7 @@ func alertQuiet(t *testing.T) {
 	}
 }
 
-// alertMembers: one member is killed, then another.
+// alertMembers kills one member, and then a second one.
 func alertMembers(t *testing.T) {
 	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Ours, harness.Ours, harness.Ours},
 		"--heartbeat-interval=20", "--election-timeout=200")
@@ -271,14 +271,14 @@ func alertMembers(t *testing.T) {
 	p.expect([]string{"etcdMemberDown", "etcdInsufficientMembers", "etcdNoLeader", "etcdHighNumberOfFailedProposals"})
 }
 
-// alertLeaders: the leadership goes round, and a leader is held up.
+// alertLeaders moves leadership from member to member, and pauses a leader.
 func alertLeaders(t *testing.T) {
 	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Ours, harness.Ours, harness.Ours})
 	p := newPrometheus(t, c.Members...)
 	leader := c.WaitLeader()
 	p.scrape(4, quickly)
 	for range 7 {
-		// Two heartbeats and more, and less than an election timeout.
+		// Pause the leader for more than two heartbeat intervals, but less than an election timeout.
 		for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
 			if err := syscall.Kill(leader.Pid(), signal); err != nil {
 				t.Fatal(err)
@@ -297,19 +297,18 @@ func alertLeaders(t *testing.T) {
 	p.expect([]string{"etcdHeartbeatsLate", "etcdHighNumberOfLeaderChanges"})
 }
 
-// alertNetwork: everything between members takes long.
+// alertNetwork adds latency to all traffic between the members.
 func alertNetwork(t *testing.T) {
 	c := harness.LaunchCluster(t, true, []harness.Kind{harness.Ours, harness.Ours, harness.Ours})
 	m := c.Others(c.WaitLeader())[0]
-	// A member looks at the time of a round trip five seconds after its start, and then rarely.
+	// Restart the member, which measures the round-trip time five seconds after its start, and rarely after that.
 	m.Kill()
 	if err := m.Start(); err != nil {
 		t.Fatal(err)
 	}
 	c.Net.All(harness.Link{Delay: 150 * time.Millisecond})
 	p := newPrometheus(t, m)
-	// The first value makes the series; Prometheus sees by how much it grows with the second, half a
-	// minute later.
+	// The first measurement creates the series. Prometheus sees an increase only with the second, half a minute later.
 	looks := func() (seen float64) {
 		for name, value := range scrape(m) {
 			if strings.HasPrefix(name, "etcd_network_peer_round_trip_time_seconds_count") {
@@ -332,7 +331,7 @@ func alertNetwork(t *testing.T) {
 	p.expect([]string{"etcdMemberCommunicationSlow"})
 }
 
-// slowSync builds what makes syncs slow, or skips where there is no C compiler.
+// slowSync builds the library that delays syncs, or skips the test if there is no C compiler.
 func slowSync(t *testing.T) string {
 	t.Helper()
 	if _, err := exec.LookPath("cc"); err != nil {
@@ -346,7 +345,7 @@ func slowSync(t *testing.T) string {
 	return library
 }
 
-// alertDisk: syncs take longer than a second, then forever.
+// alertDisk makes syncs take longer than a second, and then stalls them completely.
 func alertDisk(t *testing.T) {
 	m := harness.Prepare(t, harness.Ours)
 	told := filepath.Join(t.TempDir(), "millis")
@@ -367,7 +366,7 @@ func alertDisk(t *testing.T) {
 	defer stop()
 	p.scrape(2, quickly)
 	take(1100)
-	// A sync in every five minutes of the scraper.
+	// Scrape slowly enough that every five simulated minutes contain a sync.
 	p.scrape(60, 200*time.Millisecond)
 	p.expect([]string{"etcdHighFsyncDurations", "etcdHighCommitDurations"})
 
@@ -379,7 +378,7 @@ func alertDisk(t *testing.T) {
 	defer conn.Close()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// Each gives up after some seconds: so that there is always one, they begin at different times.
+	// Each write times out after a few seconds. Stagger the writers, so that a write is always pending.
 	for i := range 3 {
 		go func() {
 			time.Sleep(time.Duration(i) * 2 * time.Second)
@@ -409,7 +408,7 @@ func limit(t *testing.T, pid int, files uint64) {
 	}
 }
 
-// alertSpace: the quota is used up, files run out, and members differ.
+// alertSpace exhausts the quota and the file descriptors, and makes the members differ.
 func alertSpace(t *testing.T) {
 	m := harness.Launch(t, harness.Ours, "--quota-backend-bytes=4194304")
 	client := m.Client()
@@ -427,7 +426,7 @@ func alertSpace(t *testing.T) {
 	if refused == 0 {
 		t.Fatal("the quota is not used up")
 	}
-	// Refusals go on.
+	// Keep sending writes that are rejected.
 	for range 45 {
 		_, _ = client.Put(ctx, "more", "")
 		p.scrape(1, 10*time.Millisecond)
@@ -454,7 +453,7 @@ func alertSpace(t *testing.T) {
 		"etcdFileDescriptorsLow", "etcdCorruptAlarm"})
 }
 
-// alertSnapshot: the network breaks while a member gets a snapshot.
+// alertSnapshot breaks the network while a member receives a snapshot.
 func alertSnapshot(t *testing.T) {
 	c := harness.LaunchCluster(t, true, []harness.Kind{harness.Ours, harness.Ours, harness.Ours}, lagFlags...)
 	leader := c.WaitLeader()
@@ -462,7 +461,7 @@ func alertSnapshot(t *testing.T) {
 	lagging.Kill()
 	fillLog(t, c, leader, lagEntries)
 	p := newPrometheus(t, c.Others(lagging)...)
-	p.scrape(62, time.Millisecond) // an hour's quarter, to which the rule looks back
+	p.scrape(62, time.Millisecond) // 15 simulated minutes, the window of the rule
 	c.Net.Set(leader, lagging, harness.Link{Rate: 40_000})
 	if err := lagging.Spawn(); err != nil {
 		t.Fatal(err)

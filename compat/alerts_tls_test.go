@@ -13,7 +13,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestTLSAlerts has clients of both products refuse the certificates of a server, which is told why.
+// TestTLSAlerts makes the clients of both products reject server certificates, and compares the TLS alerts that the
+// server receives.
 func TestTLSAlerts(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -52,7 +53,7 @@ func TestTLSAlerts(t *testing.T) {
 		if err := server.Handshake(); err != nil {
 			return err.Error()
 		}
-		// By TLS 1.3 the server is done before the client has looked.
+		// With TLS 1.3, the server finishes its handshake before the client has verified the certificate.
 		_, err = server.Read(make([]byte, 1))
 		return fmt.Sprint(err)
 	}

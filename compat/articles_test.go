@@ -13,8 +13,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// articles are the commands that articles about etcd teach, from 2.x to 3.5, by what they are about,
-// and what must come of each. HOST is a member; names of etcd's programs are links to ours.
+// articles lists, by topic, the commands that tutorials for etcd 2.x to 3.5 teach, with their expected output. HOST
+// stands for a member's address. The names of etcd's programs are links to Quorate.
 var articles = []struct {
 	about string
 	lines [][2]string // the command, and a pattern of its output
@@ -95,7 +95,7 @@ etcdctl get x`, `FAILURE\n\nOK\nx\n1\n$`},
 	}},
 }
 
-// TestArticles runs them in order, article by article.
+// TestArticles runs the commands of each tutorial in order.
 func TestArticles(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, "--enable-v2")
@@ -111,7 +111,7 @@ func TestArticles(t *testing.T) {
 			cmd := exec.CommandContext(ctx, "sh", "-c", strings.ReplaceAll(line[0], "HOST", m.Endpoint()))
 			cmd.Dir = dir
 			cmd.Env = append(harness.CleanEnv(), "PATH="+dir+":"+os.Getenv("PATH"), "ETCDCTL_ENDPOINTS="+m.ClientURL())
-			out, _ := cmd.CombinedOutput() // some are to fail
+			out, _ := cmd.CombinedOutput() // some commands are expected to fail
 			cancel()
 			if !regexp.MustCompile(line[1]).Match(out) {
 				t.Errorf("%s: %s\nwants %s, prints\n%s", article.about, line[0], line[1], out)

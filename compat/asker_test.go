@@ -17,8 +17,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// asker is a bare HTTP/2 client that says whatever it is told to, and tells how each request ended. It
-// indexes fields as Go's client does.
+// asker is a raw HTTP/2 client that can send invalid requests, and reports how each request ended. It indexes header
+// fields as Go's client does.
 type asker struct {
 	conn    net.Conn
 	framer  *http2.Framer
@@ -27,14 +27,14 @@ type asker struct {
 	stream  uint32
 }
 
-// entrance is a way in to a member.
+// entrance is a client port of a member, with or without TLS.
 type entrance struct {
 	name    string
 	address string
 	dial    func() (net.Conn, error)
 }
 
-// entrances starts a member that serves plainly and with TLS.
+// entrances starts a member with one plaintext port and one TLS port.
 func entrances(t *testing.T, kind harness.Kind, flags ...string) (*harness.Member, []entrance) {
 	t.Helper()
 	cert, key := hostileCertificate(t)
@@ -45,7 +45,7 @@ func entrances(t *testing.T, kind harness.Kind, flags ...string) (*harness.Membe
 	return m, []entrance{
 		{"plain", m.Endpoint(), func() (net.Conn, error) { return net.Dial("tcp", m.Endpoint()) }},
 		{"TLS", secure, func() (net.Conn, error) {
-			// It signed itself, for this one test.
+			// The certificate is self-signed and exists only for this test.
 			return tls.Dial("tcp", secure, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 		}},
 	}
@@ -64,7 +64,7 @@ func newAsker(d entrance) *asker {
 	return a
 }
 
-// headers are the fields of a gRPC request; a change names one: "name=value", or "name" to leave it out.
+// headers returns the header fields of a gRPC request. A change is "name=value" to set a field, or "name" to omit it.
 func headers(path string, changes ...string) [][2]string {
 	fields := [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", path},
 		{":authority", "localhost"}, {"content-type", "application/grpc"}, {"te", "trailers"}}
@@ -88,7 +88,7 @@ func headers(path string, changes ...string) [][2]string {
 	return fields
 }
 
-// ask sends a request with a message, and leaves its stream open if there is more to come.
+// ask sends a request with one message. If more is set, the stream stays open.
 func (a *asker) ask(fields [][2]string, message []byte, more bool) {
 	a.block.Reset()
 	for _, field := range fields {
@@ -99,7 +99,7 @@ func (a *asker) ask(fields [][2]string, message []byte, more bool) {
 	_ = a.framer.WriteData(a.stream, !more, frame(0, message))
 }
 
-// ended waits for the end of the request's stream: its status, or who broke it off.
+// ended waits for the request's stream to end, and returns the status or the way in which it was aborted.
 func (a *asker) ended(limit time.Duration) string {
 	defer func() { a.stream += 2 }()
 	_ = a.conn.SetReadDeadline(time.Now().Add(limit))
@@ -144,13 +144,13 @@ func describeTrailers(f *http2.MetaHeadersFrame) string {
 		return "none"
 	}
 	if status := get("grpc-status"); status != "none" {
-		// An empty message and none are the same to a client.
+		// Clients treat an empty grpc-message like a missing one.
 		return fmt.Sprintf("status %s %q", status, strings.TrimPrefix(get("grpc-message"), "none"))
 	}
 	return "http " + get(":status")
 }
 
-// encoded is a message as a request carries it.
+// encoded serializes a message for the body of a request.
 func encoded(t *testing.T, m proto.Message) []byte {
 	t.Helper()
 	text, err := proto.Marshal(m)

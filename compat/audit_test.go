@@ -40,12 +40,12 @@ func write(t *testing.T, path, text string) string {
 	return path
 }
 
-// TestAudit asks for this and that under a policy, and reads what was written down.
+// TestAudit sends various requests under an audit policy, and checks the audit log.
 func TestAudit(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	log := filepath.Join(dir, "log", "audit.json")
-	// As an editor of another system saves it.
+	// Save the policy as a Windows editor does, with a byte order mark.
 	policy := write(t, filepath.Join(dir, "policy.yaml"), "\ufeff"+strings.ReplaceAll(`apiVersion: audit.k8s.io/v1
 kind: Policy
 rules:
@@ -113,8 +113,8 @@ rules:
 	}
 }
 
-// TestAuditStrict fills the disk, so to say: nothing goes on that cannot be told, and everything that went
-// on is told when there is room again.
+// TestAuditStrict makes the audit log unwritable. Requests that cannot be logged must be rejected, and every request
+// that was served must be in the log once it is writable again.
 func TestAuditStrict(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -131,7 +131,7 @@ func TestAuditStrict(t *testing.T) {
 		t.Fatal(err)
 	}
 	auditLine(t, log, "etcdserverpb.KV/Put", "OK")
-	// A directory in its place takes no lines.
+	// Replace the log with a directory, so that writing to it fails.
 	if err := os.Rename(log, log+".old"); err != nil {
 		t.Fatal(err)
 	}
@@ -189,7 +189,7 @@ func parseAudit(t *testing.T, text []byte) (lines []audited) {
 	return lines
 }
 
-// TestAuditStrictOnFullDisk: not even the first write is applied without its line.
+// TestAuditStrictOnFullDisk checks that not even the first write is applied without its audit line.
 func TestAuditStrictOnFullDisk(t *testing.T) {
 	t.Parallel()
 	policy := write(t, filepath.Join(t.TempDir(), "policy"), "rules: [{level: None, methods: [Range, Status, MemberList]}]")
@@ -209,7 +209,7 @@ func TestAuditStrictOnFullDisk(t *testing.T) {
 	}
 }
 
-// TestAuditDetails writes more than one file's size to a pipe, and reads the subjects of the lines.
+// TestAuditDetails writes more than the rotation size to a pipe, and checks the subject of each audit line.
 func TestAuditDetails(t *testing.T) {
 	t.Parallel()
 	pipe := filepath.Join(t.TempDir(), "audit")
@@ -247,8 +247,8 @@ func TestAuditDetails(t *testing.T) {
 	}
 }
 
-// TestSecrets uses passwords, tokens and keys in every way there is, and searches for them in everything
-// that the process has written or tells.
+// TestSecrets uses passwords, tokens and keys in every supported way, and checks that none appears in anything that the
+// process writes or serves.
 func TestSecrets(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"simple", "HS256"} {

@@ -16,7 +16,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// These tests cover the entry points beside gRPC, which must not grant more than gRPC does.
+// These tests cover the entry points other than gRPC, which must not grant more access than gRPC does.
 
 func expectStatus(t *testing.T, base string, call v2Call, status string) {
 	t.Helper()
@@ -25,7 +25,7 @@ func expectStatus(t *testing.T, base string, call v2Call, status string) {
 	}
 }
 
-// TestV2BesideV3Users has users in v3 and none in v2.
+// TestV2BesideV3Users checks access through the v2 API when only the v3 API has users.
 func TestV2BesideV3Users(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, "--enable-v2", "--bcrypt-cost=4", "--quota-backend-bytes=5000000")
@@ -58,7 +58,7 @@ func TestV2PathStaysAmongKeys(t *testing.T) {
 	expectStatus(t, m.ClientURL(), v2Call{method: "PUT", path: "/v2/keys/%ff", form: "value=1"}, "201")
 }
 
-// TestV2WatchEndsWithThePermission takes the guests' right to read away while one of them waits.
+// TestV2WatchEndsWithThePermission revokes the guest role's read permission while a guest is waiting in a watch.
 func TestV2WatchEndsWithThePermission(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, "--enable-v2", "--bcrypt-cost=4")
@@ -117,8 +117,8 @@ func withUserCertificates(t *testing.T) (*shop, []string) {
 		"--trusted-ca-file="+s.path("ca.pem"), "--client-cert-auth")
 }
 
-// TestCertificateThroughGatewayAndProxy: a certificate counts over HTTP/2, and that of the HTTP proxy
-// does not count for the proxy's clients.
+// TestCertificateThroughGatewayAndProxy checks that a client certificate identifies the user over HTTP/2, and that the
+// HTTP proxy's certificate does not identify the proxy's clients.
 func TestCertificateThroughGatewayAndProxy(t *testing.T) {
 	t.Parallel()
 	s, flags := withUserCertificates(t)

@@ -19,21 +19,22 @@ import (
 	"quorate/compat/harness"
 )
 
-// processor is the time that a member has had of all processors.
+// processor returns the CPU time that a member has used.
 func processor(t *testing.T, m *harness.Member) time.Duration { return processorOf(t, m.Pid()) }
 
-// processorOf is that of any process, by its clock: /proc counts in steps of 10 ms.
+// processorOf returns the CPU time of any process. It reads the process's CPU clock, because /proc counts in steps of
+// 10 ms.
 func processorOf(t *testing.T, pid int) time.Duration {
 	t.Helper()
 	var used unix.Timespec
-	// What clock_getcpuclockid(3) returns on Linux.
+	// This clock ID is the one that clock_getcpuclockid(3) returns on Linux.
 	if err := unix.ClockGettime(int32(^pid<<3|2), &used); err != nil {
 		t.Fatal(err)
 	}
 	return time.Duration(used.Nano())
 }
 
-// together makes so many calls, by workers that each wait for their answer, and says how long it took.
+// together spreads calls over concurrent workers, each with one call in flight, and returns the total duration.
 func together(t *testing.T, workers, calls int, call func(i int) error) time.Duration {
 	t.Helper()
 	var next atomic.Int64
@@ -53,10 +54,10 @@ func together(t *testing.T, workers, calls int, call func(i int) error) time.Dur
 	return time.Since(begun)
 }
 
-// rated is a server, and what its work has cost.
+// rated is a server under measurement, with its results.
 type rated struct {
 	name  string
-	calls int // in a turn
+	calls int // calls per turn
 	m     *harness.Member
 	c     *C
 	ctx   context.Context
@@ -64,9 +65,9 @@ type rated struct {
 	took  map[string]time.Duration
 }
 
-// TestAuthFigures measures what users cost: logins, and reads and writes without them, with a few and with
-// ten thousand ranges, in turns on servers that run side by side. COMPAT_AUTH_CALLS is how many calls a turn
-// has; by default so few that the figures mean nothing, and only that everything succeeds counts.
+// TestAuthFigures measures the cost of authentication: logins, and reads and writes without users, with a few
+// permission ranges, and with ten thousand. The servers run side by side and are measured in turns. COMPAT_AUTH_CALLS
+// sets the calls per turn. The default is too low for meaningful figures, and only checks that all calls succeed.
 func TestAuthFigures(t *testing.T) {
 	calls, err := strconv.Atoi(os.Getenv("COMPAT_AUTH_CALLS"))
 	if err != nil {
@@ -87,7 +88,7 @@ func TestAuthFigures(t *testing.T) {
 				continue
 			}
 			if users != "with users" {
-				r.c.Ctx = r.ctx // it takes a while
+				r.c.Ctx = r.ctx // the setup takes longer than the usual timeout
 				together(t, 64, roles, func(i int) error {
 					err := r.c.manage([]string{"role", "add", fmt.Sprint("r", i)})
 					for j := i * 10; j < i*10+10 && err == nil; j++ {
@@ -98,7 +99,7 @@ func TestAuthFigures(t *testing.T) {
 			}
 			r.c.Guarded("role grant r rw k l")
 			if users != "with users" {
-				// Ten roles for each of a hundred users: with more of them etcd takes minutes for this.
+				// Give ten roles to each of a hundred users. With more, etcd needs minutes for the setup.
 				r.c.As("root", func() {
 					together(t, 64, roles, func(i int) error {
 						if i <= 10 {
@@ -142,7 +143,7 @@ func TestAuthFigures(t *testing.T) {
 		}
 	}
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
-		m := harness.LaunchMeasured(t, kind) // with the cost that passwords have by default
+		m := harness.LaunchMeasured(t, kind) // with the default bcrypt cost
 		c := caller(t, m)
 		c.Guarded()
 		login := func(int) error {
@@ -155,8 +156,8 @@ func TestAuthFigures(t *testing.T) {
 	}
 }
 
-// TestNoisyUser has a user ask for all that it can, under a limit, and measures how long another one waits
-// for its writes: alone and beside it, in turns.
+// TestNoisyUser lets a rate-limited user send as much as possible, and measures the write latency of another user, in
+// turns with and without that load.
 func TestNoisyUser(t *testing.T) {
 	calls, err := strconv.Atoi(os.Getenv("COMPAT_AUTH_CALLS"))
 	if err != nil {
@@ -180,13 +181,13 @@ func TestNoisyUser(t *testing.T) {
 			noise.Go(func() {
 				for ctx.Err() == nil {
 					if put(ctx, "ann") != nil {
-						time.Sleep(10 * time.Millisecond) // what a client does at least before it asks again
+						time.Sleep(10 * time.Millisecond) // the shortest backoff of a realistic client
 					}
 				}
 			})
 		}
 		if os.Getenv("COMPAT_AUTH_CALLS") != "" {
-			time.Sleep(1500 * time.Millisecond) // what the limited one had saved is used up then
+			time.Sleep(1500 * time.Millisecond) // until the limited user has spent its burst allowance
 		}
 		for range max(calls/50, 10) {
 			begun := time.Now()

@@ -12,8 +12,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// longCalls are the calls of ann that stream or wait, on a member whose signed tokens become outdated
-// with every change of users or roles. Root holds the lock "s/lock" and leads the election "s/election".
+// longCalls are the streaming and blocking calls of user ann, on a member whose signed tokens become outdated with
+// every change of users or roles. Root holds the lock "s/lock" and leads the election "s/election".
 type longCalls struct {
 	*C
 	watch       *W
@@ -73,7 +73,7 @@ func TestLongCallsOutliveTheirToken(t *testing.T) {
 	}
 }
 
-// TestLongCallsEndWithThePermission takes ann's role away: her calls end without any further event.
+// TestLongCallsEndWithThePermission revokes ann's role. Her calls must end without delivering any further event.
 func TestLongCallsEndWithThePermission(t *testing.T) {
 	t.Parallel()
 	c := startLongCalls(t, harness.Ours)

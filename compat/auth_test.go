@@ -20,7 +20,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// guarded starts a member with authentication on, and the users of [C.Guarded].
+// guarded starts a member with authentication enabled and the users of [C.Guarded].
 func guarded(t *testing.T, kind harness.Kind, lines ...string) (*harness.Member, *C) {
 	t.Helper()
 	m := harness.Launch(t, kind, cheap...)
@@ -29,7 +29,7 @@ func guarded(t *testing.T, kind harness.Kind, lines ...string) (*harness.Member,
 	return m, c
 }
 
-// caller talks to a member outside of a comparison; what must not fail fails the test.
+// caller returns a C for calls to a member outside of a comparison. A failed C.Must fails the test.
 func caller(t *testing.T, m *harness.Member) *C {
 	t.Helper()
 	conn, err := m.Dial()
@@ -42,10 +42,10 @@ func caller(t *testing.T, m *harness.Member) *C {
 		Lease: pb.NewLeaseClient(conn), Cluster: pb.NewClusterClient(conn), Maint: pb.NewMaintenanceClient(conn)}
 }
 
-// open is what anybody may ask.
+// open lists the methods that need no authentication.
 var open = map[string]bool{"AuthStatus": true, "Authenticate": true, "Check": true, "List": true, "Watch/Health": true}
 
-// eachMethod visits every method of every service, with a request that is right but for who sends it.
+// eachMethod visits every method of every service, with a request that is valid apart from its missing credentials.
 func eachMethod(t *testing.T, visit func(name string, method protoreflect.MethodDescriptor, request proto.Message)) {
 	t.Helper()
 	filled := map[string]proto.Message{
@@ -84,9 +84,8 @@ func eachMethod(t *testing.T, visit func(name string, method protoreflect.Method
 	}
 }
 
-// TestNobody calls every method of every service without a name: each refuses, but for those that
-// anybody may call, and each is written down. A method that is added and asks nobody who he is, or is
-// not told, fails here.
+// TestNobody calls every method of every service anonymously. Each method must reject the call, unless it needs no
+// authentication, and each must write an audit line. A new method that lacks either fails this test.
 func TestNobody(t *testing.T) {
 	t.Parallel()
 	audit := filepath.Join(t.TempDir(), "audit.log")
@@ -105,7 +104,7 @@ func TestNobody(t *testing.T) {
 	})
 }
 
-// auditLine waits for a line about a method that says this.
+// auditLine waits for an audit line about a method that contains the wanted text.
 func auditLine(t *testing.T, file, path, want string) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
@@ -122,7 +121,7 @@ func auditLine(t *testing.T, file, path, want string) {
 	t.Errorf("%s is not told with %s", path, want)
 }
 
-// ask calls any method with one message, and says what the first answer is.
+// ask calls any method with one message, and describes the first response.
 func (c *C) ask(method protoreflect.MethodDescriptor, request proto.Message) string {
 	ctx, cancel := context.WithTimeout(c.Ctx, 5*time.Second)
 	defer cancel()

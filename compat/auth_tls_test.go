@@ -19,8 +19,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestCertificatesAsUsers has clients with certificates whose common name is a user's: they need no
-// token, a token wins, and a gateway's certificate is nobody's (CVE-2018-16886).
+// TestCertificatesAsUsers uses client certificates whose common name is a user name. Such clients need no token, a
+// token takes precedence, and the gateway's own certificate identifies no user (CVE-2018-16886).
 func TestCertificatesAsUsers(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -52,7 +52,7 @@ func TestCertificatesAsUsers(t *testing.T) {
 			for _, err := range []error{put, other, hash, members, token, gateway} {
 				lines = append(lines, fmt.Sprintf("%q: %s", name, harness.Error(err)))
 			}
-			// The gateway of etcd cannot know its client; ours does.
+			// etcd's JSON gateway cannot identify its client by certificate, but Quorate's can.
 			client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{TLSClientConfig: config}}
 			p, err := client.Post(local("https", secure)+"/v3/kv/put", "application/json", strings.NewReader(`{"key":"YQ=="}`))
 			s.must(err)
@@ -68,7 +68,7 @@ func TestCertificatesAsUsers(t *testing.T) {
 					want = "permission denied"
 				}
 			}
-			// etcd's gateway dials either port of its own, and shows its own certificate at one of them.
+			// etcd's gateway dials either of its own ports, and presents the server's certificate at one of them.
 			isOther := kind == harness.Real && name == "" && strings.Contains(string(body), "permission denied")
 			if !strings.Contains(string(body), want) && !isOther {
 				t.Errorf("the gateway of %s tells %q: %s", kind, name, body)
@@ -81,8 +81,8 @@ func TestCertificatesAsUsers(t *testing.T) {
 	}
 }
 
-// TestRevokedOnHTTPPort: a port of its own for HTTP refuses what the list of revoked certificates names,
-// as the port for gRPC does (GHSA-3wh4-j44w-pg92).
+// TestRevokedOnHTTPPort checks that a separate HTTP port rejects revoked certificates, as the gRPC port does
+// (GHSA-3wh4-j44w-pg92).
 func TestRevokedOnHTTPPort(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

@@ -24,7 +24,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// signing makes the files of a key pair for a method of signing, each in another usual form.
+// signing writes a key pair for a JWT signing method. The methods use different common file formats.
 func signing(t *testing.T, method string) (options string, public, private string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -71,8 +71,8 @@ func signing(t *testing.T, method string) (options string, public, private strin
 	return "jwt,sign-method=" + method + ",pub-key=" + public + ",priv-key=" + private, public, private
 }
 
-// TestSignedTokens lets etcd and ours share keys of every kind: each takes the tokens of the other, and
-// refuses what was signed by something else, in the same words.
+// TestSignedTokens gives etcd and Quorate the same keys, for each signing method. Each product must accept the other's
+// tokens, and reject tokens signed with another key with the same error.
 func TestSignedTokens(t *testing.T) {
 	t.Parallel()
 	for _, method := range []string{"RS256", "PS512", "ES256", "ES384", "ES512", "EdDSA", "HS384"} {
@@ -133,7 +133,7 @@ func TestTokensOfOtherIssuers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The revision is that of the users below.
+	// The revision in the token is the auth revision after the users are created below.
 	part := func(text []byte) string { return base64.RawURLEncoding.EncodeToString(text) }
 	sign := func(claim string, salt int) string {
 		token := part(b(`{"alg":"PS256"}`)) + "." + part(b(`{"revision":8,"username":"ann",`+claim+`}`))
@@ -188,7 +188,7 @@ func TestShortSigningKey(t *testing.T) {
 	}
 }
 
-// unsigned makes a token for root or another user that no member has made.
+// unsigned forges a token that no member has issued, for the given user or for root.
 func unsigned(method, user string, secret []byte) string {
 	if user == "" {
 		user = "root"
@@ -208,7 +208,7 @@ func signedToken(method, claims string, secret []byte) string {
 	return token + "." + base64.RawURLEncoding.EncodeToString(signature.Sum(nil))
 }
 
-// TestTokenKeys replaces the keys under a running member, and lets tokens expire.
+// TestTokenKeys replaces the signing keys of a running member, and lets tokens expire.
 func TestTokenKeys(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
@@ -234,7 +234,7 @@ func TestTokenKeys(t *testing.T) {
 	token := c.Login("ann", "ann!")
 	until("a new token", token, "ok")
 	until("an old token", token, invalid)
-	// What cannot be used changes nothing; the next key does.
+	// The member must ignore an unusable key file, and load the valid key that follows.
 	for _, key := range []string{"", "another secret"} {
 		if err := os.WriteFile(private, []byte(key), 0o600); err != nil {
 			t.Fatal(err)

@@ -12,16 +12,16 @@ import (
 	"quorate/compat/harness"
 )
 
-// authorities are what clients call the server: Go's client 3.5.0 (and so Kubernetes 1.22) begins with
-// "#initially", grpc's C core names a socket by its path with escapes.
+// authorities lists values that clients send as :authority. The Go client 3.5.0 (used by Kubernetes 1.22) begins it
+// with "#initially", and gRPC's C core sends the escaped path of a Unix socket.
 var authorities = []string{"localhost:2379", "[::1]:2379", "", "/", "%", "#", " ", "a%2Fb", "/run/etcd.sock",
 	"a:b:c:1", "#initially=[http://10.0.0.1:2379;http://10.0.0.2:2379]", "[::1", "schlüssel",
 	strings.Repeat("%", 300)}
 
 const statusPath = "/etcdserverpb.Maintenance/Status"
 
-// TestAuthorities: a server answers whatever it is called, the first time and when the client's table has
-// the name.
+// TestAuthorities checks that a server accepts any :authority, both as a literal and when it is indexed in the HPACK
+// table.
 func TestAuthorities(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
@@ -40,7 +40,7 @@ func TestAuthorities(t *testing.T) {
 				}
 				a.conn.Close()
 			}
-			// A request without any is refused by gRPC for Go since its version 1.83, and served by ours.
+			// grpc-go 1.83 and later rejects a request with no authority at all, but Quorate serves it.
 			for _, changes := range [][]string{{":authority", "host=#"}, {"host=other"}} {
 				a := newAsker(way)
 				a.ask(headers(rangePath, changes...), []byte{0x0a, 1, 'a'}, false)
@@ -59,7 +59,7 @@ func TestAuthorities(t *testing.T) {
 	}
 }
 
-// TestAuthorityOfClients: what real clients send.
+// TestAuthorityOfClients checks the :authority values that real clients send.
 func TestAuthorityOfClients(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
@@ -85,8 +85,8 @@ func TestAuthorityOfClients(t *testing.T) {
 	}
 }
 
-// TestOddRequests: schemes and paths that no URL has. A path that etcd does not know is UNIMPLEMENTED,
-// whatever stands in it; the words may differ. With TLS etcd's port takes less than its plain one.
+// TestOddRequests sends schemes and paths that are invalid in a URL. Any unknown path gives UNIMPLEMENTED, although the
+// message may differ. etcd's TLS port is stricter than its plaintext port.
 func TestOddRequests(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {

@@ -17,14 +17,13 @@ import (
 	"quorate/compat/harness"
 )
 
-// A Case talks to one server and leaves a transcript; the transcripts of real etcd and ours must be
-// equal. It starts with no keys, no leases and no alarms; revisions in the transcript are relative
-// to the one it started at.
+// A Case sends requests to one server and records a transcript. The transcripts of etcd and Quorate must be equal. A
+// case starts without keys, leases or alarms, and its transcript shows revisions relative to the starting revision.
 type Case struct {
 	Name  string
 	Run   func(c *C)
-	Own   bool     // wants a pair of fresh servers for itself
-	Flags []string // further flags; imply Own
+	Own   bool     // the case needs its own pair of new servers
+	Flags []string // additional server flags, which imply Own
 }
 
 var cases []Case
@@ -37,7 +36,7 @@ func register(group string, list ...Case) {
 	}
 }
 
-// caseTimeout bounds one case on one server.
+// caseTimeout is the timeout of one case on one server.
 const caseTimeout = 2 * time.Minute
 
 // C is one run of a case on one server.
@@ -70,14 +69,14 @@ func (c *C) Fail(format string, args ...any) {
 	panic(abort(fmt.Sprintf(format, args...)))
 }
 
-// Must ends the case when a step that only prepares went wrong.
+// Must aborts the case if a setup step has failed.
 func (c *C) Must(err error) {
 	if err != nil {
 		c.Fail("preparing: %s", harness.Error(err))
 	}
 }
 
-// Answer logs an answer or an error.
+// Answer logs a response or an error.
 func (c *C) Answer(what string, m proto.Message, err error) {
 	if err != nil {
 		c.Log("%s: %s", what, harness.Error(err))
@@ -94,7 +93,7 @@ func call[Q any, P proto.Message](
 	return p
 }
 
-// The calls below log their answer.
+// The calls below log their response.
 
 func (c *C) Range(q *pb.RangeRequest) *pb.RangeResponse { return call(c, "range", c.KV.Range, q) }
 func (c *C) PutReq(q *pb.PutRequest) *pb.PutResponse    { return call(c, "put", c.KV.Put, q) }
@@ -115,10 +114,10 @@ func (c *C) Revoke(id int64) {
 	call(c, "revoke", c.Lease.LeaseRevoke, &pb.LeaseRevokeRequest{ID: id})
 }
 
-// Rev is a revision relative to the start of the case.
+// Rev returns the revision that is n after the start of the case.
 func (c *C) Rev(n int64) int64 { return c.Base + n }
 
-// Put writes without logging: one revision each, key=value.
+// Put writes key=value pairs without logging, each in its own revision.
 func (c *C) Put(pairs ...string) int64 {
 	var revision int64
 	for _, pair := range pairs {
@@ -141,7 +140,7 @@ func (c *C) Delete(keys ...string) {
 // All logs every key.
 func (c *C) All() { c.Range(&pb.RangeRequest{Key: zero, RangeEnd: zero}) }
 
-// Client is a real etcd client that ends with the case.
+// Client opens an etcd client that is closed when the case ends.
 func (c *C) Client() *clientv3.Client {
 	client := c.M.Client()
 	context.AfterFunc(c.Ctx, func() { client.Close() })
@@ -158,7 +157,7 @@ type W struct {
 	stream pb.Watch_WatchClient
 	cancel context.CancelFunc
 	in     chan *pb.WatchResponse
-	err    error // valid once in is closed
+	err    error // valid after the channel in is closed
 }
 
 // Watch opens a watch stream and creates the watchers given.
@@ -184,7 +183,7 @@ func (c *C) Watch(creates ...*pb.WatchCreateRequest) *W {
 	return w
 }
 
-// Send sends without waiting.
+// Send sends a watch request without waiting for a response.
 func (w *W) Send(q *pb.WatchRequest) { w.c.Must(w.stream.Send(q)) }
 
 // SendCreate sends a create request.
@@ -192,7 +191,7 @@ func (w *W) SendCreate(q *pb.WatchCreateRequest) {
 	w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: q}})
 }
 
-// Create sends a create request and logs one answer.
+// Create sends a create request and logs one response.
 func (w *W) Create(q *pb.WatchCreateRequest) *pb.WatchResponse {
 	w.SendCreate(q)
 	return w.Log(1)
@@ -210,7 +209,7 @@ func (w *W) Progress() {
 		ProgressRequest: &pb.WatchProgressRequest{}}})
 }
 
-// Next is the next answer.
+// Next waits for the next response.
 func (w *W) Next() *pb.WatchResponse {
 	select {
 	case p, ok := <-w.in:
@@ -226,7 +225,7 @@ func (w *W) Next() *pb.WatchResponse {
 	return nil
 }
 
-// Log logs the next n answers and returns the last.
+// Log logs the next n responses and returns the last one.
 func (w *W) Log(n int) *pb.WatchResponse {
 	var p *pb.WatchResponse
 	for range n {
@@ -236,8 +235,8 @@ func (w *W) Log(n int) *pb.WatchResponse {
 	return p
 }
 
-// Events gathers n events of one watcher and logs them one by one, however they were batched; what
-// belongs to one revision must have come in one answer.
+// Events collects n events of one watcher and logs them one by one, however they were batched. All events of one
+// revision must arrive in the same response.
 func (w *W) Events(n int) {
 	var events []*mvccpb.Event
 	var last int64
@@ -261,7 +260,7 @@ func (w *W) Events(n int) {
 	}
 }
 
-// Quiet makes sure that nothing is under way: a watcher that is created now must be answered next.
+// Quiet checks that no response is pending: it creates a watcher, whose confirmation must be the next response.
 func (w *W) Quiet() {
 	w.SendCreate(&pb.WatchCreateRequest{Key: b("quiet-fence")})
 	p := w.Next()
@@ -290,7 +289,7 @@ func (w *W) End() {
 	}
 }
 
-// pair is real etcd and ours, both running.
+// pair is a running etcd member and a running Quorate member.
 type pair [2]*harness.Member
 
 func launchPair(t *testing.T, flags ...string) pair {
@@ -309,7 +308,7 @@ func launchPair(t *testing.T, flags ...string) pair {
 	return p
 }
 
-// both runs a function for both kinds at the same time.
+// both runs a function for etcd and for Quorate concurrently.
 func both[T any](f func(harness.Kind) T) [2]T {
 	var out [2]T
 	done := make(chan struct{})
@@ -350,7 +349,7 @@ func runCase(one Case, m *harness.Member) (transcript string) {
 	return
 }
 
-// reset removes all keys, leases and alarms, and takes the base revision.
+// reset removes all keys, leases and alarms, and records the base revision.
 func (c *C) reset() {
 	alarms, err := c.Maint.Alarm(c.Ctx, &pb.AlarmRequest{})
 	c.Must(err)
@@ -390,7 +389,7 @@ func compare(t *testing.T, one Case, p pair) {
 	}
 }
 
-// sideBySide shows equal lines once and differing lines of both.
+// sideBySide formats two transcripts as a diff: equal lines once, and differing lines from both.
 func sideBySide(theirs, ours string) string {
 	left, right := strings.Split(theirs, "\n"), strings.Split(ours, "\n")
 	var out strings.Builder
@@ -411,7 +410,7 @@ func sideBySide(theirs, ours string) string {
 	return out.String()
 }
 
-// TestCases runs every case against real etcd and ours.
+// TestCases runs every case against etcd and Quorate.
 func TestCases(t *testing.T) {
 	t.Parallel()
 	shared := launchPair(t)

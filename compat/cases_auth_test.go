@@ -16,12 +16,12 @@ import (
 	"quorate/compat/harness"
 )
 
-// Users of the cases below: every user's password is its name and an exclamation mark.
+// In the cases below, each user's password is the user name followed by an exclamation mark.
 
 // Auth is the service for users and roles.
 func (c *C) Auth() pb.AuthClient { return pb.NewAuthClient(c.Conn) }
 
-// As makes the calls in f with a user's token; the name "" is nobody.
+// As makes the calls in f with a user's token. An empty name makes anonymous calls.
 func (c *C) As(name string, f func()) {
 	before := c.Ctx
 	defer func() { c.Ctx = before }()
@@ -37,7 +37,7 @@ func withToken(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "token", token)
 }
 
-// Login logs how a login ends.
+// Login logs in, logs the outcome, and returns the token.
 func (c *C) Login(name, password string) string {
 	p, err := c.Auth().Authenticate(c.Ctx, &pb.AuthenticateRequest{Name: name, Password: password})
 	if err != nil {
@@ -48,7 +48,7 @@ func (c *C) Login(name, password string) string {
 	return p.Token
 }
 
-// Manage does what the words say, as etcdctl would: "user add ann", "role grant r rw a b", …
+// Manage runs etcdctl-like commands such as "user add ann" or "role grant r rw a b", and logs the results.
 func (c *C) Manage(lines ...string) {
 	for _, line := range lines {
 		err := c.manage(strings.Fields(line))
@@ -56,7 +56,7 @@ func (c *C) Manage(lines ...string) {
 	}
 }
 
-// Prepare is Manage for what must succeed.
+// Prepare is like Manage, for setup commands that must succeed.
 func (c *C) Prepare(lines ...string) {
 	for _, line := range lines {
 		if err := c.manage(strings.Fields(line)); err != nil {
@@ -113,7 +113,7 @@ func (c *C) manage(words []string) error {
 	return err
 }
 
-// People logs everything that the service tells of users and roles.
+// People logs the auth status and all users and roles.
 func (c *C) People() {
 	auth := c.Auth()
 	status, err := auth.AuthStatus(c.Ctx, &pb.AuthStatusRequest{})
@@ -139,7 +139,7 @@ func (c *C) Guarded(lines ...string) {
 	c.Prepare("auth enable")
 }
 
-// cheap makes logins cost little; the case has its servers for itself.
+// cheap makes logins fast by lowering the bcrypt cost. A case with these flags gets its own servers.
 var cheap = []string{"--bcrypt-cost=4"}
 
 func leasedPut(key string, lease int64) *pb.PutRequest {
@@ -240,7 +240,7 @@ func init() {
 	registerServices()
 }
 
-// registerRights adds what is judged key by key.
+// registerRights adds the cases for permissions on keys.
 func registerRights() {
 	put := func(key string) *pb.RequestOp { return putOp(&pb.PutRequest{Key: b(key), Value: b("v")}) }
 	get := func(key, end string) *pb.RequestOp {
@@ -297,7 +297,7 @@ func registerRights() {
 				c.As(name, func() {
 					for _, txn := range txns {
 						if name == "" && len(txn.Success) == 0 {
-							continue // etcd answers who is nobody when there is nothing to do
+							continue // etcd serves an anonymous request that has nothing to do
 						}
 						c.Txn(txn)
 					}
@@ -370,8 +370,8 @@ func registerRights() {
 			w.cancel()
 		}},
 		Case{Name: "drawn", Flags: cheap, Run: func(c *C) {
-			// Intervals of a few keys, many of them adjacent, some without an end, and requests of
-			// which some end before they begin.
+			// Grant short key ranges, many adjacent and some open-ended. Some of the requested ranges end before they
+			// begin.
 			c.Guarded()
 			draw := rand.New(rand.NewSource(17))
 			word := func() string { return string(rune('a' + draw.Intn(9))) }
@@ -412,7 +412,7 @@ func registerRights() {
 	)
 }
 
-// registerServices adds what is judged as a whole.
+// registerServices adds the cases for methods whose permission does not depend on keys.
 func registerServices() {
 	register("auth services",
 		Case{Name: "cluster and maintenance", Flags: cheap, Run: func(c *C) {

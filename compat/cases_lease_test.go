@@ -11,7 +11,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// TTL logs a lease's time to live; the remaining time is only checked to be near.
+// TTL logs a lease's time to live. The remaining time is only checked approximately.
 func (c *C) TTL(id int64, keys bool) {
 	p, err := c.Lease.LeaseTimeToLive(c.Ctx, &pb.LeaseTimeToLiveRequest{ID: id, Keys: keys})
 	if err != nil {
@@ -172,7 +172,7 @@ func init() {
 			c.Must(err)
 			w := c.Watch(&pb.WatchCreateRequest{Key: zero, RangeEnd: zero})
 			w.Log(1)
-			for range 2 { // the client renews every third of the time
+			for range 2 { // the client renews after each third of the TTL
 				p, ok := <-kept
 				c.Log("kept %v %d", ok, p.TTL)
 			}

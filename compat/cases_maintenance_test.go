@@ -29,7 +29,7 @@ func (c *C) Alarm(action pb.AlarmRequest_AlarmAction, member uint64, alarm pb.Al
 
 // snapshot downloads a snapshot and checks its shape.
 func (c *C) snapshot() []byte {
-	c.settle() // it tells the version of the storage
+	c.settle() // the snapshot response contains the storage version
 	stream, err := c.Maint.Snapshot(c.Ctx, &pb.SnapshotRequest{})
 	c.Must(err)
 	var chunks []*pb.SnapshotResponse
@@ -201,7 +201,7 @@ func init() {
 				c.settle()
 				call(c, "status", c.Maint.Status, &pb.StatusRequest{})
 			}},
-		// On servers of its own: in others the leases of earlier cases may still be ending.
+		// This case needs its own servers: on shared ones, leases of earlier cases may still be expiring.
 		Case{Name: "raft index grows by one for each write", Own: true, Run: func(c *C) {
 			c.settle()
 			index := func() uint64 {
@@ -369,8 +369,8 @@ func init() {
 	)
 }
 
-// settle waits until a new member has decided the versions of cluster and storage, the last things
-// that it does by itself. Real etcd may need four seconds for the second.
+// settle waits until a new member has set the cluster version and the storage version, which are its last spontaneous
+// writes. etcd may need four seconds for the storage version.
 func (c *C) settle() {
 	for {
 		answer, err := http.Get(c.M.ClientURL() + "/version")
@@ -381,7 +381,7 @@ func (c *C) settle() {
 		c.Must(err)
 		status, err := c.Maint.Status(c.Ctx, &pb.StatusRequest{})
 		c.Must(err)
-		// Before that, real etcd takes a storage without a version for one of 3.5.
+		// Until the storage version is set, etcd reports it as 3.5.
 		if status.StorageVersion == version.Etcdcluster {
 			return
 		}
@@ -389,7 +389,7 @@ func (c *C) settle() {
 	}
 }
 
-// overQuota fills a small quota and shows what is refused until the alarm is taken back.
+// overQuota exceeds a small quota, and logs which requests are rejected until the alarm is disarmed.
 func overQuota(c *C) {
 	value := bytes.Repeat(b("x"), 100000)
 	var refused error
@@ -402,7 +402,7 @@ func overQuota(c *C) {
 	c.Log("%s", harness.Error(refused))
 	var alarms *pb.AlarmResponse
 	var err error
-	for alarms == nil || len(alarms.Alarms) == 0 { // a refusal at apply raises it only afterwards
+	for alarms == nil || len(alarms.Alarms) == 0 { // a rejection during apply raises the alarm later
 		alarms, err = c.Maint.Alarm(c.Ctx, &pb.AlarmRequest{})
 		c.Must(err) // the revision depends on when batches of the database were committed
 	}

@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// threeKeys leaves a b c with different orders by key, version, create, mod and value:
-// created b a c, versions a=1 b=3 c=2.
+// threeKeys writes the keys a, b and c so that they sort differently by key, version, create revision, mod revision and
+// value. They are created in the order b, a, c, and end with the versions a=1, b=3, c=2.
 func threeKeys(c *C) { c.Put("b=1", "a=9", "c=5", "c=2", "b=2", "b=7") }
 
 // all makes a range request cover every key.

@@ -34,7 +34,7 @@ func sub(q *pb.TxnRequest) *pb.RequestOp {
 
 func then(ops ...*pb.RequestOp) *pb.TxnRequest { return &pb.TxnRequest{Success: ops} }
 
-// never is a comparison that does not hold: an existing-key test on a key nobody writes.
+// never returns a comparison that is always false: it requires a key that no case writes.
 func never() *pb.Compare {
 	return &pb.Compare{Key: b("never-written"), Target: pb.Compare_CREATE, Result: pb.Compare_GREATER,
 		TargetUnion: &pb.Compare_CreateRevision{CreateRevision: 0}}
@@ -58,7 +58,7 @@ func (c *C) compared(label string, compares ...*pb.Compare) {
 	c.Log("%s: %v", label, p.Succeeded)
 }
 
-// operands makes a comparison of each target with a number (or text, for VALUE).
+// operand returns a comparison of the target with a number, or with a text if the target is VALUE.
 func operand(target pb.Compare_CompareTarget, n int64, value string) *pb.Compare {
 	m := &pb.Compare{Target: target}
 	switch target {
@@ -284,7 +284,7 @@ func registerTxnRuns() {
 	)
 }
 
-// aborts runs a transaction that fails while it is applied and shows that it left nothing.
+// aborts runs a transaction that fails during apply, and logs all keys to show that it had no effect.
 func aborts(c *C, ops ...*pb.RequestOp) {
 	c.Txn(then(ops...))
 	c.All()

@@ -9,7 +9,7 @@ import (
 
 func init() {
 	type Q = pb.WatchCreateRequest
-	// sizes logs what arrives, until so many events have.
+	// sizes logs the incoming responses until the given number of events has arrived.
 	sizes := func(c *C, w *W, events int) {
 		for events > 0 {
 			p := w.Next()

@@ -386,8 +386,8 @@ func registerWatchFragments() {
 		_, err := c.KV.Txn(c.Ctx, then(ops...))
 		c.Must(err)
 	}
-	// How many revisions a catching-up answer holds is the server's choice; one revision with its previous
-	// values is too large for one answer.
+	// A server may choose how many revisions it puts into one catch-up response. Here a single revision with its
+	// previous values is already too large for one response.
 	fragments := func(c *C, w *W) {
 		large(c)
 		large(c)
@@ -507,10 +507,10 @@ func registerWatchClient() {
 	)
 }
 
-// headerCounts watches revisions whose events alone stay just below the size from which etcd splits
-// a response, and do not with its header.
+// headerCounts watches revisions whose events stay just below the size at which etcd fragments a response, but exceed
+// that size together with the response header.
 func headerCounts(c *C) {
-	const limit = 1536<<10 + 512<<10 // --max-request-bytes and what etcd adds to it
+	const limit = 1536<<10 + 512<<10 // --max-request-bytes plus etcd's allowance for overhead
 	length := 500_000
 	watch := func(fragment bool) *W {
 		return c.Watch(&pb.WatchCreateRequest{Key: b("k"), RangeEnd: b("l"), PrevKv: true,
@@ -525,7 +525,7 @@ func headerCounts(c *C) {
 	}
 	write()
 	for _, below := range []int{100, 14} {
-		length += (limit - below - write()) / 4 // two values and the two before
+		length += (limit - below - write()) / 4 // two values and their previous values
 		write()
 		split := watch(true)
 		c.Log("the events take %d bytes less than the limit", limit-write())

@@ -21,7 +21,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// rawCodec sends bytes as they are.
+// rawCodec is a gRPC codec that passes bytes through unchanged.
 type rawCodec struct{}
 
 func (rawCodec) Name() string                       { return "proto" }
@@ -100,7 +100,7 @@ func init() {
 			}
 		}},
 		Case{Name: "fields of a wrong type and unknown fields", Run: func(c *C) {
-			c.Raw(rangePath, []byte{0x0d, 1, 2, 3, 4, 0x0a, 1, 'a'}) // key as a number: etcd skips it
+			c.Raw(rangePath, []byte{0x0d, 1, 2, 3, 4, 0x0a, 1, 'a'}) // the key has a numeric wire type, which etcd skips
 			c.Raw(rangePath, []byte{0x0a, 1, 'a', 0xfa, 0x7f, 1, 'x'})
 			c.Raw(rangePath, []byte{0x0a, 1, 'a', 0x0a, 1, 'b'})
 			c.Raw(putPath, []byte{0x0a, 1, 'a', 0x18, 0x80, 0x80, 0x00})
@@ -143,7 +143,7 @@ func init() {
 			c.All()
 		}},
 		Case{Name: "truncated frames", Run: func(c *C) {
-			// Real etcd never answers a frame that was cut; only that it goes on serving is compared.
+			// etcd never responds to a truncated frame, so only check that the server keeps serving.
 			whole, overall := frame(0, []byte{0x0a, 1, 'a'}), c.Ctx
 			lines := len(c.lines)
 			for n := range whole {

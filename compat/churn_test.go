@@ -15,37 +15,37 @@ import (
 
 const (
 	churnKeys = 20_000
-	// Values of up to so many bytes; one write in ten is a delete.
+	// The maximum size of a value, in bytes. One write in ten is a delete.
 	churnValueMax = 4096
 	churnWorkers  = 8
-	// Writes of each worker, a second.
+	// Writes per second of each worker.
 	churnRate = 60
 	// Compactions keep this many revisions.
 	churnKept = 1000
-	// A file may be this much larger than twice what is in use: it grows in steps.
+	// The database file grows in steps, so it may exceed twice the size in use by this many bytes.
 	churnSlack = 16 << 20
 )
 
-// churned is a member whose keys come, change and go.
+// churned is a member whose keys are continually created, updated and deleted.
 type churned struct {
 	name      string
 	m         *harness.Member
 	compacted bool
 	took      []time.Duration
-	// The largest file beside what was in use.
+	// The file size and the size in use, at the moment of the largest excess.
 	size, used int64
 }
 
-// TestChurn writes for COMPAT_CHURN seconds at a steady rate. A member that is compacted all the time has a file
-// of at most twice what is in use; how long its writes take, beside those of one that is not compacted, is for
-// docs/performance.md.
+// TestChurn writes at a steady rate for COMPAT_CHURN seconds. The database file of a member that is compacted
+// continually must be at most twice the size in use. The test also reports write latency with and without compaction,
+// for docs/performance.md.
 func TestChurn(t *testing.T) {
 	t.Parallel()
 	length := time.Duration(harness.EnvInt(t, "COMPAT_CHURN", 4)) * time.Second
 	all := []*churned{
 		{name: "etcd, compacted", m: harness.LaunchMeasured(t, harness.Real), compacted: true},
 		{name: "quorate, compacted", m: harness.LaunchMeasured(t, harness.Ours), compacted: true},
-		// It keeps all its history, however fast the machine writes.
+		// The large quota lets this member keep all its history, however fast the machine writes.
 		{name: "quorate, not compacted", m: harness.LaunchMeasured(t, harness.Ours, "--quota-backend-bytes=8000000000")},
 	}
 	var wg sync.WaitGroup
@@ -82,7 +82,7 @@ func (c *churned) run(t *testing.T, length time.Duration) {
 			t.Error(err)
 			break
 		}
-		// At first the file grows with what is in it.
+		// Ignore the first quarter of the run, in which the database is still filling.
 		isSettled := time.Since(begun) > length/4
 		if over := status.DbSize - 2*status.DbSizeInUse; isSettled && (c.size == 0 || over > c.size-2*c.used) {
 			c.size, c.used = status.DbSize, status.DbSizeInUse
@@ -98,7 +98,8 @@ func (c *churned) run(t *testing.T, length time.Duration) {
 	slices.Sort(c.took)
 }
 
-// churnWrites puts and deletes at a steady rate; each is timed from when it was due.
+// churnWrites puts and deletes keys at a steady rate. Each latency is measured from the time at which the write was
+// due.
 func churnWrites(t *testing.T, client *clientv3.Client, random *rand.Rand, end time.Time) []time.Duration {
 	var took []time.Duration
 	value := make([]byte, churnValueMax)

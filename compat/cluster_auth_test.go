@@ -17,10 +17,10 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestClusterAuth enables authentication in the middle of a workload, on clusters of both products;
-// users and roles change through every member and under every leader, members are killed and catch up
-// by snapshots. A worker may touch its own keys and never another's, whichever member judges; at the
-// end all members hold the same keys, users, roles and revision of them.
+// TestClusterAuth enables authentication in the middle of a workload, on mixed clusters. Users and roles change through
+// every member and under every leader, while members are killed and catch up by snapshots. On every member, a worker
+// may access its own keys and never those of another. At the end, all members must have the same keys, users, roles and
+// auth revision.
 func TestClusterAuth(t *testing.T) {
 	t.Parallel()
 	ops := harness.EnvInt(t, "COMPAT_CLUSTER_OPS", 1500)
@@ -73,9 +73,9 @@ func authTogether(t *testing.T, m mix, ops int) {
 	enabled.Store(true)
 	for _, m := range c.Members {
 		m.Root = "root!"
-		// A connection that was opened before does not log in.
+		// A connection that was opened before authentication was enabled does not log in.
 		m.Reconnect()
-		// A token of one member counts with all.
+		// A token issued by one member is valid on all members.
 		token := caller(t, m).Login("w0", "w0!")
 		for _, other := range c.Members {
 			one := caller(t, other)
@@ -126,7 +126,7 @@ func authTogether(t *testing.T, m mix, ops int) {
 	t.Logf("evidence: %d requests, equal at revision %d, users and roles at revision %d", done.Load(), revision, first)
 }
 
-// authWorker is one user that works through all members.
+// authWorker is one user that sends requests through all members.
 type authWorker struct {
 	t           *testing.T
 	c           *harness.Cluster
@@ -136,7 +136,7 @@ type authWorker struct {
 	token       string
 }
 
-// work does one thing that is allowed, or one that is not once authentication is on.
+// work sends one request that is permitted, or one that is forbidden once authentication is enabled.
 func (w *authWorker) work() {
 	members := w.c.Running()
 	m := members[w.rand.Intn(len(members))]
@@ -144,7 +144,7 @@ func (w *authWorker) work() {
 	defer cancel()
 	conn, err := m.Plain()
 	if err != nil {
-		return // it is being killed
+		return // the member is being killed
 	}
 	isOn := w.enabled.Load()
 	if isOn && w.token == "" {
@@ -187,8 +187,8 @@ func (w *authWorker) work() {
 	}
 }
 
-// expect compares an answer with what it must be, beside what a killed member, a change of leaders, or
-// the moment in which authentication comes may say.
+// expect compares an error with the expected one. It tolerates the errors caused by a killed member, by a leader
+// change, or by authentication being enabled at that moment.
 func (w *authWorker) expect(what string, err error, reason string) {
 	text := ""
 	if err != nil {
@@ -208,7 +208,7 @@ func (w *authWorker) expect(what string, err error, reason string) {
 			return
 		}
 	}
-	// What was asked just before authentication was enabled may be answered just after.
+	// A request sent just before authentication was enabled may be answered just after.
 	if reason == "" && text == "etcdserver: permission denied" || reason != "" && text == "" {
 		w.t.Errorf("%s %s: %q instead of %q", w.name, what, text, reason)
 	}

@@ -16,13 +16,13 @@ import (
 	"quorate/compat/harness"
 )
 
-// lagFlags keep so little of the log that who missed a few hundred entries needs a snapshot.
+// lagFlags keep the raft log so short that a member needs a snapshot after missing a few hundred entries.
 var lagFlags = []string{"--snapshot-count=100", "--snapshot-catchup-entries=20"}
 
 const lagEntries = 500
 
-// TestClusterCatchUp lets members of each product miss more than the log of a leader of each product
-// still has: they get a snapshot, and hold the same as the others.
+// TestClusterCatchUp lets a member fall behind the start of the leader's log, for each pair of products. The member
+// must receive a snapshot, and end up with the same data as the others.
 func TestClusterCatchUp(t *testing.T) {
 	t.Parallel()
 	eachMix(t, catchUp, "QEQ", "6QQ", "5QQ")
@@ -64,8 +64,8 @@ func keysOf(set map[string]bool) func(func(string) bool) {
 	}
 }
 
-// refresh starts a member again and makes it the leader. A leader of etcd's keeps its whole log for 30
-// seconds after it sent a snapshot; a new start ends that.
+// refresh restarts a member and makes it the leader. An etcd leader keeps its whole log for 30 seconds after sending a
+// snapshot, and the restart ends that period.
 func refresh(t *testing.T, c *harness.Cluster, leader *harness.Member) {
 	t.Helper()
 	harness.MustStop(t, leader)
@@ -109,8 +109,8 @@ func fillLog(t *testing.T, c *harness.Cluster, m *harness.Member, n int) {
 	}
 }
 
-// TestClusterInstallKilled kills a member at any moment while it gets a snapshot, and starts the other
-// product on what it left: who finishes the install must not depend on who began it.
+// TestClusterInstallKilled kills a member at various moments while it installs a snapshot, and starts the other product
+// on its directory. Either product must be able to finish an installation that the other began.
 func TestClusterInstallKilled(t *testing.T) {
 	t.Parallel()
 	rounds := harness.EnvInt(t, "COMPAT_INSTALL_KILLS", 3)
@@ -122,7 +122,7 @@ func installKilled(t *testing.T, m mix, rounds int) {
 	c := harness.LaunchCluster(t, true, m.kinds(), lagFlags...)
 	lagging := c.Members[len(c.Members)-1]
 	client := c.ClientOf(c.Others(lagging)...)
-	for i := range 200 { // something to transfer
+	for i := range 200 { // data for the snapshot
 		putKey(t, client, fmt.Sprintf("large/%d", i), strings.Repeat("l", 20_000))
 	}
 	stages := map[string]int{}
@@ -158,18 +158,18 @@ func installKilled(t *testing.T, m mix, rounds int) {
 	restartAll(t, c)
 }
 
-// stage is a moment of an install, as its files show it.
+// stage is a step of a snapshot installation, as seen from the member's files.
 type stage int
 
 const (
 	stageAny      stage = iota // at some time after the start
-	stagePartial               // a part of the database is there
-	stageComplete              // the whole database lies beside the old one
-	stageRenamed               // it has taken the place of the old one
+	stagePartial               // part of the new database has arrived
+	stageComplete              // the new database is complete, next to the old one
+	stageRenamed               // the new database has replaced the old one
 	stageCount
 )
 
-// killAtStage waits for a stage, kills the member and says which stage that was.
+// killAtStage waits for a stage, kills the member, and returns the name of the stage that was reached.
 func killAtStage(m *harness.Member, wanted stage, r *rand.Rand) string {
 	dir := m.Dir + "/member/snap"
 	begun := time.Now()

@@ -10,10 +10,10 @@ import (
 	"quorate/compat/linear"
 )
 
-// fault is something that happens to the network, and who must be served meanwhile.
+// fault is a network fault, together with the members that must keep serving during it.
 type fault struct {
 	name string
-	// strike changes the network and returns the members that are together a majority.
+	// strike applies the fault, and returns the members that still form a connected majority.
 	strike func(c *harness.Cluster, leader, follower *harness.Member) []*harness.Member
 }
 
@@ -69,15 +69,15 @@ var networkFaults = []fault{
 	}},
 }
 
-// faultMax is how long a majority may take until it serves in spite of a fault: a dead connection is
-// found after five seconds, then there is an election.
+// faultMax is the timeout for a majority to serve again during a fault. Detecting a dead connection takes five seconds,
+// and an election follows.
 const faultMax = 20 * time.Second
 
-// faultWrites are so many answered writes through every connected member: alive, not only twitching.
+// faultWrites is the number of writes that must succeed through every connected member, to show steady progress.
 const faultWrites = 3
 
-// TestClusterFaults lets the network between the members fail in every way: what the clients were
-// answered is linearizable, and wherever a majority is connected it serves.
+// TestClusterFaults injects every kind of network fault between the members. The clients' history must be linearizable,
+// and any connected majority must keep serving.
 func TestClusterFaults(t *testing.T) {
 	t.Parallel()
 	faults := harness.EnvInt(t, "COMPAT_FAULTS", 4)
@@ -91,7 +91,7 @@ func clusterFaults(t *testing.T, m mix, faults int) {
 	l := startLoad(t, c, 3, seed)
 	r := startRegisters(c, seed)
 	longest := map[string]time.Duration{}
-	var order []int // all in some order, then all in another
+	var order []int // shuffled; every fault occurs once before any repeats
 	for len(order) < faults {
 		order = append(order, random.Perm(len(networkFaults))...)
 	}
@@ -103,7 +103,7 @@ func clusterFaults(t *testing.T, m mix, faults int) {
 		begun := time.Now()
 		err := r.live(c, majority, faultWrites, faultMax)
 		longest[one.name] = max(longest[one.name], time.Since(begun))
-		// Long enough for whoever is alone to notice, and then at any moment.
+		// Wait long enough for an isolated member to notice the fault, and then heal it at a random moment.
 		pause := harness.ElectionTimeout + time.Duration(random.Intn(1000))*time.Millisecond
 		time.Sleep(max(0, pause-time.Since(begun)))
 		c.Net.Heal()
@@ -124,7 +124,7 @@ func clusterFaults(t *testing.T, m mix, faults int) {
 	}
 }
 
-// finishRegisters ends both workloads and checks what they were told.
+// finishRegisters stops both workloads and checks the responses that they received.
 func finishRegisters(t *testing.T, c *harness.Cluster, r *registers, l *harness.Load) {
 	t.Helper()
 	operations := r.finish()

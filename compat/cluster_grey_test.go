@@ -13,8 +13,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestClusterSlowLeader delays what a leader sends, or what it is sent, by less than an election needs: it
-// hands leadership to the member of ours that is near the others. A member of etcd is never asked.
+// TestClusterSlowLeader delays a leader's outgoing or incoming traffic by less than the election timeout. The leader
+// must transfer leadership to a well-connected Quorate member, and never to an etcd member.
 func TestClusterSlowLeader(t *testing.T) {
 	t.Parallel()
 	eachMix(t, slowLeader, "QQQ", "QQE")
@@ -23,7 +23,7 @@ func TestClusterSlowLeader(t *testing.T) {
 func slowLeader(t *testing.T, m mix) {
 	c := harness.LaunchCluster(t, true, m.kinds())
 	leader := c.WaitLeader()
-	for leader.Kind != harness.Ours { // not by a transfer: leadership stays for a while where it went
+	for leader.Kind != harness.Ours { // no transfer here: after a transfer, leadership stays put for a while
 		leader.Kill()
 		next := c.WaitLeader(c.Others(leader)...)
 		c.Start(leader)
@@ -61,12 +61,12 @@ func slowLeader(t *testing.T, m mix) {
 	c.Agree(3)
 }
 
-// A member that takes nothing may make the leader hold this much more than one that is gone, in MiB: its
-// stream's queue, its posts, and what the system's allocator keeps of them.
+// A follower that reads nothing may cost the leader this many MiB more than a dead follower. The memory holds the
+// stream's queue, the pending POST requests, and the part of both that the allocator retains.
 const heldForSlowMax = 192
 
-// TestClusterStalledFollower writes values of 4 to 64 KiB while one member is dead, stopped, or reads 10 KiB
-// a second: the writes go on alike, the leader's memory is bounded, and the member catches up.
+// TestClusterStalledFollower writes values of 4 to 64 KiB while one member is dead, is stopped, or reads 10 KiB a
+// second. The writes must be unaffected, the leader's memory must stay bounded, and the member must catch up.
 func TestClusterStalledFollower(t *testing.T) {
 	harness.BesideOthers(t)
 	if harness.Full() {
@@ -89,7 +89,7 @@ func stalledFollower(t *testing.T, m mix) {
 		name       string
 		begin, end func()
 	}{
-		{"well", func() {}, func() {}}, // fills the log and the caches that all the others have, too
+		{"well", func() {}, func() {}}, // warms up the log and the caches for the other phases
 		{"dead", victim.Kill, func() { c.Start(victim) }},
 		{"stopped", func() { signal(syscall.SIGSTOP) }, func() { signal(syscall.SIGCONT) }},
 		{"reading 10 KiB/s", func() { c.Net.Set(leader, victim, harness.Link{Rate: 10 << 10}) }, c.Net.Heal},

@@ -8,8 +8,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestClusterKills kills the leader under load, again and again: another one leads soon, nothing
-// acknowledged is lost, the application's watch is unbroken, and all members hold the same.
+// TestClusterKills repeatedly kills the leader under load. A new leader must be elected soon, no acknowledged write may
+// be lost, the application's watch must have no gap, and all members must agree.
 func TestClusterKills(t *testing.T) {
 	t.Parallel()
 	rounds := harness.EnvInt(t, "COMPAT_KILLS", 3)
@@ -19,7 +19,7 @@ func TestClusterKills(t *testing.T) {
 func leaderKills(t *testing.T, m mix, rounds int) {
 	seed := harness.Seed(t)
 	c := harness.LaunchCluster(t, false, m.kinds(), "--snapshot-count=1000")
-	l := startPatientLoad(t, c, 6, seed, time.Minute) // a request may meet one kill after the other
+	l := startPatientLoad(t, c, 6, seed, time.Minute) // one request may span several kills
 	var elections, silences []time.Duration
 	for round := range rounds {
 		progress(t, l, 200)
@@ -48,14 +48,14 @@ func leaderKills(t *testing.T, m mix, rounds int) {
 		"longer than two election timeouts; 100 more writes were answered after %s (median), %s (longest)",
 		m, rounds, short(median(elections)), short(elections[len(elections)-1]), late,
 		short(median(silences)), short(silences[len(silences)-1]))
-	// Two members that start to campaign in the same moment split the votes, in either product; of a few
-	// elections beside other tests nothing follows.
+	// In either product, two members that campaign at the same moment split the vote. A few elections on a busy machine
+	// therefore prove nothing, and only longer runs are judged.
 	if rounds >= 20 && late*20 > rounds {
 		harness.Timing(t).Errorf("%d of %d elections took longer than two election timeouts: %v", late, rounds, elections)
 	}
 }
 
-// newLeader waits until one of the members leads and returns how long after begun.
+// newLeader waits until one of the members is the leader, and returns the time since begun.
 func newLeader(t *testing.T, c *harness.Cluster, members []*harness.Member, begun time.Time) time.Duration {
 	t.Helper()
 	c.WaitLeader(members...)

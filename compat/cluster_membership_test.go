@@ -19,9 +19,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestMembershipChanges changes the membership at random, again and again, under load: members of each
-// product of the mix come as voters and as learners, move to other addresses, are killed, and go, the
-// leader among them.
+// TestMembershipChanges makes random membership changes under load. Members of each product in the mix join as voters
+// and as learners, change their addresses, are killed, and are removed, including the leader.
 func TestMembershipChanges(t *testing.T) {
 	t.Parallel()
 	changes := harness.EnvInt(t, "COMPAT_CHANGES", 6)
@@ -32,7 +31,7 @@ func membershipChanges(t *testing.T, m mix, changes int) {
 	seed := harness.Seed(t)
 	r := rand.New(rand.NewSource(seed))
 	flags := []string{"--snapshot-count=300", "--snapshot-catchup-entries=50"}
-	if changes < 10 { // it demands five quiet seconds before a member comes
+	if changes < 10 { // the strict check requires five stable seconds before each addition
 		flags = append(flags, "--strict-reconfig-check=false")
 	}
 	c := harness.LaunchCluster(t, true, m.kinds(), flags...)
@@ -40,7 +39,7 @@ func membershipChanges(t *testing.T, m mix, changes int) {
 	done, kinds := map[string]int{}, m.kinds()
 	for change := range changes {
 		progress(t, l, 50)
-		// When the last member of 3.5 or 3.6 has gone, the version of the cluster rises, and none can come.
+		// When the last 3.5 or 3.6 member has left, the cluster version rises, and those releases can no longer join.
 		if !slices.ContainsFunc(c.Members, func(m *harness.Member) bool { return m.Kind.HoldsVersion() }) {
 			kinds = slices.DeleteFunc(kinds, harness.Kind.HoldsVersion)
 		}
@@ -57,7 +56,7 @@ func membershipChanges(t *testing.T, m mix, changes int) {
 	restartAll(t, c)
 }
 
-// changeMembership makes one random change and says which.
+// changeMembership makes one random membership change, and returns a description of it.
 func changeMembership(t *testing.T, c *harness.Cluster, r *rand.Rand, kind harness.Kind) string {
 	t.Helper()
 	some := c.Members[r.Intn(len(c.Members))]
@@ -97,8 +96,8 @@ func changeMembership(t *testing.T, c *harness.Cluster, r *rand.Rand, kind harne
 	}
 }
 
-// TestMembershipRefusals asks for changes that must be refused, of real etcd and of each mix: code and
-// text of every answer are the same.
+// TestMembershipRefusals sends invalid membership changes to an etcd cluster and to each mix. Every error must have the
+// same code and text.
 func TestMembershipRefusals(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) {
@@ -119,7 +118,7 @@ func TestMembershipRefusals(t *testing.T) {
 	}, "QQQ")
 }
 
-// refusals logs what a cluster answers.
+// refusals sends the invalid requests to a cluster, and returns the transcript.
 func refusals(t *testing.T, m mix) []string {
 	c := harness.LaunchCluster(t, false, m.kinds())
 	r := &refuser{t: t, c: c, leader: c.WaitLeader()}
@@ -135,7 +134,7 @@ func refusals(t *testing.T, m mix) []string {
 	return r.said
 }
 
-// refuser asks and logs.
+// refuser sends requests that a cluster should reject, and logs the responses.
 type refuser struct {
 	t                *testing.T
 	c                *harness.Cluster
@@ -143,11 +142,11 @@ type refuser struct {
 	said             []string
 }
 
-// An rpc goes to one member, without the help of the Go client, which checks some things itself and
-// repeats some calls.
+// An rpc calls one member directly. It bypasses the Go client, which validates some requests itself and retries some
+// calls.
 type rpc func(context.Context, *grpc.ClientConn) error
 
-// ask logs what comes of calls through a member; they are made at once, as some wait for long.
+// ask sends calls to a member and logs the results. The calls run concurrently, because some take long.
 func (r *refuser) ask(m *harness.Member, questions ...question) {
 	r.t.Helper()
 	conn, err := m.Dial()
@@ -168,7 +167,7 @@ func (r *refuser) ask(m *harness.Member, questions ...question) {
 	r.said = append(r.said, said...)
 }
 
-// askInTurn is ask, one call after another.
+// askInTurn is like ask, but sends the calls one after another.
 func (r *refuser) askInTurn(m *harness.Member, questions ...question) {
 	r.t.Helper()
 	for _, q := range questions {
@@ -307,8 +306,7 @@ func (r *refuser) wrongChanges() {
 	}
 }
 
-// waitConnected waits until a member has been connected to the others for as long as it must be
-// before it lets others join.
+// waitConnected waits until a member has been connected to its peers long enough to accept new members.
 func (r *refuser) waitConnected(m *harness.Member) {
 	r.t.Helper()
 	conn, err := m.Dial()
@@ -327,7 +325,7 @@ func (r *refuser) waitConnected(m *harness.Member) {
 	r.t.Fatalf("%s does not find the cluster healthy: %v", m.Name, err)
 }
 
-// learner asks for what no learner may do, before and after it has started.
+// learner sends requests that a learner must reject, before and after the learner has started.
 func (r *refuser) learner() {
 	t, c := r.t, r.c
 	m := c.Join(r.leader.Kind, true)
@@ -421,7 +419,7 @@ func (r *refuser) learner() {
 		question{"update who was removed", update(id, "http://127.0.0.1:9")},
 		question{"promote who was removed", promote(id)},
 	)
-	url := "http://127.0.0.1:9" // of a learner that never starts
+	url := "http://127.0.0.1:9" // the peer URL of a learner that never starts
 	var silent uint64
 	c.Change(func(ctx context.Context, client *clientv3.Client) error {
 		p, err := client.MemberAddAsLearner(ctx, []string{url})
@@ -433,7 +431,7 @@ func (r *refuser) learner() {
 	r.askInTurn(r.leader, question{"promote a learner that never started", promote(silent)})
 	r.askInTurn(r.follower, question{"promote it through a follower", promote(silent)})
 	r.waitConnected(r.leader)
-	// An id is made of the address and the second: in the same one it is the id that is there already.
+	// A member ID is derived from the address and the current second. Wait, or the new ID would equal the existing one.
 	time.Sleep(time.Second)
 	r.askInTurn(r.leader,
 		question{"add its address again", add(url)},
@@ -445,7 +443,7 @@ func (r *refuser) learner() {
 	}
 }
 
-// fewMembers asks while one and while two of three are gone.
+// fewMembers sends requests while one, and then two, of three members are down.
 func (r *refuser) fewMembers() {
 	c := r.c
 	gone := r.follower
@@ -473,7 +471,7 @@ func (r *refuser) fewMembers() {
 	for _, path := range []string{"/health", "/health?serializable=true", "/livez", "/readyz"} {
 		code, body, _ := strings.Cut(httpAnswer(r.leader.ClientURL()+path), " ")
 		lines := strings.Split(body, "\n")
-		slices.Sort(lines) // etcd tells its checks in random order
+		slices.Sort(lines) // etcd lists its checks in random order
 		r.said = append(r.said, path+" "+code+" "+joinLines(lines))
 	}
 	r.ask(r.leader,
@@ -506,7 +504,7 @@ func (r *refuser) fewMembers() {
 	c.Agree(5)
 }
 
-// waitUnhealthy waits until the leader has noticed that somebody is gone.
+// waitUnhealthy waits until the leader has noticed that a member is down.
 func (r *refuser) waitUnhealthy() {
 	r.t.Helper()
 	conn, err := r.leader.Dial()
@@ -537,9 +535,9 @@ func httpAnswer(url string) string {
 	return fmt.Sprintf("%d %s", p.StatusCode, body)
 }
 
-// TestMembershipChangesInARow changes the membership as fast as a client can, through the leader and
-// through a follower: a change that comes while the one before it is not applied must not be lost. One
-// of ours leads, as a leader of etcd loses such a change: who proposed it waits in vain.
+// TestMembershipChangesInARow changes the membership as fast as a client can, through the leader and through a
+// follower. A change that arrives before the previous one is applied must not be lost. The leader is always Quorate,
+// because an etcd leader drops such a change and lets its request time out.
 func TestMembershipChangesInARow(t *testing.T) {
 	t.Parallel()
 	changes := harness.EnvInt(t, "COMPAT_CHANGES_IN_A_ROW", 100)

@@ -13,9 +13,9 @@ type migrationWay struct {
 	step func(*testing.T, *harness.Cluster, *harness.Member, harness.Kind)
 }
 
-// TestMigration turns a cluster of one product into one of another and so on, member by member, under
-// an application that must notice nothing but delays: no request that fails in the end, no revision
-// that goes back, no gap in its watch. The letters are the products in turn.
+// TestMigration migrates a cluster from product to product, one member at a time. An application must notice only
+// delays: no request fails for good, no revision goes backwards, and its watch has no gap. The letters of a mix give
+// the order of the products.
 func TestMigration(t *testing.T) {
 	t.Parallel()
 	rounds := harness.EnvInt(t, "COMPAT_MIGRATIONS", 1)
@@ -46,7 +46,7 @@ func migrate(t *testing.T, m mix, step func(*testing.T, *harness.Cluster, *harne
 		// Followers first, the leader last, so that leadership moves as seldom as possible.
 		leader := c.WaitLeader()
 		olds := append(c.Others(leader), leader)
-		// While one member of 3.5 or 3.6 is left, the others can go back to its release.
+		// While one 3.5 or 3.6 member remains, the others can still go back to that release.
 		left := 0
 		if !kind.HoldsVersion() && slices.ContainsFunc(kinds[at+2:], harness.Kind.HoldsVersion) {
 			left = 1
@@ -89,7 +89,7 @@ func changeInPlace(t *testing.T, c *harness.Cluster, old *harness.Member, kind h
 	t.Logf("%s stopped in %s, %s served after %s", from, short(stopped), kind, short(time.Since(begun)))
 }
 
-// changeByReplacement lets a new member learn and vote before the old one goes.
+// changeByReplacement adds a learner, promotes it, and then removes the old member.
 func changeByReplacement(t *testing.T, c *harness.Cluster, old *harness.Member, kind harness.Kind) {
 	t.Helper()
 	joined := c.Join(kind, true)

@@ -17,9 +17,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestClusterMixed sends a random workload through all members of a cluster at once, with leases,
-// transactions and compactions, while leadership is moved around; then all members must hold the
-// same, at every revision asked.
+// TestClusterMixed sends a random workload with leases, transactions and compactions through all members at once, while
+// leadership moves. All members must then agree at every revision that is checked.
 func TestClusterMixed(t *testing.T) {
 	t.Parallel()
 	ops := harness.EnvInt(t, "COMPAT_CLUSTER_OPS", 1200)
@@ -45,7 +44,7 @@ func mixedJoined(t *testing.T, m mix, ops int) {
 	seed := harness.Seed(t)
 	kinds := m.kinds()
 	c := harness.LaunchCluster(t, false, kinds[:1], "--snapshot-count=200", "--snapshot-catchup-entries=50",
-		"--strict-reconfig-check=false") // which demands five quiet seconds before each change
+		"--strict-reconfig-check=false") // the check requires five stable seconds before each change
 	mixedWork(t, c, seed, ops/2)
 	l := startLoad(t, c, 2, seed)
 	for i, kind := range kinds[1:] {
@@ -60,13 +59,13 @@ func mixedJoined(t *testing.T, m mix, ops int) {
 	restartAll(t, c)
 }
 
-// mixedWork lets one client a member draw requests, beside clients whose leases run out, and moves
-// the leadership from member to member.
+// mixedWork sends random requests from one client per member, lets short leases expire, and moves leadership from
+// member to member.
 func mixedWork(t *testing.T, c *harness.Cluster, seed int64, ops int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
-	// Without any key, the hash of a revision depends on how far a compaction has come.
+	// Keep one key alive. In an empty store, the hash of a revision depends on the progress of a compaction.
 	if _, err := c.Client().Put(ctx, "anchor", fmt.Sprint(seed)); err != nil {
 		t.Fatal(err)
 	}
@@ -109,8 +108,8 @@ func mixedWork(t *testing.T, c *harness.Cluster, seed int64, ops int) {
 		sent.Load(), len(members), moved, revision, len(history))
 }
 
-// drawRequests sends random requests through one member. Which error a request meets is a matter of
-// what the others do; that it is one of a rightly refused request, or of a change of leaders, is not.
+// drawRequests sends random requests through one member. The exact errors depend on the other clients, but each must
+// come from an invalid request or from a leader change.
 func drawRequests(ctx context.Context, t *testing.T, m *harness.Member, seed int64, n int, withOlder bool,
 	sent *atomic.Int64) {
 	conn, err := m.Dial()
@@ -145,10 +144,9 @@ func drawRequests(ctx context.Context, t *testing.T, m *harness.Member, seed int
 	}
 }
 
-// readNow lets a transaction that writes read at no revision of its own. When etcd 3.5 or 3.6 applies
-// what another member proposed, it leaves out the reads; one that would have failed (a future or a
-// compacted revision) then does not keep the writes from happening, and the members part. Clusters of
-// those releases alone part in the same way.
+// readNow makes a writing transaction read only at the current revision. etcd 3.5 and 3.6 skip the reads when they
+// apply another member's proposal. A read that would have failed (at a future or compacted revision) then does not
+// prevent the writes, and the members diverge. Clusters of only those releases diverge in the same way.
 func readNow(q proto.Message) {
 	txn, ok := q.(*pb.TxnRequest)
 	if !ok {
@@ -180,7 +178,7 @@ func expectedError(err error) bool {
 	return false
 }
 
-// shortLeases grants leases of two seconds with keys, keeps some alive for a while, and lets all run out.
+// shortLeases grants two-second leases with keys, renews some of them for a while, and lets all of them expire.
 func shortLeases(ctx context.Context, t *testing.T, client *clientv3.Client, seed int64) {
 	r := rand.New(rand.NewSource(seed))
 	for i := range 6 {
@@ -210,7 +208,7 @@ func shortLeases(ctx context.Context, t *testing.T, client *clientv3.Client, see
 	}
 }
 
-// waitNoShortLeases waits until the leader has let all short leases run out, keys included.
+// waitNoShortLeases waits until all short leases have expired and their keys are deleted.
 func waitNoShortLeases(t *testing.T, c *harness.Cluster) {
 	t.Helper()
 	client := c.Client()

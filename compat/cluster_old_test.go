@@ -110,7 +110,8 @@ func spawnOurs(t *testing.T, m *harness.Member) string {
 	return before
 }
 
-// refusedUnchanged expects Quorate to refuse the cluster, and makes the member an etcd 3.4 again.
+// refusedUnchanged expects Quorate to refuse the cluster without changing a file, and switches the member back to etcd
+// 3.4.
 func refusedUnchanged(t *testing.T, m *harness.Member, before string) {
 	t.Helper()
 	refusal(t, m, "runs etcd 3.4", "stop all members")
@@ -146,7 +147,7 @@ func refusedAsLearner(t *testing.T, c *harness.Cluster) {
 	})
 }
 
-// putThroughAll shows that every member serves, and returns the revision that all of them have applied.
+// putThroughAll checks that every member accepts a write, and returns the revision that all members have applied.
 func putThroughAll(t *testing.T, c *harness.Cluster) int64 {
 	t.Helper()
 	for _, m := range c.Members {

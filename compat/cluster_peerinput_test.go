@@ -22,8 +22,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestPeerRequests sends to the peer port of a member of real etcd and of a member of ours what no
-// good member sends: both answer the same, and both go on.
+// TestPeerRequests sends invalid requests to the peer ports of etcd and Quorate. Both must respond alike, and keep
+// running.
 func TestPeerRequests(t *testing.T) {
 	t.Parallel()
 	var said [2]string
@@ -40,7 +40,7 @@ func TestPeerRequests(t *testing.T) {
 	t.Logf("%s", said[1])
 }
 
-// sender makes requests as the second member of the cluster to the first.
+// sender sends peer requests to the first member of a cluster, posing as the second member.
 type sender struct {
 	t         *testing.T
 	to        *harness.Member
@@ -111,11 +111,12 @@ func (s *sender) log(what string, request *http.Request) {
 	}
 	switch {
 	case strings.Contains(what, "somebody else's message"):
-		// Each product has its own words; that it is not told to be removed, by which it ends, counts.
+		// The error texts differ. Compare only that the request is rejected, and not with the status for a removed
+		// member, which would make the sender exit.
 		text = fmt.Sprintf("%s: refused %t", what, answer.StatusCode >= 400 &&
 			answer.StatusCode != http.StatusForbidden && answer.StatusCode != http.StatusGone)
 	case strings.Contains(text, "failed to decode raft message ("):
-		text, _, _ = strings.Cut(text, " (") // why, in the words of a library
+		text, _, _ = strings.Cut(text, " (") // the cause is worded by a library
 	}
 	s.said = append(s.said, s.names.Replace(text))
 }
@@ -199,8 +200,8 @@ func peerRequests(t *testing.T, c *harness.Cluster) string {
 	return joinLines(s.said)
 }
 
-// TestPeerAbuse does to members of a cluster, under load, what breaks connections and wastes memory:
-// the members say so, do not grow, and nothing is lost.
+// TestPeerAbuse sends input that breaks connections or wastes memory to the members of a loaded cluster. The members
+// must report it, keep their memory bounded, and lose no data.
 func TestPeerAbuse(t *testing.T) {
 	t.Parallel()
 	rounds := harness.EnvInt(t, "COMPAT_ABUSES", 1)
@@ -221,7 +222,7 @@ func peerAbuse(t *testing.T, m mix, rounds int) {
 	for range rounds {
 		for _, target := range c.Members {
 			if m.ours() && target.Kind != harness.Ours {
-				continue // real etcd dies of some of this
+				continue // some of this input crashes etcd
 			}
 			if target.Kind == harness.Ours {
 				poisonStreams(t, c, r, target)
@@ -255,7 +256,7 @@ func peerAbuse(t *testing.T, m mix, rounds int) {
 
 func (m mix) ours() bool { return strings.ContainsRune(string(m), 'Q') }
 
-// memory demands that no member of ours grew beyond some MiB.
+// memory requires that no Quorate member has ever used more than the given number of MiB.
 func memory(t *testing.T, m mix, c *harness.Cluster, most int) {
 	t.Helper()
 	var told []string
@@ -272,7 +273,7 @@ func memory(t *testing.T, m mix, c *harness.Cluster, most int) {
 	t.Logf("evidence: %s: %s", m, strings.Join(told, "; "))
 }
 
-// poisonStreams puts frames that make no sense into streams on which others send to a member of ours.
+// poisonStreams injects invalid frames into the raft streams that lead to a Quorate member.
 func poisonStreams(t *testing.T, c *harness.Cluster, r *rand.Rand, target *harness.Member) {
 	t.Helper()
 	empty, err := proto.Marshal(&raftpb.Message{})
@@ -281,21 +282,21 @@ func poisonStreams(t *testing.T, c *harness.Cluster, r *rand.Rand, target *harne
 	}
 	u64 := func(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 	frames := [][]byte{
-		bytes.Repeat([]byte{0xff}, 64), // a length beyond all, or an unknown kind
+		bytes.Repeat([]byte{0xff}, 64), // a huge length, or an unknown kind
 		u64(600 << 20),                 // longer than a message may be
-		append(u64(100), bytes.Repeat([]byte{0xff}, 100)...), // no message
+		append(u64(100), bytes.Repeat([]byte{0xff}, 100)...), // not a valid message
 		append(u64(uint64(len(empty))), empty...),            // an empty message; in the other stream a heartbeat
 		{9, 9, 9},                        // an unknown kind
-		append([]byte{1}, u64(1<<60)...), // more entries than there can be
-		append(append([]byte{1}, u64(1)...), u64(1<<62)...),          // an entry without end
-		append([]byte{2}, u64(1<<62)...),                             // a message without end
-		append([]byte{2}, append(u64(3), 0xff, 0xff, 0xff)...),       // no message
-		slices.Concat([]byte{1}, u64(1), u64(2), []byte{0xff, 0xff}), // no entry
+		append([]byte{1}, u64(1<<60)...), // an impossible number of entries
+		append(append([]byte{1}, u64(1)...), u64(1<<62)...),          // an entry with a huge length
+		append([]byte{2}, u64(1<<62)...),                             // a message with a huge length
+		append([]byte{2}, append(u64(3), 0xff, 0xff, 0xff)...),       // not a valid message
+		slices.Concat([]byte{1}, u64(1), u64(2), []byte{0xff, 0xff}), // not a valid entry
 	}
 	for _, at := range r.Perm(len(frames))[:4] {
 		for _, from := range c.Others(target) {
 			c.Net.Poison(from, target, frames[at], 2)
-			// New connections, into which the frame goes.
+			// Force new connections, because the frame is injected at the start of a stream.
 			c.Net.Set(from, target, cut)
 			c.Net.Set(from, target, harness.Link{})
 		}
@@ -312,8 +313,8 @@ func poisonStreams(t *testing.T, c *harness.Cluster, r *rand.Rand, target *harne
 	}
 }
 
-// truncatedSnapshots begins to send a snapshot to a member and breaks off. Nothing may be installed,
-// and nothing may remain.
+// truncatedSnapshots starts sending a snapshot to a member, and aborts the transfer. The member must install nothing
+// and leave no files behind.
 func truncatedSnapshots(t *testing.T, c *harness.Cluster, target *harness.Member) {
 	t.Helper()
 	status, err := target.Status()
@@ -363,7 +364,7 @@ func truncatedSnapshots(t *testing.T, c *harness.Cluster, target *harness.Member
 	}
 }
 
-// brokenRequests sends what is no HTTP, and requests without end.
+// brokenRequests sends bytes that are not HTTP, and requests that never end.
 func brokenRequests(t *testing.T, target *harness.Member) {
 	t.Helper()
 	var open []net.Conn
@@ -390,8 +391,8 @@ func brokenRequests(t *testing.T, target *harness.Member) {
 	}
 }
 
-// TestPeerStops lets a member stop to read what the leader sends, under large writes: the leader does not
-// keep it all, the others go on, and the member catches up.
+// TestPeerStops makes a member stop reading from the leader during large writes. The leader must not buffer everything,
+// the other members must keep serving, and the member must catch up.
 func TestPeerStops(t *testing.T) {
 	t.Parallel()
 	megabytes := harness.EnvInt(t, "COMPAT_STOPPED_MB", 60)
@@ -428,8 +429,8 @@ func peerStops(t *testing.T, m mix, megabytes int) {
 	memory(t, m, c, 400+megabytes)
 }
 
-// TestPeerImpostors lets other members than those that belong there answer at the address of one: a
-// member of another cluster, one that lost its directory, one that was removed.
+// TestPeerImpostors runs the wrong server at a member's address: a member of another cluster, a member that lost its
+// data directory, and a removed member.
 func TestPeerImpostors(t *testing.T) {
 	t.Parallel()
 	eachMix(t, peerImpostors, "QQE")
@@ -440,8 +441,8 @@ func peerImpostors(t *testing.T, m mix) {
 	l := startLoad(t, c, 3, 1)
 	for _, kind := range kindsOf(m) {
 		victim := c.Members[slices.Index(m.kinds(), kind)]
-		// Keepalives go to the leader's address, and no member can tell who answers there: an impostor in
-		// the leader's place would say of every lease that it does not exist.
+		// Move leadership away first. Keepalives are forwarded to the leader's address without a check of who responds,
+		// so an impostor there would report every lease as missing.
 		c.MoveLeader(c.Others(victim)[0])
 		progress(t, l, 50)
 		victim.Kill()

@@ -11,10 +11,9 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestClusterHalfOpen leaves all connections of a member half open, as a router does that forgets them:
-// nothing arrives on them any more, and neither side is told. Ours find out, and begin anew. Members of etcd
-// 3.5 to 3.8 do not (the dialler that has a timeout for reads is not the one that they use), but ours reach
-// them by other ways then.
+// TestClusterHalfOpen makes all connections of a member half-open, as when a router drops their state: no data arrives,
+// and neither side is notified. Quorate detects this and reconnects. etcd 3.5 to 3.8 does not, because it never uses
+// its dialer with a read timeout, but Quorate members then reach etcd over other connections.
 func TestClusterHalfOpen(t *testing.T) {
 	t.Parallel()
 	eachMix(t, deadConnections, "QQQ", "QEQ")
@@ -51,8 +50,8 @@ func writeThrough(t *testing.T, m *harness.Member) {
 	})
 }
 
-// TestClusterSnapshotCut breaks the connection while a snapshot comes: the part is removed, and the next
-// one makes the member whole.
+// TestClusterSnapshotCut breaks the connection during a snapshot transfer. The partial file must be removed, and the
+// next snapshot must bring the member up to date.
 func TestClusterSnapshotCut(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) {
@@ -65,8 +64,8 @@ func TestClusterSnapshotCut(t *testing.T) {
 	}, "QQE", "EQQ")
 }
 
-// TestClusterSnapshotTwice lets another member lead and send a snapshot while the first one's has got
-// stuck on its way; then that goes on.
+// TestClusterSnapshotTwice lets a new leader send a snapshot while the transfer from the old leader is stuck, and then
+// resumes the stuck transfer.
 func TestClusterSnapshotTwice(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) {
@@ -81,12 +80,11 @@ func TestClusterSnapshotTwice(t *testing.T) {
 	}, "QEQ", "EQQ")
 }
 
-// largest is a value with which a put has nearly the size that a request may have.
+// largest is a value that brings a put close to the request size limit.
 var largest = strings.Repeat("m", 3<<19-100)
 
-// TestClusterSlowPeer writes the largest values while one member gets them at a trickle, so that what is on
-// its way to it fills every queue, and then more while it is away: nobody is held up, and it catches up by
-// the log.
+// TestClusterSlowPeer writes maximum-size values while one member's link is so slow that every queue to it fills, and
+// then writes more while that member is down. No writer may be delayed, and the member must catch up from the log.
 func TestClusterSlowPeer(t *testing.T) {
 	t.Parallel()
 	eachMix(t, slowPeer, "QEQ", "EQQ")
@@ -135,7 +133,7 @@ func slowPeer(t *testing.T, m mix) {
 		m, short(took), behind, leader.Kind, peak)
 }
 
-// halfSnapshot lets the first member send a snapshot to the last one, until a part has come.
+// halfSnapshot makes the first member send a snapshot to the last member, and returns when a part has arrived.
 func halfSnapshot(t *testing.T, m mix) (c *harness.Cluster, lagging, leader *harness.Member, before int) {
 	t.Helper()
 	c = harness.LaunchCluster(t, true, m.kinds(), lagFlags...)
@@ -156,7 +154,7 @@ func halfSnapshot(t *testing.T, m mix) (c *harness.Cluster, lagging, leader *har
 	return c, lagging, leader, before
 }
 
-// wholeAfter demands that a member has caught up by a snapshot, and that nothing else is left of any.
+// wholeAfter requires that a member has caught up by a snapshot, and that no partial snapshot files remain.
 func wholeAfter(t *testing.T, c *harness.Cluster, lagging *harness.Member, before int) {
 	t.Helper()
 	if err := lagging.WaitReady(30 * time.Second); err != nil {
@@ -170,7 +168,7 @@ func wholeAfter(t *testing.T, c *harness.Cluster, lagging *harness.Member, befor
 	restartAll(t, c)
 }
 
-// parts lists the databases that are on their way to a member.
+// parts lists the temporary files of the snapshots that a member is receiving.
 func parts(m *harness.Member) []string {
 	found, _ := filepath.Glob(m.Dir + "/member/snap/tmp*")
 	return found

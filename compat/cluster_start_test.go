@@ -12,8 +12,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestStartRefusals starts members that do not fit into a cluster: each ends with the same words as
-// real etcd, and the cluster goes on.
+// TestStartRefusals starts members whose configuration does not match the cluster. Each must exit with the same error
+// as etcd, and the cluster must keep serving.
 func TestStartRefusals(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) {
@@ -46,7 +46,7 @@ func startRefusals(t *testing.T, m mix, kind harness.Kind) string {
 		t.Helper()
 		said = append(said, what+": "+names.replace(endOf(t, one)))
 	}
-	// A member that comes to a cluster to which nobody has added it.
+	// This member tries to join a cluster to which it was never added.
 	stranger := func() *harness.Member {
 		one := harness.NewMember(kind, t.TempDir())
 		one.Name, one.Existing = "stranger", true
@@ -96,7 +96,7 @@ func startRefusals(t *testing.T, m mix, kind harness.Kind) string {
 	return joinLines(said)
 }
 
-// names replaces what only this cluster has: ids and addresses.
+// names replaces the IDs and addresses that are specific to one cluster.
 type names struct{ pairs []string }
 
 func newNames(t *testing.T, c *harness.Cluster) *names {
@@ -120,7 +120,7 @@ func (n *names) add(name string, m *harness.Member) {
 
 func (n *names) replace(text string) string { return strings.NewReplacer(n.pairs...).Replace(text) }
 
-// endOf starts a member that must end by itself, and says with which code and words.
+// endOf starts a member that must exit by itself, and returns its exit code and error.
 func endOf(t *testing.T, m *harness.Member) string {
 	t.Helper()
 	if err := m.Spawn(); err != nil {
@@ -140,16 +140,16 @@ func endOf(t *testing.T, m *harness.Member) string {
 		if json.Unmarshal([]byte(line), &entry) != nil {
 			continue
 		}
-		// The first error counts; real etcd goes on to complain of the directory that it did not make.
+		// Use the first error. etcd logs a further one about the directory that it did not create.
 		if words == "" && slices.Contains([]string{"fatal", "panic", "error"}, entry.Level) {
 			words = entry.Error
 		}
 		if entry.Msg == removed || entry.Error == removed {
-			return removed // with which code etcd then ends is a matter of chance
+			return removed // etcd's exit code varies in this case
 		}
 	}
 	if from, to := strings.Index(words, "{ClusterID"), strings.LastIndex(words, "}"); 0 <= from && from < to {
-		words = words[:from] + "..." + words[to+1:] // the members, in the order of their ids
+		words = words[:from] + "..." + words[to+1:] // omit the member list, whose order depends on the IDs
 	}
 	return fmt.Sprintf("code %d; %s", m.ExitCode(), words)
 }

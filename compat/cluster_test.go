@@ -10,8 +10,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// A mix is the products of a cluster's members, a letter each: E is etcd 3.7, Q is Quorate, R is
-// its last release, and a digit is the minor version of another etcd.
+// A mix lists the product of each member of a cluster, one letter per member: E is etcd 3.7, Q is Quorate, R is
+// Quorate's last release, and a digit is the minor version of another etcd.
 type mix string
 
 func (m mix) kinds() []harness.Kind {
@@ -42,8 +42,7 @@ func kindOf(letter rune) harness.Kind {
 	panic(fmt.Sprintf("no product has the letter %q", letter))
 }
 
-// eachMix runs a test for one of some mixes, another in each run; in full size for all of them; or for
-// those named in COMPAT_MIX.
+// eachMix runs a test for one randomly chosen mix. In full size it runs all mixes, and COMPAT_MIX replaces the list.
 func eachMix(t *testing.T, run func(*testing.T, mix), mixes ...mix) {
 	t.Helper()
 	if text := os.Getenv("COMPAT_MIX"); text != "" {
@@ -59,13 +58,13 @@ func eachMix(t *testing.T, run func(*testing.T, mix), mixes ...mix) {
 	}
 }
 
-// startLoad lets an application work on a cluster.
+// startLoad starts a simulated application on a cluster.
 func startLoad(t *testing.T, c *harness.Cluster, workers int, seed int64) *harness.Load {
 	t.Helper()
 	return startPatientLoad(t, c, workers, seed, harness.GiveUpAfter)
 }
 
-// startPatientLoad lets an application work that gives up a request after some time.
+// startPatientLoad is like startLoad, but retries each request for the given time.
 func startPatientLoad(t *testing.T, c *harness.Cluster, workers int, seed int64, giveUp time.Duration) *harness.Load {
 	t.Helper()
 	l, err := harness.NewLoad(harness.Endpoints(c.Running()))
@@ -77,7 +76,7 @@ func startPatientLoad(t *testing.T, c *harness.Cluster, workers int, seed int64,
 	return l
 }
 
-// progress waits until the load got on.
+// progress waits until the given number of further writes is acknowledged.
 func progress(t *testing.T, l *harness.Load, writes int64) {
 	t.Helper()
 	if err := l.WaitFor(writes, 30*time.Second); err != nil {
@@ -85,8 +84,8 @@ func progress(t *testing.T, l *harness.Load, writes int64) {
 	}
 }
 
-// finish ends the load, demands that the application noticed nothing but delays, that all members
-// agree, and that what they tell is what the application was told.
+// finish stops the load. It requires that the application noticed only delays, that all members agree, and that their
+// history matches the responses that the application received.
 func finish(t *testing.T, c *harness.Cluster, l *harness.Load, hashes int) {
 	t.Helper()
 	for _, problem := range l.Stop() {

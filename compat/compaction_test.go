@@ -14,8 +14,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestCompactionWait removes rows so slowly that no other request would wait for it: who asked for that is
-// answered when they are gone.
+// TestCompactionWait makes a compaction slower than the timeout of any other request. A client that asked to wait for
+// the compaction must get its response when the rows are removed.
 func TestCompactionWait(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
@@ -32,7 +32,7 @@ func TestCompactionWait(t *testing.T) {
 	}
 }
 
-// fillRevisions makes revisions, and returns the last one.
+// fillRevisions writes the given number of revisions, and returns the last one.
 func fillRevisions(t *testing.T, client *clientv3.Client, revisions int) int64 {
 	var wg sync.WaitGroup
 	for worker := range 32 {
@@ -53,8 +53,8 @@ func fillRevisions(t *testing.T, client *clientv3.Client, revisions int) int64 {
 	return p.Header.Revision
 }
 
-// TestCompactionBesideWrites compares how long the removal of COMPAT_COMPACTED revisions takes on both, and
-// what it costs writes meanwhile. It judges the answers alone: the figures are for docs/performance.md.
+// TestCompactionBesideWrites measures on both products how long compacting COMPAT_COMPACTED revisions takes, and how
+// much it delays writes. Only the responses are checked; the figures are for docs/performance.md.
 func TestCompactionBesideWrites(t *testing.T) {
 	t.Parallel()
 	revisions := harness.EnvInt(t, "COMPAT_COMPACTED", 1000)
@@ -80,7 +80,7 @@ func TestCompactionBesideWrites(t *testing.T) {
 	}
 }
 
-// writes puts one key after the other until the end, and says how long each took, in order.
+// writes puts keys one at a time until end fires, and returns the sorted latencies.
 func writes(t *testing.T, client *clientv3.Client, end <-chan time.Time) []time.Duration {
 	var all []time.Duration
 loop:
@@ -101,15 +101,15 @@ loop:
 	return all
 }
 
-// noticed is what writes notice of something, over some rounds. All three are sorted.
+// noticed holds the write latencies with and without a disturbance, over several rounds. All three lists are sorted.
 type noticed struct {
 	quiet, during []time.Duration
-	// Of the two p99 in each round.
+	// The ratio of the two p99 latencies in each round.
 	ratios []float64
 }
 
-// round measures writes for a phase, then until what `begin` has begun is over, then for a phase again. Quiet on both
-// sides: the speed of a shared disk drifts.
+// round measures writes for one phase, then during the disturbance that begin starts, and then for another phase. The
+// baseline is taken on both sides because the speed of a shared disk drifts.
 func (n *noticed) round(t *testing.T, client *clientv3.Client, phase time.Duration, begin func() <-chan time.Time) {
 	around := writes(t, client, time.After(phase))
 	beside := writes(t, client, begin())

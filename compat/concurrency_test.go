@@ -18,7 +18,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// said is the outcome of a call that waits.
+// said is the result of a blocking call.
 type said struct {
 	p   proto.Message
 	err error
@@ -43,7 +43,7 @@ func (c *C) campaign(ctx context.Context, name string, lease int64, value string
 	return out
 }
 
-// Said waits for the outcome and logs it.
+// Said waits for the result of a blocking call and logs it.
 func (c *C) Said(what string, out chan said) proto.Message {
 	select {
 	case s := <-out:
@@ -55,7 +55,7 @@ func (c *C) Said(what string, out chan said) proto.Message {
 	return nil
 }
 
-// Silent makes sure that a call waits.
+// Silent checks that a blocking call has not returned.
 func (c *C) Silent(what string, out chan said) {
 	select {
 	case s := <-out:
@@ -64,7 +64,7 @@ func (c *C) Silent(what string, out chan said) {
 	}
 }
 
-// Present waits until there is a key, or until there is none, and says so.
+// Present waits until a key exists, or until it is gone if want is false, and logs the result.
 func (c *C) Present(key string, want bool) {
 	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(2 * time.Millisecond) {
 		p, err := c.KV.Range(c.Ctx, &pb.RangeRequest{Key: b(key)})
@@ -79,7 +79,7 @@ func (c *C) Present(key string, want bool) {
 	}
 }
 
-// grants makes leases without logging.
+// grants grants leases without logging.
 func (c *C) grants(ids ...int64) {
 	for _, id := range ids {
 		_, err := c.Lease.LeaseGrant(c.Ctx, &pb.LeaseGrantRequest{ID: id, TTL: 300})
@@ -91,7 +91,7 @@ func (c *C) unlock(key string) {
 	call(c, "unlock", lpb.NewLockClient(c.Conn).Unlock, &lpb.UnlockRequest{Key: b(key)})
 }
 
-// observer gathers what an observer is told.
+// observer observes an election, and returns channels for the responses and for the error.
 func (c *C) observer(ctx context.Context, name string) (chan *epb.LeaderResponse, chan error) {
 	stream, err := epb.NewElectionClient(c.Conn).Observe(ctx, &epb.LeaderRequest{Name: b(name)})
 	c.Must(err)
@@ -158,10 +158,10 @@ func init() {
 			for _, name := range []string{"", "a", "a/b", "\x00", "\xff\xff"} {
 				c.Said(fmt.Sprintf("%q", name), c.lock(c.Ctx, name, 7))
 			}
-			inside := c.lock(c.Ctx, "a", 7) // "a/b/7" lies under "a/", and is younger
+			inside := c.lock(c.Ctx, "a", 7) // "a/b/7" has the prefix "a/", and is newer
 			c.Said("a again", inside)
 			c.unlock("a/7")
-			outside := c.lock(c.Ctx, "a", 7) // now it is older
+			outside := c.lock(c.Ctx, "a", 7) // now "a/b/7" is the older key
 			c.Present("a/7", true)
 			c.Silent("a", outside)
 			c.unlock("a/b/7")
@@ -233,7 +233,7 @@ func init() {
 			cancel()
 			c.Said("cancelled", third)
 			c.Present("l/3", false)
-			c.Log("too late: %s", grpcCode((<-second).err)) // the text is the client's or the server's
+			c.Log("too late: %s", grpcCode((<-second).err)) // the text comes from either the client or the server
 			c.Present("l/2", false)
 			c.Silent("fourth", fourth)
 			c.unlock("l/1")

@@ -16,18 +16,18 @@ import (
 	"quorate/compat/harness"
 )
 
-// ack is a write that was acknowledged: the key then held the value, written at the revision.
+// ack is an acknowledged write of a value to a key at a revision.
 type ack struct {
 	key, value string // an empty value is a deletion
 	revision   int64
 }
 
-// ledger is what the writers were told; it outlives the server.
+// ledger records the acknowledged writes across restarts of the server.
 type ledger struct {
 	mu     sync.Mutex
 	acks   []ack
 	last   map[string]ack    // the newest acknowledgement of each key
-	trying map[string]string // what is being written to a key and may or may not have happened
+	trying map[string]string // the write in flight for each key, which may or may not be applied
 	count  atomic.Int64
 }
 
@@ -46,7 +46,7 @@ func (l *ledger) acknowledge(a ack) {
 	l.count.Add(1)
 }
 
-// writer writes to its own keys until the server is gone.
+// writer writes to its own keys until the server is killed.
 func (l *ledger) writer(ctx context.Context, client *clientv3.Client, id int, round int) {
 	r := rand.New(rand.NewSource(int64(round*100 + id)))
 	for i := 0; ctx.Err() == nil; i++ {
@@ -86,7 +86,7 @@ func (l *ledger) writer(ctx context.Context, client *clientv3.Client, id int, ro
 	}
 }
 
-// compactor compacts and grants leases beside the writers.
+// compactor compacts and grants leases while the writers run.
 func (l *ledger) compactor(ctx context.Context, client *clientv3.Client) {
 	for next := l.count.Load() + 300; ctx.Err() == nil; {
 		if l.count.Load() < next {
@@ -104,7 +104,7 @@ func (l *ledger) compactor(ctx context.Context, client *clientv3.Client) {
 	}
 }
 
-// check compares what a restarted server holds with what was acknowledged.
+// check compares the data of a restarted server with the acknowledged writes.
 func (l *ledger) check(t *testing.T, m *harness.Member) {
 	t.Helper()
 	client := m.Client()
@@ -137,7 +137,7 @@ func (l *ledger) check(t *testing.T, m *harness.Member) {
 		t.Fatal(err)
 	}
 	compacted := max(1, hash.CompactRevision)
-	for i := len(l.acks) - 1; i >= max(0, len(l.acks)-150); i-- { // history, not only the last state
+	for i := len(l.acks) - 1; i >= max(0, len(l.acks)-150); i-- { // check past revisions too
 		a := l.acks[i]
 		if a.revision < compacted {
 			continue
@@ -155,7 +155,7 @@ func (l *ledger) check(t *testing.T, m *harness.Member) {
 		}
 	}
 	l.trying = map[string]string{}
-	for key, value := range held { // what was in doubt is settled now
+	for key, value := range held { // the outcome of the writes in flight is now known
 		if a := l.last[key]; a.value != value {
 			l.last[key] = ack{key, value, now.Header.Revision}
 		}
@@ -167,7 +167,7 @@ func (l *ledger) check(t *testing.T, m *harness.Member) {
 	}
 }
 
-// TestCrash kills ours under load, again and again.
+// TestCrash repeatedly kills Quorate under load, and checks that no acknowledged write is lost.
 func TestCrash(t *testing.T) {
 	t.Parallel()
 	rounds := harness.EnvInt(t, "COMPAT_CRASHES", 3)
@@ -216,8 +216,8 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// compareWithCopy starts real etcd on a copy of the directory as it was before the restart, and
-// compares everything both hold.
+// compareWithCopy starts etcd on a copy of the directory taken before the restart, and compares all data of the two
+// servers.
 func compareWithCopy(t *testing.T, m *harness.Member, dir string) {
 	t.Helper()
 	twin := harness.NewMember(harness.Real, t.TempDir())
@@ -228,7 +228,7 @@ func compareWithCopy(t *testing.T, m *harness.Member, dir string) {
 	text := func(m *harness.Member) string {
 		var kept []string
 		for _, line := range splitLines(state(t, m)) {
-			if len(line) < 7 || line[:7] != "member " { // its client URL differs
+			if len(line) < 7 || line[:7] != "member " { // the copy has another client URL
 				kept = append(kept, line)
 			}
 		}

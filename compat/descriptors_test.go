@@ -17,7 +17,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestDescriptors: a soft limit of open files does not bound the clients, the hard one does.
+// TestDescriptors checks that the hard limit on open files, not the soft limit, bounds the number of clients.
 func TestDescriptors(t *testing.T) {
 	t.Parallel()
 	const soft, hard, clients = 200, 2000, 400
@@ -66,7 +66,7 @@ func TestDescriptors(t *testing.T) {
 		}
 		samples := scrape(m)
 		if kind == harness.Real && vars.Limit == hard-1 {
-			vars.Limit = hard // Go's runtime leaves one out
+			vars.Limit = hard // Go's runtime sets the limit to one less than the hard limit
 			samples["process_max_fds"]++
 			samples["os_fd_limit"]++
 		}
@@ -94,7 +94,8 @@ func launchAfter(t *testing.T, commands string, flags ...string) *harness.Member
 	return m
 }
 
-// TestDescriptorsInUse: a member that already holds many descriptors gives fewer to clients, and can still open files.
+// TestDescriptorsInUse checks that a member that already holds many file descriptors accepts fewer clients, so that
+// it can still open files.
 func TestDescriptorsInUse(t *testing.T) {
 	t.Parallel()
 	const limit, inherited, reserved = 600, 250, 150
@@ -135,7 +136,7 @@ func TestDescriptorsInUse(t *testing.T) {
 	}
 }
 
-// TestThreadPriorities: all threads have the niceness with which the process was started.
+// TestThreadPriorities checks that all threads have the niceness with which the process was started.
 func TestThreadPriorities(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours)

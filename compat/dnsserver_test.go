@@ -18,25 +18,25 @@ import (
 	"quorate/compat/harness"
 )
 
-// dnsServer answers for a zone whose records a test may change while it runs: SRV records by UDP, or
-// by TCP alone; every host of the zone is this machine.
+// dnsServer serves a zone whose records a test may change at any time. It serves SRV records over UDP, or over TCP
+// only. Every host in the zone resolves to this machine.
 type dnsServer struct {
 	address string
 
 	mu      sync.Mutex
-	records map[string][]dnsmessage.SRVResource // by the name asked for, in lower case
+	records map[string][]dnsmessage.SRVResource // keyed by the queried name, in lower case
 	tcpOnly bool
-	asked   int // questions for SRV records
+	asked   int // the number of SRV queries
 }
 
-// hostsOf is the domain of the hosts that have an address.
+// hostsOf is the domain of the hosts that have an address record.
 const hostsOf = ".members.test."
 
 func startDNS(t *testing.T) *dnsServer {
 	t.Helper()
 	s := &dnsServer{records: map[string][]dnsmessage.SRVResource{}}
 	for range 100 {
-		// resolv.conf names no ports, so that each test has an address of its own.
+		// resolv.conf cannot name a port, so each test uses its own loopback address.
 		s.address = fmt.Sprintf("127.%d.%d.53", 64+rand.Intn(64), 1+rand.Intn(250))
 		udp, err := net.ListenPacket("udp", s.address+":53")
 		if err != nil {
@@ -149,7 +149,7 @@ func (s *dnsServer) answer(asked []byte, datagram bool) []byte {
 	return packed
 }
 
-// behind has a member see this server alone in its /etc/resolv.conf.
+// behind makes this server the only name server in a member's /etc/resolv.conf.
 func (s *dnsServer) behind(t *testing.T, m *harness.Member) {
 	t.Helper()
 	conf := filepath.Join(t.TempDir(), "resolv.conf")

@@ -21,7 +21,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// door is what one path answers: status, headers that clients look at, and the body.
+// door is the response for one HTTP path: the status, the headers that matter to clients, and the body.
 type door struct {
 	status string
 	body   []byte
@@ -58,14 +58,15 @@ func (d door) head() string {
 	return text
 }
 
-// sorted puts the lines of probes in order: in etcd their order is random.
+// sorted sorts the lines of a health probe's response, which etcd lists in random order.
 func (d door) sorted() string {
 	lines := strings.SplitAfter(string(d.body), "\n")
 	slices.Sort(lines)
 	return strings.Join(lines, "")
 }
 
-// TestDoors compares every path, with profiles on: what is there, for which methods, with which headers.
+// TestDoors compares every HTTP path with profiling enabled: which paths exist, for which methods, and with which
+// headers.
 func TestDoors(t *testing.T) {
 	t.Parallel()
 	httpPorts := [2]int{harness.FreePort(), harness.FreePort()}
@@ -95,7 +96,7 @@ func TestDoors(t *testing.T) {
 			if at == 0 {
 				base = fmt.Sprintf("http://127.0.0.1:%d", httpPorts[kind])
 			}
-			for range 500 { // a member may serve before the version of its cluster is decided
+			for range 500 { // a member may serve before the cluster version is set
 				if strings.Contains(string(ask("GET", base+"/version").body), `"storage":"3`) {
 					break
 				}
@@ -123,7 +124,7 @@ func TestDoors(t *testing.T) {
 	if out[0] != out[1] {
 		t.Errorf("answers differ\n%s", sideBySide(out[0], out[1]))
 	}
-	// What only a Go process has is known, and said not to be there.
+	// Profiles that only a Go process has must return 501 with an explanation.
 	for _, name := range []string{"block", "mutex", "trace"} {
 		one := ask("GET", debug[harness.Ours].ClientURL()+"/debug/pprof/"+name)
 		if !strings.HasPrefix(one.status, "501") || len(one.body) == 0 {
@@ -138,7 +139,7 @@ func TestDoors(t *testing.T) {
 	}
 }
 
-// TestProfile takes profiles of a member under load, and has Go's tool read them.
+// TestProfile takes profiles of a member under load, and reads them with `go tool pprof`.
 func TestProfile(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, "--enable-pprof")
@@ -149,7 +150,7 @@ func TestProfile(t *testing.T) {
 	t.Cleanup(func() { stop(); load.Wait() })
 	for i := range 16 {
 		load.Go(func() {
-			// New keys: of what the index holds, a profile that samples must see some.
+			// Write new keys, so that a sampling heap profile sees allocations of the index.
 			for n := 0; ctx.Err() == nil; n++ {
 				var puts []clientv3.Op
 				for k := range 100 {
@@ -159,7 +160,7 @@ func TestProfile(t *testing.T) {
 			}
 		})
 	}
-	// For as long as a thread has had little of the processor, it is in no sample.
+	// A thread does not appear in the samples until it has used enough CPU time.
 	sees := func(profile []byte, file string, all ...string) (top string, missing []string) {
 		if err := os.WriteFile(file, profile, 0o600); err != nil {
 			t.Fatal(err)
@@ -198,7 +199,7 @@ func TestProfile(t *testing.T) {
 	for name, shown := range map[string]string{"heap": "inuse_space", "allocs": "alloc_space"} {
 		heap := ask("GET", m.ClientURL()+"/debug/pprof/"+name)
 		if os.Getenv("COMPAT_DIST") == "" {
-			// Only the published binary has an allocator that knows; any other says where to get it.
+			// Only the published binary has an allocator that supports heap profiles. Other builds say how to get it.
 			if !strings.HasPrefix(heap.status, "501") || !strings.Contains(string(heap.body), "cargo xtask dist") {
 				t.Errorf("%s without that allocator: %s %s", name, heap.head(), heap.body)
 			}
@@ -229,7 +230,7 @@ func TestProfile(t *testing.T) {
 	}
 }
 
-// probe asks one member everything about its health.
+// probe queries all health endpoints of one member.
 func probe(m *harness.Member) string {
 	var lines []string
 	for _, path := range []string{"/health", "/health?serializable=true", "/health?exclude=NOSPACE",
@@ -253,7 +254,7 @@ func init() {
 						c.Must(err)
 					}
 					text := probe(c.M)
-					if len(alarms) == 2 { // which of two is named first is open
+					if len(alarms) == 2 { // the order of two alarms is unspecified
 						text = strings.NewReplacer("ALARM NOSPACE", "ALARM", "ALARM CORRUPT", "ALARM").Replace(text)
 					}
 					c.Log("%v %v\n%s", action, alarms, text)
@@ -269,8 +270,8 @@ func init() {
 	)
 }
 
-// TestHealthStates compares what members say of themselves when others are gone: a follower, a
-// learner, and whoever is left.
+// TestHealthStates compares the health responses of a follower, of a learner, and of the member that remains when the
+// others are down.
 func TestHealthStates(t *testing.T) {
 	t.Parallel()
 	clusters := [2]*harness.Cluster{}
@@ -328,7 +329,7 @@ func startAll(members []*harness.Member) []error {
 	return errs
 }
 
-// raftVariables tells which variables there are, and what they say of raft.
+// raftVariables lists the variables in /debug/vars, with the raft status that they report.
 func raftVariables(m *harness.Member) string {
 	one := ask("GET", m.ClientURL()+"/debug/vars")
 	var all map[string]any
@@ -362,7 +363,7 @@ func sortedKeys(m map[string]any) []string {
 	return names
 }
 
-// TestLockCrowd has many wait for one lock: each gets it in its turn, and nobody is left behind.
+// TestLockCrowd lets many clients wait for one lock. Every client must get the lock, in order.
 func TestLockCrowd(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours)
@@ -407,7 +408,7 @@ func crowd(t *testing.T, m *harness.Member, client *clientv3.Client, count int) 
 			t.Fatal(err)
 		}
 	}
-	// Each release wakes the next one: a crowd that was woken together would have heard count times as much.
+	// Each release must wake only the next waiter. Waking all waiters would send about count times as many events.
 	if told = scrape(m)["etcd_debugging_mvcc_events_total"] - told; told != float64(count-1) {
 		t.Errorf("%d waiters were woken %.0f times", count, told)
 	}

@@ -13,7 +13,7 @@ import (
 
 var raftFigure = regexp.MustCompile(`\b[0-9a-f]{12,16}\b|\b[0-9]+\b`)
 
-// electionLines are the shapes of what raft tells in the logs of a cluster.
+// electionLines returns the patterns of the raft messages in the logs of a cluster.
 func electionLines(t *testing.T, c *harness.Cluster) map[string]bool {
 	shapes := map[string]bool{}
 	for _, m := range c.Members {
@@ -27,12 +27,12 @@ func electionLines(t *testing.T, c *harness.Cluster) map[string]bool {
 	return shapes
 }
 
-// TestElectionLines kills a leader, and reads in the logs who stood, who voted for whom, and who won.
+// TestElectionLines kills a leader, and checks that the logs show the candidates, the votes and the winner.
 func TestElectionLines(t *testing.T) {
 	t.Parallel()
 	shapes := both(func(kind harness.Kind) map[string]bool {
 		c := harness.LaunchCluster(t, false, []harness.Kind{kind, kind, kind})
-		// The second one is a transfer whoever led before.
+		// The second move is a real transfer, whichever member was the leader before.
 		c.MoveLeader(c.Members[0])
 		c.MoveLeader(c.Members[1])
 		c.Members[1].Kill()
@@ -60,7 +60,7 @@ func TestElectionLines(t *testing.T) {
 			}
 		}
 	}
-	// Chance decides about refusals and late answers.
+	// Whether rejections and late responses occur depends on timing.
 	known := func(shape string) bool {
 		return shapes[harness.Real][shape] || strings.Contains(shape, "reject") || strings.Contains(shape, "ignored") ||
 			strings.Contains(shape, "changed leader") || strings.Contains(shape, "switched to configuration")

@@ -28,11 +28,11 @@ type oddCall struct {
 	prefix []byte
 	// between is sent after the headers, when the server cannot have answered yet.
 	between func(w *frameWriter, stream uint32)
-	// isCancelled says that the call is reset in place of its body, so no answer is awaited.
+	// isCancelled says that the stream is reset instead of sending the body, so no response is expected.
 	isCancelled bool
 	// isOneFrame says that the body is sent as one frame, however large.
 	isOneFrame bool
-	// isPlain says that it is not a gRPC call.
+	// isPlain says that the call is plain HTTP instead of gRPC.
 	isPlain bool
 	// mayBeServed says that etcd may refuse the call although Quorate serves it.
 	mayBeServed bool
@@ -63,7 +63,7 @@ func gzipped(text []byte) []byte {
 
 func uint32Bytes(n uint32) []byte { return binary.BigEndian.AppendUint32(nil, n) }
 
-// largeCalls are too slow to be drawn often.
+// largeCalls returns calls that are too slow to be used often in random steps.
 func largeCalls() []oddCall {
 	var names [][2]string
 	for i := range 25_000 {
@@ -154,7 +154,7 @@ func oddBodies() []oddCall {
 	}
 }
 
-// oddStreams have a frame of another type between their headers and their body.
+// oddStreams returns calls that have a frame of another type between their headers and their body.
 func oddStreams() []oddCall {
 	between := func(name string, kind http2.FrameType, flags http2.Flags, payload func(uint32) []byte) oddCall {
 		call := rangeCall(name + " on an open stream")
@@ -271,8 +271,8 @@ type frameWriter struct {
 	framer  *http2.Framer
 	block   bytes.Buffer
 	encoder *hpack.Encoder
-	// next is the id of the next stream; closed is that of a stream that an earlier step has ended, or of
-	// one that is never used.
+	// next is the ID of the next stream. closed is the ID of a stream that an earlier step has ended, or of a stream
+	// that is never used.
 	next, closed uint32
 }
 

@@ -23,7 +23,7 @@ import (
 const (
 	// Only a server that hangs reaches this limit.
 	framesWaitMax = 60 * time.Second
-	// Steps on one connection. Their responses fit in the initial window of the connection.
+	// The number of steps on one connection. Their responses fit in the connection's initial window.
 	framesSteps = 6
 	// The value of the key that the calls read.
 	framesValue = "the value of the frames test"
@@ -39,7 +39,7 @@ type frameStep struct {
 	names   []string
 }
 
-// frameAnswer is how a server has ended a stream.
+// frameAnswer is the server's response on one stream.
 type frameAnswer struct {
 	isReset, isEnded, hasContinue bool
 	fields                        map[string]string
@@ -203,7 +203,7 @@ func TestFrameSequences(t *testing.T) {
 			random := rand.New(rand.NewSource(seed))
 			isTLS := way.name == "TLS"
 			calls, noises := oddCalls(isTLS), frameNoises()
-			// Each oddity alone, so that none depends on the seed to be tried.
+			// Try each unusual call alone, so that its coverage does not depend on the seed.
 			for _, call := range append(largeCalls(), calls...) {
 				compareSteps(t, ways, []frameStep{newFrameWriter(random).step([]oddCall{call}, nil)})
 			}
@@ -240,7 +240,7 @@ func TestFrameSequences(t *testing.T) {
 	}
 }
 
-// drawSome draws between none and most elements, with repetition.
+// drawSome picks between zero and most random elements, with repetition.
 func drawSome[T any](random *rand.Rand, from []T, most int) []T {
 	var some []T
 	for range random.Intn(most + 1) {

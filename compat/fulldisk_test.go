@@ -33,8 +33,8 @@ func smallDisk(t *testing.T, megabytes int) string {
 	return dir
 }
 
-// TestFullDisk fills the disk under a member: it must say so and stop, or refuse with NOSPACE; with
-// space again, everything acknowledged is there. Real etcd is measured beside ours for the log.
+// TestFullDisk fills a member's disk. The member must report the error and exit, or reject writes with NOSPACE. Once
+// there is space again, all acknowledged writes must be present. etcd's behaviour is logged for comparison.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {

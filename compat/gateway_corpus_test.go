@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// Routes that wait, or grant a short lease with a random id, or that ours refuses on purpose, when they are
-// asked for nothing.
+// With an empty request, these routes block, grant a short lease with a random ID, or are rejected by Quorate on
+// purpose.
 var gatewayWaits = []string{"/v3/lease/grant", "/v3/cluster/member/update", "/v3/lock/lock", "/v3/election/campaign", "/v3/election/observe"}
 
-// gatewayCorpus is what both servers are asked, in this order.
+// gatewayCorpus returns the requests that both servers receive, in order.
 func gatewayCorpus(routes []string) []gatewayRequest {
 	var corpus []gatewayRequest
 	add := func(method, path, body string, headers ...string) {
@@ -186,7 +186,7 @@ func gatewayHeaderCases(add func(method, path, body string, headers ...string)) 
 	add("OPTIONS", "/v3/nonsense", "")
 }
 
-// gatewayOwners asks for locks and elections; last, because ours may not have them.
+// gatewayOwners adds the requests for locks and elections. They come last, in case a server lacks these services.
 func gatewayOwners(post, soon func(path string, bodies ...string)) {
 	post("lease/grant", `{"TTL":100,"ID":21}`, `{"TTL":100,"ID":22}`)
 	post("lock/lock", `{"name":"bA==","lease":"21"}`, `{"name":"bA==","lease":21}`, `{"name":"bA==","lease":999}`)

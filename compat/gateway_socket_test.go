@@ -15,7 +15,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// A gatewaySocket is a websocket that logs what comes on it.
+// A gatewaySocket is a WebSocket that logs the messages it receives.
 type gatewaySocket struct {
 	g    *gateway
 	conn *websocket.Conn
@@ -43,7 +43,7 @@ func (s *gatewaySocket) write(text string) {
 	}
 }
 
-// read logs so many messages, or how the websocket ended.
+// read logs count messages, or the way in which the WebSocket closed.
 func (s *gatewaySocket) read(count int) {
 	for range count {
 		if s.conn == nil {
@@ -72,7 +72,7 @@ func (s *gatewaySocket) close() {
 	}
 }
 
-// handshake logs the answer to a handshake that is not quite right.
+// handshake logs the response to a slightly invalid WebSocket handshake.
 func (g *gateway) handshake(method string, headers ...string) {
 	conn, err := net.Dial("tcp", strings.TrimPrefix(g.url, "http://"))
 	if err != nil {
@@ -97,7 +97,7 @@ func (g *gateway) handshake(method string, headers ...string) {
 		answer.Header.Values("X-Content-Type-Options"), body)
 }
 
-// TestGatewaySockets compares websockets: watch, keepalive, and what they are not made for.
+// TestGatewaySockets compares WebSockets for watches, for keepalives, and for methods that do not stream.
 func TestGatewaySockets(t *testing.T) {
 	t.Parallel()
 	logs := both(func(kind harness.Kind) []string {
@@ -126,7 +126,7 @@ func TestGatewaySockets(t *testing.T) {
 		s.write("nonsense")
 		put("Mw==")
 		s.read(1)
-		s.conn.Close() // etcd reads no more, and would not see a polite end
+		s.conn.Close() // etcd has stopped reading, and would not see a close frame
 
 		s = g.socket("/v3/lease/keepalive", "Sec-WebSocket-Protocol: Bearer, token")
 		g.ask(gatewayRequest{method: "POST", path: "/v3/lease/grant", body: `{"ID":7,"TTL":600}`})
@@ -157,14 +157,14 @@ func TestGatewaySockets(t *testing.T) {
 		}
 		g.handshake("GET", append(append([]string{}, good[:3]...), "Sec-WebSocket-Key: short")...)
 		g.handshake("GET", append(append([]string{}, good[:2]...), "Sec-WebSocket-Version: 8", good[3])...)
-		// A member that stops ends its websockets.
+		// A member closes its WebSockets when it shuts down.
 		s = g.socket("/v3/watch")
 		s.write(`{"create_request":{"key":"YQ=="}}`)
 		s.read(1)
 		idle := g.socket("/v3/kv/range")
 		began := time.Now()
 		if kind == harness.Real {
-			m.Kill() // it would wait for the websockets
+			m.Kill() // a graceful stop would wait for the WebSockets
 		} else if err := m.Stop(); err != nil {
 			t.Error(err)
 		} else if took := time.Since(began); took > 5*time.Second {

@@ -48,14 +48,14 @@ func gatewayRoutes(t *testing.T) []string {
 	return routes
 }
 
-// A gatewayRequest is one request and what is looked at in its answer.
+// A gatewayRequest is one HTTP request, and says how much of the response is compared.
 type gatewayRequest struct {
 	method, path, body string
 	headers            []string // "Name: value"
-	gist               bool     // of the body only the form
+	gist               bool     // compare only the structure of the response body
 }
 
-// A gateway is one server that is asked over HTTP; what it says is kept.
+// A gateway sends HTTP requests to one server and records the responses.
 type gateway struct {
 	url    string
 	client http.Client
@@ -63,7 +63,7 @@ type gateway struct {
 }
 
 func newGateway(url string) *gateway {
-	// A redirect is an answer.
+	// Record a redirect as the response, instead of following it.
 	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &gateway{url: url, client: http.Client{Timeout: 10 * time.Second, CheckRedirect: stay}}
 }
@@ -76,7 +76,7 @@ var gatewayHeaders = []string{"Content-Type", "Grpc-Metadata-Content-Type", "Loc
 	"Access-Control-Allow-Origin", "Access-Control-Allow-Methods", "Access-Control-Allow-Headers",
 	"X-Content-Type-Options"}
 
-// What differs between two servers, and the space that Go's JSON has or has not, by chance.
+// These masks hide values that differ between two servers, and the spaces that Go's protojson adds at random.
 var gatewayMasks = []struct {
 	pattern *regexp.Regexp
 	with    string
@@ -84,7 +84,7 @@ var gatewayMasks = []struct {
 	{regexp.MustCompile(`"(cluster_id|member_id|raft_term|leader|raftIndex|raftTerm|raftAppliedIndex|dbSize|dbSizeInUse)":"\d+"`), `"$1":"#"`},
 	{regexp.MustCompile(`"(ID|memberID)":"\d{10,}"`), `"$1":"#"`},
 	{regexp.MustCompile(`"(peerURLs|clientURLs)":\["http://127[^\]]*\]`), `"$1":["#"]`},
-	// By chance of the build, and of which end of etcd's inner connection is first to see a deadline.
+	// These texts depend on the build, and on which end of etcd's internal connection first notices a deadline.
 	{regexp.MustCompile("\u00a0"), " "},
 	{regexp.MustCompile("stream terminated by RST_STREAM with error code: CANCEL"), "context deadline exceeded"},
 }
@@ -96,7 +96,7 @@ func masked(text string) string {
 	return text
 }
 
-// compacted takes the space between tokens out of JSON, and leaves everything else.
+// compacted removes the whitespace between JSON tokens. Text that is not JSON stays unchanged.
 func compacted(text string) string {
 	var out bytes.Buffer
 	if json.Compact(&out, []byte(text)) == nil {
@@ -149,13 +149,13 @@ func (g *gateway) ask(q gatewayRequest) string {
 	return string(body)
 }
 
-// unbuilt says whether ours has no such service yet: then there is nothing to compare.
+// unbuilt reports whether a response says that Quorate lacks the service, so that there is nothing to compare.
 func unbuilt(line string) bool {
 	return strings.Contains(line, "unknown service v3lockpb") || strings.Contains(line, "unknown service v3election") ||
 		strings.Contains(line, "authentication is not supported by this version")
 }
 
-// compareGateways demands that both have said the same.
+// compareGateways requires that the transcripts of both servers are equal.
 func compareGateways(t *testing.T, etcd, ours []string) {
 	t.Helper()
 	missing := 0
@@ -182,7 +182,7 @@ func TestGateway(t *testing.T) {
 	t.Parallel()
 	routes := gatewayRoutes(t)
 	logs := both(func(kind harness.Kind) []string {
-		// A password is hashed within the timeouts of the corpus, also on a busy machine.
+		// The low bcrypt cost keeps password hashing within the timeouts of the corpus, even on a busy machine.
 		g := newGateway(harness.Launch(t, kind, cheap...).ClientURL())
 		for _, q := range gatewayCorpus(routes) {
 			g.ask(q)
@@ -195,7 +195,7 @@ func TestGateway(t *testing.T) {
 	compareGateways(t, logs[harness.Real], logs[harness.Ours])
 }
 
-// TestGatewayAccess compares who may ask, and that a gateway can be switched off.
+// TestGatewayAccess compares the access rules of the JSON gateway, and checks that the gateway can be disabled.
 func TestGatewayAccess(t *testing.T) {
 	t.Parallel()
 	logs := both(func(kind harness.Kind) []string {
@@ -254,7 +254,7 @@ func (g *gateway) stream(path string) *gatewayStream {
 
 func (s *gatewayStream) write(text string) { _, _ = io.WriteString(s.body, text) }
 
-// read logs so many lines of the answer; less when it ends before.
+// read logs count lines of the response, or fewer if the response ends earlier.
 func (s *gatewayStream) read(count int) {
 	for range count {
 		select {
@@ -270,15 +270,15 @@ func (s *gatewayStream) read(count int) {
 	}
 }
 
-// readSorted is read of lines whose order is by chance.
+// readSorted is like read, for lines whose order is random.
 func (s *gatewayStream) readSorted(count int) {
 	before := len(s.g.lines)
 	s.read(count)
 	slices.Sort(s.g.lines[before:])
 }
 
-// TestGatewayStreams compares streams whose requests come in pieces. Over HTTP/1.1 etcd answers when
-// the body has ended; ours answers at once, see TestGatewayDuplex.
+// TestGatewayStreams compares streams whose request body arrives in pieces. Over HTTP/1.1, etcd responds only after the
+// body has ended. Quorate responds at once; see TestGatewayDuplex.
 func TestGatewayStreams(t *testing.T) {
 	t.Parallel()
 	logs := both(func(kind harness.Kind) []string {
@@ -314,7 +314,7 @@ func TestGatewayStreams(t *testing.T) {
 	compareGateways(t, logs[harness.Real], logs[harness.Ours])
 }
 
-// TestGatewayDuplex reads the answers of ours while the body goes on.
+// TestGatewayDuplex reads Quorate's responses while the request body is still being sent.
 func TestGatewayDuplex(t *testing.T) {
 	t.Parallel()
 	g := newGateway(harness.Launch(t, harness.Ours).ClientURL())
@@ -334,10 +334,10 @@ func TestGatewayDuplex(t *testing.T) {
 	}
 }
 
-// TestGatewayLongAnswer reads slowly what is much longer than a member may hold of it.
+// TestGatewayLongAnswer slowly reads a response that is much larger than the member may buffer.
 func TestGatewayLongAnswer(t *testing.T) {
 	t.Parallel()
-	const values, growthMax = 48, 48 // MiB; the answer has 63
+	const values, growthMax = 48, 48 // MiB; the response has 63 MiB
 	m := harness.Launch(t, harness.Ours)
 	g := newGateway(m.ClientURL())
 	g.client.Timeout = time.Minute
@@ -360,7 +360,7 @@ func TestGatewayLongAnswer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer answer.Body.Close()
-	time.Sleep(time.Second) // so that ours could run ahead of its reader
+	time.Sleep(time.Second) // give Quorate time to run ahead of the reader
 	var all struct {
 		Kvs   []struct{ Key, Value string }
 		Count string
@@ -381,7 +381,7 @@ func TestGatewayLongAnswer(t *testing.T) {
 	}
 }
 
-// TestGatewayGone looks at ours when clients go: their calls end with them, however they came.
+// TestGatewayGone checks that Quorate cancels the calls of a client that disconnects, on every transport.
 func TestGatewayGone(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours)
@@ -432,7 +432,7 @@ func TestGatewayGone(t *testing.T) {
 	wait(0)
 }
 
-// TestGatewayLimits sends ours more than it takes.
+// TestGatewayLimits sends requests that exceed Quorate's size limits.
 func TestGatewayLimits(t *testing.T) {
 	t.Parallel()
 	g := newGateway(harness.Launch(t, harness.Ours).ClientURL())

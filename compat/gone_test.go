@@ -19,16 +19,16 @@ import (
 )
 
 const (
-	// Clients of each kind that go away, or do not read.
+	// The number of clients of each kind that disconnect or stop reading.
 	goneClients = 200
-	// How long a member has to notice.
+	// The timeout for a member to notice that clients are gone.
 	goneNoticed = 30 * time.Second
-	// What a member may keep of clients that are gone, and of those that do not read.
+	// The memory growth allowed after clients have disconnected, and while clients are not reading.
 	goneGrowthMax = 48 // MiB
 	slowGrowthMax = 192
 )
 
-// burden are what a member has because of its clients.
+// burden lists the resources that a member holds for its clients.
 type burden struct{ files, threads, watchers, streams, memory int }
 
 func burdenOf(m *harness.Member) burden {
@@ -40,15 +40,15 @@ func burdenOf(m *harness.Member) burden {
 		int(samples["etcd_debugging_mvcc_watch_stream_total"]), memory}
 }
 
-// goneCase is a kind of client: it takes its way in, and returns what ends it, if it does not end by itself.
+// goneCase is a kind of client. begin connects one client, and returns a Closer unless the client ends by itself.
 type goneCase struct {
 	name string
-	// most is what ours may grow by while they are there.
+	// most is the memory growth, in MiB, that Quorate is allowed while these clients are connected.
 	most  int
 	begin func(m *harness.Member) (io.Closer, error)
 }
 
-// silentConn opens a connection with one request on it, whose answers nobody reads.
+// silentConn opens a connection and sends one request, whose responses are never read.
 func silentConn(m *harness.Member, path string, message []byte, more bool) (*asker, error) {
 	conn, err := net.Dial("tcp", m.Endpoint())
 	if err != nil {
@@ -92,7 +92,7 @@ func goneCases(t *testing.T) []goneCase {
 	}
 }
 
-// TestGoneClients: what clients took is given back when they are gone, said or unsaid.
+// TestGoneClients checks that a member releases the resources of clients that disconnect, gracefully or not.
 func TestGoneClients(t *testing.T) {
 	t.Parallel()
 	for _, one := range harness.Draw(t, 2, goneCases(t)...) {
@@ -102,7 +102,7 @@ func TestGoneClients(t *testing.T) {
 			if after.files > before.files+2 || after.watchers != 0 || after.streams != 0 {
 				t.Error("clients that are gone still hold something")
 			}
-			// What the system's allocator keeps for later is little beside what etcd needs to begin with.
+			// Tolerate memory that the allocator retains, as long as it is small compared with etcd's use.
 			if after.memory > max(before.memory+goneGrowthMax, etcdAfter.memory/2) {
 				t.Errorf("memory grew by %d MiB", after.memory-before.memory)
 			}
@@ -113,8 +113,8 @@ func TestGoneClients(t *testing.T) {
 	}
 }
 
-// gone lets clients come and go, and tells what the member holds before, meanwhile and after. It waits until
-// the member has given back what they took, but for so much memory as is enough.
+// gone connects and disconnects clients, and returns the member's resources before, during and after. It waits until
+// the member has released the clients' resources, except for `enough` MiB of memory.
 func gone(t *testing.T, one goneCase, kind harness.Kind, enough int) (before, during, after burden) {
 	m := harness.Launch(t, kind)
 	client := m.Client()
@@ -142,11 +142,11 @@ func gone(t *testing.T, one goneCase, kind harness.Kind, enough int) (before, du
 			}
 			open = append(open, conn)
 		}
-		// Etcd may be too busy with them to take it in time.
+		// etcd may be too busy with these clients to accept the write in time.
 		if _, err := client.Put(t.Context(), "a", "b"); err != nil && kind == harness.Ours {
 			t.Error(err)
 		}
-		time.Sleep(time.Second) // for as much as will come
+		time.Sleep(time.Second) // let the member buffer as much as it will
 		during = burdenOf(m)
 		for _, conn := range open {
 			conn.Close()
@@ -154,7 +154,7 @@ func gone(t *testing.T, one goneCase, kind harness.Kind, enough int) (before, du
 		return during
 	}
 	before = burdenOf(m)
-	for range 2 { // What is allocated once is not lost.
+	for range 2 { // one-time allocations are not leaks
 		before.memory = burdenOf(m).memory
 		during = round()
 		for end := time.Now().Add(goneNoticed); ; time.Sleep(50 * time.Millisecond) {
@@ -170,7 +170,7 @@ func gone(t *testing.T, one goneCase, kind harness.Kind, enough int) (before, du
 	return before, during, after
 }
 
-// TestHalfOpenWatches: who does not answer pings is gone.
+// TestHalfOpenWatches checks that a member drops the watches of clients that do not respond to pings.
 func TestHalfOpenWatches(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
@@ -205,7 +205,7 @@ func TestHalfOpenWatches(t *testing.T) {
 	}
 }
 
-// TestStopWithWatches: a signal ends a member that a thousand clients watch, and each is told.
+// TestStopWithWatches sends SIGTERM to a member with a thousand watches. The member must exit and notify each watcher.
 func TestStopWithWatches(t *testing.T) {
 	t.Parallel()
 	const connections, watches = 20, 50

@@ -22,33 +22,33 @@ import (
 const (
 	growthBatch = 100 // puts in a transaction that fills the store
 	growthPage  = 500
-	// In a round a kind of request is made until it has taken so much of the processor.
+	// In each round, a kind of request is repeated until it has used this much CPU time.
 	growthRound  = 200 * time.Millisecond
 	growthRounds = 5
-	// etcd is left out of stores beyond this: it takes minutes for them.
+	// etcd is not measured with more keys than this, because it would take minutes.
 	growthRealMax = 1_000_000
 )
 
 // costly is a request whose cost is measured as the store grows.
 type costly struct {
 	name string
-	// most is how often it is made at most.
+	// most is the maximum number of calls.
 	most int
 	call func(g *growth, i int) error
 }
 
-// growth is a member with so many keys, of which each tenth was written once more.
+// growth is a member with a given number of keys, every tenth of which was written twice.
 type growth struct {
 	*C
 	keys     int
-	revision int64 // before that
+	revision int64 // the revision before the second writes
 	client   *clientv3.Client
 	database string
 }
 
 func growthKey(n int) []byte { return fmt.Appendf(nil, "k%09d", n) }
 
-// fill writes every key once, then each tenth again.
+// fill writes every key once, and then every tenth key again.
 func (g *growth) fill(t *testing.T) {
 	value := make([]byte, 64)
 	write := func(keys, step int) {
@@ -70,7 +70,7 @@ func (g *growth) fill(t *testing.T) {
 	write(g.keys/10, 10)
 }
 
-// any is a key at a random place that has `after` keys behind it.
+// any returns a random key that is followed by at least `after` keys.
 func (g *growth) any(after int) []byte { return growthKey(rand.Intn(max(g.keys-after, 1))) }
 
 func (g *growth) read(q *pb.RangeRequest) error {
@@ -78,7 +78,7 @@ func (g *growth) read(q *pb.RangeRequest) error {
 	return err
 }
 
-// followed creates a watcher, waits until it says so, or has its first event, and cancels it.
+// followed creates a watcher, waits for its confirmation or its first event, and cancels it.
 func (g *growth) followed(q *pb.WatchCreateRequest) error {
 	ctx, cancel := context.WithCancel(g.Ctx)
 	defer cancel()
@@ -94,8 +94,8 @@ func (g *growth) followed(q *pb.WatchCreateRequest) error {
 	}
 }
 
-// cache reads the database, so that the kernel has it. Some machines drop a file from their cache within seconds,
-// however much memory is free.
+// cache reads the database file into the page cache. Some machines evict a file within seconds, however much memory is
+// free.
 func (g *growth) cache(t *testing.T) {
 	file, err := os.Open(g.database)
 	if err != nil {
@@ -111,7 +111,7 @@ func (g *growth) page(int) error {
 	return g.read(&pb.RangeRequest{Key: g.any(growthPage), RangeEnd: zero, Limit: growthPage})
 }
 
-// cachedPage is the request that has a target. It gets more rounds, each after growth.cache.
+// cachedPage names the request that has a performance target. It gets more rounds, each after growth.cache.
 const cachedPage = "page, the file in the kernel's cache"
 
 var costlies = []costly{
@@ -121,7 +121,8 @@ var costlies = []costly{
 	}},
 	{"page", 2000, (*growth).page},
 	{cachedPage, 2000, (*growth).page},
-	// From here on the stores differ in more than their size: these writes scatter more of the rows of a small one.
+	// From here on the stores differ in more than size, because these writes scatter a larger share of a small store's
+	// rows.
 	{"put", 20000, func(g *growth, i int) error {
 		_, err := g.KV.Put(g.Ctx, &pb.PutRequest{Key: g.any(0), Value: b("new")})
 		return err
@@ -161,7 +162,7 @@ var costlies = []costly{
 		return g.read(&pb.RangeRequest{Key: growthKey(0), RangeEnd: g.any(0), Limit: growthPage,
 			SortOrder: pb.RangeRequest_DESCEND, SortTarget: pb.RangeRequest_KEY})
 	}},
-	{"latest key", 200, func(g *growth, i int) error { // as elections and locks ask
+	{"latest key", 200, func(g *growth, i int) error { // the query of elections and locks
 		return g.read(&pb.RangeRequest{Key: growthKey(0), RangeEnd: zero, Limit: 1,
 			SortOrder: pb.RangeRequest_DESCEND, SortTarget: pb.RangeRequest_MOD})
 	}},
@@ -199,9 +200,9 @@ var costlies = []costly{
 	}},
 }
 
-// TestGrowth measures what a request of each kind costs the processor as the store grows. COMPAT_GROWTH has the
-// sizes; by default they are so small that only that everything succeeds counts. COMPAT_GROWTH_MEMORY is a
-// directory in memory for one more run.
+// TestGrowth measures the CPU time of each kind of request as the store grows. COMPAT_GROWTH lists the sizes. The
+// defaults are too small for meaningful figures, and only check that all requests succeed. COMPAT_GROWTH_MEMORY names
+// an in-memory directory for an additional run.
 func TestGrowth(t *testing.T) {
 	harness.BesideOthers(t)
 	sizes, rounds, most := []int{1000, 3000}, 1, 10
@@ -236,7 +237,7 @@ func TestGrowth(t *testing.T) {
 	}
 }
 
-// grown starts a member whose data is below a directory, and fills it.
+// grown starts a member with its data under the given directory, and fills it with keys.
 func grown(t *testing.T, kind harness.Kind, keys int, directory string) *growth {
 	data, err := os.MkdirTemp(directory, "growth")
 	if err != nil {
@@ -292,12 +293,12 @@ func compareGrowth(t *testing.T, server string, stores []*growth, rounds, most i
 	t.Log("evidence: ")
 }
 
-// cost is what a request takes of the processor.
+// cost returns the CPU time per request.
 func (r costly) cost(t *testing.T, g *growth, most int) time.Duration {
 	t.Helper()
 	most = min(most, r.most)
 	before, calls := processor(t, g.M), 0
-	// Few at first: one request may take a second.
+	// Start with few calls, because one request may take a second.
 	for turn := 1; calls < most && processor(t, g.M)-before < growthRound; turn *= 2 {
 		turn = min(turn, most-calls)
 		together(t, min(8, turn), turn, func(i int) error { return r.call(g, i) })

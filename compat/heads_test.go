@@ -44,15 +44,16 @@ func manyHeaders(prefix string, count int) http.Header {
 	return header
 }
 
-// TestRequestHeads sends large heads and `Expect: 100-continue` to the JSON gateway, by both versions of HTTP.
+// TestRequestHeads sends large request headers and `Expect: 100-continue` to the JSON gateway, over HTTP/1.1 and
+// HTTP/2.
 func TestRequestHeads(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
-		// To both of Go's servers, a limit of 0 is not a limit of no streams.
+		// Both grpc-go and net/http treat a stream limit of 0 as unset, rather than as allowing no streams.
 		_, ways := entrances(t, kind, "--max-concurrent-streams=0")
 		var lines []string
 		for _, way := range ways {
-			// The certificate signed itself, for this one test.
+			// The certificate is self-signed and exists only for this test.
 			client := &http.Client{Timeout: 2 * framesWaitMax, Transport: &http.Transport{ForceAttemptHTTP2: true,
 				TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ExpectContinueTimeout: framesWaitMax}}
 			url, many := "http://"+way.address, 1_000

@@ -30,29 +30,29 @@ import (
 
 const (
 	hostileWriters = 16
-	// Writes of one measurement in the short size; the full one takes COMPAT_HOSTILE seconds.
+	// The number of writes in one short measurement. A full measurement takes COMPAT_HOSTILE seconds.
 	hostileWrites = 600
-	// A member may grow by this much under any of the hostilities, writes included.
+	// The memory growth allowed during any kind of abuse, including the growth caused by the writes.
 	hostileGrowthMax = 192 // MiB
-	// How long a write may take.
+	// The timeout of one write.
 	hostileWriteMax = 10 * time.Second
-	// A pipe that nobody reads is full after this.
+	// The time after which a pipe without a reader is full.
 	pipeFills = 200 * time.Millisecond
-	// With abuse, the p99 of writes may be this many times that of quiet (full size only).
+	// During abuse, the p99 write latency may be this many times the baseline (full size only).
 	hostileRatioMax = 2.0
 )
 
-// hostility is what somebody does to a member while others write.
+// hostility is one way of abusing a member while other clients write.
 type hostility struct {
 	name string
-	// stays says that it cannot be taken back.
+	// stays says that the abuse cannot be undone.
 	stays bool
-	// prepare changes the member before it starts, and gives what begins the abuse; it ends with
+	// prepare configures the member before it starts, and returns a function that begins the abuse. The abuse ends with
 	// the context.
 	prepare func(t *testing.T, m *harness.Member) func(ctx context.Context)
 }
 
-// chatty makes every request a log line.
+// chatty makes the member log a line for every request.
 const chatty = "--warning-unary-request-duration=1ns"
 
 func hostilities() []hostility {
@@ -75,7 +75,7 @@ func blockedStderr(t *testing.T, m *harness.Member) func(context.Context) {
 	m.Flags = append(m.Flags, chatty)
 	m.Output = writer
 	return func(context.Context) {
-		// It takes what fits, and waits for a reader until the end of the test.
+		// Fill the pipe. The copy then blocks until the end of the test.
 		go func() { _, _ = io.Copy(writer, zeros{}) }()
 		time.Sleep(pipeFills)
 	}
@@ -126,7 +126,7 @@ func halfOpen(t *testing.T, m *harness.Member) func(context.Context) {
 		"--listen-client-urls="+m.ClientURL()+",https://"+address)
 	return func(ctx context.Context) {
 		for i := range 1000 {
-			// A half of them begin to greet.
+			// Half of the connections send the beginning of a TLS ClientHello.
 			hello := ""
 			if i%2 == 0 {
 				hello = "\x16\x03\x01\x02\x00\x01"
@@ -164,7 +164,7 @@ func emptyRequests(t *testing.T, m *harness.Member) func(context.Context) {
 	}
 }
 
-// requestNothing is a connection with a hundred requests whose message never comes.
+// requestNothing opens a connection with a hundred requests whose bodies never arrive.
 func requestNothing(t *testing.T, ctx context.Context, m *harness.Member) {
 	conn := holdOpen(t, ctx, m.Endpoint(), http2.ClientPreface)
 	framer := http2.NewFramer(conn, conn)
@@ -194,7 +194,7 @@ func requestNothing(t *testing.T, ctx context.Context, m *harness.Member) {
 	}
 }
 
-// hostileCertificate is one that signed itself, for loopback.
+// hostileCertificate creates a self-signed certificate for the loopback address.
 func hostileCertificate(t *testing.T) (cert, key string) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -226,7 +226,7 @@ func hostileCertificate(t *testing.T) (cert, key string) {
 	return write("cert.pem", "CERTIFICATE", der), write("key.pem", "EC PRIVATE KEY", secret)
 }
 
-// latencies are those of writes by several writers at once, in order; ours must be acknowledged.
+// latencies returns the sorted latencies of writes by several concurrent writers. On Quorate, every write must succeed.
 func latencies(t *testing.T, client *clientv3.Client, kind harness.Kind, seconds int) []time.Duration {
 	t.Helper()
 	var group sync.WaitGroup
@@ -246,7 +246,7 @@ func latencies(t *testing.T, client *clientv3.Client, kind harness.Kind, seconds
 					t.Errorf("a write failed: %v", err)
 				}
 				if err != nil {
-					return // It has stopped for good.
+					return // the member has stopped serving for good
 				}
 				own = append(own, time.Since(began))
 			}
@@ -262,7 +262,7 @@ func latencies(t *testing.T, client *clientv3.Client, kind harness.Kind, seconds
 
 func p99(sorted []time.Duration) time.Duration { return permille(sorted, 990) }
 
-// permille is the time that so many of a thousand did not exceed.
+// permille returns the latency at a quantile that is given in thousandths.
 func permille(sorted []time.Duration, part int) time.Duration {
 	if len(sorted) == 0 {
 		return 0
@@ -270,9 +270,9 @@ func permille(sorted []time.Duration, part int) time.Duration {
 	return sorted[len(sorted)*part/1000]
 }
 
-// TestHostileClients abuses a member in every way at hand: writes go on, and memory stays bounded.
-// With COMPAT_HOSTILE=8 the latency of eight seconds of writes is measured, too, beside that of
-// quiet and beside etcd.
+// TestHostileClients abuses a member in several ways. Writes must continue, and memory must stay bounded. With
+// COMPAT_HOSTILE=8 it also measures the write latency for eight seconds, and compares it with an undisturbed member and
+// with etcd.
 func TestHostileClients(t *testing.T) {
 	seconds := harness.EnvInt(t, "COMPAT_HOSTILE", 0)
 	kinds := []harness.Kind{harness.Ours}
@@ -295,7 +295,7 @@ func hostile(t *testing.T, h hostility, kind harness.Kind, seconds int) {
 	defer m.Kill()
 	client := m.Client()
 	defer client.Close()
-	latencies(t, client, kind, 0) // What is done once is done.
+	latencies(t, client, kind, 0) // warm-up
 	before, _, err := m.Memory()
 	if err != nil {
 		t.Fatal(err)

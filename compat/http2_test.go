@@ -24,7 +24,7 @@ var h2specDeviations = []string{
 	"http2/6.4: Sends a RST_STREAM frame on a idle stream",
 }
 
-// TestHTTP2 runs h2spec, the conformance tests of HTTP/2, where responses have bodies: behind TLS.
+// TestHTTP2 runs h2spec, the HTTP/2 conformance suite, against the TLS port, where responses have bodies.
 func TestHTTP2(t *testing.T) {
 	t.Parallel()
 	// h2spec opens one stream more than the limit.
@@ -34,7 +34,7 @@ func TestHTTP2(t *testing.T) {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "report.xml")
-	// It exits with an error because of the deviations; the report decides.
+	// h2spec exits with an error because of the deviations, so only its report is checked.
 	out, _ := exec.Command("go", "tool", "h2spec", "--tls", "--insecure", "--strict", "--timeout=2",
 		"--host="+host, "--port="+port, "--path=/version", "--junit-report="+path).CombinedOutput()
 	var report struct {

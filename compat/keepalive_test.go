@@ -19,11 +19,11 @@ import (
 	"quorate/compat/harness"
 )
 
-// wire is one bare HTTP/2 connection that logs what it hears.
+// wire is a raw HTTP/2 connection that logs the frames it receives.
 type wire struct {
 	conn   net.Conn
 	framer *http2.Framer
-	mu     sync.Mutex // of what the framer writes
+	mu     sync.Mutex // guards writes to the framer
 	frames chan string
 	lines  []string
 	stream uint32
@@ -60,14 +60,14 @@ func (w *wire) awaitSettingsAck() {
 	}
 }
 
-// write says whether it could be written; what cannot be shows in what is heard.
+// write reports whether a frame could be written. The cause of a failure shows in the received frames.
 func (w *wire) write(one func() error) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return one() == nil
 }
 
-// listen passes on what both products send alike; settings and windows are a product's own.
+// listen forwards the frames that both products must send alike. Settings and window updates may differ.
 func (w *wire) listen() {
 	defer close(w.frames)
 	for {
@@ -97,7 +97,7 @@ func (w *wire) listen() {
 	}
 }
 
-// hear logs everything up to a line with this beginning, or the end.
+// hear logs received frames until a line has the given beginning, or until the connection closes.
 func (w *wire) hear(beginning string) {
 	limit := time.After(5 * time.Second)
 	for {
@@ -117,7 +117,7 @@ func (w *wire) hear(beginning string) {
 	}
 }
 
-// pings sends pings one after the other, each after the answer to the one before.
+// pings sends n pings, each after the previous one was acknowledged.
 func (w *wire) pings(n int, pause time.Duration) {
 	for range n {
 		time.Sleep(pause)
@@ -153,7 +153,7 @@ func (w *wire) call(path string, message []byte) {
 	w.stream += 2
 }
 
-// TestKeepalive compares how clients that ping too often are told to calm down.
+// TestKeepalive compares the GOAWAY (ENHANCE_YOUR_CALM) that clients receive when they ping too often.
 func TestKeepalive(t *testing.T) {
 	t.Parallel()
 	const watchPath = "/etcdserverpb.Watch/Watch"
@@ -205,9 +205,9 @@ func TestKeepalive(t *testing.T) {
 	}
 }
 
-// TestKeepaliveClient: the shortest interval that the Go client allows, ten seconds, is too short while it has
-// no stream; with one it is not. So the one connection breaks after its fourth ping and the other lives.
-// It waits for a minute: as a test of its own it begins before those within others.
+// TestKeepaliveClient pings at the Go client's minimum interval of ten seconds, which servers allow only while a stream
+// is open. The connection without a stream must break after its fourth ping, and the other must survive. This takes a
+// minute, so it is a top-level test, which starts earlier than subtests do.
 func TestKeepaliveClient(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {

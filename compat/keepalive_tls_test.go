@@ -8,7 +8,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestKeepaliveTLS: with TLS, pings have a policy only on a port for gRPC alone.
+// TestKeepaliveTLS checks that with TLS the ping policy applies only on a port that serves gRPC alone.
 func TestKeepaliveTLS(t *testing.T) {
 	t.Parallel()
 	for _, one := range []struct {

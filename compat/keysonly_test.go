@@ -10,8 +10,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// forgetBareLeases clears the leases of keys without a value: etcd 3.7 leaves them out of reads of keys
-// alone, ours shows them as 3.6 does.
+// forgetBareLeases clears the lease IDs of keys without a value. etcd 3.7 omits lease IDs from keys-only reads, while
+// Quorate returns them as 3.6 does.
 func forgetBareLeases(p proto.Message) {
 	switch p := p.(type) {
 	case *pb.RangeResponse:
@@ -30,7 +30,7 @@ func forgetBareLeases(p proto.Message) {
 	}
 }
 
-// TestKeysOnlyLeases compares reads of keys alone with etcd 3.6, whose clients know a lock by its lease.
+// TestKeysOnlyLeases compares keys-only reads with etcd 3.6, whose clients identify a lock by its lease.
 func TestKeysOnlyLeases(t *testing.T) {
 	if realTwice() {
 		t.Skip("etcd 3.7 leaves the leases out")
@@ -48,7 +48,7 @@ func TestKeysOnlyLeases(t *testing.T) {
 		lease("c", 0)
 		lease("d", 0)
 		lease("d", 77)
-		for i := range 3 { // the second time the history is compacted, the third it is read from disk
+		for i := range 3 { // the second pass follows a compaction, and the third reads from disk
 			for _, q := range []*R{
 				{}, {Limit: 2}, {SortTarget: pb.RangeRequest_MOD}, {SortTarget: pb.RangeRequest_VALUE},
 				{SortOrder: pb.RangeRequest_DESCEND}, {Revision: c.Rev(3 + int64(i))}, {MinModRevision: c.Rev(3)},

@@ -16,7 +16,7 @@ const (
 	largeValue = 4096
 	largeBatch = 100 // puts in a transaction
 	largePage  = 1000
-	// What a member with a limit of 1 GiB may have resident while somebody reads everything.
+	// The resident memory allowed to a member with a 1 GiB limit while a client reads all keys.
 	largeResidentMax = 1280 // MiB
 )
 

@@ -18,13 +18,13 @@ import (
 const (
 	checkpointGate = "--feature-gates=LeaseCheckpoint=true"
 	keptTTL        = 60 // seconds
-	// What a new leader may add to a lease: the time since the last checkpoint (a tenth of the TTL), an election
-	// timeout for each of the two changes, and rounding.
+	// The time that leader changes may add to a lease: the time since the last checkpoint (a tenth of the TTL), an
+	// election timeout for each of the two changes, and rounding.
 	keptExtra = 12 * time.Second
 )
 
-// TestLeaseKept changes the leader twice, the second time with a kill. With lease checkpoints, a lease that nobody
-// renews keeps what is left of it, and one that was renewed gets all of its time again.
+// TestLeaseKept changes the leader twice, the second time by a kill. With lease checkpoints, a lease that is not
+// renewed keeps its remaining TTL, and a renewed lease gets its full TTL again.
 func TestLeaseKept(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, mix("QQQ").kinds(), checkpointGate)
@@ -52,7 +52,7 @@ func TestLeaseKept(t *testing.T) {
 	next.Kill()
 	for _, lease := range []struct {
 		id          clientv3.LeaseID
-		least, most time.Time // between them its time began
+		least, most time.Time // the lease's TTL started between these times
 	}{{left, asked, told}, {renewed, killed, time.Now().Add(time.Minute)}} {
 		before := time.Now()
 		p, err := client.TimeToLive(ctx, lease.id)
@@ -133,7 +133,7 @@ func TestLeaseBesideEtcd(t *testing.T) {
 		t.Fatal(err)
 	}
 	renew(p.ID)
-	time.Sleep(ttl * time.Second * 3 / 4) // its client is late
+	time.Sleep(ttl * time.Second * 3 / 4) // the client renews late
 	c.MoveLeader(etcd)
 	for range 3 {
 		renew(p.ID)
@@ -153,8 +153,8 @@ const (
 	stormStreams = 50 // on each connection
 )
 
-// renewalStorm has leases renewed over a few connections with many streams, kills the leader, and has all of them
-// renewed at the next one at once, while somebody writes. None may end.
+// renewalStorm renews leases over a few connections with many streams, and kills the leader. All leases are then
+// renewed at the new leader at once, while a client writes. No lease may expire.
 func renewalStorm(t *testing.T, leases int) {
 	c := harness.LaunchCluster(t, false, mix("QQQ").kinds(), "--log-level=error")
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
@@ -163,7 +163,7 @@ func renewalStorm(t *testing.T, leases int) {
 	for range stormConns {
 		clients = append(clients, pb.NewLeaseClient(c.Client().ActiveConnection()))
 	}
-	ttl := int64(stormTTL + leases/2000) // the machine of the test has to renew them, too
+	ttl := int64(stormTTL + leases/2000) // allow for the time that the test needs to renew all leases
 	granting := together(t, 256, leases, func(i int) error {
 		_, err := clients[i%stormConns].LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(i), TTL: ttl})
 		return err
@@ -206,7 +206,8 @@ func renewalStorm(t *testing.T, leases int) {
 		leases, granting.Seconds(), first.Seconds(), second.Seconds(), after.Seconds(), (<-worst).Seconds())
 }
 
-// renewals renews every lease of a stream from the first on, many at once, and returns the first that was not answered.
+// renewals pipelines the renewals of a stream's leases, starting at first, and returns the first lease that got no
+// response.
 func renewals(ctx context.Context, client pb.LeaseClient, first, leases int, lost *atomic.Int64) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -236,7 +237,7 @@ func renewals(ctx context.Context, client pb.LeaseClient, first, leases int, los
 	return first
 }
 
-// longestPause writes until the end, and returns the longest time without a write.
+// longestPause writes until end fires, and returns the longest gap between two successful writes.
 func longestPause(ctx context.Context, client *clientv3.Client, end <-chan time.Time) time.Duration {
 	var worst time.Duration
 	last := time.Now()

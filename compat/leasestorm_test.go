@@ -12,24 +12,24 @@ import (
 )
 
 const (
-	// One lease of so many has a key, and ends together with the others that have one.
+	// One in this many leases has a key. All leases with a key expire at the same time.
 	stormShare = 10
-	// With more etcd takes minutes, or answers that requests have timed out.
+	// With more leases than this, etcd takes minutes or lets requests time out.
 	stormRealMax = 200_000
-	// How often they end (full size only).
+	// The number of mass expiries (full size only).
 	stormRounds = 7
-	// How long it may take to grant one of those that are to end, and to give it a key.
+	// The time allowed for granting one expiring lease and attaching its key.
 	stormGrant = 150 * time.Microsecond
-	// How long writes are measured before they end, and after they are gone.
+	// How long writes are measured before the leases expire, and again after they are gone.
 	stormQuiet = 4 * time.Second
-	// How often somebody looks whether leases are left: seldom enough not to delay writes.
+	// The interval of polling for remaining leases, long enough not to delay writes.
 	stormLook = 100 * time.Millisecond
-	// Nobody may wait longer for leases that have ended.
+	// The timeout for expired leases to be revoked.
 	stormGoneMax = 60 * time.Second
 )
 
-// TestLeaseStorm has a tenth of all leases end in the same second, each with a key, while somebody writes. And it
-// has as many renewed by clients whose leader is killed. COMPAT_LEASES is how many there are.
+// TestLeaseStorm lets a tenth of all leases, each with a key, expire in the same second while a client writes. It also
+// renews leases in bulk while the leader is killed. COMPAT_LEASES sets the number of leases.
 func TestLeaseStorm(t *testing.T) {
 	harness.BesideOthers(t)
 	leases := harness.EnvInt(t, "COMPAT_LEASES", 2000)
@@ -69,7 +69,7 @@ func leaseStorm(t *testing.T, kind harness.Kind, leases int) {
 		kind, p99(n.quiet), p99(n.during), leases/stormShare, len(n.quiet), len(n.during), n.ratios)
 }
 
-// withLeases starts a member that has so many leases but for those that are to end.
+// withLeases starts a member and grants all leases except those that are meant to expire.
 func withLeases(ctx context.Context, t *testing.T, kind harness.Kind, leases int) *harness.Member {
 	m := harness.LaunchMeasured(t, kind, "--quota-backend-bytes=8000000000", "--log-level=error")
 	lease := caller(t, m).Lease
@@ -85,8 +85,8 @@ func withLeases(ctx context.Context, t *testing.T, kind harness.Kind, leases int
 	return m
 }
 
-// grantMany grants so many leases, each with a key, that end at the same time, but for the part of a second that a
-// lease has no name for. It returns that time, which is a phase away or more.
+// grantMany grants leases, each with a key, that all expire within one second, the resolution of a TTL. It returns the
+// time of expiry, which is at least one phase away.
 func grantMany(ctx context.Context, t *testing.T, m *harness.Member, leases int, phase time.Duration) time.Time {
 	t.Helper()
 	c := caller(t, m)
@@ -105,16 +105,16 @@ func grantMany(ctx context.Context, t *testing.T, m *harness.Member, leases int,
 	return end
 }
 
-// leasedKeys counts the keys of these leases.
+// leasedKeys counts the keys of the expiring leases.
 func leasedKeys(ctx context.Context, t *testing.T, c *C) int64 {
 	p, err := c.KV.Range(ctx, &pb.RangeRequest{Key: b("leased"), RangeEnd: b("leasee"), CountOnly: true})
 	if err != nil {
-		t.Error(err) // also beside the writes
+		t.Error(err) // not Fatal, because this also runs outside the test's goroutine
 	}
 	return p.GetCount()
 }
 
-// allGone says when none of the leases is left that have ended at that time.
+// allGone returns a channel that signals when all leases that expired at end have been revoked.
 func allGone(ctx context.Context, t *testing.T, m *harness.Member, leases int, end time.Time) <-chan time.Time {
 	c, gone := caller(t, m), make(chan time.Time)
 	go func() {

@@ -20,8 +20,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestLimits has one user ask for far more than it may, and fills a prefix. Others notice nothing, locks
-// and leases of the same user go on, and the file counts anew when it changes.
+// TestLimits lets one user far exceed a rate limit, and fills a prefix to its quota. Other users must be unaffected,
+// the same user's locks and leases must keep working, and a changed limits file must take effect.
 func TestLimits(t *testing.T) {
 	t.Parallel()
 	file := write(t, filepath.Join(t.TempDir(), "limits.yaml"), `
@@ -100,7 +100,7 @@ prefixes:
 		took := time.Since(begun).Seconds()
 		stop()
 		all.Wait()
-		// A second's worth may have been saved before, another waits.
+		// Allow two extra seconds of requests: one from the burst allowance, and one from the queue.
 		if most := 20*(took+2) + 40; float64(good.Load()) > most {
 			t.Errorf("%d puts in %.1f s", good.Load(), took)
 		}
@@ -144,7 +144,7 @@ prefixes:
 				t.Fatal(err)
 			}
 			expect("ok", key("c", 10))
-			// Another file, at first one that cannot be.
+			// Replace the limits file, first with an invalid one and then with a valid one.
 			for _, text := range []string{"prefixes: [{prefix: /full/, keys: x}]", "prefixes: [{prefix: /full/, keys: 3}]"} {
 				if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 					t.Fatal(err)

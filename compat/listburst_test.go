@@ -126,7 +126,7 @@ func listInBurst(ctx context.Context, conn *grpc.ClientConn, role int) error {
 	return nil
 }
 
-// footprint is what a member holds of the machine. Memory is in MiB.
+// footprint lists the system resources that a member uses. Memory is in MiB.
 type footprint struct{ threads, descriptors, memory, peak int }
 
 func footprintOf(t *testing.T, m *harness.Member) footprint {

@@ -19,7 +19,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestListen compares what is served where, when everything has a place of its own.
+// TestListen compares what each listener serves when every service has its own port or socket.
 func TestListen(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
@@ -29,7 +29,8 @@ func TestListen(t *testing.T) {
 		m := harness.Prepare(t, kind,
 			fmt.Sprintf("--listen-client-http-urls=http://127.0.0.1:%d", httpPort),
 			fmt.Sprintf("--listen-metrics-urls=http://127.0.0.1:%d", metricsPort))
-		// A later flag counts; both ways to listen, and the first is the one that is dialled.
+		// This flag overrides the earlier one. The member listens on TCP and on a Unix socket, and the harness dials
+		// TCP.
 		m.Flags = append(m.Flags, "--listen-client-urls="+m.ClientURL()+",unix://"+socket)
 		if err := m.Start(); err != nil {
 			return err.Error()

@@ -15,11 +15,11 @@ import (
 	"quorate/compat/harness"
 )
 
-// lostLog is what etcd dies with, and people search for.
+// lostLog is the text of etcd's panic after a lost log, which operators search for.
 const lostLog = "Was the raft log corrupted, truncated, or lost?"
 
-// TestLostDisk starts a member again whose directory is gone: it ends with a line, its leader tells of it,
-// and the way out that the line names leads out.
+// TestLostDisk restarts a member whose data directory is gone. The member must exit with an explanation, the leader
+// must report the loss, and the suggested remedy must work.
 func TestLostDisk(t *testing.T) {
 	t.Parallel()
 	for _, m := range []mix{"QQQ", "EQE", "QEQ"} {
@@ -50,7 +50,7 @@ func TestLostDisk(t *testing.T) {
 				t.Errorf("%s: %s\n%s", lost.Kind, lost.ExitText(), lost.LogTail(5))
 			}
 			if leader.Kind == harness.Ours && lost.Kind == harness.Ours {
-				// Beside other tests another one may lead by now.
+				// On a busy machine, another member may be the leader by now.
 				eventually(t, "the leader counts and logs it", func() bool {
 					return slices.ContainsFunc(c.Others(lost), func(m *harness.Member) bool {
 						return m.Kind == harness.Ours && scrape(m)["quorate_peer_logs_lost_total"] == 1 &&
@@ -69,8 +69,8 @@ func TestLostDisk(t *testing.T) {
 	}
 }
 
-// TestForeignDatabase copies a restored database over an old one: etcd applies the old log to it and dies,
-// or serves what never was; ours says what is wrong, and changes nothing.
+// TestForeignDatabase copies a restored database over an old one. etcd applies the old log to that database, and
+// crashes or serves invalid data. Quorate must report the mismatch and change nothing.
 func TestForeignDatabase(t *testing.T) {
 	t.Parallel()
 	tools, err := harness.LoadTools()
@@ -111,7 +111,7 @@ func TestForeignDatabase(t *testing.T) {
 	case <-time.After(harness.StartTimeout):
 		t.Fatal("it serves the database of another cluster")
 	}
-	if !strings.Contains(m.LastLog(), "it is of another cluster than the log") {
+	if !strings.Contains(m.LastLog(), "belongs to another cluster than the log") {
 		t.Errorf("%s\n%s", m.ExitText(), m.LogTail(5))
 	}
 	if after, err := os.ReadFile(harness.DBFile(m.Dir)); err != nil || string(after) != string(text) {

@@ -23,7 +23,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// sideBySideWith runs the same on three members of etcd and on a mix: both log the same.
+// sideBySideWith runs the same scenario on three etcd members and on a mix, and requires equal transcripts.
 func sideBySideWith(t *testing.T, m mix, run func(*testing.T, *caseLog, mix)) {
 	said := [2][]string{}
 	t.Run("side by side", func(t *testing.T) {
@@ -48,25 +48,25 @@ func sideBySideWith(t *testing.T, m mix, run func(*testing.T, *caseLog, mix)) {
 	t.Logf("%s", ours)
 }
 
-// caseLog is what a cluster has said.
+// caseLog is the transcript of a scenario on one cluster.
 type caseLog struct{ said []string }
 
 func (l *caseLog) say(format string, args ...any) {
 	l.said = append(l.said, fmt.Sprintf(format, args...))
 }
 
-// clusterMixes are compared with three members of etcd: all ours, and ours among theirs, so that
-// either product leads in some run and follows in another.
+// clusterMixes are compared with a cluster of three etcd members. They are chosen so that each product is the leader in
+// some runs and a follower in others.
 var clusterMixes = []mix{"QQQ", "EQQ", "QEE"}
 
-// roles names the members by what they do: the leader first.
+// roles returns the leader and the followers of a cluster.
 func roles(c *harness.Cluster) (leader *harness.Member, followers []*harness.Member) {
 	leader = c.WaitLeader()
 	return leader, c.Others(leader)
 }
 
-// TestLeasesThroughFollowers renews and asks for leases through every member: only the leader knows,
-// so the others ask it.
+// TestLeasesThroughFollowers renews and queries leases through every member. Only the leader tracks the remaining TTL,
+// so followers forward these requests.
 func TestLeasesThroughFollowers(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) { sideBySideWith(t, m, leasesThroughFollowers) }, clusterMixes...)
@@ -122,8 +122,8 @@ func leasesThroughFollowers(t *testing.T, l *caseLog, m mix) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Renewed through a follower while the leader changes, it lives; then it ends. The transfers
-	// take longer than its TTL.
+	// A lease that is renewed through a follower must survive the leader changes, which take longer than its TTL.
+	// Afterwards it must expire.
 	for range 4 {
 		if _, err := c.ClientOf(followers[0]).KeepAliveOnce(ctx, short.ID); err != nil {
 			l.say("renewing: %s", harness.Error(err))
@@ -151,8 +151,8 @@ func leasesThroughFollowers(t *testing.T, l *caseLog, m mix) {
 	l.say("then it ends: %t", left.TTL < 0)
 }
 
-// TestLeaderLost opens streams that want a leader and streams that do not, and takes the leader away:
-// the former end after three election timeouts, the latter stay.
+// TestLeaderLost opens streams with and without the require-leader option, and removes the leader. The streams that
+// require a leader must end after three election timeouts, and the others must stay open.
 func TestLeaderLost(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) { sideBySideWith(t, m, leaderLost) }, "QQQ", "QEE")
@@ -160,7 +160,7 @@ func TestLeaderLost(t *testing.T) {
 
 func leaderLost(t *testing.T, l *caseLog, m mix) {
 	c := harness.LaunchCluster(t, false, m.kinds())
-	// The one that stays is of the product in question.
+	// The member that stays up runs the product under test.
 	left := c.Members[0]
 	gone := c.Others(left)
 	conn, err := left.Dial()
@@ -204,7 +204,7 @@ func leaderLost(t *testing.T, l *caseLog, m mix) {
 	for waiting := true; waiting; {
 		select {
 		case e := <-ends:
-			// A follower notices after one to two timeouts, and polls three times after that.
+			// A follower notices the loss after one to two election timeouts, and then polls three times.
 			took := e.at.Sub(lost)
 			ended = append(ended, fmt.Sprintf("%s ends: %s", e.what, harness.Error(e.err)))
 			if took <= 2*time.Second || took >= 8*time.Second {
@@ -231,7 +231,7 @@ func leaderLost(t *testing.T, l *caseLog, m mix) {
 	}
 }
 
-// openStreams opens a watch that has begun and a stream of keepalives that has answered.
+// openStreams opens a watch and a keepalive stream, and waits for the first response on each.
 func openStreams(ctx context.Context, conn *grpc.ClientConn) (pb.Watch_WatchClient, pb.Lease_LeaseKeepAliveClient,
 	error) {
 	watch, err := pb.NewWatchClient(conn).Watch(ctx)
@@ -257,7 +257,7 @@ func openStreams(ctx context.Context, conn *grpc.ClientConn) (pb.Watch_WatchClie
 	return watch, renew, err
 }
 
-// TestDowngradeTogether enables a downgrade through a follower, and takes it back.
+// TestDowngradeTogether enables a downgrade through a follower, and cancels it.
 func TestDowngradeTogether(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) { sideBySideWith(t, m, downgradeTogether) }, clusterMixes...)
@@ -323,7 +323,7 @@ func downgradeTogether(t *testing.T, l *caseLog, m mix) {
 	show()
 }
 
-// TestPeerPort asks the peer ports of a leader and a follower what members ask there.
+// TestPeerPort sends the requests that members use among themselves to the peer ports of a leader and a follower.
 func TestPeerPort(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) { sideBySideWith(t, m, peerPort) }, clusterMixes...)
@@ -345,14 +345,14 @@ func peerPort(t *testing.T, l *caseLog, m mix) {
 	}
 	voter := c.MustID(followers[1])
 	c.Settle()
-	time.Sleep(200 * time.Millisecond) // followers remove what is compacted in their own time
+	time.Sleep(200 * time.Millisecond) // followers remove compacted rows asynchronously
 	for i, m := range []*harness.Member{leader, followers[0]} {
 		l.say("%s", []string{"the leader", "a follower"}[i])
 		for _, path := range []string{"/leases", "/leases/internal", "/leases/x", "/members/", "/members/hashkv",
 			"/members/hashkv/", "/members/promote/", "/members/promote/zz", "/members/promote/7",
 			"/members/promote/+7", "/members/promote/18446744073709551616", "/downgrade", "/downgrade/enabled", "/"} {
 			l.say("%s", peerAnswer(m, http.MethodGet, path, "", ""))
-			if path != "/leases/internal" { // of an empty question etcd's handler dies
+			if path != "/leases/internal" { // etcd's handler panics on an empty request
 				l.say("%s", peerAnswer(m, http.MethodPost, path, "", ""))
 			}
 		}
@@ -372,7 +372,7 @@ func peerPort(t *testing.T, l *caseLog, m mix) {
 	}
 }
 
-// peerAnswer is a question to a peer port, and what came of it.
+// peerAnswer sends a request to a peer port, and describes the response.
 func peerAnswer(m *harness.Member, method, path, body, cluster string) string {
 	request, err := http.NewRequest(method, m.PeerURL()+path, strings.NewReader(body))
 	if err != nil {
@@ -402,8 +402,8 @@ func peerAnswer(m *harness.Member, method, path, body, cluster string) string {
 		response.Header.Get("X-Etcd-Cluster-Id") != "")
 }
 
-// TestCorruption changes a value in the database of one member behind its back. Each of etcd's three
-// checks finds it, whoever leads and whoever is wrong.
+// TestCorruption changes a value directly in the database of one member. Each of etcd's three corruption checks must
+// detect the change, whichever product leads and whichever is corrupt.
 func TestCorruption(t *testing.T) {
 	t.Parallel()
 	for _, check := range []string{"initial", "periodic", "compactions"} {
@@ -460,7 +460,7 @@ func corruption(t *testing.T, l *caseLog, m mix, check string) {
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		alarms, err := client.AlarmList(ctx)
 		if err == nil && len(alarms.Alarms) > 0 {
-			time.Sleep(2 * time.Second) // for others that may follow
+			time.Sleep(2 * time.Second) // wait for any further alarms
 			break
 		}
 	}
@@ -486,7 +486,7 @@ func corruption(t *testing.T, l *caseLog, m mix, check string) {
 	}
 }
 
-// changeValue gives another value to one of the keys, of the same length.
+// changeValue replaces the value of one key with another value of the same length.
 func changeValue(path string) error {
 	db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: time.Second})
 	if err != nil {

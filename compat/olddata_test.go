@@ -24,10 +24,10 @@ import (
 	"quorate/compat/harness"
 )
 
-// v2Directories is how deep the deepest key lies.
+// v2Directories is the nesting depth of the deepest v2 key.
 const v2Directories = 60
 
-// v2Draw sends drawn requests of the v2 API.
+// v2Draw sends random v2 API requests.
 func v2Draw(t *testing.T, m *harness.Member, r *rand.Rand, calls int) {
 	t.Helper()
 	for range calls {
@@ -79,10 +79,10 @@ func send(m *harness.Member, call v2Call) (int, error) {
 	return response.StatusCode, err
 }
 
-// v2TTL is the time that is left, which is another one at each look.
+// v2TTL matches the remaining TTL of a key, which changes from one read to the next.
 var v2TTL = regexp.MustCompile(`"ttl":\d+,`)
 
-// v2State is all that a client sees of the v2 API, with indexes and times.
+// v2State describes everything that a client can read through the v2 API, including indexes and expiry times.
 func v2State(t *testing.T, m *harness.Member) string {
 	t.Helper()
 	var all []string
@@ -99,7 +99,7 @@ func v2State(t *testing.T, m *harness.Member) string {
 			t.Fatal(err)
 		}
 		index = response.Header.Get("X-Etcd-Index")
-		// What was no text is another character after a start: so it is with etcd.
+		// As in etcd, invalid UTF-8 becomes a literal replacement character after a restart.
 		text := strings.ReplaceAll(v2TTL.ReplaceAllString(string(body), ""), `\ufffd`, "\ufffd")
 		all = append(all, fmt.Sprintf("%s: %s %s", path, response.Status, text))
 	}
@@ -113,14 +113,14 @@ func v2State(t *testing.T, m *harness.Member) string {
 	ask("/v2/keys/_h")
 	ask("/v2/auth/users")
 	ask("/v2/auth/roles")
-	// What changed lately is told to those who come back.
+	// Watches from a past index must replay the recent events.
 	for _, since := range []int{1, last - 150, last - 40, last - 5} {
 		ask(fmt.Sprintf("/v2/keys/?wait=true&recursive=true&waitIndex=%d", max(since, 1)))
 	}
 	return strings.Join(all, "\n")
 }
 
-// digests are the names of the files below a directory, and what is in them.
+// digests lists the files under a directory, each with the SHA-256 of its contents.
 func digests(t *testing.T, dir string) string {
 	t.Helper()
 	var lines []string
@@ -138,8 +138,7 @@ func digests(t *testing.T, dir string) string {
 	return joinLines(lines)
 }
 
-// old34 is the stopped directory of an etcd 3.4 with keys of both APIs, and what clients saw of the v2
-// keys.
+// old34 returns a stopped etcd 3.4 member with keys of both APIs, and the v2 state that its clients saw.
 func old34(t *testing.T, isKilled bool, count int) (*harness.Member, string) {
 	t.Helper()
 	m := harness.Launch(t, harness.Real34, "--enable-v2", fmt.Sprintf("--snapshot-count=%d", count))
@@ -147,7 +146,7 @@ func old34(t *testing.T, isKilled bool, count int) (*harness.Member, string) {
 	v2Draw(t, m, r, 100)
 	v2Fill(t, m)
 	work(t, m, r, 40)
-	// Ours takes no key of either API while there is no space.
+	// Quorate accepts no writes through either API while a NOSPACE alarm is active.
 	disarm(t, m)
 	v2Draw(t, m, r, 200)
 	before := v2State(t, m)
@@ -179,9 +178,9 @@ func TestOldV2KeysDropped(t *testing.T) {
 	}
 }
 
-// TestOldV2Directories starts ours on what an etcd 3.4 with keys of the v2 API left, stopped or killed,
-// with and without snapshots on disk: every key, index, time, user and event is there, at the next start,
-// too. Without --enable-v2 the directory is refused and stays what it was.
+// TestOldV2Directories starts Quorate on the directory of an etcd 3.4 with v2 keys, after a stop or a kill, with and
+// without snapshots on disk. Every key, index, expiry time, user and event must be present, also after a restart.
+// Without --enable-v2, Quorate must refuse the directory and leave it unchanged.
 func TestOldV2Directories(t *testing.T) {
 	t.Parallel()
 	for _, isKilled := range []bool{false, true} {
@@ -222,7 +221,7 @@ func TestOldV2Directories(t *testing.T) {
 	}
 }
 
-// oursUtl runs a command of `quorate utl` and wants it to end well, or not.
+// oursUtl runs a `quorate utl` command, and requires it to succeed if isFine is set and to fail otherwise.
 func oursUtl(t *testing.T, isFine bool, args ...string) string {
 	t.Helper()
 	tools, err := harness.LoadTools()
@@ -244,7 +243,7 @@ type v2Node struct {
 	Nodes      []v2Node
 }
 
-// leaves gathers values by key, and whether the key or a directory above it expires.
+// leaves collects the value of each key, and whether the key or one of its parent directories expires.
 func (n v2Node) leaves(expires bool, found map[string]string) {
 	expires = expires || n.Expiration != ""
 	if n.Value != nil {
@@ -255,7 +254,7 @@ func (n v2Node) leaves(expires bool, found map[string]string) {
 	}
 }
 
-// v2Leaves are all keys with values, hidden ones, too.
+// v2Leaves returns all v2 keys that have values, including hidden keys.
 func v2Leaves(t *testing.T, m *harness.Member) map[string]string {
 	t.Helper()
 	found := map[string]string{}
@@ -275,7 +274,7 @@ func v2Leaves(t *testing.T, m *harness.Member) map[string]string {
 	return found
 }
 
-// v3Leaves are the same keys in v3, below a prefix.
+// v3Leaves returns the v3 keys under a prefix, in the format of v2Leaves.
 func v3Leaves(t *testing.T, m *harness.Member, prefix string) map[string]string {
 	t.Helper()
 	client := m.Client()
@@ -294,7 +293,7 @@ func v3Leaves(t *testing.T, m *harness.Member, prefix string) map[string]string 
 				t.Errorf("lease of %q: %v, %v", one.Key, left, err)
 			}
 		}
-		// What is no text is replaced, as in JSON.
+		// Replace invalid UTF-8, as the JSON of the v2 API does.
 		value := string([]rune(string(one.Value)))
 		found[strings.TrimPrefix(string(one.Key), prefix)] = fmt.Sprintf("%q expires=%v", value, one.Lease != 0)
 	}
@@ -313,8 +312,8 @@ func sameLeaves(t *testing.T, want, got map[string]string) {
 	}
 }
 
-// TestV2ToV3 makes keys of v3 out of the v2 keys of an etcd 3.4, and of ours: then ours starts without
-// --enable-v2, and after it etcd 3.7.
+// TestV2ToV3 converts the v2 keys of etcd 3.4 and of Quorate to v3 keys. Quorate must then start without --enable-v2,
+// and etcd 3.7 must start after it.
 func TestV2ToV3(t *testing.T) {
 	t.Parallel()
 	for _, kind := range v2Kinds {
@@ -335,12 +334,12 @@ func TestV2ToV3(t *testing.T) {
 				want := v2Leaves(t, m)
 				halt(t, m, count == 60)
 				m.Kind, m.Flags = harness.Ours, nil
-				old := digests(t, filepath.Join(m.Dir, "member", "snap"))
+				old := digests(t, m.Dir)
 				told := oursUtl(t, false, "v2-to-v3", "--data-dir", m.Dir, "--prefix", "/taken")
-				if !strings.Contains(told, `1 of the keys are there in v3 already, as "/taken/bytes"`) {
+				if !strings.Contains(told, `1 of the keys already exist in v3, such as "/taken/bytes"`) {
 					t.Errorf("names that are taken: %s", told)
 				}
-				if now := digests(t, filepath.Join(m.Dir, "member", "snap")); kind == harness.Real34 && now != old {
+				if now := digests(t, m.Dir); now != old {
 					t.Errorf("a refused directory has changed\n%s", differences(old, now))
 				}
 				told = oursUtl(t, true, "v2-to-v3", "--data-dir", m.Dir, "--prefix", "/was-v2")
@@ -362,11 +361,11 @@ func TestV2ToV3(t *testing.T) {
 	}
 }
 
-// exitArgs are those of a native-exit that loses the v2 keys.
+// exitArgs returns the arguments of a native-exit that discards the v2 keys.
 func exitArgs(dir string) []string { return []string{"native-exit", "--data-dir", dir, "--drop-v2"} }
 
-// TestNativeExit leads a directory of ours that has served the v2 API back to etcd 3.7, which has all of
-// v3 then, also when the command was killed at any moment before it was run to its end.
+// TestNativeExit converts a Quorate directory that has served the v2 API back for etcd 3.7. etcd must find all v3 data,
+// even if an earlier run of the command was killed at any moment.
 func TestNativeExit(t *testing.T) {
 	t.Parallel()
 	for _, isKilled := range []bool{false, true} {
@@ -386,23 +385,33 @@ func TestNativeExit(t *testing.T) {
 				t.Fatal(err)
 			}
 			<-m.Exited()
+			old := digests(t, m.Dir)
 			told := oursUtl(t, false, "native-exit", "--data-dir", m.Dir)
 			if !strings.Contains(told, "--drop-v2") || !strings.Contains(told, "v2-to-v3 --data-dir "+m.Dir) {
 				t.Errorf("it is refused with: %s", told)
+			}
+			if now := digests(t, m.Dir); now != old {
+				t.Errorf("a refused directory has changed\n%s", differences(old, now))
 			}
 			tools, err := harness.LoadTools()
 			if err != nil {
 				t.Fatal(err)
 			}
-			killed := 0
-			for i := range harness.EnvInt(t, "COMPAT_EXIT_KILLS", 12) {
+			// Time one complete run, so that the kills can be spread over all of its phases.
+			timed := filepath.Join(t.TempDir(), "copy")
+			harness.CopyDir(t, m.Dir, timed)
+			begun := time.Now()
+			oursUtl(t, true, exitArgs(timed)...)
+			fullRun := time.Since(begun)
+			killed, kills := 0, harness.EnvInt(t, "COMPAT_EXIT_KILLS", 12)
+			for i := range kills {
 				dir := filepath.Join(t.TempDir(), "copy")
 				harness.CopyDir(t, m.Dir, dir)
 				command := exec.Command(tools.Ours, append([]string{"utl"}, exitArgs(dir)...)...)
 				if err := command.Start(); err != nil {
 					t.Fatal(err)
 				}
-				time.Sleep(time.Duration(i) * 8 * time.Millisecond)
+				time.Sleep(fullRun * time.Duration(i) / time.Duration(kills))
 				_ = command.Process.Kill()
 				if command.Wait() != nil {
 					killed++
@@ -417,7 +426,7 @@ func TestNativeExit(t *testing.T) {
 	}
 }
 
-// exited starts etcd on a directory and wants all data to be there, and nothing of the v2 API.
+// exited starts etcd on a converted directory, and requires all v3 data and no trace of the v2 API.
 func exited(t *testing.T, m *harness.Member, before string) {
 	t.Helper()
 	if err := harness.CheckDir(m.Dir); err != nil {
@@ -445,8 +454,8 @@ func exited(t *testing.T, m *harness.Member, before string) {
 	}
 }
 
-// TestEtcd2Directory starts ours on what an etcd 2.3 left, which has no database, and whose log has
-// frames of its own; testdata/etcd-2.3.sh has made it. Then real etcd 3.7 starts on what ours leaves.
+// TestEtcd2Directory starts Quorate on a directory of etcd 2.3, which has no database and an older WAL frame format.
+// testdata/etcd-2.3.sh created the directory. etcd 3.7 must then start on the result.
 func TestEtcd2Directory(t *testing.T) {
 	t.Parallel()
 	m := harness.Prepare(t, harness.Ours)
@@ -494,7 +503,7 @@ func TestEtcd2Directory(t *testing.T) {
 	}
 }
 
-// waitVersion waits until the cluster has the version of its member.
+// waitVersion waits until the cluster version is 3.7.
 func waitVersion(t *testing.T, m *harness.Member) {
 	t.Helper()
 	for deadline := time.Now().Add(harness.StartTimeout); ; time.Sleep(50 * time.Millisecond) {
@@ -513,8 +522,8 @@ func waitVersion(t *testing.T, m *harness.Member) {
 	}
 }
 
-// TestOldV2Cluster takes up the v2 keys of a cluster of three: each member refuses to do it for itself,
-// one does it alone, and those that are added again get the keys from it.
+// TestOldV2Cluster imports the v2 keys of a three-member cluster. Each member must refuse to import them independently.
+// One member imports them with --force-new-cluster, and members added later receive the keys from it.
 func TestOldV2Cluster(t *testing.T) {
 	t.Parallel()
 	old := harness.Real34
@@ -542,7 +551,7 @@ func TestOldV2Cluster(t *testing.T) {
 	m.Flags, c.Members = flags, []*harness.Member{m}
 	harness.MustStart(t, m)
 	added := c.Join(harness.Ours, false)
-	// The index behind the tree has moved: the removal of the others is counted, as by etcd.
+	// Ignore the store's index. As in etcd, removing the other members has advanced it.
 	before, _, _ = strings.Cut(before, "\nindex ")
 	for _, one := range []*harness.Member{m, added} {
 		if after, _, _ := strings.Cut(v2State(t, one), "\nindex "); after != before {
@@ -551,7 +560,7 @@ func TestOldV2Cluster(t *testing.T) {
 	}
 }
 
-// TestNativeExitCluster leads three members back to etcd 3.7, which go on together.
+// TestNativeExitCluster converts three members back for etcd 3.7, and checks that they still form a cluster.
 func TestNativeExitCluster(t *testing.T) {
 	t.Parallel()
 	ours := harness.Ours

@@ -8,9 +8,9 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestOlderDirectories starts ours on what etcd 3.5 and 3.6 left, stopped or killed, with and without
-// snapshots on disk: everything is there, and real etcd 3.7 starts on what ours leaves. The log of a
-// 3.5 holds requests of the v2 API, by which it told its name and URLs.
+// TestOlderDirectories starts Quorate on directories of etcd 3.5 and 3.6, after a stop or a kill, with and without
+// snapshots on disk. All data must be present, and etcd 3.7 must start on the result. The WAL of 3.5 contains v2 API
+// requests, with which the member published its name and URLs.
 func TestOlderDirectories(t *testing.T) {
 	t.Parallel()
 	for _, older := range harness.Draw(t, 1, harness.Real35, harness.Real36) {

@@ -11,15 +11,15 @@ import (
 	"quorate/compat/harness"
 )
 
-// RaftIndex is the newest entry of the member's log.
+// RaftIndex returns the raft index that the member reports in its status.
 func (c *C) RaftIndex() uint64 {
 	p, err := c.Maint.Status(c.Ctx, &pb.StatusRequest{})
 	c.Must(err)
 	return p.RaftIndex
 }
 
-// deadly sends a transaction that every real member would die of, again at each start: it must be
-// answered, and it must not be in the log, since other members may be real.
+// deadly sends a transaction that would crash every etcd member, again at each restart. Quorate must respond, and must
+// keep the transaction out of the raft log, because other members may run etcd.
 func (c *C) deadly(q *pb.TxnRequest) {
 	before := c.RaftIndex()
 	_, err := c.KV.Txn(c.Ctx, q)
@@ -31,7 +31,7 @@ func (c *C) deadly(q *pb.TxnRequest) {
 	}
 }
 
-// TestOursAlone asks what real etcd cannot be asked, because it crashes or never answers.
+// TestOursAlone sends Quorate the requests that cannot be compared, because etcd crashes or never responds.
 func TestOursAlone(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
@@ -65,13 +65,13 @@ func TestOursAlone(t *testing.T) {
 		})
 	}
 	harness.MustStop(t, m)
-	harness.MustStart(t, m) // and the log can be replayed
+	harness.MustStart(t, m) // the log must be replayable
 	if said := runCase(Case{Run: func(c *C) { c.Put("a=1"); c.All() }}, m); strings.Contains(said, "ABORTED") {
 		t.Error(said)
 	}
 }
 
-// TestStopWithoutDirectory: a stop that cannot write its files is said, and does not wait for ever.
+// TestStopWithoutDirectory checks that a shutdown that cannot write its files reports the error, and does not hang.
 func TestStopWithoutDirectory(t *testing.T) {
 	t.Parallel()
 	if realTwice() {

@@ -14,8 +14,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestHistoryPieces replays a history that is larger than what a member keeps of it in memory: it comes in
-// the pieces that etcd makes, whole and in fragments.
+// TestHistoryPieces replays a history that is larger than the part that a member keeps in memory. Quorate must batch
+// the events as etcd does, with and without fragmentation.
 func TestHistoryPieces(t *testing.T) {
 	t.Parallel()
 	const revisions, value = 2300, 12_000
@@ -59,7 +59,7 @@ func TestHistoryPieces(t *testing.T) {
 	}
 }
 
-// replayed lists how many events each response of a watch has, up to the one with the last revision.
+// replayed lists the number of events in each watch response, up to the response with the last revision.
 func replayed(t *testing.T, conn *grpc.ClientConn, create *pb.WatchCreateRequest, last int64) string {
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()

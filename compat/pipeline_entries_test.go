@@ -38,7 +38,7 @@ var entryPoints = map[string]func(*fixture) []cell{
 	"gRPC proxy": func(f *fixture) []cell {
 		p := startProxy(f.t, gatewayBins(f.t)[1], []string{f.member.Endpoint()})
 		f.isProbed = true
-		// The proxy answers with itself as the only member.
+		// The proxy answers MemberList itself, as the only member.
 		return slices.DeleteFunc(f.v3Cells(f.overGRPC(p.address), false), func(c cell) bool {
 			return strings.HasSuffix(c.method, "/MemberList")
 		})
@@ -53,7 +53,7 @@ var entryPoints = map[string]func(*fixture) []cell{
 type carrier func(principal, protoreflect.MethodDescriptor, proto.Message) []func() string
 
 func (f *fixture) v3Cells(carry carrier, withCertificate bool) (cells []cell) {
-	// A request that is permitted either does no harm, or fails for another reason.
+	// Each request, if permitted, is either harmless or fails for a reason other than permissions.
 	const noLease = 1
 	requests := map[string]proto.Message{
 		"Authenticate": &pb.AuthenticateRequest{Name: "bob", Password: "bob!"},
@@ -137,14 +137,14 @@ func (f *fixture) httpCaller(base string, version int) func(p principal, method,
 		ctx, cancel := context.WithTimeout(f.t.Context(), time.Minute)
 		defer cancel()
 		url := base
-		// HTTP/2 without TLS is for gRPC alone.
+		// HTTP/2 without TLS serves only gRPC.
 		if p.byCertificate || version == 2 {
 			url = local("https", f.secure)
 		}
 		request, err := http.NewRequestWithContext(ctx, method, url+path, bytes.NewReader(body))
 		f.shop.must(err)
 		if version == 2 && !p.byCertificate {
-			// This says that the certificate, which the port demands, is a proxy's and not the caller's.
+			// This header marks the required client certificate as a proxy's, so that it does not identify the caller.
 			request.Header.Set("Grpcgateway-Accept", "*/*")
 		}
 		if authorization != "" {
@@ -231,7 +231,7 @@ func (f *fixture) v2Cells(base string, withCertificate bool) (cells []cell) {
 			if p.byCertificate && !withCertificate {
 				continue
 			}
-			header := p.token() // which means nothing to this API
+			header := p.token() // the v2 API ignores v3 tokens
 			if p.user != "" && !p.byCertificate {
 				header = "Basic " + base64.StdEncoding.EncodeToString([]byte(p.user+":"+p.user+"!"))
 			}
@@ -240,7 +240,7 @@ func (f *fixture) v2Cells(base string, withCertificate bool) (cells []cell) {
 			if p.refusal(route.need) != "" {
 				c.refusal = deniedV2
 			} else if strings.HasPrefix(route.path, "/v2/members") && route.need == needsRoot {
-				// Root of the v2 API is nobody to the v3 API, whose root is needed as well.
+				// The v2 root is an unknown user to the v3 API, and this request also needs the v3 root.
 				c.refusal, c.hidesRefusal = noUser, true
 				send := c.send
 				c.send = func() string { return f.expectStatus(send(), "401") }
@@ -268,7 +268,7 @@ func (f *fixture) peerCells() (cells []cell) {
 	for _, route := range peerRoutes {
 		for _, p := range principals {
 			if p.byCertificate {
-				continue // a certificate on this port is a member's
+				continue // on the peer port, a certificate identifies a member
 			}
 			c := cell{title: route.path + ", " + p.kind, method: "peer/" + route.method, user: p.user, account: p.user,
 				refusal: p.refusal(route.need), hidesRefusal: true, isFree: route.need == needsNothing}

@@ -36,8 +36,8 @@ func TestPipeline(t *testing.T) {
 	}
 }
 
-// TestPipelineCoversAllRoutes fails for a route in the server's source that TestPipeline does not send.
-// New gRPC methods and their JSON paths come from the descriptors, and fail for lack of a need.
+// TestPipelineCoversAllRoutes fails if the server's source has a route that TestPipeline does not cover. New gRPC
+// methods and their JSON paths are found in the descriptors, and fail until they are listed in needs.
 func TestPipelineCoversAllRoutes(t *testing.T) {
 	t.Parallel()
 	covered := []string{ // the probes, which need no user and have no audit line
@@ -68,7 +68,7 @@ func TestPipelineCoversAllRoutes(t *testing.T) {
 	}
 }
 
-// A need is what a method asks of its caller.
+// A need is the permission that a method requires of its caller.
 type need int
 
 const (
@@ -79,7 +79,7 @@ const (
 	needsRoot
 )
 
-// needs has every gRPC method.
+// needs maps every gRPC method to the permission that it requires.
 var needs = func() map[string]need {
 	all := map[string]need{}
 	for n, names := range map[need]string{
@@ -144,11 +144,11 @@ func refusalIn(text string) string {
 	return ""
 }
 
-// A cell is one request with what is expected of it.
+// A cell is one request, together with its expected outcome.
 type cell struct {
 	title         string
 	send          func() string // returns the first response or the error
-	method, user  string        // of its audit line
+	method, user  string        // as expected in the audit line
 	refusal       string
 	hidesRefusal  bool // the response has only a status code
 	account       string
@@ -156,7 +156,7 @@ type cell struct {
 	disablesUsers bool
 }
 
-// A fixture is a member with users of both APIs, limits that refuse nothing, and an audit log.
+// A fixture is a member with users of both APIs, limits too high to reject anything, and an audit log.
 type fixture struct {
 	t      *testing.T
 	member *harness.Member
@@ -164,9 +164,9 @@ type fixture struct {
 	shop   *shop
 	secure int // the port with TLS
 	audit  *bufio.Reader
-	// charges are the requests of each account after the last cell.
+	// charges holds the number of requests charged to each account after the previous cell.
 	charges map[string]int
-	// isProbed: a proxy sends anonymous requests of its own, an empty transaction and a watch.
+	// isProbed is set if a proxy sends anonymous requests of its own: an empty transaction and a watch.
 	isProbed bool
 }
 
@@ -191,14 +191,14 @@ func newFixture(t *testing.T) *fixture {
 	return f
 }
 
-// skipAuditLines sends a request that no cell sends, and reads the log up to its line.
+// skipAuditLines sends a marker request, and skips the audit log up to the marker's line.
 func (f *fixture) skipAuditLines() {
 	v2Call{method: "GET", path: "/v2/auth/roles/marker"}.answer(f.member.ClientURL())
 	f.readAudit(func(line audited) bool { return line.AboutRole == "marker" })
 	f.charges = f.charged()
 }
 
-// readAudit waits for the next line that is wanted.
+// readAudit waits for the next audit line that satisfies isWanted.
 func (f *fixture) readAudit(isWanted func(audited) bool) (line audited) {
 	f.t.Helper()
 	var text []byte
@@ -264,7 +264,7 @@ func (f *fixture) check(c cell) {
 
 const tokenSecret = "the secret of the fixture"
 
-// token returns a JWT that no change of the users makes outdated.
+// token returns a JWT that stays valid however the users change.
 func (p principal) token() string {
 	if p.byCertificate || p.user == "" && !p.isLate {
 		return ""

@@ -18,7 +18,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestBothSchemes has one port speak with TLS and without, in both orders of the URLs.
+// TestBothSchemes serves TLS and plaintext on the same port, with the two URLs in either order.
 func TestBothSchemes(t *testing.T) {
 	t.Parallel()
 	cert, key := hostileCertificate(t)
@@ -32,7 +32,7 @@ func TestBothSchemes(t *testing.T) {
 			}
 			m.Flags = append(m.Flags, "--listen-client-urls="+strings.Join(urls, ","))
 			harness.MustStart(t, m)
-			// It signed itself, for this one test.
+			// The certificate is self-signed and exists only for this test.
 			trusting := &tls.Config{InsecureSkipVerify: true}
 			for _, url := range urls {
 				client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{TLSClientConfig: trusting}}
@@ -61,7 +61,7 @@ func TestBothSchemes(t *testing.T) {
 	}
 }
 
-// TestBothFamilies listens at every address of the machine, written as IPv4 and as IPv6.
+// TestBothFamilies listens on the wildcard address, in its IPv4 and its IPv6 form.
 func TestBothFamilies(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {

@@ -15,18 +15,17 @@ import (
 	"quorate/compat/harness"
 )
 
-// expectation is what the maker of an image knows about it.
+// expectation is the expected content of a disk image, as recorded by the program that created the image.
 type expectation struct {
 	AcknowledgedRevision int64 `json:"acknowledged_revision"`
-	Revision             int64 // what the log in the image amounts to
+	Revision             int64 // the revision after replaying the image's WAL
 	CompactRevision      int64 `json:"compact_revision"`
 	// HashKV by revision, computed by replaying the log.
 	HashKV map[string]uint32 `json:"hash_kv"`
 }
 
-// TestPowerLoss opens directories as a power loss would leave them: written by the simulated disk
-// that lost or tore what was not synced. Both products must start on each, agree, and miss nothing
-// that was acknowledged.
+// TestPowerLoss opens directories as a power loss would leave them: the simulated disk has lost or torn the writes that
+// were not synced. Both products must start on each directory, agree, and have every acknowledged write.
 func TestPowerLoss(t *testing.T) {
 	t.Parallel()
 	images := os.Getenv("COMPAT_IMAGES")

@@ -15,8 +15,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestQuota exceeds the space quota of both products, and frees space as an operator does, with the
-// real etcdctl: what is refused and what is accepted is the same at each step.
+// TestQuota exceeds the space quota of both products, and frees space with etcdctl as an operator would. At each step,
+// both must accept and reject the same requests.
 func TestQuota(t *testing.T) {
 	t.Parallel()
 	for _, one := range []struct {
@@ -43,7 +43,7 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// quotaStory is what one product says.
+// quotaStory runs a quota scenario on one product, and records the transcript.
 type quotaStory struct {
 	t      *testing.T
 	kind   harness.Kind
@@ -52,7 +52,7 @@ type quotaStory struct {
 	said   []string
 }
 
-// clientLog is what etcdctl's library logs, with addresses of its own memory.
+// clientLog matches the log lines of etcdctl's client library, which contain memory addresses.
 var clientLog = regexp.MustCompile(`(?m)^\{.*\n`)
 
 var figures = regexp.MustCompile(`\b[0-9a-f]*[0-9][0-9a-f.]*(ms|µs|s)?\b`)
@@ -61,7 +61,7 @@ func (s *quotaStory) log(format string, args ...any) {
 	s.said = append(s.said, fmt.Sprintf(format, args...))
 }
 
-// quotaOver ends a story early.
+// quotaOver is the panic value that aborts a scenario.
 type quotaOver struct{ error }
 
 func (s *quotaStory) tell(story func(*quotaStory)) {
@@ -99,7 +99,7 @@ func (s *quotaStory) restart() {
 	s.log("restarted")
 }
 
-// ctl runs etcdctl, and tells what it says without the figures, which differ.
+// ctl runs etcdctl, and records its output without the numbers that differ between servers.
 func (s *quotaStory) ctl(args ...string) {
 	out, err := s.m.Etcdctl(args...)
 	out = clientLog.ReplaceAllString(out, "")
@@ -107,7 +107,7 @@ func (s *quotaStory) ctl(args ...string) {
 		figures.ReplaceAllString(out, "N"), err == nil)
 }
 
-// fill writes values over few keys until they are refused.
+// fill overwrites a few keys until a write is rejected.
 func (s *quotaStory) fill(size int) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -128,7 +128,7 @@ func (s *quotaStory) status() (size, used int64) {
 	return status.DbSize, status.DbSizeInUse
 }
 
-// free compacts everything, defragments, and takes the alarm back.
+// free compacts all history, defragments, and disarms the alarm.
 func (s *quotaStory) free() {
 	out, err := s.m.Etcdctl("endpoint", "status", "--write-out=json")
 	s.must(err)
@@ -158,7 +158,7 @@ func quotaFreed(s *quotaStory) {
 	file, err := os.Stat(harness.DBFile(s.m.Dir))
 	s.must(err)
 	s.log("less than a sixteenth of the quota: size %v, in use %v", size < quota/16, used < quota/16)
-	if s.kind == harness.Ours && !realTwice() && file.Size() > quota/16 { // etcd's grows by 16 MiB at least
+	if s.kind == harness.Ours && !realTwice() && file.Size() > quota/16 { // etcd's file grows by at least 16 MiB
 		s.must(fmt.Errorf("the file has %d bytes, of which %d are in use", file.Size(), used))
 	}
 	s.restart()
@@ -182,7 +182,7 @@ func quotaRestarted(s *quotaStory) {
 	s.ctl("put", "small", "y")
 }
 
-// quotaSmall is what etcd's own test of alarms does, whose quota is barely more than a new database.
+// quotaSmall repeats the scenario of etcd's own alarm test, whose quota is barely larger than an empty database.
 func quotaSmall(s *quotaStory) {
 	s.start(13 * 4096)
 	s.ctl("put", "first", strings.Repeat("a", 64))
@@ -195,7 +195,7 @@ func quotaSmall(s *quotaStory) {
 	s.ctl("get", "first")
 }
 
-// alertFragmentation: a member of etcd has compacted most of what it had.
+// alertFragmentation compacts most of an etcd member's data, which leaves its database fragmented.
 func alertFragmentation(t *testing.T) {
 	m := harness.Launch(t, harness.Real)
 	client := m.Client()

@@ -8,13 +8,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// generator draws requests from a seed. It sees the revisions the servers reached, so that it can
-// ask for the past, the present and the future.
+// generator creates random requests from a seed. It tracks the servers' revision, so that it can request past, current
+// and future revisions.
 type generator struct {
 	*rand.Rand
-	revision, compacted int64   // as of the last answer
+	revision, compacted int64   // as of the last response
 	steady              bool    // the hash of the compacted revision does not depend on timing
-	physical            bool    // the last compaction was
+	physical            bool    // the last compaction was physical
 	leases              []int64 // granted so far, some revoked
 	next                int64
 }
@@ -26,7 +26,7 @@ func newGenerator(seed int64) *generator {
 // chance is true in one of n cases.
 func (g *generator) chance(n int) bool { return g.Intn(n) == 0 }
 
-// key is one of 80 keys under eight prefixes, or rarely a strange one.
+// key returns one of 80 keys under eight prefixes, or rarely an unusual key.
 func (g *generator) key() []byte {
 	if g.chance(50) {
 		return [][]byte{{0}, {0xff}, {0xff, 0xff}, {'a', 0}, b("a")}[g.Intn(5)]
@@ -34,7 +34,7 @@ func (g *generator) key() []byte {
 	return fmt.Appendf(nil, "%c/%d", 'a'+g.Intn(8), g.Intn(10))
 }
 
-// interval is a key and a range end of every kind.
+// interval returns a random key and range end, covering every kind of range.
 func (g *generator) interval() (key, end []byte) {
 	switch g.Intn(10) {
 	case 0:
@@ -63,7 +63,7 @@ func (g *generator) value() []byte {
 	return value
 }
 
-// lease is none, a granted one, or rarely one that never was.
+// lease returns no lease, a granted lease, or rarely a lease that never existed.
 func (g *generator) lease() int64 {
 	switch {
 	case g.chance(40):
@@ -74,7 +74,7 @@ func (g *generator) lease() int64 {
 	return 0
 }
 
-// past is a revision: mostly readable, sometimes compacted or in the future.
+// past returns a revision that is usually readable, and sometimes compacted or in the future.
 func (g *generator) past() int64 {
 	switch g.Intn(12) {
 	case 0:
@@ -102,7 +102,7 @@ func (g *generator) del() *pb.DeleteRangeRequest {
 	q := &pb.DeleteRangeRequest{PrevKv: g.chance(2)}
 	q.Key, q.RangeEnd = g.interval()
 	if len(q.RangeEnd) == 1 && g.chance(2) {
-		q.RangeEnd = nil // emptying the store is worth doing, but not that often
+		q.RangeEnd = nil // empty the store only rarely
 	}
 	return q
 }
@@ -122,7 +122,7 @@ func (g *generator) read() *pb.RangeRequest {
 	if g.chance(10) {
 		q.MinCreateRevision, q.MaxCreateRevision = g.past(), g.past()
 	}
-	if g.chance(4) { // at most twelve keys: beyond that etcd leaves the order of equals open
+	if g.chance(4) { // at most twelve keys: with more, etcd's sort order for ties is unspecified
 		p := byte('a' + g.Intn(8))
 		q.Key, q.RangeEnd = []byte{p, '/'}, []byte{p, '0'}
 		q.SortOrder = pb.RangeRequest_SortOrder(g.Intn(3))
@@ -153,8 +153,8 @@ func (g *generator) compare() *pb.Compare {
 	return m
 }
 
-// txn draws a transaction. Real etcd 3.7.1 does not see that a deletion "from key" and a put overlap, and
-// crashes when such a put keeps the value or lease that is no longer there; so it gets one or the other.
+// txn returns a random transaction. etcd 3.7.1 does not detect that an open-ended deletion overlaps a put, and crashes
+// if that put keeps the deleted value or lease. A transaction therefore has only one of the two.
 func (g *generator) txn(depth int) *pb.TxnRequest { return g.nested(depth, g.chance(2)) }
 
 func (g *generator) nested(depth int, fromKey bool) *pb.TxnRequest {

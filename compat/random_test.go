@@ -16,7 +16,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// follower keeps what several watchers on one stream have seen.
+// follower records the events that several watchers on one stream have received.
 type follower struct {
 	stream   pb.Watch_WatchClient
 	mu       sync.Mutex
@@ -87,7 +87,7 @@ func (f *follower) catchUp(revision int64) error {
 			ProgressRequest: &pb.WatchProgressRequest{}}})
 	}
 	ask()
-	again := time.NewTicker(200 * time.Millisecond) // a request is dropped while a watcher lags
+	again := time.NewTicker(200 * time.Millisecond) // the server drops a progress request while a watcher lags
 	defer again.Stop()
 	done := make(chan struct{})
 	defer close(done)
@@ -166,7 +166,7 @@ func (l *lockstep) one(k harness.Kind, q proto.Message) (proto.Message, error) {
 	panic(fmt.Sprintf("no call for %T", q))
 }
 
-// both sends a request to both servers, and returns real etcd's answer when ours is the same.
+// both sends a request to both servers, requires equal responses, and returns etcd's.
 func (l *lockstep) both(q proto.Message) (proto.Message, error) {
 	l.t.Helper()
 	l.n++
@@ -196,8 +196,8 @@ func (l *lockstep) both(q proto.Message) (proto.Message, error) {
 	return answers[0].p, answers[0].err
 }
 
-// withoutMember clears the member id of the header, in which both must differ, and what etcd 3.7 leaves
-// out of keys that it answers without their values.
+// withoutMember clears the fields that are expected to differ: the member ID in the header, and the lease IDs that etcd
+// 3.7 omits from keys-only reads.
 func withoutMember(p proto.Message) proto.Message {
 	forgetBareLeases(p)
 	if h, ok := p.(interface{ GetHeader() *pb.ResponseHeader }); ok && h.GetHeader() != nil {
@@ -244,7 +244,7 @@ func compareWatchers(t *testing.T, followers [2]*follower, revision int64) {
 	}
 }
 
-// replayWatchers opens watchers in the past on both and compares them.
+// replayWatchers opens watchers at a past revision on both servers, and compares their events.
 func (l *lockstep) replayWatchers(from, to int64) {
 	l.t.Helper()
 	ctx, cancel := context.WithCancel(l.ctx)
@@ -266,7 +266,7 @@ func (l *lockstep) replayWatchers(from, to int64) {
 	compareWatchers(l.t, followers, to)
 }
 
-// hashes compares HashKV at up to n revisions, and everything that is readable.
+// hashes compares HashKV at up to n revisions, and all readable data.
 func (l *lockstep) hashes(g *generator, n int64) {
 	l.t.Helper()
 	from := max(1, g.compacted)
@@ -297,7 +297,7 @@ func (l *lockstep) hashes(g *generator, n int64) {
 	}
 }
 
-// learn takes over what the answer says about the servers' state.
+// learn updates the generator's view of the servers' state from a response.
 func (l *lockstep) learn(g *generator, q, p proto.Message, err error) {
 	if err != nil {
 		return
@@ -306,15 +306,15 @@ func (l *lockstep) learn(g *generator, q, p proto.Message, err error) {
 		g.revision = max(g.revision, h.GetHeader().Revision)
 	}
 	if q, ok := q.(*pb.CompactionRequest); ok {
-		// Whether etcd remembers the hash of a compaction depends on its having finished, and on the
-		// one before having finished in time.
+		// etcd caches the hash of a compaction only if that compaction has finished, and the previous one finished in
+		// time.
 		g.compacted, g.steady, g.physical = q.Revision, q.Physical && g.physical, q.Physical
 	}
 }
 
-// TestRandomHistory sends the same random requests to both servers and compares every answer, the
-// watch streams, and HashKV at many revisions; then both are restarted, one after a kill, and
-// at last each product goes on with the other's directory.
+// TestRandomHistory sends the same random requests to both servers, and compares every response, the watch streams, and
+// HashKV at many revisions. Both servers are then restarted, one after a kill. Finally, each product continues on the
+// other's data directory.
 func TestRandomHistory(t *testing.T) {
 	t.Parallel()
 	seed := harness.Seed(t)
@@ -336,7 +336,7 @@ func TestRandomHistory(t *testing.T) {
 	for i := range ops {
 		q := g.request()
 		if _, compacts := q.(*pb.CompactionRequest); compacts {
-			// Watchers that lag behind a compaction may miss a prev_kv: let them arrive first.
+			// Let the watchers catch up first, because a watcher that lags behind a compaction may miss a prev_kv.
 			compareWatchers(t, l.follow, g.revision)
 		}
 		p, err := l.both(q)
@@ -352,7 +352,7 @@ func TestRandomHistory(t *testing.T) {
 		return
 	}
 	t.Logf("revision %d, compacted %d; now restarting", g.revision, g.compacted)
-	g.steady = false // what a member remembers of its compactions ends with the process
+	g.steady = false // the cached hashes of compactions do not survive a restart
 	l.restart(func(m *harness.Member, k harness.Kind) error {
 		if k == harness.Ours {
 			m.Kill()
@@ -382,7 +382,7 @@ func TestRandomHistory(t *testing.T) {
 	}
 }
 
-// restart stops both, as told, and starts them again.
+// restart stops both servers with the given function, and starts them again.
 func (l *lockstep) restart(stop func(*harness.Member, harness.Kind) error) {
 	l.t.Helper()
 	for k, err := range both(func(k harness.Kind) error {

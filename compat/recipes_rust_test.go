@@ -20,14 +20,14 @@ import (
 	"quorate/compat/harness"
 )
 
-// duo is a cluster with a Go client, on which Rust examples are run.
+// duo is a member with a Go client, against which the Rust examples run.
 type duo struct {
 	*testing.T
 	m      *harness.Member
 	client *clientv3.Client
 }
 
-// example is a Rust process.
+// example is the running process of a Rust example.
 type example struct {
 	p     *duo
 	name  string
@@ -58,7 +58,7 @@ func (p *duo) rust(name string, words ...string) *example {
 	return e
 }
 
-// says waits for the next line, and demands that it begins so.
+// says waits for the next line of output, and requires it to begin with want.
 func (e *example) says(want string) {
 	e.p.Helper()
 	select {
@@ -80,13 +80,13 @@ func (e *example) isSilent() {
 	}
 }
 
-// enters presses Enter behind a line.
+// enters writes a line to the example's standard input.
 func (e *example) enters(line string) {
 	_, err := io.WriteString(e.in, line+"\n")
 	e.p.must(err)
 }
 
-// ends waits until the process has done its work.
+// ends closes the example's input, and waits for the process to exit.
 func (e *example) ends() {
 	e.p.Helper()
 	_ = e.in.Close()
@@ -103,14 +103,14 @@ func (p *duo) must(err error) {
 	}
 }
 
-// session is a Go process.
+// session opens a session, which stands for one Go process.
 func (p *duo) session() *concurrency.Session {
 	s, err := concurrency.NewSession(p.client, concurrency.WithTTL(60))
 	p.must(err)
 	return s
 }
 
-// stand waits until so many keys lie under a prefix.
+// stand waits until the given number of keys exist under a prefix.
 func (p *duo) stand(prefix string, count int64) {
 	p.Helper()
 	for deadline := time.Now().Add(60 * time.Second); ; time.Sleep(5 * time.Millisecond) {
@@ -125,7 +125,7 @@ func (p *duo) stand(prefix string, count int64) {
 	}
 }
 
-// later does something in Go that waits.
+// later starts a blocking Go call in the background, and returns a function that waits for it.
 func (p *duo) later(work func() error) func() {
 	done := make(chan error, 1)
 	go func() { done <- work() }()
@@ -140,8 +140,8 @@ func (p *duo) later(work func() error) func() {
 	}
 }
 
-// TestRustRecipes has processes in Go and in Rust share locks, elections, queues, barriers and services, on
-// etcd 3.5, 3.7 and ours.
+// TestRustRecipes lets Go and Rust processes share locks, elections, queues, barriers and services, on etcd 3.5, etcd
+// 3.7 and Quorate.
 func TestRustRecipes(t *testing.T) {
 	t.Parallel()
 	for _, kind := range append(harness.Draw(t, 1, harness.Real35, harness.Real), harness.Ours) {
@@ -160,8 +160,8 @@ func TestRustRecipes(t *testing.T) {
 	}
 }
 
-// TestRustRecipesKilled kills the member while Rust processes count and listen: each counts once, and the
-// listener hears every number in order.
+// TestRustRecipesKilled kills the member while Rust processes increment and watch a counter. Each increment must be
+// applied once, and the watcher must see every number in order.
 func TestRustRecipesKilled(t *testing.T) {
 	t.Parallel()
 	counter, err := harness.RustExample("counter")
@@ -275,7 +275,7 @@ func sharedQueue(p *duo) {
 	rust.says("c")
 	rust.ends()
 	dequeues("d")
-	// Whoever waits is woken by the other side.
+	// A waiting consumer must be woken by a producer in the other language.
 	rust = p.rust("queue", "q", "take", "1")
 	p.must(queue.Enqueue("e"))
 	rust.says("e")

@@ -14,13 +14,13 @@ import (
 	"quorate/compat/linear"
 )
 
-// registers is a workload of reads, writes and compare-and-swaps on a few keys, whose history must be
-// linearizable. Every client talks to one member only, so that each member is asked in every fault.
+// registers is a workload of reads, writes and compare-and-swaps on a few keys, whose history must be linearizable.
+// Each client uses only one member, so that every member receives requests during every fault.
 type registers struct {
 	begun time.Time
 	stop  context.CancelFunc
 	done  sync.WaitGroup
-	acks  []atomic.Int64 // writes answered, by client
+	acks  []atomic.Int64 // the number of acknowledged writes of each client
 
 	mu      sync.Mutex
 	history []linear.Operation
@@ -28,10 +28,10 @@ type registers struct {
 
 const registerKeys = 6
 
-// registerTimeout bounds one call; after it nobody knows what became of it.
+// registerTimeout is the timeout of one call. The outcome of a call that timed out is unknown.
 const registerTimeout = 2500 * time.Millisecond
 
-// startRegisters starts one client a member.
+// startRegisters starts one client per member.
 func startRegisters(c *harness.Cluster, seed int64) *registers {
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &registers{begun: time.Now(), stop: cancel, acks: make([]atomic.Int64, len(c.Members))}
@@ -43,7 +43,7 @@ func startRegisters(c *harness.Cluster, seed int64) *registers {
 }
 
 func (r *registers) work(ctx context.Context, id int, client *clientv3.Client, random *rand.Rand) {
-	known := make([]string, registerKeys) // what this client saw last
+	known := make([]string, registerKeys) // the last value that this client saw in each register
 	for i := 0; ctx.Err() == nil; i++ {
 		at := random.Intn(registerKeys)
 		o := linear.Operation{Client: id, Key: fmt.Sprintf("%s%d", linear.Prefix, at), Value: fmt.Sprintf("%d.%d", id, i)}
@@ -107,7 +107,7 @@ func (r *registers) remember(o linear.Operation) {
 	r.history = append(r.history, o)
 }
 
-// live waits until each client of the given members had so many more writes answered.
+// live waits until the client of each given member has completed that many further writes.
 func (r *registers) live(c *harness.Cluster, members []*harness.Member, writes int64, within time.Duration) error {
 	goals := map[int]int64{}
 	for i, m := range c.Members {

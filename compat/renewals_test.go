@@ -12,15 +12,15 @@ import (
 	"quorate/compat/harness"
 )
 
-// renewalsAtOnce is more than a peer port has places.
+// renewalsAtOnce exceeds the number of connections that a peer port serves at once.
 const renewalsAtOnce = 1200
 
-// TestRenewals has many leases renewed at once through a follower, which asks the leader, by TLS.
+// TestRenewals renews many leases at once through a follower, which forwards them to the leader over TLS.
 func TestRenewals(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) {
 		s := newShop(t)
-		// The leader may be late with a heartbeat beside other tests, and yet stay the leader.
+		// The long election timeout keeps the leader in place when a busy machine delays its heartbeats.
 		c := harness.NewCluster(t, false, m.kinds(), "--election-timeout=3000")
 		secure(c, "--peer-cert-file="+s.path("good.pem"), "--peer-key-file="+s.path("good-key.pem"),
 			"--peer-trusted-ca-file="+s.path("ca.pem"), "--peer-client-cert-auth")

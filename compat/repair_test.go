@@ -19,8 +19,8 @@ const (
 	damageGone  = "replaced the damaged database by that of another member"
 )
 
-// TestRepair flips a bit in many values of one member's database, while it runs and clients write: it gets
-// the database of another member, whoever finds the damage, and nobody reads what is wrong.
+// TestRepair flips bits in many values of a running member's database while clients write. However the damage is
+// detected, the member must fetch another member's database, and no client may read a corrupt value.
 func TestRepair(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
@@ -36,7 +36,7 @@ func TestRepair(t *testing.T) {
 			}
 			c.Settle()
 			m := c.WaitLeader()
-			// What it has written is in its memory; what the next process reads comes from the disk.
+			// Restart the member. It has its own writes in memory, but a new process reads them from disk.
 			harness.MustStop(t, m)
 			if finder == "start" {
 				spoil(t, m, rotten)
@@ -67,7 +67,7 @@ func TestRepair(t *testing.T) {
 					t.Fatalf("%s is still wrong", kv.Key)
 				}
 			}
-			// All that it has now is good, also for etcd.
+			// The repaired directory must also be valid for etcd.
 			harness.MustStop(t, m)
 			m.Kind = harness.Real
 			c.Start(m)
@@ -140,7 +140,7 @@ func mustGet(t *testing.T, client *clientv3.Client, prefix string) *clientv3.Get
 	return found
 }
 
-// spoil flips a bit in each copy of the value that the database file of a member has.
+// spoil flips a bit in every copy of the value in a member's database file.
 func spoil(t *testing.T, m *harness.Member, value string) {
 	t.Helper()
 	name := harness.DBFile(m.Dir)
@@ -169,8 +169,8 @@ func spoil(t *testing.T, m *harness.Member, value string) {
 	}
 }
 
-// readThrough reads the values through a member that has them damaged: none of them is wrong. Where there is
-// an error, the client itself may ask again, and be answered after the repair.
+// readThrough reads the values through the damaged member, and requires that none is wrong. After an error, the client
+// library may retry and get its response after the repair.
 func readThrough(t *testing.T, m *harness.Member, value string) {
 	t.Helper()
 	client := m.Client()

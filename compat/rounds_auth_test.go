@@ -11,9 +11,9 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestRoundsAuth lets the products take turns on a directory in which authentication is on, stopped
-// and killed: each lets the same users in, judges them alike, and adds some of its own. What is left is
-// saved, restored and rescued, and asks who is there as before.
+// TestRoundsAuth lets the products take turns on a directory with authentication enabled, after stops and kills. Each
+// product must accept the same users with the same permissions, and adds some users itself. The result is then saved,
+// restored and rescued, and must still enforce authentication.
 func TestRoundsAuth(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Real35, cheap...)
@@ -68,7 +68,7 @@ func TestRoundsAuth(t *testing.T) {
 	}
 }
 
-// knows demands that a member lets ann in, and lets her touch what is hers alone.
+// knows requires that a member lets ann log in, and gives her access to her own keys only.
 func knows(t *testing.T, m *harness.Member) {
 	t.Helper()
 	c := caller(t, m)
@@ -85,12 +85,12 @@ func knows(t *testing.T, m *harness.Member) {
 	}
 }
 
-// rowsAfter stops a member, or kills it, and shows its users.
+// rowsAfter stops or kills a member, and returns the database rows of its users.
 func rowsAfter(t *testing.T, m *harness.Member, kill bool) string {
 	t.Helper()
 	halt(t, m, kill)
 	return rows(t, m, "auth", "authUsers", "authRoles")
 }
 
-// rowsAfterStop stops a member and shows its users.
+// rowsAfterStop stops a member, and returns the database rows of its users.
 func rowsAfterStop(t *testing.T, m *harness.Member) string { return rowsAfter(t, m, false) }

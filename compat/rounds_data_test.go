@@ -21,14 +21,14 @@ import (
 	"quorate/compat/harness"
 )
 
-// roundsMax bounds one step of a test over a million keys.
+// roundsMax is the timeout of one step, long enough for a million keys.
 const roundsMax = 10 * time.Minute
 
 // roundLease is a TTL that no test outlives.
 const roundLease = 100_000
 
-// fillRounds gives a member everything that a directory can hold but users: keys in bulk, binary ones,
-// empty and large values, deep histories, deletions, leases with and without keys, a compaction.
+// fillRounds writes every kind of data except users: bulk keys, binary keys, empty and large values, long histories,
+// deletions, leases with and without keys, and a compaction.
 func fillRounds(t *testing.T, m *harness.Member, r *rand.Rand, keys int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), roundsMax)
@@ -46,7 +46,7 @@ func fillRounds(t *testing.T, m *harness.Member, r *rand.Rand, keys int) {
 		_, err := client.Put(ctx, key, value, options...)
 		check(err)
 	}
-	put("\x00", "") // lives for ever: without any key a hash depends on how far a compaction has come
+	put("\x00", "") // never deleted: in an empty store, hashes depend on the progress of a compaction
 	bulk(ctx, t, client, r.Int63(), keys)
 	for n := range 40 {
 		key := make([]byte, 1+r.Intn(40))
@@ -66,7 +66,7 @@ func fillRounds(t *testing.T, m *harness.Member, r *rand.Rand, keys int) {
 		granted, err := client.Grant(ctx, int64(roundLease+n))
 		check(err)
 		leases = append(leases, granted.ID)
-		for k := range n % 4 { // every fourth has no keys
+		for k := range n % 4 { // every fourth lease has no keys
 			put(fmt.Sprintf("leased/%d/%d", n, k), "", clientv3.WithLease(granted.ID))
 		}
 	}
@@ -90,7 +90,7 @@ func fillRounds(t *testing.T, m *harness.Member, r *rand.Rand, keys int) {
 	touchRounds(t, m, r)
 }
 
-// bulk puts keys in transactions of many, by several clients' streams at once.
+// bulk writes keys in large transactions, from several concurrent workers.
 func bulk(ctx context.Context, t *testing.T, client *clientv3.Client, seed int64, keys int) {
 	t.Helper()
 	const workers, each = 8, 100
@@ -118,7 +118,7 @@ func bulk(ctx context.Context, t *testing.T, client *clientv3.Client, seed int64
 	}
 }
 
-// touchRounds changes a little of everything, so that each product writes where another one did.
+// touchRounds makes a small change to each kind of data, so that each product modifies the data of another.
 func touchRounds(t *testing.T, m *harness.Member, r *rand.Rand) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), roundsMax)
@@ -152,9 +152,9 @@ func touchRounds(t *testing.T, m *harness.Member, r *rand.Rand) {
 	}
 }
 
-// peopleRounds gives a member of etcd users and roles, with authentication turned on and off again, and
-// a learner that was removed; also one that never comes: while it is awaited the versions of cluster
-// and rows do not rise.
+// peopleRounds gives an etcd member users and roles, enables and disables authentication, and adds and removes a
+// learner. If awaits is set, it also adds a learner that never starts, which keeps the cluster and storage versions
+// from rising.
 func peopleRounds(t *testing.T, m *harness.Member, awaits bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -213,12 +213,12 @@ func peopleRounds(t *testing.T, m *harness.Member, awaits bool) {
 	}
 }
 
-// pageKeys is how many keys one request of holdings asks for.
+// pageKeys is the page size with which holdings reads keys.
 const pageKeys = 4000
 
-// holdings describes all that a member holds, whatever its size: every key with its versions and its
-// lease as a digest a page (single keys, while there are few), HashKV and the number of keys at so
-// many revisions, leases, alarms, members; of members of etcd users and roles, too.
+// holdings describes all data of a member, whatever its size. It lists each key with its versions and lease (as one
+// digest per page if there are many keys), HashKV and the key count at the given number of revisions, leases, alarms
+// and members. For etcd members it also lists users and roles.
 func holdings(t *testing.T, m *harness.Member, points int64) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), roundsMax)
@@ -285,8 +285,8 @@ func holdings(t *testing.T, m *harness.Member, points int64) string {
 	return out.String()
 }
 
-// leaseRounds lists the leases with what they were granted and their keys. What is left of a lease
-// begins anew when the leader does.
+// leaseRounds lists the leases with their granted TTL and their keys. It omits the remaining TTL, which restarts with
+// each new leader.
 func leaseRounds(ctx context.Context, t *testing.T, lease pb.LeaseClient, out *strings.Builder) {
 	t.Helper()
 	leases, err := lease.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
@@ -307,7 +307,7 @@ func leaseRounds(ctx context.Context, t *testing.T, lease pb.LeaseClient, out *s
 	}
 }
 
-// people asks a member of etcd for its users and roles.
+// people lists the users and roles of an etcd member.
 func people(t *testing.T, m *harness.Member) string {
 	t.Helper()
 	client := m.Client()
@@ -330,7 +330,7 @@ func people(t *testing.T, m *harness.Member) string {
 	}
 	for _, name := range roles.Roles {
 		if name == "root" {
-			continue // of which 3.6 tells what it may, and 3.5 nothing
+			continue // 3.6 lists permissions for this role, and 3.5 does not
 		}
 		role, err := client.RoleGet(t.Context(), name)
 		if err != nil {
@@ -346,10 +346,10 @@ func people(t *testing.T, m *harness.Member) string {
 	return out.String()
 }
 
-// keptBuckets are those whose rows nothing in these tests changes after the beginning.
+// keptBuckets lists the buckets whose rows these tests never change after the setup.
 var keptBuckets = []string{"auth", "authRoles", "authUsers", "members", "members_removed"}
 
-// rows shows rows of a stopped member's database, byte by byte.
+// rows dumps the raw rows of some buckets of a stopped member's database.
 func rows(t *testing.T, m *harness.Member, buckets ...string) string {
 	t.Helper()
 	var out strings.Builder

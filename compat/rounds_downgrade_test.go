@@ -8,9 +8,9 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestDowngradeRounds lowers a cluster of ours and etcd 3.7 to 3.6 under load, as etcd's procedure says:
-// `etcdctl downgrade enable`, then member by member etcd 3.6 on the same directory, until the downgrade
-// ends by itself; and up again, to other products than before. The application notices nothing.
+// TestDowngradeRounds downgrades a cluster of Quorate and etcd 3.7 to 3.6 under load, by etcd's procedure: run `etcdctl
+// downgrade enable`, and then start etcd 3.6 on each member's directory until the downgrade completes. It then upgrades
+// each member to a different product. The application must not notice.
 func TestDowngradeRounds(t *testing.T) {
 	t.Parallel()
 	eachMix(t, downgradeRounds, "QQE")
@@ -38,7 +38,7 @@ func downgradeRounds(t *testing.T, m mix) {
 	}
 	down := time.Since(begun)
 	progress(t, l, 100)
-	// While one of 3.6 is left, the others stay what they can leave.
+	// Upgrade each member to the next product in the mix. While one 3.6 member remains, the others can still go back.
 	up := func(one *harness.Member) harness.Kind {
 		return kinds[(slices.Index(c.Members, one)+1)%len(kinds)]
 	}
@@ -62,7 +62,7 @@ func replace(t *testing.T, c *harness.Cluster, l *harness.Load, kind func(*harne
 	}
 }
 
-// waitDowngraded waits until a member of 3.6 says that no downgrade is under way any more.
+// waitDowngraded waits until a 3.6 member reports that no downgrade is in progress.
 func waitDowngraded(t *testing.T, m *harness.Member) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {

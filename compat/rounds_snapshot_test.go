@@ -14,12 +14,12 @@ import (
 	"quorate/compat/harness"
 )
 
-// A restorer is a tool that makes a directory of a snapshot, and the products that start on what it made
-// of a snapshot of 3.7: none that is older than the cluster in it.
+// A restorer is a tool that restores a snapshot into a data directory. Only products at least as new as the snapshot's
+// cluster version can start on that directory.
 type restorer struct {
 	name string
 	tool []string
-	kind harness.Kind // its own product
+	kind harness.Kind // the product to which the tool belongs
 }
 
 func restorers(t *testing.T) []restorer {
@@ -42,12 +42,12 @@ func restorers(t *testing.T) []restorer {
 	}
 }
 
-// releases are the versions of the products' clusters, in order.
+// releases maps each product to the minor number of its cluster version.
 var releases = map[harness.Kind]int{harness.Real35: 5, harness.Real36: 6, harness.Real: 7, harness.Ours: 7}
 
-// TestSnapshotRounds restores snapshots of ours and of etcd 3.5, 3.6 and 3.7 by the tools of all of them,
-// and starts ours and the tool's own product on what they made: identities, contents and hashes are those
-// of the snapshot. With a bumped revision, whoever remembers an old one is told that it is compacted.
+// TestSnapshotRounds restores snapshots of Quorate and of etcd 3.5, 3.6 and 3.7 with the tools of all of them, and
+// starts Quorate and the tool's own product on the result. IDs, contents and hashes must match the snapshot. After a
+// revision bump, a request for an old revision must fail as compacted.
 func TestSnapshotRounds(t *testing.T) {
 	t.Parallel()
 	all := harness.EnvInt(t, "COMPAT_ROUNDS_ALL", 0) > 0
@@ -70,10 +70,10 @@ func TestSnapshotRounds(t *testing.T) {
 				t.Fatal(err, out)
 			}
 			m.Kill()
-			seen := map[string]string{} // of what was restored, by what it must be the same
+			seen := map[string]string{} // the first result of each comparison, which later tools must match
 			for at, tool := range restorers(t) {
 				if !all && from != harness.Ours && at > 1 {
-					continue // ours and the newest one
+					continue // use only Quorate's tool and the newest etcdutl
 				}
 				restoreRound(t, tool, m, file, before, seen)
 			}
@@ -81,7 +81,7 @@ func TestSnapshotRounds(t *testing.T) {
 	}
 }
 
-// contents are holdings without the line of identities and without the members.
+// contents removes the IDs and the member list from the output of holdings.
 func contents(text string) string {
 	var kept []string
 	for _, line := range splitLines(text) {
@@ -111,7 +111,7 @@ func restoreRound(t *testing.T, tool restorer, m *harness.Member, file, before s
 		if bump {
 			args = append(args, "--bump-revision=1000000000", "--mark-compacted")
 		}
-		// First with two members, whose log says what ids the tool computes.
+		// First restore for a two-member cluster, and compare the IDs that the tool writes to the WAL.
 		if out, err := exec.Command(tool.tool[0], args...).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", tool.name, err, out)
 		}
@@ -145,7 +145,7 @@ func restoreRound(t *testing.T, tool restorer, m *harness.Member, file, before s
 	}
 }
 
-// same demands that all tools come to the same.
+// same requires that every tool produces the same result as the first tool.
 func same(t *testing.T, seen map[string]string, what, who, found string) {
 	t.Helper()
 	if first, there := seen[what]; there && first != found {
@@ -154,7 +154,7 @@ func same(t *testing.T, seen map[string]string, what, who, found string) {
 	seen[what] = found
 }
 
-// harnessIdentity is the metadata at the head of a directory's log: member and cluster.
+// harnessIdentity returns the member and cluster IDs from the start of a directory's WAL.
 func harnessIdentity(t *testing.T, dir string) string {
 	t.Helper()
 	identity, err := harness.Identity(dir)
@@ -164,8 +164,8 @@ func harnessIdentity(t *testing.T, dir string) string {
 	return identity
 }
 
-// bumped looks with the eyes of a client that remembers a revision of before: a watch and a read from
-// there are told that it is compacted, and what is written now is newer than all it has seen.
+// bumped acts as a client that remembers a revision from before the restore. A watch and a read at that revision must
+// fail as compacted, and a new write must get a higher revision than the client has ever seen.
 func bumped(t *testing.T, m *harness.Member) {
 	t.Helper()
 	client := m.Client()
@@ -173,7 +173,7 @@ func bumped(t *testing.T, m *harness.Member) {
 	const old = 30
 	put, err := client.Put(t.Context(), "after", "x")
 	if err != nil {
-		// The alarm of before is still raised.
+		// The alarm from before the snapshot is still active.
 		disarm(t, m)
 		if put, err = client.Put(t.Context(), "after", "x"); err != nil {
 			t.Fatal(err)

@@ -15,19 +15,19 @@ import (
 	"quorate/compat/harness"
 )
 
-// firsts are the products whose directories ours begins with.
+// firsts lists the etcd releases that create the initial data directories.
 var firsts = []harness.Kind{harness.Real35, harness.Real36, harness.Real}
 
-// TestRounds lets ours take its turn on directories of etcd 3.5, 3.6 and 3.7 that hold everything a
-// directory can hold, and etcd 3.7 after it: all hold the same, byte for byte where ours has no part.
-// When another member keeps the versions down, the etcd that began is the last one, too.
+// TestRounds runs Quorate, and then etcd 3.7, on directories of etcd 3.5, 3.6 and 3.7 that contain every kind of data.
+// All products must see the same data, and rows that Quorate did not touch must stay byte for byte the same. If another
+// member keeps the versions from rising, the original etcd release runs last.
 func TestRounds(t *testing.T) {
 	t.Parallel()
 	for _, first := range harness.Draw(t, 1, firsts...) {
 		for _, kill := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/killed=%v", first, kill), func(t *testing.T) {
 				if os.Getenv("COMPAT_ROUNDS_KEYS") == "" {
-					t.Parallel() // at full size they would measure the disk
+					t.Parallel() // at full size, parallel runs would compete for the disk
 				}
 				rounds(t, first, kill)
 			})
@@ -35,7 +35,7 @@ func TestRounds(t *testing.T) {
 	}
 }
 
-// sized are flags for any number of keys.
+// sized are flags that suit any number of keys.
 var sized = []string{"--quota-backend-bytes=8589934592", "--snapshot-count=200"}
 
 func rounds(t *testing.T, first harness.Kind, kill bool) {
@@ -44,16 +44,16 @@ func rounds(t *testing.T, first harness.Kind, kill bool) {
 	h := hopper{t: t, m: m, r: r, people: told, points: 12}
 	huge := keys > 100_000
 	if huge {
-		h.points = 3 // each of them walks over all rows
+		h.points = 3 // each hash reads all rows
 	}
 	h.to(harness.Ours, kill)
-	h.to(harness.Real, false) // rows are compared where nothing was left to the log
+	h.to(harness.Real, false) // rows are compared only when no entry is left to replay from the WAL
 	if !huge {
 		h.to(harness.Ours, false)
 		h.to(harness.Ours, kill)
 		h.to(harness.Real, kill)
 	}
-	if !kill { // the versions are still those of the beginning
+	if !kill { // the versions have not risen
 		h.to(harness.Ours, false)
 		h.to(first, false)
 	}
@@ -61,7 +61,7 @@ func rounds(t *testing.T, first harness.Kind, kill bool) {
 	t.Logf("evidence: from %s, killed %v: %s", first, kill, h.summary)
 }
 
-// beginRounds starts a member of etcd and fills it. The last answer is what it says of its users.
+// beginRounds starts an etcd member and fills it. The last result describes its users and roles.
 func beginRounds(t *testing.T, first harness.Kind, keys int, awaits bool) (*harness.Member, *rand.Rand, string) {
 	t.Helper()
 	r := rand.New(rand.NewSource(harness.Seed(t)))
@@ -71,18 +71,18 @@ func beginRounds(t *testing.T, first harness.Kind, keys int, awaits bool) (*harn
 	return m, r, people(t, m)
 }
 
-// hopper lets products take turns on a directory.
+// hopper runs one product after another on the same data directory.
 type hopper struct {
 	t       *testing.T
 	m       *harness.Member
 	r       *rand.Rand
 	people  string
 	points  int64
-	kept    string // rows at the last graceful stop
+	kept    string // the rows at the last graceful stop
 	summary string
 }
 
-// to ends the member, starts another product on its directory, compares, and changes a little.
+// to stops or kills the member, starts another product on its directory, compares the data, and makes small changes.
 func (h *hopper) to(next harness.Kind, kill bool) {
 	h.t.Helper()
 	t, m := h.t, h.m
@@ -106,7 +106,7 @@ func (h *hopper) to(next harness.Kind, kill bool) {
 	touchRounds(t, m, h.r)
 }
 
-// stop ends the member. What a graceful one leaves of users and members is what was there before.
+// stop stops or kills the member. After a graceful stop, the rows of users and members must be unchanged.
 func (h *hopper) stop(kill bool) {
 	h.t.Helper()
 	halt(h.t, h.m, kill)
@@ -127,8 +127,8 @@ func (h *hopper) end() {
 	h.stop(false)
 }
 
-// TestRoundsKilled kills products under load at random moments, each on the directory of the one before:
-// nothing that was acknowledged is lost.
+// TestRoundsKilled kills products under load at random moments, and starts the next product on the same directory. No
+// acknowledged write may be lost.
 func TestRoundsKilled(t *testing.T) {
 	t.Parallel()
 	kills := harness.EnvInt(t, "COMPAT_ROUND_KILLS", 3)
@@ -171,7 +171,7 @@ func roundsKilled(t *testing.T, first harness.Kind, kills int) {
 		switch {
 		case killed != harness.Ours:
 			m.Kind = harness.Ours
-		case r.Intn(3) > 0: // sometimes to itself
+		case r.Intn(3) > 0: // sometimes the same product again
 			m.Kind = harness.Real
 		}
 		harness.MustStart(t, m)
@@ -185,9 +185,8 @@ func roundsKilled(t *testing.T, first harness.Kind, kills int) {
 		first, kills, l.count.Load())
 }
 
-// TestRoundsDown goes down with one directory from 3.7 to ours, 3.6 and 3.5, and up again: by
-// `etcdctl downgrade`, with which a member lowers the version of its cluster and its rows, and by
-// `migrate` of both tools, which lowers that of the rows alone.
+// TestRoundsDown takes one directory from etcd 3.7 to Quorate, 3.6 and 3.5, and up again. It uses `etcdctl downgrade`,
+// which lowers the cluster and storage versions, and `migrate` of both tools, which lowers only the storage version.
 func TestRoundsDown(t *testing.T) {
 	t.Parallel()
 	m, r, told := beginRounds(t, harness.Real, harness.EnvInt(t, "COMPAT_ROUNDS_KEYS", 100), false)
@@ -206,18 +205,18 @@ func TestRoundsDown(t *testing.T) {
 	t.Logf("evidence: 3.7 to ours, 3.6, 3.5, ours and 3.7 on one directory: %s", h.summary)
 }
 
-// lower asks a lone member to lower the versions, and waits until it has.
+// lower downgrades a single member to a version, and waits until the downgrade is complete.
 func lower(t *testing.T, m *harness.Member, version string) {
 	t.Helper()
-	waitLowered(t, m) // one at a time
+	waitLowered(t, m) // only one downgrade may be in progress
 	if out, err := m.Etcdctl("downgrade", "enable", version); err != nil {
 		t.Fatal(err, out)
 	}
 	waitVersions(t, m, version+".0", version+".0")
 }
 
-// waitLowered waits until no downgrade is under way: a member ends it when all have the version. Until
-// then the versions are held down, whoever starts on the directory.
+// waitLowered waits until no downgrade is in progress. A downgrade ends when all members have the target version. Until
+// then the versions stay low, whichever product starts on the directory.
 func waitLowered(t *testing.T, m *harness.Member) {
 	t.Helper()
 	told := ""
@@ -229,7 +228,7 @@ func waitLowered(t *testing.T, m *harness.Member) {
 	t.Fatalf("%s is being downgraded still: %s", m.Kind, told)
 }
 
-// waitVersions waits until a member tells that its cluster and its rows have these versions.
+// waitVersions waits until a member reports the given cluster version and storage version.
 func waitVersions(t *testing.T, m *harness.Member, cluster, storage string) {
 	t.Helper()
 	want := []string{fmt.Sprintf(`"etcdcluster":%q`, cluster)}
@@ -256,8 +255,8 @@ func containsAll(text string, parts []string) bool {
 	return true
 }
 
-// migrations takes the stopped member's directory up and down by both tools, each on a copy of its
-// own: they say and leave the same, and on what ours leaves the older etcd starts.
+// migrations migrates copies of a stopped member's directory up and down with both tools. Their output and results must
+// be equal, and the older etcd must start on Quorate's result.
 func migrations(t *testing.T, h *hopper) {
 	t.Helper()
 	tools, err := harness.LoadTools()
@@ -279,7 +278,7 @@ func migrations(t *testing.T, h *hopper) {
 		if tool[0] != tools.Ours {
 			continue
 		}
-		// The rows of 3.7 keep 3.6 away, whatever the cluster's version; those of 3.6 do not.
+		// etcd 3.6 refuses storage version 3.7 whatever the cluster version is, and accepts storage version 3.6.
 		harness.MustStart(t, copied)
 		if after := holdings(t, copied, h.points); after != before {
 			t.Fatalf("after migrate\n%s", differences(before, after))

@@ -14,11 +14,11 @@ import (
 	"quorate/compat/harness"
 )
 
-// snapshotsServed is how many snapshots a member of ours sends to clients at once.
+// snapshotsServed is the number of snapshots that a Quorate member streams to clients at once.
 const snapshotsServed = 8
 
-// TestSnapshotTurns: snapshots that nobody reads keep others waiting for their turn, and a turn
-// that is given back is used.
+// TestSnapshotTurns checks that unread snapshot streams make further requests wait, and that a waiting request gets the
+// slot of a stream that is closed.
 func TestSnapshotTurns(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
@@ -27,7 +27,7 @@ func TestSnapshotTurns(t *testing.T) {
 	m := harness.Launch(t, harness.Ours)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	for i := range 16 { // far more than what waits in connections
+	for i := range 16 { // far more data than the connections can buffer
 		if _, err := m.Client().Put(ctx, fmt.Sprint(i), string(bytes.Repeat([]byte{byte(i)}, 1<<20))); err != nil {
 			t.Fatal(err)
 		}

@@ -12,7 +12,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// stallShim makes syncs wait for as long as a file exists.
+// stallShim is the source of a C library that blocks syncs while a given file exists.
 const stallShim = `
 #define _GNU_SOURCE
 #include <stdlib.h>
@@ -77,8 +77,8 @@ func TestRenewalBesideSlowLeader(t *testing.T) {
 	}
 }
 
-// TestStalledDisk lets the disk of a member stop answering: writes wait, reads are answered, and
-// health says so until the disk is back.
+// TestStalledDisk stalls the disk of a member. Writes must wait, reads must be served, and the health checks must
+// report the stall until the disk recovers.
 func TestStalledDisk(t *testing.T) {
 	t.Parallel()
 	m := harness.Prepare(t, harness.Ours)
@@ -106,7 +106,7 @@ func TestStalledDisk(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_, _ = client.Put(ctx, "meanwhile", "2") // answered, or too late
+		_, _ = client.Put(ctx, "meanwhile", "2") // may succeed or time out
 	}()
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(100 * time.Millisecond) {
 		if one := ask("GET", m.ClientURL()+"/health"); strings.HasPrefix(one.status, "503") {
@@ -124,7 +124,7 @@ func TestStalledDisk(t *testing.T) {
 		"/readyz/disk":         "503 [-]disk failed: a write has been under way for ",
 		"/readyz?exclude=disk": "200 ok",
 		"/livez":               "200 ok",
-		// A reader of what is there feels nothing.
+		// Serializable reads are not affected by the stall.
 		"/health?serializable=true": `200 {"health":"true"`,
 	} {
 		one := ask("GET", m.ClientURL()+path)

@@ -42,12 +42,12 @@ func state(t *testing.T, m *harness.Member) string {
 	for _, one := range everything.Kvs {
 		show(normal.Message(one))
 	}
-	// Not HashKV(0): after a compaction at 0 etcd remembers a hash for it.
+	// Avoid HashKV(0): after a compaction at revision 0, etcd returns a cached hash for it.
 	hash, err := maint.HashKV(ctx, &pb.HashKVRequest{Revision: h.Revision})
 	must(err)
 	compacted := hash.CompactRevision
 	show(fmt.Sprintf("hash %d compacted %d", hash.Hash, compacted))
-	// The hash of the compacted revision itself may be remembered from before; see HashKV.
+	// Skip the compacted revision itself, whose hash may be cached from before the compaction.
 	points := int64(10)
 	if harness.Full() {
 		points = 100
@@ -107,14 +107,13 @@ func work(t *testing.T, m *harness.Member, r *rand.Rand, n int) {
 		p, err := l.one(0, q)
 		l.learn(g, q, p, err)
 	}
-	// While a compaction goes on in the background, the hash of a revision at which no key lives depends on
-	// how far it has come.
+	// Wait for the compaction to finish. Until then, the hash of a revision without live keys depends on its progress.
 	if q := max(g.compacted+1, g.revision-60); q <= g.revision {
 		if _, err := l.one(0, &pb.CompactionRequest{Revision: q, Physical: true}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	// The hash of a revision that was just compacted is remembered, and only until a restart.
+	// Move past the compacted revision, whose hash is cached only until a restart.
 	if _, err := l.one(0, &pb.PutRequest{Key: b("a"), Value: b("last")}); err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +136,7 @@ func work(t *testing.T, m *harness.Member, r *rand.Rand, n int) {
 	}
 }
 
-// disarm takes back all alarms, so that the next round can write.
+// disarm clears all alarms, so that the next round can write.
 func disarm(t *testing.T, m *harness.Member) {
 	t.Helper()
 	client := m.Client()

@@ -9,8 +9,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestStopAtOnce kills a lone member under load, whose log knows more than its database then, starts it
-// again and tells it to stop before it has caught up: it ends, in order, and nothing is missing.
+// TestStopAtOnce kills a single member under load, which leaves its WAL ahead of its database. The member is then
+// restarted, and stopped before it has caught up. It must shut down cleanly and lose nothing.
 func TestStopAtOnce(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours)

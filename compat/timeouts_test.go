@@ -12,7 +12,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestTimeouts compares what the time that a client gives ends: calls that wait, and streams under way.
+// TestTimeouts compares how a client's deadline ends blocking calls and open streams.
 func TestTimeouts(t *testing.T) {
 	t.Parallel()
 	watch := encoded(t, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
@@ -26,7 +26,7 @@ func TestTimeouts(t *testing.T) {
 			return err.Error()
 		}
 		lease := int64(granted.ID)
-		// So that the next one waits.
+		// Hold the lock, so that the next Lock call blocks.
 		if _, err := v3lockpb.NewLockClient(client.ActiveConnection()).Lock(t.Context(),
 			&v3lockpb.LockRequest{Name: b("lock"), Lease: lease}); err != nil {
 			return err.Error()
@@ -54,7 +54,7 @@ func TestTimeouts(t *testing.T) {
 				began := time.Now()
 				a.ask(headers(one.path, "grpc-timeout=300m"), one.message, one.more)
 				ended := a.ended(5 * time.Second)
-				// Whether etcd resets the stream or tells a status is a race of its timers.
+				// Whether etcd resets the stream or sends a status depends on a race between its timers.
 				for _, one := range []string{"reset: CANCEL", `status 4 "context deadline exceeded"`, `status 1 "Stream has ended."`} {
 					if ended == one {
 						ended = "ended by its deadline"

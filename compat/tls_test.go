@@ -29,15 +29,15 @@ import (
 	"quorate/compat/harness"
 )
 
-// authority signs certificates in the style of cfssl: ECDSA on P-256, names in the subject, both
-// usages.
+// authority is a CA that signs certificates as cfssl does: ECDSA on P-256, with names in the subject, for both server
+// and client authentication.
 type authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 	pem  []byte
 }
 
-// shop is a directory with certificates.
+// shop is a directory of test certificates.
 type shop struct {
 	t    testing.TB
 	dir  string
@@ -70,7 +70,7 @@ func (s *shop) must(err error) {
 
 func (s *shop) path(name string) string { return filepath.Join(s.dir, name) }
 
-// write replaces a file at once.
+// write replaces a file atomically.
 func (s *shop) write(name string, contents []byte) {
 	s.t.Helper()
 	s.must(os.WriteFile(s.path(name+".new"), contents, 0o600))
@@ -105,7 +105,7 @@ func (s *shop) authority(name string, by *authority, change ...func(*x509.Certif
 	return &authority{cert, key, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})}
 }
 
-// issue makes NAME.pem and NAME-key.pem, by our authority if no other is named.
+// issue creates NAME.pem and NAME-key.pem. The default CA signs the certificate unless another CA is given.
 func (s *shop) issue(name string, by *authority, change func(*x509.Certificate), chain ...[]byte) {
 	s.t.Helper()
 	if by == nil {
@@ -136,7 +136,7 @@ func (s *shop) issue(name string, by *authority, change func(*x509.Certificate),
 	s.write(name+"-key.pem", pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}))
 }
 
-// callers makes certificates of every kind and lists their names.
+// callers creates client certificates of every kind, and returns their names.
 func (s *shop) callers() []string {
 	s.t.Helper()
 	other := s.authority("other", nil)
@@ -184,7 +184,7 @@ func (s *shop) callers() []string {
 		"expired-ca", "narrow-ca", "named-ca"}
 }
 
-// config is a client's, with the certificate NAME unless that is empty.
+// config returns a client TLS configuration with the named certificate, or with none if name is empty.
 func (s *shop) config(name string) *tls.Config {
 	s.t.Helper()
 	pool := x509.NewCertPool()
@@ -193,7 +193,7 @@ func (s *shop) config(name string) *tls.Config {
 	if name != "" {
 		pair, err := tls.LoadX509KeyPair(s.path(name+".pem"), s.path(name+"-key.pem"))
 		s.must(err)
-		// Whatever authorities the server names.
+		// Send the certificate regardless of which CAs the server accepts.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &pair, nil
 		}
@@ -201,11 +201,11 @@ func (s *shop) config(name string) *tls.Config {
 	return config
 }
 
-// quiet is how long a server that refuses a client of TLS 1.3 has to say so.
+// quiet is how long a TLS 1.3 client waits for a rejection after its handshake.
 const quiet = 400 * time.Millisecond
 
-// knock tells how far a client gets: what is read after the handshake is an alert of the server that
-// has only now looked at the certificate, or the end.
+// knock reports how far a TLS client gets. With TLS 1.3 the server verifies the client's certificate after the client's
+// handshake, so a rejection arrives later, as an alert or as a closed connection.
 func knock(network, address string, config *tls.Config) string {
 	raw, err := net.DialTimeout(network, address, 5*time.Second)
 	if err != nil {
@@ -222,7 +222,7 @@ func knock(network, address string, config *tls.Config) string {
 	if _, err := reader.Peek(1); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		return "after the handshake: " + manner(err)
 	}
-	// A timeout has broken the reading half for good, so that the request goes over another one.
+	// The read timeout has made this connection unusable, so send the request over a new one.
 	conn.Close()
 	again, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, network, address, config)
 	if err != nil {
@@ -253,7 +253,7 @@ func manner(err error) string {
 	return text
 }
 
-// knocks has all callers at a door, by both versions of TLS; only their kind of end is told.
+// knocks connects with each client certificate over TLS 1.2 and 1.3, and reports only the kind of each outcome.
 func (s *shop) knocks(network, address string, callers []string, protocols ...string) []string {
 	s.t.Helper()
 	lines := make([]string, 2*len(callers))
@@ -272,7 +272,7 @@ func (s *shop) knocks(network, address string, callers []string, protocols ...st
 	return lines
 }
 
-// fetchTLS asks by whatever HTTP the server offers.
+// fetchTLS fetches a URL with whichever HTTP version the server offers.
 func fetchTLS(url string, config *tls.Config) string {
 	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{
 		TLSClientConfig: config, ForceAttemptHTTP2: true, DisableKeepAlives: true}}
@@ -288,7 +288,7 @@ func fetchTLS(url string, config *tls.Config) string {
 	return fmt.Sprintf("%s %d %s %q", p.Proto, p.StatusCode, p.Header.Get("Content-Type"), withoutDecidedVersions(body))
 }
 
-// etcdctl runs the real one and tells what it printed, or that it failed.
+// etcdctl runs the real etcdctl, and returns its output or a note that it failed.
 func etcdctl(t testing.TB, args ...string) string {
 	t.Helper()
 	tools, err := harness.LoadTools()
@@ -316,7 +316,7 @@ func local(scheme string, port int) string { return fmt.Sprintf("%s://127.0.0.1:
 
 func host(port int) string { return fmt.Sprint("127.0.0.1:", port) }
 
-// presented is the serial number of the certificate that a server shows.
+// presented returns the serial number of a server's certificate.
 func (s *shop) presented(address string) string {
 	config := s.config("good")
 	config.RootCAs, config.InsecureSkipVerify = nil, true
@@ -328,8 +328,8 @@ func (s *shop) presented(address string) string {
 	return conn.ConnectionState().PeerCertificates[0].SerialNumber.Text(16)
 }
 
-// rejections are the lines that say who was not let in and why, each kind once. Left out are times,
-// and what the products know differently of a client: the versions and protocols that it offered.
+// rejections returns the distinct log lines about rejected connections. It omits timestamps, and the TLS versions and
+// protocols that the client offered, which the two products report differently.
 func rejections(log, dir string) []string {
 	var lines []string
 	for line := range strings.Lines(log) {
@@ -362,11 +362,11 @@ func compareTLS(t *testing.T, out [2]string) {
 	}
 }
 
-// TestTLSClients has clients with every kind of certificate at both servers, on the client port and
-// on the port for metrics; the real etcdctl; HTTP of both versions; and files that are replaced.
+// TestTLSClients connects to the client and metrics ports of both products with every kind of certificate. It also
+// covers the real etcdctl, both HTTP versions, and certificate files that are replaced at run time.
 func TestTLSClients(t *testing.T) {
 	t.Parallel()
-	shops := [2]*shop{newShop(t), newShop(t)} // each replaces its own files
+	shops := [2]*shop{newShop(t), newShop(t)} // one directory per server, because its files get replaced
 	out := both(func(kind harness.Kind) string {
 		s := shops[kind]
 		callers := s.callers()
@@ -430,8 +430,8 @@ func TestTLSClients(t *testing.T) {
 	compareTLS(t, out)
 }
 
-// TestTLSBounds compares what flags allow: versions, ciphers, names; certificates that a member
-// makes; sockets with and without TLS; a port for HTTP alone.
+// TestTLSBounds compares the flags that restrict TLS versions, ciphers and names. It also covers self-generated
+// certificates, Unix sockets with and without TLS, and a separate HTTP port.
 func TestTLSBounds(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -452,7 +452,7 @@ func TestTLSBounds(t *testing.T) {
 			return err.Error()
 		}
 		var lines []string
-		// The port for gRPC alone speaks no HTTP/1: the handshake is all that can be compared.
+		// A gRPC-only port does not speak HTTP/1, so only the handshake can be compared.
 		for _, line := range s.knocks("tcp", host(port), callers, "h2") {
 			lines = append(lines, "gRPC: "+strings.Split(line, " request: ")[0])
 		}
@@ -502,7 +502,7 @@ func TestTLSBounds(t *testing.T) {
 	compareTLS(t, both(made))
 }
 
-// describeMade tells of a certificate that a member made what is not drawn by lot.
+// describeMade describes the fields of a member's self-generated certificate that are not random.
 func describeMade(dir string) string {
 	key, err := os.Stat(filepath.Join(dir, "key.pem"))
 	if err != nil {
@@ -523,7 +523,7 @@ func describeMade(dir string) string {
 		cert.SignatureAlgorithm)
 }
 
-// secure turns the peer ports of a cluster to TLS.
+// secure switches the peer ports of a cluster to TLS.
 func secure(c *harness.Cluster, flags ...string) {
 	var initial []string
 	for _, m := range c.Members {
@@ -536,8 +536,8 @@ func secure(c *harness.Cluster, flags ...string) {
 	}
 }
 
-// TestTLSPeers runs a mixed cluster whose members know each other by certificates, and has strangers
-// with every kind of certificate at the peer port of each product.
+// TestTLSPeers runs a mixed cluster whose members authenticate each other by certificates, and connects to each
+// product's peer port with every kind of certificate.
 func TestTLSPeers(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -559,7 +559,7 @@ func TestTLSPeers(t *testing.T) {
 	}
 	compareTLS(t, out)
 
-	// Another certificate of all members, while they run; whoever comes back must use it.
+	// Replace the certificate of all running members. Each member must use the new one after its restart.
 	s.issue("good", nil, func(c *x509.Certificate) { c.SerialNumber = big.NewInt(0xa2) })
 	for _, m := range c.Members {
 		if err := m.Stop(); err != nil {
@@ -578,7 +578,7 @@ func TestTLSPeers(t *testing.T) {
 	}
 }
 
-// TestTLSPeersOfTheirOwnMaking runs a mixed cluster whose members make their certificates.
+// TestTLSPeersOfTheirOwnMaking runs a mixed cluster whose members generate their own certificates.
 func TestTLSPeersOfTheirOwnMaking(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, false, []harness.Kind{harness.Ours, harness.Real, harness.Ours})
@@ -590,7 +590,7 @@ func TestTLSPeersOfTheirOwnMaking(t *testing.T) {
 	c.Agree(3)
 }
 
-// TestTLSRefusals compares the last words of starts that cannot be.
+// TestTLSRefusals compares the errors with which both products refuse to start on invalid TLS settings.
 func TestTLSRefusals(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -638,7 +638,7 @@ func TestTLSRefusals(t *testing.T) {
 	}
 }
 
-// lastError is the text of the last line that has one.
+// lastError returns the last error field in a log.
 func lastError(log string) string {
 	at := strings.LastIndex(log, `"error":"`)
 	if at < 0 {
@@ -655,8 +655,8 @@ func lastError(log string) string {
 	return text[:end]
 }
 
-// TestTLSHalfOpen holds many connections to our member half open; whoever wants to speak speaks, and
-// what they take is bounded.
+// TestTLSHalfOpen holds many TLS handshakes with a Quorate member unfinished. Other clients must still be served, and
+// the member's resource use must stay bounded.
 func TestTLSHalfOpen(t *testing.T) {
 	t.Parallel()
 	const held = 1500
@@ -673,7 +673,7 @@ func TestTLSHalfOpen(t *testing.T) {
 		s.must(err)
 		defer conn.Close()
 		if i%2 == 0 {
-			// The head of a handshake that never comes.
+			// Send the beginning of a handshake record, and never the rest.
 			_, _ = conn.Write([]byte{22, 3, 1, 2, 0, 1})
 		}
 	}

@@ -18,10 +18,10 @@ import (
 	"quorate/compat/harness"
 )
 
-// urlsTold is how often TestURLs shows texts that the products read differently.
+// urlsTold is the maximum number of differences that TestURLs reports.
 const urlsTold = 20
 
-// readByEtcd tells what etcd makes of a text, as the example `urls` of our crate `base` tells it.
+// readByEtcd describes how etcd parses a URL, in the output format of the `urls` example of the crate `base`.
 func readByEtcd(text string) string {
 	urls, err := types.NewURLs([]string{text})
 	if err != nil {
@@ -35,8 +35,8 @@ func readByEtcd(text string) string {
 		strings.ToValidUTF8(socket, "\ufffd"))
 }
 
-// someURL is a text like those that people and templates put where an address belongs: put together
-// from parts, each of which may be wrong, and sometimes with a character too many.
+// someURL returns a random, possibly malformed URL like those that people and templates produce. Each part may be
+// invalid, and sometimes there is an extra character.
 func someURL(r *rand.Rand) string {
 	pick := func(all ...string) string { return all[r.Intn(len(all))] }
 	seldom := func(one string) string {
@@ -75,9 +75,9 @@ func someURL(r *rand.Rand) string {
 
 var marks = regexp.MustCompile("\ufffd+")
 
-// TestURLs reads generated texts as addresses with etcd's own code and with ours: the same are taken,
-// they mean the same, and the others are refused in the same words. A member of etcd ends at every
-// start on an address in its cluster that it cannot read.
+// TestURLs parses generated URLs with etcd's code and with Quorate's. Both must accept the same URLs with the same
+// meaning, and reject the others with the same error. This matters because an etcd member crashes at every start if its
+// cluster has a URL that it cannot parse.
 func TestURLs(t *testing.T) {
 	t.Parallel()
 	seed := harness.Seed(t)
@@ -104,7 +104,7 @@ func TestURLs(t *testing.T) {
 	}
 	taken, different := 0, 0
 	for i, text := range texts {
-		// Go shows bytes in a row that are no text as one mark, Rust may show several.
+		// Go shows a run of invalid UTF-8 bytes as one replacement character, while Rust may show several.
 		theirs, ours := marks.ReplaceAllString(readByEtcd(text), "\ufffd"), marks.ReplaceAllString(ours[i], "\ufffd")
 		if strings.HasPrefix(theirs, "ok ") {
 			taken++
@@ -123,8 +123,8 @@ func TestURLs(t *testing.T) {
 		len(texts)-different, taken, different)
 }
 
-// TestMemberURLs asks members of ours for addresses that real etcd members die of, as templates that
-// nobody filled in leave them, and a real one for the same with ours as leader: none gets into the log.
+// TestMemberURLs requests member URLs that crash etcd members, such as unexpanded templates. It sends them to Quorate
+// members, and to an etcd follower of a Quorate leader. None may enter the raft log.
 func TestMemberURLs(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
@@ -154,7 +154,8 @@ func TestMemberURLs(t *testing.T) {
 	if _, updated := ask(ours, time.Minute); harness.Error(updated) != want {
 		t.Errorf("no address: %v", updated)
 	}
-	// It looks at addresses only when it is asked to add a member, and then waits for what does not come.
+	// etcd validates URLs only when adding a member. It forwards this update, and waits for a result until it times
+	// out.
 	if _, updated := ask(c.Members[1], 5*time.Second, "http://${NODE_IP}:2380"); updated == nil {
 		t.Error("a real member has taken an address that is none")
 	}

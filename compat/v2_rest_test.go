@@ -19,7 +19,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// v2JSON is a request with a body of JSON, perhaps in somebody's name.
+// v2JSON returns a request with a JSON body, authenticated as user unless that is empty.
 func v2JSON(method, path, body, user string) v2Call {
 	header := http.Header{"Content-Type": {"application/json"}}
 	if user != "" {
@@ -28,7 +28,7 @@ func v2JSON(method, path, body, user string) v2Call {
 	return v2Call{method: method, path: "/v2" + path, form: body, header: header}
 }
 
-// sameAnswers sends each request to both and compares what comes back.
+// sameAnswers sends each request to both servers, and compares the responses.
 func sameAnswers(t *testing.T, pair [2]*harness.Member, calls []v2Call, but ...string) {
 	t.Helper()
 	mask := func(text string) string {
@@ -45,7 +45,7 @@ func sameAnswers(t *testing.T, pair [2]*harness.Member, calls []v2Call, but ...s
 	}
 }
 
-// TestV2Auth goes through users, roles and what they may do.
+// TestV2Auth compares users, roles and permissions in the v2 API.
 func TestV2Auth(t *testing.T) {
 	t.Parallel()
 	pair := v2Pair(t)
@@ -94,10 +94,10 @@ func TestV2Auth(t *testing.T) {
 	sameAnswers(t, pair, calls, v2Counts...)
 }
 
-// v2Counts are what a member has counted of its own requests, too.
+// v2Counts matches the statistics that also count a member's internal requests.
 var v2Counts = []string{`(Success|Fail)":\d+`, `Content-Length: \d+`}
 
-// v2Counted is how much each figure of the store has grown by a few requests.
+// v2Counted returns by how much the given requests increase each of the store's statistics.
 func v2Counted(m *harness.Member, calls []v2Call) string {
 	read := func() map[string]int {
 		answer := v2Call{method: "GET", path: "/v2/stats/store"}.answer(m.ClientURL())
@@ -118,7 +118,7 @@ func v2Counted(m *harness.Member, calls []v2Call) string {
 	return fmt.Sprint(after)
 }
 
-// TestV2Members compares what is said of members, and what can be done to them.
+// TestV2Members compares listing and changing members through the v2 API.
 func TestV2Members(t *testing.T) {
 	t.Parallel()
 	pair := v2Pair(t)
@@ -144,7 +144,7 @@ func TestV2Members(t *testing.T) {
 	}
 }
 
-// TestV2Watch compares long polls and streams: what they are told, and in which order.
+// TestV2Watch compares the events that long polls and streaming watches receive, and their order.
 func TestV2Watch(t *testing.T) {
 	t.Parallel()
 	pair := v2Pair(t)
@@ -192,7 +192,7 @@ func TestV2Watch(t *testing.T) {
 			t.Errorf("etcd 3.4:\n%s\nquorate:\n%s", told[0][i], told[1][i])
 		}
 	}
-	// What is over is told from the history, and what is forgotten is refused.
+	// Past events are replayed from the history. An index that has left the history is rejected.
 	get := func(path string) v2Call { return v2Call{method: "GET", path: "/v2/keys" + path} }
 	sameAnswers(t, pair, []v2Call{get("/d/a?wait=true&waitIndex=4"), get("/?wait=true&recursive=true&waitIndex=6"),
 		get("/end?wait=true&waitIndex=5")})
@@ -210,7 +210,7 @@ func TestV2Watch(t *testing.T) {
 	sameAnswers(t, pair, []v2Call{get("/many?wait=true&waitIndex=5"), get("/many?wait=true&waitIndex=200")})
 }
 
-// TestV2Expiry compares the order in which keys expire, and that it is told.
+// TestV2Expiry compares the order in which keys expire, and the events for those expiries.
 func TestV2Expiry(t *testing.T) {
 	t.Parallel()
 	for _, kind := range v2Kinds {
@@ -243,7 +243,7 @@ func TestV2Expiry(t *testing.T) {
 	}
 }
 
-// TestV2Race has 32 clients count one key up by compare-and-swap: no step is lost or taken twice.
+// TestV2Race lets 32 clients increment one key by compare-and-swap. No increment may be lost or applied twice.
 func TestV2Race(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Ours, harness.Ours, harness.Ours}, "--enable-v2")
@@ -291,8 +291,8 @@ func TestV2Race(t *testing.T) {
 	}
 }
 
-// TestV2Mixed is a cluster with an etcd in it: the v2 API is refused in one line that names it, and
-// works when it has been replaced.
+// TestV2Mixed checks that a cluster with an etcd member rejects the v2 API with an error that names the member, and
+// serves the API once that member is replaced.
 func TestV2Mixed(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Ours, harness.Real, harness.Ours})
@@ -313,7 +313,7 @@ func TestV2Mixed(t *testing.T) {
 	theirs.Kind = harness.Ours
 	harness.MustStart(t, theirs)
 	eventually(t, "the v2 API", func() bool { return strings.HasPrefix(put.answer(ours.ClientURL()), "20") })
-	// What has such a log is not for etcd any more, and it says so itself.
+	// etcd must refuse to start on a WAL that contains Quorate's v2 entries.
 	harness.MustStop(t, theirs)
 	theirs.Kind = harness.Real
 	if err := theirs.Start(); err == nil {
@@ -324,8 +324,8 @@ func TestV2Mixed(t *testing.T) {
 	}
 }
 
-// TestV2UnusedKeepsTheWayBack enables the v2 API, and sends only reads and writes that cannot succeed:
-// etcd still opens the directory.
+// TestV2UnusedKeepsTheWayBack enables the v2 API, and sends only reads and writes that cannot succeed. etcd must still
+// be able to open the directory.
 func TestV2UnusedKeepsTheWayBack(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, "--enable-v2")
@@ -369,7 +369,8 @@ func TestV2HistoryIsOutsideTheQuota(t *testing.T) {
 	mustPut(t, m.Client(), "v3", "still accepts writes")
 }
 
-// TestV2MemberReturnsToEtcd replaces one member of a marked cluster by etcd: the very next write is refused.
+// TestV2MemberReturnsToEtcd switches one member back to etcd in a cluster that has served v2 writes. The very next v2
+// write must be rejected.
 func TestV2MemberReturnsToEtcd(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, mix("QQQ").kinds(), "--enable-v2")
@@ -393,7 +394,7 @@ func TestV2MemberReturnsToEtcd(t *testing.T) {
 	if _, err := leaves.Etcdctl("put", "k", "v"); err != nil {
 		t.Errorf("etcd does not serve: %v", err)
 	}
-	// Back as Quorate, the member lacks the keys and must not serve an empty tree.
+	// Running Quorate again, the member lacks the v2 keys, and must not serve an empty tree.
 	harness.MustStop(t, leaves)
 	leaves.Kind, leaves.Flags = harness.Ours, []string{"--enable-v2"}
 	harness.MustStart(t, leaves)

@@ -16,7 +16,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// v2Kinds are the last etcd with the v2 API, and ours.
+// v2Kinds are the two products under comparison: the last etcd with the v2 API, and Quorate.
 var v2Kinds = [2]harness.Kind{harness.Real34, harness.Ours}
 
 func v2Pair(t *testing.T) [2]*harness.Member {
@@ -36,7 +36,7 @@ type v2Call struct {
 
 func (c v2Call) String() string { return fmt.Sprintf("%s %s -d %q", c.method, c.path, c.form) }
 
-// v2Client follows no redirects, as curl.
+// v2Client follows no redirects, like curl.
 var v2Client = &http.Client{
 	Timeout:       20 * time.Second,
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -56,7 +56,7 @@ func (c v2Call) send(base string) (*http.Response, error) {
 	return v2Client.Do(request)
 }
 
-// v2Headers are those that are compared.
+// v2Headers lists the response headers that are compared.
 var v2Headers = []string{"Content-Type", "Location", "Allow", "X-Etcd-Index", "Content-Length",
 	"Access-Control-Allow-Origin", "Access-Control-Allow-Methods", "Access-Control-Allow-Headers"}
 
@@ -68,8 +68,8 @@ var (
 
 var v2Left = regexp.MustCompile(`"ttl":(\d+)`)
 
-// v2Same compares answers that were not given in the same moment: seconds may have passed of what is left
-// of a key's time.
+// v2Same compares two responses, and allows the remaining TTLs to differ by the seconds that may have passed between
+// them.
 func v2Same(one, other string) bool {
 	if one == other {
 		return true
@@ -92,7 +92,7 @@ func v2Mask(text string) string {
 	return v2Port.ReplaceAllString(v2ID.ReplaceAllString(v2Time.ReplaceAllString(text, "TIME"), "ID"), "HOST")
 }
 
-// answer is what a client sees, with times and ids masked.
+// answer sends the request and describes the response, with times and IDs masked.
 func (c v2Call) answer(base string) string {
 	response, err := c.send(base)
 	if err != nil {
@@ -102,7 +102,7 @@ func (c v2Call) answer(base string) string {
 	body, err := io.ReadAll(response.Body)
 	text := fmt.Sprintf("%d", response.StatusCode)
 	for _, name := range v2Headers {
-		// Times have as many digits as they need, and HEAD does not show them.
+		// Skip Content-Length if the body may contain timestamps or addresses, whose length varies.
 		if value := response.Header.Get(name); value != "" &&
 			(name != "Content-Length" || c.method != "HEAD" && !v2Time.Match(body) && !strings.Contains(string(body), "127.0.0.1")) {
 			text += fmt.Sprintf("\n%s: %s", name, value)
@@ -116,7 +116,7 @@ func (c v2Call) answer(base string) string {
 	return v2Mask(fmt.Sprintf("%s\n%s%v", text, body, err))
 }
 
-// drawCall draws a request. Nodes are asked for in order: etcd shows others as they come.
+// drawCall returns a random request. Listings are requested sorted, because etcd's order is otherwise random.
 func drawCall(r *rand.Rand) v2Call {
 	keys := []string{"/a", "/b", "/d", "/d/x", "/d/y", "/d/_h", "/_h", "/d/e/f", "", "/", "/a/b", "/ä b", "//a", "/d/../a", "/d/"}
 	key := keys[r.Intn(len(keys))]
@@ -163,8 +163,8 @@ func drawCall(r *rand.Rand) v2Call {
 	return v2Call{method: method, path: path, form: form.Encode()}
 }
 
-// TestV2Corpus replays drawn requests on etcd 3.4 and ours: each answer, and the whole tree now and
-// then, must be the same.
+// TestV2Corpus sends random requests to etcd 3.4 and to Quorate. Every response must be the same, and so must the whole
+// tree at regular checks.
 func TestV2Corpus(t *testing.T) {
 	t.Parallel()
 	seed := int64(harness.EnvInt(t, "SEED", 1))
@@ -179,7 +179,7 @@ func TestV2Corpus(t *testing.T) {
 		theirs, ours := c.answer(pair[0].ClientURL()), c.answer(pair[1].ClientURL())
 		if !v2Same(theirs, ours) {
 			t.Errorf("seed %d, call %d: %s\netcd 3.4:\n%s\nquorate:\n%s", seed, i, c, theirs, ours)
-			// What follows from one difference is more of them.
+			// Stop after ten differences, because the first one causes more.
 			if differences++; differences == 10 {
 				t.FailNow()
 			}
@@ -194,7 +194,7 @@ func TestV2Corpus(t *testing.T) {
 	}
 }
 
-// v2Events reads lines of a watch until it ends or `n` have come.
+// v2Events reads the lines of a watch until it ends or n lines have arrived.
 func v2Events(ctx context.Context, base, path string, n int) ([]string, error) {
 	request, err := http.NewRequestWithContext(ctx, "GET", base+path, nil)
 	if err != nil {

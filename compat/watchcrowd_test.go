@@ -22,17 +22,17 @@ const (
 	// Puts are sent at this interval whether or not earlier ones were answered, so that a stall counts for every
 	// put that it delays.
 	crowdPutInterval = 5 * time.Millisecond
-	// What watchers that do not read may take of a member's memory (full size only).
+	// The memory growth allowed for watchers that do not read (full size only).
 	crowdGrowthMax = 1024 // MiB
-	// The number of WatchResponse.events.
+	// The protobuf field number of WatchResponse.events.
 	eventsField = 11
 )
 
 // crowdHistory is a member with three kinds of history.
 type crowdHistory struct {
 	*harness.Member
-	// Every revision matches; the same for the last tenth of these revisions; few changes under a large prefix,
-	// after all other revisions; values of 100 kB.
+	// In dense, every revision matches the watch, and recent is the last tenth of dense. sparse has few changes under a
+	// large prefix, after all other revisions. large has values of 100 kB.
 	dense, recent, sparse, large backlog
 }
 
@@ -52,7 +52,7 @@ func TestWatchCrowd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
 	members := [2]*crowdHistory{withHistory(ctx, t, harness.Real, behind), withHistory(ctx, t, harness.Ours, behind)}
-	// A short catch-up is repeated for this long, to meet enough puts.
+	// A short catch-up is repeated for this long, so that enough puts overlap it.
 	var phase time.Duration
 	if harness.Full() {
 		phase = 2 * time.Second
@@ -129,12 +129,12 @@ func stuckCrowd(ctx context.Context, t *testing.T, m *harness.Member, stuck int,
 	}
 }
 
-// withHistory starts a member whose dense history has so many revisions.
+// withHistory starts a member whose dense history has the given number of revisions.
 func withHistory(ctx context.Context, t *testing.T, kind harness.Kind, revisions int) *crowdHistory {
 	h := &crowdHistory{Member: harness.LaunchMeasured(t, kind, "--quota-backend-bytes=8000000000", "--log-level=error")}
 	client := h.Client()
 	defer client.Close()
-	// write puts keys under a prefix, every step-th of them, each in a revision of its own.
+	// write puts every step-th key under a prefix, each in its own revision.
 	write := func(prefix string, count, step, size int) backlog {
 		before, err := client.Get(ctx, "none")
 		if err != nil {
@@ -261,7 +261,7 @@ func readHistory(ctx context.Context, conn *grpc.ClientConn, wanted backlog, wat
 	return nil
 }
 
-// watchAndForget creates a watcher that has something to say at each put, and never listens.
+// watchAndForget creates a watcher that matches every put, and never reads its events.
 func watchAndForget(ctx context.Context, conn *grpc.ClientConn) error {
 	_, err := watchFrom(ctx, conn, &pb.WatchCreateRequest{Key: zero, RangeEnd: zero})
 	return err

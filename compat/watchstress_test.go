@@ -16,17 +16,17 @@ import (
 	"quorate/compat/harness"
 )
 
-// seen is what one watcher was sent.
+// seen records the events that one watcher received.
 type seen struct {
 	ask     *pb.WatchCreateRequest
-	from    int64 // the first revision it must show
+	from    int64 // the first revision that the watcher must receive
 	events  []*mvccpb.Event
-	upTo    int64 // it has shown everything up to here
+	upTo    int64 // the watcher has received everything up to this revision
 	created bool
 	leaving bool // its cancellation has been sent
 }
 
-// wants says whether the watcher must show an event.
+// wants reports whether the watcher must receive an event.
 func (s *seen) wants(e *mvccpb.Event) bool {
 	if e.Kv.ModRevision < s.from {
 		return false
@@ -46,8 +46,8 @@ func (s *seen) wants(e *mvccpb.Event) bool {
 	return bytes.Compare(e.Kv.Key, key) >= 0 && bytes.Compare(e.Kv.Key, end) < 0
 }
 
-// TestConcurrentWatches writes from many clients while watchers come and go on many streams, some of
-// which do not read for a while; each must have been shown exactly its part of the history.
+// TestConcurrentWatches writes from many clients while watchers are created and cancelled on many streams, some of
+// which pause reading. Each watcher must receive exactly its part of the history.
 func TestConcurrentWatches(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
@@ -115,8 +115,8 @@ func concurrentWatches(t *testing.T, kind harness.Kind) {
 	total := 0
 	for _, s := range all {
 		total += len(s.events)
-		// etcd registers a watcher and only then reads the revision for its answer, so what is written in
-		// between is shown although the answer's revision says otherwise.
+		// etcd registers a watcher before it reads the revision for its response. Writes in between are delivered,
+		// although the response's revision suggests otherwise.
 		if n := len(s.events); n > 0 && s.ask.StartRevision == 0 {
 			s.from = min(s.from, s.events[0].Kv.ModRevision)
 		}
@@ -137,7 +137,7 @@ func sameEvents(want []*mvccpb.Event, s *seen) string {
 	normal := &harness.Normal{}
 	for i := range min(len(want), len(s.events)) {
 		expected := proto.Clone(want[i]).(*mvccpb.Event)
-		// etcd forgets prev_kv as soon as it reads a cancellation, before it answers it.
+		// etcd stops sending prev_kv as soon as it reads a cancellation, before it confirms the cancellation.
 		if !s.ask.PrevKv || s.leaving && s.events[i].PrevKv == nil {
 			expected.PrevKv = nil
 		}
@@ -152,8 +152,8 @@ func sameEvents(want []*mvccpb.Event, s *seen) string {
 	return ""
 }
 
-// watchForAWhile creates and cancels watchers on one stream until the writing is done and every one
-// has caught up. A lazy stream is not read at all while others write.
+// watchForAWhile creates and cancels watchers on one stream until the writers are done and all watchers have caught up.
+// A lazy stream is not read at all while the writers run.
 func watchForAWhile(
 	ctx context.Context, conn *grpc.ClientConn, seed int64, lazy bool, written <-chan struct{},
 ) ([]*seen, error) {
@@ -167,7 +167,7 @@ func watchForAWhile(
 		defer sending.Unlock()
 		return stream.Send(q)
 	}
-	go func() { // asks again and again: a request is dropped while a watcher lags behind
+	go func() { // repeats the progress request, which is dropped while a watcher lags
 		for <-written; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 			if send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{
 				ProgressRequest: &pb.WatchProgressRequest{}}}) != nil {
@@ -211,7 +211,7 @@ func watchForAWhile(
 		}
 		if p.WatchId == -1 && !p.Created {
 			for _, s := range byID {
-				if s.created { // else it was asked for after the progress
+				if s.created { // otherwise the watcher was requested after the progress request
 					s.upTo = p.Header.Revision
 				}
 			}
@@ -250,7 +250,7 @@ func watchForAWhile(
 	}
 }
 
-// watchHistory is every event since the beginning.
+// watchHistory returns all events since the first revision.
 func watchHistory(ctx context.Context, conn *grpc.ClientConn) ([]*mvccpb.Event, error) {
 	p, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: b("a")})
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// ReadMax bounds one reading of everything that a member has.
+// ReadMax is the timeout for reading all data of a member.
 const ReadMax = 2 * time.Minute
 
 // Event is one change of a key.
@@ -25,12 +25,12 @@ type Event struct {
 	Version    int64
 }
 
-// hashesMax is at how many revisions members compare their hashes in ci size. The last one covers the rows
-// of all before it.
+// hashesMax is the number of revisions at which members compare their hashes, except in full size. The last hash covers
+// the rows of all earlier revisions.
 const hashesMax = 10
 
-// Agree waits until all running members have applied the same, while nobody writes, and demands that
-// they hold the same: HashKV at up to n revisions, keys, leases and members. It returns the revision.
+// Agree waits until all running members have applied the same entries, and requires equal HashKV at up to n revisions,
+// and equal keys, leases and members. It returns the revision. No client may write meanwhile.
 func (c *Cluster) Agree(n int) int64 {
 	c.t.Helper()
 	revision := c.Settle()
@@ -60,7 +60,7 @@ func (c *Cluster) Agree(n int) int64 {
 // to read them, so a lease may expire between the requests to two members.
 const restAttemptsMax = 5
 
-// agreeOnRest demands that all running voters have the same leases, members and alarms.
+// agreeOnRest requires that all running voters have the same leases, members and alarms.
 func (c *Cluster) agreeOnRest() {
 	c.t.Helper()
 	difference := c.restDifference()
@@ -116,7 +116,7 @@ func firstDifference(a, b string) string {
 	return text.String()
 }
 
-// describeState tells what one member holds, as of its own state.
+// describeState describes the data of one member, read from its local state.
 func (m *Member) describeState(revision int64, n int) (string, error) {
 	conn, err := m.shared()
 	if err != nil {
@@ -130,13 +130,13 @@ func (m *Member) describeState(revision int64, n int) (string, error) {
 		return "", err
 	}
 	var text strings.Builder
-	// Not HashKV(0): after a compaction at 0 etcd remembers a hash for it.
+	// Avoid HashKV(0): after a compaction at revision 0, etcd returns a cached hash for it.
 	hash, err := maint.HashKV(ctx, &pb.HashKVRequest{Revision: revision})
 	if err != nil {
 		return "", err
 	}
 	fmt.Fprintf(&text, "revision %d compacted %d hash %d\n", revision, hash.CompactRevision, hash.Hash)
-	// The hash of the compacted revision itself may be remembered from before.
+	// Skip the compacted revision itself, whose hash may be cached from before the compaction.
 	from := max(1, hash.CompactRevision+1)
 	step := max(1, (revision-from)/int64(max(1, n)))
 	for at := from; at < revision; at += step {
@@ -145,7 +145,7 @@ func (m *Member) describeState(revision int64, n int) (string, error) {
 		}
 		fmt.Fprintf(&text, "hash at %d: %d\n", at, hash.Hash)
 	}
-	if status.IsLearner { // answers serializable reads alone
+	if status.IsLearner { // a learner serves only serializable reads
 		return text.String(), nil
 	}
 	everything, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true})
@@ -159,7 +159,7 @@ func (m *Member) describeState(revision int64, n int) (string, error) {
 	return text.String(), nil
 }
 
-// describeRest tells of leases, members and alarms.
+// describeRest describes the leases, members and alarms.
 func (m *Member) describeRest(text *strings.Builder) error {
 	conn, err := m.shared()
 	if err != nil {
@@ -198,8 +198,8 @@ func (m *Member) describeRest(text *strings.Builder) error {
 	return nil
 }
 
-// History is every change that a member still knows, from the first revision that is not compacted
-// up to a given one, as a watcher gets it.
+// History returns the events that a watcher receives from the member, from the first revision that is not compacted up
+// to the given revision.
 func (m *Member) History(to int64) ([]Event, error) {
 	conn, err := m.Dial()
 	if err != nil {
@@ -209,7 +209,7 @@ func (m *Member) History(to int64) ([]Event, error) {
 	return HistoryOver(conn, to)
 }
 
-// HistoryOver is History of the member at the other end of a connection.
+// HistoryOver is like History, for the member behind the given connection.
 func HistoryOver(conn *grpc.ClientConn, to int64) ([]Event, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), ReadMax)
 	defer cancel()
@@ -252,7 +252,7 @@ func HistoryOver(conn *grpc.ClientConn, to int64) ([]Event, error) {
 	return events, nil
 }
 
-// SameHistory demands that all running members tell the same history up to a revision, and returns it.
+// SameHistory requires that all running members have the same history up to a revision, and returns that history.
 func (c *Cluster) SameHistory(to int64) []Event {
 	c.t.Helper()
 	var first []Event

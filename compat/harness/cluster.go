@@ -15,29 +15,29 @@ import (
 	"go.uber.org/zap"
 )
 
-// ElectionTimeout is what both products take when no flag says otherwise.
+// ElectionTimeout is the default election timeout of both etcd and Quorate.
 const ElectionTimeout = time.Second
 
-// CallMax bounds one question to one member.
+// CallMax is the timeout of one request to one member.
 const CallMax = 2 * time.Second
 
-// AgreeMax bounds how long members may take until all have applied the same.
+// AgreeMax is the timeout for all members to apply the same entries.
 const AgreeMax = time.Minute
 
-// Cluster is some members that know each other, of any mix of products.
+// Cluster is a running etcd cluster whose members may be any mix of etcd and Quorate.
 type Cluster struct {
-	Members []*Member     // those that belong to it now, in the order in which they came
-	Net     *Network      // between the peers, if the cluster has one
-	Flags   []string      // of each member
-	Learns  time.Duration // how long a learner may take until it knows its leader, StartTimeout at least
+	Members []*Member     // the current members, in the order in which they joined
+	Net     *Network      // the simulated network between the peers, or nil
+	Flags   []string      // passed to every member
+	Learns  time.Duration // the timeout for a learner to find its leader; at least StartTimeout
 
 	t    testing.TB
 	dir  string
 	next int
 }
 
-// NewCluster prepares members that are bootstrapped together; nothing runs yet. All end with the
-// test; when the test failed, the ends of their logs are shown.
+// NewCluster prepares members that bootstrap a cluster together, but does not start them. The members are killed when
+// the test ends. If the test failed, the last lines of their logs are shown.
 func NewCluster(t testing.TB, network bool, kinds []Kind, flags ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, dir: t.TempDir(), Flags: flags}
@@ -55,7 +55,7 @@ func NewCluster(t testing.TB, network bool, kinds []Kind, flags ...string) *Clus
 	return c
 }
 
-// LaunchCluster is NewCluster with a start.
+// LaunchCluster calls NewCluster and starts all members.
 func LaunchCluster(t testing.TB, network bool, kinds []Kind, flags ...string) *Cluster {
 	t.Helper()
 	c := NewCluster(t, network, kinds, flags...)
@@ -91,7 +91,7 @@ func (c *Cluster) initial() string {
 	return strings.Join(pairs, ",")
 }
 
-// Start starts members at once and waits until each answers.
+// Start starts members concurrently and waits until each one responds.
 func (c *Cluster) Start(members ...*Member) {
 	c.t.Helper()
 	errs := make([]error, len(members))
@@ -107,7 +107,7 @@ func (c *Cluster) Start(members ...*Member) {
 	}
 }
 
-// Running lists the members whose process lives.
+// Running lists the members whose process is running.
 func (c *Cluster) Running() []*Member {
 	var running []*Member
 	for _, m := range c.Members {
@@ -118,7 +118,7 @@ func (c *Cluster) Running() []*Member {
 	return running
 }
 
-// Others lists the members but some.
+// Others lists all members except the given ones.
 func (c *Cluster) Others(but ...*Member) []*Member {
 	return slices.DeleteFunc(slices.Clone(c.Members), func(m *Member) bool { return slices.Contains(but, m) })
 }
@@ -132,7 +132,7 @@ func Endpoints(members []*Member) []string {
 	return endpoints
 }
 
-// ClientOf opens a real etcd client on several members; it ends with the test.
+// ClientOf opens an etcd client for the given members. The client is closed when the test ends.
 func (c *Cluster) ClientOf(members ...*Member) *clientv3.Client {
 	c.t.Helper()
 	client, err := clientv3.New(clientv3.Config{
@@ -150,7 +150,7 @@ func (c *Cluster) ClientOf(members ...*Member) *clientv3.Client {
 // Client opens a real etcd client on all running members.
 func (c *Cluster) Client() *clientv3.Client { return c.ClientOf(c.Running()...) }
 
-// Status asks one member about itself.
+// Status sends a Status request to the member.
 func (m *Member) Status() (*pb.StatusResponse, error) {
 	if !m.Running() {
 		return nil, fmt.Errorf("%s does not run", m.Name)
@@ -164,7 +164,7 @@ func (m *Member) Status() (*pb.StatusResponse, error) {
 	return pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
 }
 
-// ID is the member's id, as it says itself.
+// ID returns the member ID that the member reports.
 func (m *Member) ID() (uint64, error) {
 	status, err := m.Status()
 	if err != nil {
@@ -173,7 +173,7 @@ func (m *Member) ID() (uint64, error) {
 	return status.Header.MemberId, nil
 }
 
-// MustID is ID of a member that runs.
+// MustID returns the ID of a running member, or fails the test.
 func (c *Cluster) MustID(m *Member) uint64 {
 	c.t.Helper()
 	id, err := m.ID()
@@ -183,7 +183,7 @@ func (c *Cluster) MustID(m *Member) uint64 {
 	return id
 }
 
-// FindLeader asks some members who leads, and returns the one that says it does in the newest term.
+// FindLeader returns the member that claims to be the leader in the newest term.
 func FindLeader(members []*Member) *Member {
 	var leader *Member
 	var term uint64
@@ -196,7 +196,7 @@ func FindLeader(members []*Member) *Member {
 	return leader
 }
 
-// WaitLeader waits until one of the members says it leads.
+// WaitLeader waits until one of the members claims to be the leader.
 func (c *Cluster) WaitLeader(members ...*Member) *Member {
 	c.t.Helper()
 	if len(members) == 0 {
@@ -211,7 +211,7 @@ func (c *Cluster) WaitLeader(members ...*Member) *Member {
 	return nil
 }
 
-// MoveLeader has etcdctl hand leadership to a member, and waits until it leads.
+// MoveLeader transfers leadership to a member with etcdctl, and waits until that member is the leader.
 func (c *Cluster) MoveLeader(to *Member) {
 	c.t.Helper()
 	id := c.MustID(to)
@@ -230,7 +230,7 @@ func (c *Cluster) MoveLeader(to *Member) {
 	}
 }
 
-// describe says in a few lines how the members see themselves.
+// describe summarizes the status that each member reports.
 func (c *Cluster) describe() string {
 	var text strings.Builder
 	for _, m := range c.Members {
@@ -246,8 +246,8 @@ func (c *Cluster) describe() string {
 	return text.String()
 }
 
-// Settle waits until all running members have applied the same, while nobody writes, and returns
-// the revision.
+// Settle waits until all running members have applied the same entries, and returns the revision. No client may write
+// meanwhile.
 func (c *Cluster) Settle() int64 {
 	c.t.Helper()
 	var revision int64
@@ -269,7 +269,7 @@ func (c *Cluster) Settle() int64 {
 			same = same && status.RaftAppliedIndex == applied && status.Header.Revision == revision &&
 				status.Leader == leader
 		}
-		// A leader that was removed or killed is named until the next election.
+		// Members keep reporting a removed or killed leader until the next election.
 		if !same || !ids[leader] {
 			steady = 0
 			continue
@@ -280,7 +280,7 @@ func (c *Cluster) Settle() int64 {
 	}
 	c.t.Errorf("the members do not agree after %s\n%s", AgreeMax, c.describe())
 	if revision > 0 {
-		c.SameHistory(revision) // shows where they part
+		c.SameHistory(revision) // reports where the members diverge
 	}
 	c.t.FailNow()
 	return 0
@@ -312,7 +312,7 @@ func (c *Cluster) Join(kind Kind, learner bool) *Member {
 	return m
 }
 
-// Impostor is the only member of another cluster, at the peer address of this one.
+// Impostor returns the only member of another cluster, which uses the peer address of m.
 func (m *Member) Impostor(dir string) *Member {
 	other := m.Clone(m.Kind, filepath.Join(dir, "impostor.etcd"))
 	other.clientPort, other.logPath = FreePort(), filepath.Join(dir, "log")
@@ -321,7 +321,7 @@ func (m *Member) Impostor(dir string) *Member {
 	return other
 }
 
-// StartMember starts a member that may be a learner, which answers no linearizable read.
+// StartMember is like Start, but also works for a learner, which serves no linearizable reads.
 func (m *Member) StartMember(learner bool) error { return m.startMember(learner, StartTimeout) }
 
 func (m *Member) startMember(learner bool, timeout time.Duration) error {
@@ -370,7 +370,7 @@ func (c *Cluster) WaitVoter(m *Member) {
 	}
 }
 
-// Remove takes a member out of the cluster; it ends by itself, or is killed if it ran not.
+// Remove removes a member from the cluster. If the member does not then exit by itself, the test fails.
 func (c *Cluster) Remove(m *Member) {
 	c.t.Helper()
 	id := c.MustID(m)
@@ -391,8 +391,8 @@ func (c *Cluster) Remove(m *Member) {
 	}
 }
 
-// Change asks for a change of the membership until it is granted: it is refused while a new member
-// is not yet connected, or while there is no leader.
+// Change retries a membership change until it succeeds. A change is rejected while a new member is not yet connected,
+// or while there is no leader.
 func (c *Cluster) Change(ask func(context.Context, *clientv3.Client) error) {
 	c.t.Helper()
 	c.change(c.Running(), ask)
@@ -415,13 +415,13 @@ func (c *Cluster) change(members []*Member, ask func(context.Context, *clientv3.
 	}
 }
 
-// passing says whether a refusal may end by itself.
+// passing reports whether an error is transient, so that a retry may succeed.
 func passing(err error) bool {
 	for _, text := range []string{
 		"unhealthy cluster", "in sync with leader", "request timed out", "leader changed", "no leader",
 		"not enough started members", "connection refused", "transport is closing", "EOF",
 		"deadline exceeded", "Unavailable", "DeadlineExceeded", "stopped", "connection reset",
-		"rpc not supported for learner", // by etcd 3.5, with a code that makes no client try another member
+		"rpc not supported for learner", // etcd 3.5 returns this with a code that clients do not retry
 	} {
 		if strings.Contains(err.Error(), text) {
 			return true

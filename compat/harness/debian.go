@@ -9,8 +9,8 @@ import (
 	"sync"
 )
 
-// Etcd34 unpacks Debian's etcd and etcdctl of the last release line with the v2 API once, and
-// returns etcd's path; etcdctl lies beside it. Their Go module cannot be built beside others.
+// Etcd34 unpacks Debian's etcd 3.4 once, and returns the path of etcd; etcdctl is in the same directory. 3.4 is the
+// last release line with the v2 API, and its Go module cannot be built together with the others.
 func Etcd34() (string, error) { return etcd34() }
 
 var etcd34 = sync.OnceValues(func() (string, error) {
@@ -29,7 +29,7 @@ var etcd34 = sync.OnceValues(func() (string, error) {
 	defer os.RemoveAll(dir)
 	download := func() error { return run(dir, "apt-get", "download", "etcd-server", "etcd-client") }
 	if err := download(); err != nil {
-		// A machine that has never asked knows no packages.
+		// The package lists are empty on a machine that has never run apt-get update.
 		if update := run(dir, "apt-get", "update"); update != nil {
 			return "", fmt.Errorf("%w\n%w", err, update)
 		}

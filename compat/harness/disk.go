@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Stalled is a sync time that no test waits for.
+// Stalled is a sync duration longer than any test.
 const Stalled = 24 * time.Hour
 
 var diskLauncher = sync.OnceValues(func() (string, error) {

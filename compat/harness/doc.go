@@ -1,7 +1,6 @@
-// Package harness runs members of real etcd and of Quorate side by side, so that tests can compare
-// them answer by answer.
+// Package harness runs etcd and Quorate side by side, so that tests can compare their responses.
 //
-// It builds the real binaries from the Go modules pinned in go.mod, starts members on free loopback
-// ports, waits until they answer (never for a fixed time), captures their logs and stops them by
-// process id. Real etcd runs with its own checks (ETCD_VERIFY).
+// The package builds the etcd binaries from the Go modules pinned in go.mod, starts members on free loopback ports,
+// waits until they respond (never for a fixed time), captures their logs and stops them by process ID. etcd runs with
+// its internal consistency checks enabled (ETCD_VERIFY).
 package harness

@@ -10,16 +10,16 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Normal turns answers into text in which two equal servers cannot differ: revisions are shown
-// relative to Base, identities by the names given to them, and what only time or place decides is
-// reduced to whether it is there.
+// Normal formats responses so that two equivalent servers produce the same text. Revisions are shown relative to Base,
+// and IDs by their assigned names. Values that depend on timing or on the installation are shown only as present or
+// absent.
 type Normal struct {
-	Base  int64             // revisions are printed as +n or -n from here
-	Names map[uint64]string // identities (member ids, chosen lease ids)
-	Text  *strings.Replacer // what else differs by place: URLs
+	Base  int64             // revisions are printed relative to Base, as +n or -n
+	Names map[uint64]string // names of member IDs and server-chosen lease IDs
+	Text  *strings.Replacer // replaces other text that differs between servers, such as URLs
 }
 
-// Name gives an identity a name; the first name wins.
+// Name assigns a name to an ID, unless the ID already has a name.
 func (n *Normal) Name(id uint64, name string) {
 	if n.Names == nil {
 		n.Names = map[uint64]string{}
@@ -34,7 +34,7 @@ var revisionFields = map[string]bool{
 	"compact_revision": true, "hash_revision": true, "rev": true,
 }
 
-// Fields that two right servers may fill differently; only their presence is compared.
+// Two correct servers may fill these fields differently, so only their presence is compared.
 var presenceFields = map[string]bool{
 	"cluster_id": true, "raft_term": true, "raftTerm": true, "raftIndex": true,
 	"raftAppliedIndex": true, "dbSize": true, "dbSizeInUse": true,
@@ -52,7 +52,7 @@ func (n *Normal) Revision(revision int64) string {
 	return fmt.Sprintf("%+d", revision-n.Base)
 }
 
-// Identity shows one identity by its name, or as it is.
+// Identity formats an ID by its name, or as a number if it has no name.
 func (n *Normal) Identity(id uint64) string {
 	if name, ok := n.Names[id]; ok {
 		return name
@@ -60,7 +60,7 @@ func (n *Normal) Identity(id uint64) string {
 	return fmt.Sprint(int64(id))
 }
 
-// Bytes shows bytes, long ones by their start, length and checksum.
+// Bytes formats a byte string. A long string is abbreviated to its start, length and checksum.
 func Bytes(b []byte) string {
 	if len(b) > 64 {
 		return fmt.Sprintf("%q...(%d bytes, crc %08x)", b[:16], len(b), crc32.ChecksumIEEE(b))
@@ -81,7 +81,7 @@ func Error(err error) string {
 	return strings.ReplaceAll(text, "\u00a0", " ")
 }
 
-// Message shows an answer.
+// Message formats a response.
 func (n *Normal) Message(message proto.Message) string {
 	var b strings.Builder
 	n.message(&b, message.ProtoReflect())

@@ -7,10 +7,10 @@ import (
 	"sort"
 )
 
-// Frame is where one record lies in a log file.
+// Frame is the position of one record in a WAL file.
 type Frame struct {
-	Offset int64 // of the length field
-	Size   int64 // of the record itself, without length field and padding
+	Offset int64 // the offset of the length field
+	Size   int64 // the size of the record, without length field and padding
 }
 
 // LogFiles lists the segments of a directory's log in order.

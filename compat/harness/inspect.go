@@ -17,16 +17,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// WALDir is where a data directory keeps its log.
+// WALDir returns the path of the WAL within a data directory.
 func WALDir(data string) string { return filepath.Join(data, "member", "wal") }
 
-// DBFile is where a data directory keeps its database.
+// DBFile returns the path of the database within a data directory.
 func DBFile(data string) string { return filepath.Join(data, "member", "snap", "db") }
 
-// Log is what etcd's own reader finds in a directory's log.
+// Log summarizes a WAL, as read by etcd's own reader.
 type Log struct {
 	Snapshot    uint64 // the newest snapshot record that is covered by a commit
-	First, Last uint64 // entries after it
+	First, Last uint64 // the indexes of the entries after the snapshot
 	Commit      uint64
 }
 
@@ -89,7 +89,7 @@ func Etcdutl(args ...string) (string, error) {
 	return string(out), nil
 }
 
-// CheckDir reads a stopped member's directory with every tool of etcd's that reads one.
+// CheckDir checks the data directory of a stopped member with each of etcd's tools that can read it.
 func CheckDir(data string) error {
 	if _, err := CheckWAL(data); err != nil {
 		return err
@@ -110,8 +110,8 @@ const (
 	recordSnapshot = 5
 )
 
-// Installed counts the snapshots that a member got from others, as its log shows: the records of a
-// snapshot whose index is beyond every entry before it.
+// Installed counts the snapshots that a member has received from other members. In the WAL, these are the snapshot
+// records whose index exceeds that of every earlier entry.
 func Installed(data string) (int, error) {
 	files, err := LogFiles(data)
 	if err != nil {
@@ -131,7 +131,7 @@ func Installed(data string) (int, error) {
 			from, to := frame.Offset+8, frame.Offset+8+frame.Size
 			record := &walpb.Record{}
 			if to > int64(len(bytes)) || proto.Unmarshal(bytes[from:to], record) != nil {
-				return installed, nil // the torn end of a log in use
+				return installed, nil // a WAL in use may end with a partial record
 			}
 			switch record.GetType() {
 			case recordEntry:
@@ -154,7 +154,7 @@ func Installed(data string) (int, error) {
 	return installed, nil
 }
 
-// Identity says whose log a directory has: the metadata with which it begins.
+// Identity returns the metadata at the start of a directory's WAL, which identifies the member and its cluster.
 func Identity(data string) (string, error) {
 	files, err := LogFiles(data)
 	if err != nil || len(files) == 0 {

@@ -17,39 +17,38 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// LoadPrefix is before every key that a load writes.
+// LoadPrefix is the prefix of every key that a Load writes.
 const LoadPrefix = "load/"
 
-// GiveUpAfter is how long an application tries one request, unless it is told otherwise.
+// GiveUpAfter is the default time for which a Load retries one request.
 const GiveUpAfter = 20 * time.Second
 
-// Load is an application at work: it writes, reads and watches through one Go client, tries again
-// what failed, and remembers what it was told. Whatever happens to the members, it must not
-// notice more than a delay.
+// Load simulates an application. It writes, reads and watches through one Go client, retries failed requests, and
+// records the responses. Whatever happens to the members, the application must notice only delays.
 type Load struct {
-	Pace    time.Duration // between two requests of one worker
-	Attempt time.Duration // of one request
-	GiveUp  time.Duration // of one request with all its repetitions
+	Pace    time.Duration // the pause between two requests of one worker
+	Attempt time.Duration // the timeout of one attempt
+	GiveUp  time.Duration // the timeout of one request, including its retries
 
 	client *clientv3.Client
 	stop   context.CancelFunc
 	done   sync.WaitGroup
 
 	acknowledged, reads, retries atomic.Int64
-	lastAck                      atomic.Int64 // when, in ns since start
+	lastAck                      atomic.Int64 // the time of the last acknowledged write, in ns since the start
 	started                      time.Time
 	from                         int64 // the first revision watched
 
 	mu       sync.Mutex
 	acks     []Event
 	watched  []Event
-	seen     int64 // by the watch
+	seen     int64 // the last revision that the watch received
 	problems []string
-	worst    time.Duration // the longest that one request took with its repetitions
+	worst    time.Duration // the longest latency of a request, including its retries
 	times    []time.Duration
 }
 
-// NewLoad opens the client. It follows the membership: it asks for it once a second.
+// NewLoad opens the client, which refreshes its endpoints from the member list once a second.
 func NewLoad(endpoints []string) (*Load, error) {
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: endpoints, DialTimeout: 5 * time.Second, Logger: zap.NewNop(),
@@ -72,7 +71,7 @@ func NewLoad(endpoints []string) (*Load, error) {
 	}, nil
 }
 
-// Start lets so many workers work until Stop.
+// Start starts the given number of workers, which run until Stop.
 func (l *Load) Start(workers int, seed int64) {
 	ctx, cancel := context.WithCancel(context.Background())
 	l.stop, l.started = cancel, time.Now()
@@ -82,15 +81,15 @@ func (l *Load) Start(workers int, seed int64) {
 	}
 }
 
-// Acknowledged counts the writes that were answered so far.
+// Acknowledged counts the writes that were acknowledged so far.
 func (l *Load) Acknowledged() int64 { return l.acknowledged.Load() }
 
-// SinceAck is how long no write was answered.
+// SinceAck returns the time since the last acknowledged write.
 func (l *Load) SinceAck() time.Duration {
 	return time.Since(l.started) - time.Duration(l.lastAck.Load())
 }
 
-// WaitFor waits until n more writes were answered.
+// WaitFor waits until n more writes are acknowledged.
 func (l *Load) WaitFor(n int64, timeout time.Duration) error {
 	goal := l.acknowledged.Load() + n
 	for deadline := time.Now().Add(timeout); l.acknowledged.Load() < goal; time.Sleep(2 * time.Millisecond) {
@@ -109,8 +108,8 @@ func (l *Load) problem(format string, args ...any) {
 	}
 }
 
-// watch follows all keys of the load. The client resumes a watch on another member by itself; what
-// must hold is that nothing is missing, nothing comes twice and nothing out of order.
+// watch watches all keys of the load, and checks that no event is missing, duplicated or out of order. The client
+// library resumes the watch on another member when needed.
 func (l *Load) watch(ctx context.Context) {
 	for p := range l.client.Watch(ctx, LoadPrefix, clientv3.WithPrefix(), clientv3.WithRev(l.from)) {
 		if err := p.Err(); err != nil && ctx.Err() == nil {
@@ -135,7 +134,7 @@ func (l *Load) watch(ctx context.Context) {
 	}
 }
 
-// try repeats one request until it is answered; it must be one that may happen twice.
+// try retries a request until it succeeds. The request must be safe to apply twice.
 func (l *Load) try(ctx context.Context, what string, request func(context.Context) (int64, error)) (int64, bool) {
 	begun := time.Now()
 	for first := true; ; first = false {
@@ -170,8 +169,8 @@ func (l *Load) try(ctx context.Context, what string, request func(context.Contex
 	}
 }
 
-// repeatable errors are those after which an application tries again: a member went away, there is
-// no leader, or the time of the attempt was up.
+// repeatable reports whether an application would retry after the error: a member is unavailable, there is no leader,
+// or the attempt timed out.
 func repeatable(err error) bool {
 	if _, ok := err.(rpctypes.EtcdError); !ok {
 		if s, ok := status.FromError(err); ok {
@@ -218,7 +217,7 @@ func (l *Load) work(ctx context.Context, id int, r *rand.Rand) {
 					return 0, err
 				}
 				if p.Deleted == 0 {
-					e.Key = "" // nothing happened
+					e.Key = "" // the request changed no key
 				}
 				return p.Header.Revision, nil
 			})
@@ -249,7 +248,7 @@ func (l *Load) work(ctx context.Context, id int, r *rand.Rand) {
 					}
 					return p.Revision, nil
 				})
-				revision = last // of a lease's answer the revision is not linearizable
+				revision = last // the revision in a lease response is not linearizable
 			}
 			e.Key = ""
 		default:
@@ -287,16 +286,15 @@ func (l *Load) acknowledge(e Event) {
 	l.lastAck.Store(int64(time.Since(l.started)))
 }
 
-// Members are the endpoints of the cluster as the client knows them now.
+// Members returns the endpoints that the client currently knows.
 func (l *Load) Members() []string { return l.client.Endpoints() }
 
-// Stop ends the workers, lets the watch arrive at the end and tells what went wrong for the
-// application.
+// Stop stops the workers, waits until the watch has caught up, and returns the problems that the application noticed.
 func (l *Load) Stop() []string {
 	ctx, cancel := context.WithTimeout(context.Background(), l.GiveUp)
 	defer cancel()
 	end := int64(0)
-	// A last write, which the watch must reach; its predecessors are then there as well.
+	// Write once more. When the watch receives this write, it has passed all earlier ones.
 	if _, ok := l.try(ctx, "the last put", func(ctx context.Context) (int64, error) {
 		p, err := l.client.Put(ctx, LoadPrefix+"end", fmt.Sprint(time.Now().UnixNano()))
 		if err == nil {
@@ -326,8 +324,8 @@ func (l *Load) Stop() []string {
 	return slices.Clone(l.problems)
 }
 
-// Check compares what the load was told and what its watch saw with the history that the members
-// tell. With compactions in between, the history begins later; what is before it is not checked.
+// Check compares the responses and watch events that the load received with the history of the members. Revisions that
+// were compacted away are not checked.
 func (l *Load) Check(history []Event) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -376,7 +374,7 @@ func (l *Load) Check(history []Event) []string {
 	return wrong
 }
 
-// Summary says in one line how the load fared.
+// Summary returns the statistics of the load in one line.
 func (l *Load) Summary() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// rootLogin lets every call of a connection be root's, while users are asked for.
+// rootLogin authenticates every call on a connection as root, when authentication is enabled.
 type rootLogin struct {
 	password string
 
@@ -22,7 +22,7 @@ func (l *rootLogin) options() []grpc.DialOption {
 	return []grpc.DialOption{grpc.WithUnaryInterceptor(l.unary), grpc.WithStreamInterceptor(l.stream)}
 }
 
-// context adds the token; fresh asks for a new one.
+// context adds root's token to ctx. If fresh is set, it logs in again first.
 func (l *rootLogin) context(ctx context.Context, conn *grpc.ClientConn, fresh bool) (context.Context, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -26,14 +26,15 @@ import (
 // Kind says which product a member runs.
 type Kind int
 
-// The two sides of every comparison, and other etcds: in clusters, and whose directories are found.
+// Real and Ours are the two sides of every comparison: etcd 3.7 and Quorate. The other kinds serve as members of mixed
+// clusters, and to create data directories of other releases.
 const (
 	Real Kind = iota
 	Ours
 	Real36
 	Real35
 	Real38
-	Real34   // the last with the v2 API
+	Real34   // the last etcd release with the v2 API
 	Released // the last release of Quorate
 )
 
@@ -69,13 +70,13 @@ func KindOf(name string) (Kind, error) {
 // last such member is gone, the version rises and that release cannot come back.
 func (k Kind) HoldsVersion() bool { return k == Real35 || k == Real36 }
 
-// Other is the opposite side.
+// Other returns Ours for Real, and Real for Ours.
 func (k Kind) Other() Kind { return 1 - k }
 
-// StartTimeout bounds how long a member may take until it answers.
+// StartTimeout is the timeout for a started member to respond.
 const StartTimeout = time.Minute
 
-// StopTimeout bounds a graceful stop.
+// StopTimeout is the timeout of a graceful shutdown.
 const StopTimeout = 40 * time.Second
 
 // Member is one server: a data directory, a pair of ports, and a process while it runs.
@@ -83,34 +84,34 @@ const StopTimeout = 40 * time.Second
 type Member struct {
 	Kind  Kind
 	Dir   string   // data directory
-	Flags []string // further flags
-	Env   []string // further environment
-	Bin   string   // when set, the binary to run whatever the kind is
-	Bare  bool     // pass Flags alone: the rest comes by Env
+	Flags []string // additional flags
+	Env   []string // additional environment variables
+	Bin   string   // if set, the binary to run regardless of Kind
+	Bare  bool     // pass only Flags; all other settings come from Env
 
 	Name      string   // m1, unless a cluster names it
-	Advertise string   // the peer URL told to others, when it is not the one listened on
+	Advertise string   // the advertised peer URL, if it differs from the listen URL
 	Initial   string   // --initial-cluster, when there are other members
-	Existing  bool     // the cluster is there already
-	Output    *os.File // when set, where stdout and stderr go
-	Door      string   // when set, where clients connect: a proxy in front of the member
-	Root      string   // the password of user root, when users are asked for: all questions are root's then
+	Existing  bool     // the member joins an existing cluster
+	Output    *os.File // if set, receives stdout and stderr
+	Door      string   // if set, the address of a proxy through which clients connect
+	Root      string   // root's password if authentication is enabled; the harness then logs in as root
 
 	clientPort, peerPort int
 	logPath              string
-	foreign              bool // another product has worked on the directory
-	last                 Kind // the product that was started last, if there is one
+	foreign              bool // another product has used the data directory
+	last                 Kind // the product that was started last, if any
 	isUsed               bool
 
 	mu     sync.Mutex
 	cmd    *exec.Cmd
-	exited chan struct{} // closed when the process has ended
+	exited chan struct{} // closed when the process has exited
 	conns  []*grpc.ClientConn
-	asking *grpc.ClientConn // kept for questions about the member itself
+	asking *grpc.ClientConn // reused for the harness's own requests to the member
 	plain  *grpc.ClientConn
 }
 
-// NewMember prepares a member in dir; nothing runs yet.
+// NewMember prepares a member in dir, but does not start it.
 func NewMember(kind Kind, dir string, flags ...string) *Member {
 	return &Member{
 		Kind:       kind,
@@ -134,12 +135,13 @@ func (m *Member) Clone(kind Kind, dir string) *Member {
 	}
 }
 
-// verify is what etcd checks of itself. All that it can costs it five of six writes, so that it does that
-// in full size, and on directories that another product has had; else it checks the directory when it stops.
+// verify returns the value for ETCD_VERIFY. All checks together cut etcd's write rate to a sixth, so they run only in
+// full size and on directories that another product has used. Otherwise etcd only verifies its data directory at
+// shutdown.
 func (m *Member) verify() string {
 	m.foreign = m.foreign || m.isUsed && m.last != m.Kind
 	m.last, m.isUsed = m.Kind, true
-	// 3.5 knows one value.
+	// etcd 3.5 accepts only the value "all".
 	if Full() || m.foreign || m.Kind == Real35 {
 		return "all"
 	}
@@ -150,8 +152,8 @@ var nextPort atomic.Int32
 
 func init() { nextPort.Store(int32(12000 + rand.Intn(15000))) }
 
-// FreePort hands out loopback ports below the ephemeral range, each one once a process, so that a
-// member can come back to its port after a stop.
+// FreePort returns a loopback port below the ephemeral range. Each port is returned only once per process, so that a
+// stopped member can listen on its port again.
 func FreePort() int {
 	for range 10000 {
 		port := int(nextPort.Add(1))
@@ -171,10 +173,10 @@ func (m *Member) Endpoint() string { return fmt.Sprintf("127.0.0.1:%d", m.client
 // ClientURL is the advertised client URL.
 func (m *Member) ClientURL() string { return "http://" + m.Endpoint() }
 
-// PeerURL is the peer URL listened on.
+// PeerURL is the URL on which the member listens for peers.
 func (m *Member) PeerURL() string { return fmt.Sprintf("http://127.0.0.1:%d", m.peerPort) }
 
-// AdvertisedPeerURL is the peer URL that other members are told.
+// AdvertisedPeerURL is the URL at which other members reach this member.
 func (m *Member) AdvertisedPeerURL() string {
 	if m.Advertise != "" {
 		return m.Advertise
@@ -182,7 +184,7 @@ func (m *Member) AdvertisedPeerURL() string {
 	return m.PeerURL()
 }
 
-// Args is the command line.
+// Args returns the member's command-line arguments.
 func (m *Member) Args() []string {
 	initial, state := m.Initial, "new"
 	if initial == "" {
@@ -300,7 +302,7 @@ func (m *Member) Start() error {
 	return nil
 }
 
-// WaitReady waits until health is SERVING and a linearizable read is answered, or the process ends.
+// WaitReady waits until health is SERVING and a linearizable read succeeds, or until the process exits.
 func (m *Member) WaitReady(timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -331,7 +333,7 @@ func (m *Member) WaitReady(timeout time.Duration) error {
 	}
 }
 
-// door is where clients connect.
+// door returns the address to which clients connect.
 func (m *Member) door() string {
 	if m.Door != "" {
 		return m.Door
@@ -364,7 +366,7 @@ func (m *Member) Dial(options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// userOf is root, if there is a password for it.
+// userOf returns "root" if a password is given, and otherwise the empty string.
 func userOf(password string) string {
 	if password == "" {
 		return ""
@@ -382,12 +384,12 @@ func (m *Member) Client() *clientv3.Client {
 		BackoffWaitBetween: 5 * time.Millisecond,
 	})
 	if err != nil {
-		panic(err) // only a wrong configuration fails here
+		panic(err) // only an invalid configuration fails here
 	}
 	return client
 }
 
-// Exited is closed when the process has ended.
+// Exited returns a channel that is closed when the process has exited.
 func (m *Member) Exited() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -399,7 +401,7 @@ func (m *Member) Exited() <-chan struct{} {
 	return m.exited
 }
 
-// Running says whether the process lives.
+// Running reports whether the process is running.
 func (m *Member) Running() bool {
 	select {
 	case <-m.Exited():
@@ -419,7 +421,7 @@ func (m *Member) Pid() int {
 	return m.cmd.Process.Pid
 }
 
-// ExitText is how the process ended ("exit status 1"); only valid after Exited.
+// ExitText describes the exit status, such as "exit status 1". It is only valid after the process has exited.
 func (m *Member) ExitText() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -439,7 +441,7 @@ func (m *Member) ExitCode() int {
 	return m.cmd.ProcessState.ExitCode()
 }
 
-// Kill ends the process at once, as kill -9 does, and waits for its end.
+// Kill sends SIGKILL to the process and waits for it to exit.
 func (m *Member) Kill() {
 	m.closeConns()
 	if pid := m.Pid(); pid != 0 && m.Running() {
@@ -448,7 +450,7 @@ func (m *Member) Kill() {
 	<-m.Exited()
 }
 
-// Stop asks the process to stop (SIGTERM) and waits for its end.
+// Stop sends SIGTERM to the process and waits for it to exit.
 func (m *Member) Stop() error {
 	m.closeConns()
 	if !m.Running() {
@@ -464,7 +466,7 @@ func (m *Member) Stop() error {
 	}
 }
 
-// Plain is a connection without any credentials that stays open between questions.
+// Plain returns a reusable connection without credentials.
 func (m *Member) Plain() (*grpc.ClientConn, error) {
 	m.mu.Lock()
 	conn := m.plain
@@ -484,14 +486,14 @@ func (m *Member) Plain() (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// Reconnect forgets the connection for questions.
+// Reconnect drops the shared connection, so that the next request opens a new one.
 func (m *Member) Reconnect() {
 	m.mu.Lock()
 	m.asking = nil
 	m.mu.Unlock()
 }
 
-// shared is a connection that stays open between questions.
+// shared returns the connection that the harness reuses for its own requests.
 func (m *Member) shared() (*grpc.ClientConn, error) {
 	m.mu.Lock()
 	conn := m.asking
@@ -519,7 +521,7 @@ func (m *Member) closeConns() {
 	}
 }
 
-// Log is everything the member wrote so far, over all its starts.
+// Log returns the member's log output from all of its starts.
 func (m *Member) Log() string {
 	text, err := os.ReadFile(m.logPath)
 	if err != nil {
@@ -528,7 +530,7 @@ func (m *Member) Log() string {
 	return string(text)
 }
 
-// LastLog is what the member wrote since its last start.
+// LastLog returns the member's log output since its last start.
 func (m *Member) LastLog() string {
 	log := m.Log()
 	if at := strings.LastIndex(log, "\n--- "); at >= 0 {
@@ -540,7 +542,7 @@ func (m *Member) LastLog() string {
 	return log
 }
 
-// LogTail is the last n lines of the log, and what it says of a sudden end before them.
+// LogTail returns the last n lines of the log, preceded by earlier lines that report a crash.
 func (m *Member) LogTail(n int) string {
 	lines := strings.Split(strings.TrimRight(m.Log(), "\n"), "\n")
 	from := max(0, len(lines)-n)
@@ -554,7 +556,7 @@ func (m *Member) LogTail(n int) string {
 	return strings.Join(append(ends[:min(3, len(ends))], lines[from:]...), "\n")
 }
 
-// Memory is what the process has resident now and had at most, in MiB.
+// Memory returns the current and the peak resident memory of the process, in MiB.
 func (m *Member) Memory() (now, peak int, err error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Pid()))
 	if err != nil {
@@ -572,7 +574,7 @@ func (m *Member) Memory() (now, peak int, err error) {
 	return now, peak, nil
 }
 
-// ForgetPeak lets Memory's peak begin anew.
+// ForgetPeak resets the peak that Memory reports.
 func (m *Member) ForgetPeak() error {
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", m.Pid()), []byte("5"), 0)
 }

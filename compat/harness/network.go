@@ -17,16 +17,16 @@ import (
 	"time"
 )
 
-// Link is how the network treats what one member sends to another.
+// Link describes the faults that affect the traffic from one member to another.
 type Link struct {
-	Cut   bool          // connections are closed, new ones too
-	Hold  bool          // nothing arrives, nobody is told; it arrives when the link is well again
-	Delay time.Duration // everything arrives later
-	Loss  float64       // so many of the chunks wait for a retransmission; rarely a connection breaks
+	Cut   bool          // existing and new connections are closed
+	Hold  bool          // data is silently held back until the link recovers
+	Delay time.Duration // added latency
+	Loss  float64       // the share of chunks that wait for a retransmission; rarely a connection breaks
 	Rate  int           // bytes a second, if not 0
 }
 
-// What TCP makes of a lost packet: a pause, and once in a while a broken connection.
+// With TCP, a lost packet causes a pause, and occasionally a broken connection.
 const (
 	retransmission = 200 * time.Millisecond
 	breaksPerLoss  = 0.02
@@ -34,18 +34,18 @@ const (
 
 const (
 	chunkBytes  = 32 << 10
-	chunksAhead = 256 // on the way in one connection
+	chunksAhead = 256 // the limit of chunks in flight on one connection
 )
 
-// poison is written into the next streams between two members.
+// poison is a frame to inject into the next streams between two members.
 type poison struct {
 	frame []byte
-	left  int // streams
+	left  int // the number of streams that still get the frame
 }
 
-// Network stands between the members of a cluster: each one advertises a peer URL at which the
-// network listens. It knows who dials from the process that owns the other end of the connection,
-// so that every ordered pair of members can be treated on its own.
+// Network is a proxy between the members of a cluster: each member advertises a peer URL on which the proxy listens.
+// The proxy identifies the dialing member by the process that owns the other end of the connection, so each ordered
+// pair of members can have its own faults.
 type Network struct {
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced at each change
@@ -58,7 +58,7 @@ type Network struct {
 	seed    *rand.Rand
 }
 
-// NewNetwork makes a network in which everything arrives.
+// NewNetwork creates a network without faults.
 func NewNetwork(seed int64) *Network {
 	return &Network{
 		changed: make(chan struct{}), links: map[[2]*Member]Link{},
@@ -82,7 +82,7 @@ func (n *Network) Attach(m *Member) error {
 	return nil
 }
 
-// Set treats what goes from one member to another in that way from now on.
+// Set sets the faults of the traffic from one member to another.
 func (n *Network) Set(from, to *Member, link Link) {
 	n.change(func() { n.links[[2]*Member{from, to}] = link })
 }
@@ -107,8 +107,8 @@ func (n *Network) All(link Link) {
 	})
 }
 
-// Deaden leaves all connections from and to a member half open, for ever: what is sent on them is
-// lost, and that one side has closed its end is not told the other. New ones are as the links say.
+// Deaden makes all current connections of a member half-open for good: their data is lost, and neither side learns when
+// the other closes its end. New connections are not affected.
 func (n *Network) Deaden(m *Member) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -127,7 +127,7 @@ func (n *Network) Poison(from, to *Member, frame []byte, streams int) {
 	n.poisons[[2]*Member{from, to}] = &poison{frame, streams}
 }
 
-// Poisoned says how many of those streams are still to come.
+// Poisoned returns how many streams have yet to receive the frame given to Poison.
 func (n *Network) Poisoned(from, to *Member) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -137,7 +137,7 @@ func (n *Network) Poisoned(from, to *Member) int {
 	return 0
 }
 
-// taint puts the frame after the header of an answer that is a stream: one whose body has no known end.
+// taint injects the poison frame after the header of a streaming response, whose body has no known length.
 func (n *Network) taint(from, to *Member, answer []byte) []byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -148,7 +148,7 @@ func (n *Network) taint(from, to *Member, answer []byte) []byte {
 	header, rest, whole := bytes.Cut(answer, []byte("\r\n\r\n"))
 	lower := bytes.ToLower(header)
 	if !whole || !bytes.Contains(lower, []byte("transfer-encoding: chunked")) ||
-		!bytes.Contains(lower, []byte("x-server-version")) { // which streams have, and no other answer
+		!bytes.Contains(lower, []byte("x-server-version")) { // only stream responses have this header
 		return answer
 	}
 	p.left--
@@ -156,10 +156,10 @@ func (n *Network) taint(from, to *Member, answer []byte) []byte {
 		fmt.Appendf(nil, "%x\r\n", len(p.frame)), p.frame, []byte("\r\n"), rest)
 }
 
-// Heal lets everything arrive again.
+// Heal removes the faults of all links.
 func (n *Network) Heal() { n.change(func() { clear(n.links) }) }
 
-// Close ends all connections.
+// Close closes all connections.
 func (n *Network) Close() {
 	n.change(func() {
 		n.closed = true
@@ -212,7 +212,7 @@ func (n *Network) connect(near *net.TCPConn, to *Member) {
 		return
 	}
 	from := n.owner(near)
-	if from == nil { // gone already
+	if from == nil { // the dialing process has already closed the connection or exited
 		_ = near.SetLinger(0)
 		near.Close()
 		far.Close()
@@ -241,10 +241,10 @@ func (n *Network) connect(near *net.TCPConn, to *Member) {
 	n.mu.Unlock()
 }
 
-// pipe is one connection through the network.
+// pipe is one proxied connection between two members.
 type pipe struct {
 	net       *Network
-	near, far *Member // who dialled, and who was dialled
+	near, far *Member // the member that dialed, and the member that was dialed
 	ends      [2]*net.TCPConn
 	once      sync.Once
 	broken    chan struct{}

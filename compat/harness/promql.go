@@ -19,7 +19,7 @@ var promql = sync.OnceValues(func() (string, error) {
 	return bin, nil
 })
 
-// Promql asks Prometheus' own engine (see promql/main.go); question and answer are JSON.
+// Promql runs Prometheus's query engine (see promql/main.go). Input and output are JSON.
 func Promql(question, answer any, args ...string) error {
 	bin, err := promql()
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Repage copies a database into one with another page size, and with the free pages listed in the
-// file, which etcd does not do on Linux.
+// Repage rewrites a database with another page size. It also stores the freelist in the file, which etcd does not do on
+// Linux.
 func Repage(file string, pageSize int) error {
 	from, err := bolt.Open(file, 0o600, &bolt.Options{ReadOnly: true})
 	if err != nil {

@@ -14,8 +14,8 @@ func RustExample(name string) (string, error) {
 	return filepath.Join(dir, name), err
 }
 
-// They are built as cargo's tests build them, together and not optimized: for the features that one crate
-// alone asks for, all that it needs would be compiled a second time.
+// The examples are built as `cargo test` builds them: all together, and unoptimized. Building one crate alone would
+// select other features, and compile its dependencies a second time.
 var rustExamples = sync.OnceValues(func() (string, error) {
 	if built := os.Getenv("COMPAT_RUST_EXAMPLES"); built != "" {
 		return built, nil

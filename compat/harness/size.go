@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// Full says that the tests run in full size: each combination, not some that are drawn.
+// Full reports whether the tests run in full size, with all combinations instead of a random sample.
 func Full() bool { return os.Getenv("COMPAT_FULL") != "" }
 
 var newSeed = sync.OnceValue(func() int { return int(time.Now().UnixNano() % 1_000_000) })
 
-// BesideOthers lets a test run beside others, unless it is to measure something.
+// BesideOthers marks a test as parallel, except in full size, where the test takes measurements.
 func BesideOthers(t *testing.T) {
 	if !Full() {
 		t.Parallel()
@@ -31,8 +31,8 @@ func Seed(t testing.TB) int64 {
 	return int64(seed)
 }
 
-// Draw returns n of some combinations, others in each run: which depends on the seed and on the name
-// of the test alone, so that the test does the same again by itself. In full size it returns all.
+// Draw returns a random sample of n combinations, or all of them in full size. The sample depends only on the seed and
+// the name of the test, so the test repeats it when run alone.
 func Draw[T any](t testing.TB, n int, all ...T) []T {
 	t.Helper()
 	if Full() || n >= len(all) {

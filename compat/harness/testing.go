@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Launch starts a fresh member that ends with the test; when the test failed, the end of the
-// member's log is shown.
+// Launch starts a new member, which is killed when the test ends. If the test failed, the last lines of the member's
+// log are shown.
 func Launch(t testing.TB, kind Kind, flags ...string) *Member {
 	t.Helper()
 	m := Prepare(t, kind, flags...)
@@ -18,7 +18,7 @@ func Launch(t testing.TB, kind Kind, flags ...string) *Member {
 	return m
 }
 
-// LaunchMeasured is Launch without the checks of itself that etcd makes in tests, and in full size at each write.
+// LaunchMeasured is like Launch, but disables etcd's internal checks, which in full size slow down every write.
 func LaunchMeasured(t testing.TB, kind Kind, flags ...string) *Member {
 	t.Helper()
 	m := Prepare(t, kind, flags...)
@@ -27,7 +27,7 @@ func LaunchMeasured(t testing.TB, kind Kind, flags ...string) *Member {
 	return m
 }
 
-// Prepare is Launch without the start.
+// Prepare is like Launch, but does not start the member.
 func Prepare(t testing.TB, kind Kind, flags ...string) *Member {
 	t.Helper()
 	m := NewMember(kind, t.TempDir(), flags...)
@@ -35,7 +35,7 @@ func Prepare(t testing.TB, kind Kind, flags ...string) *Member {
 	return m
 }
 
-// Cleanup kills what still runs and shows its log when the test failed.
+// Cleanup kills the member, and shows its log if the test failed.
 func Cleanup(t testing.TB, m *Member) {
 	t.Helper()
 	m.Kill()
@@ -60,7 +60,7 @@ func MustStop(t testing.TB, m *Member) {
 	}
 }
 
-// MustEnd kills a member, or stops it as MustStop does.
+// MustEnd kills a member if isKilled is set, and otherwise stops it gracefully.
 func MustEnd(t testing.TB, m *Member, isKilled bool) {
 	t.Helper()
 	if isKilled {

@@ -16,16 +16,16 @@ type Tools struct {
 	Etcd    string // real etcd, built from the pinned module
 	Etcdctl string
 	Etcdutl string
-	Ours    string // the binary compared with it
+	Ours    string // the Quorate binary
 }
 
-// Nobody debugs the real binaries, and linking takes a third less.
+// Omit debug information from the etcd binaries, which cuts their link time by a third.
 const withoutDWARF = "-ldflags=-w"
 
 var tools = sync.OnceValues(loadTools)
 
-// LoadTools builds the real binaries once and finds ours. A missing binary is an error, never a
-// reason to skip: a comparison that did not run must not look like one that passed.
+// LoadTools builds the etcd binaries once and finds the Quorate binary. A missing binary is an error, never a reason to
+// skip: a comparison that did not run must not look like one that passed.
 func LoadTools() (*Tools, error) { return tools() }
 
 // Root is the directory of this Go module.
@@ -67,9 +67,9 @@ func loadTools() (*Tools, error) {
 	return t, nil
 }
 
-// other builds the tools of another release once, from a module of its own: two releases of one
-// module cannot be in one build. The modules agree on the versions of gRPC, protobuf and what else is
-// large, so that it is compiled once for all of them.
+// other builds the tools of another etcd release once. Each release has its own Go module, because one build cannot
+// contain two versions of a module. The modules use the same versions of gRPC, protobuf and other large dependencies,
+// so that these are compiled only once.
 func other(release, module string) func() (string, error) {
 	return sync.OnceValues(func() (string, error) {
 		bin := filepath.Join(Root(), "bin", release)

@@ -41,7 +41,7 @@ func TestPanicsAreFoundInLogs(t *testing.T) {
 	}
 }
 
-// recorder notes what a test is asked to do.
+// recorder is a testing.TB that records the calls of its methods.
 type recorder struct {
 	testing.TB
 	calls []string

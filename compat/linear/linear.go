@@ -25,9 +25,9 @@ type Operation struct {
 	Key      string
 	Kind     byte   // 'r'ead, 'w'rite, 'c'ompare and swap
 	Value    string // written, or read
-	Expected string // by a compare and swap
+	Expected string // the value that a compare-and-swap expects
 	Swapped  bool
-	Revision int64 // of the response
+	Revision int64 // the revision in the response
 }
 
 // Reporter receives the violations. A test is a Reporter.
@@ -36,8 +36,8 @@ type Reporter interface {
 	Errorf(format string, args ...any)
 }
 
-// Settle gives the writes that were never answered their fate: what is not in the members' history
-// did not happen and never will; what is there happened before the first answer of that revision.
+// Settle decides the outcome of writes that got no response. A write that is missing from the members' history did not
+// happen and never will. A write in the history happened before the first response with that revision.
 func Settle(t Reporter, operations []Operation, history []harness.Event) []Operation {
 	t.Helper()
 	type written struct{ key, value string }
@@ -71,8 +71,8 @@ func Settle(t Reporter, operations []Operation, history []harness.Event) []Opera
 	return settled
 }
 
-// CheckOrder demands that the revisions, which the server says is the order of things, explain every
-// answer and agree with what was before what in time. That is linearizability, with the order given.
+// CheckOrder requires that the order of the revisions explains every response, and agrees with the real-time order of
+// the operations. This checks linearizability for the order that the server claims.
 func CheckOrder(t Reporter, operations []Operation, history []harness.Event) {
 	t.Helper()
 	type state struct {
@@ -120,7 +120,7 @@ func CheckOrder(t Reporter, operations []Operation, history []harness.Event) {
 	}
 }
 
-// Search has porcupine search an order, without believing the revisions of answers.
+// Search uses Porcupine to search for a valid order, without trusting the revisions in the responses.
 func Search(t Reporter, operations []Operation) {
 	t.Helper()
 	model := porcupine.Model{

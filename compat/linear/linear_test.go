@@ -7,7 +7,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestRegisterChecks: the checks find what they are for.
+// TestRegisterChecks verifies that the linearizability checks detect invalid histories.
 func TestRegisterChecks(t *testing.T) {
 	t.Parallel()
 	history := []harness.Event{
@@ -24,7 +24,7 @@ func TestRegisterChecks(t *testing.T) {
 	}
 	for name, one := range map[string]struct {
 		operations     []Operation
-		order, history bool // what finds the mistake
+		order, history bool // which checks must detect the violation
 	}{
 		"right":             {[]Operation{write(0, "a", 2), write(2, "b", 3), read(4, "b", 3)}, false, false},
 		"stale read":        {[]Operation{write(0, "a", 2), write(2, "b", 3), read(4, "a", 2)}, true, true},

@@ -1,9 +1,9 @@
-// Promql lets Prometheus' own engine judge alert rules on samples that a test has scraped, and tells
-// which metrics an expression names. It is a module of its own: what Prometheus needs must not decide
-// with which libraries the real etcd beside it is built.
+// Command promql evaluates alert rules with Prometheus's own engine, on samples that a test has scraped. It also lists
+// the metrics that an expression uses. It is a separate Go module, so that Prometheus's dependencies do not change the
+// library versions with which etcd is built.
 //
-//	promql alerts RULES < scrapes   (JSON: Scrapes) prints JSON: every alert that fired, and when first
-//	promql names < expressions      (JSON: list of strings) prints JSON: the metrics of each
+// - `promql alerts RULES` reads Scrapes as JSON from stdin, and prints as JSON each alert that fired, and when.
+// - `promql names` reads a JSON list of expressions from stdin, and prints as JSON the metrics of each.
 package main
 
 import (
@@ -30,23 +30,23 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// Scrapes are looks at some members, one after the other.
+// Scrapes is a series of scrapes of one job's members.
 type Scrapes struct {
 	Job     string
 	Scrapes []Scrape
 }
 
-// Scrape is one look at all members at once.
+// Scrape holds the metrics of all members at one moment.
 type Scrape struct {
 	Seconds float64
-	Targets map[string]*string // by instance; null for one that does not answer
+	Targets map[string]*string // by instance; null if the instance did not respond
 }
 
-// Firing is an alert for some labels.
+// Firing is an alert that fired with one set of labels.
 type Firing struct {
 	Alert  string
 	Labels map[string]string
-	// From is when it fired first.
+	// From is the time at which the alert first fired.
 	From float64
 }
 
@@ -127,7 +127,7 @@ func alerts(path string) error {
 	return json.NewEncoder(os.Stdout).Encode(fired)
 }
 
-// judge evaluates a rule after each scrape, as Prometheus does, and waits for its `for`.
+// judge evaluates a rule after each scrape, as Prometheus does, and honours the rule's `for` duration.
 func judge(engine *promql.Engine, samples memory, rule rulefmt.Rule, scrapes []Scrape) ([]Firing, error) {
 	pending, firing := map[uint64]float64{}, map[uint64]Firing{}
 	for _, scrape := range scrapes {
@@ -190,8 +190,8 @@ func (p point) FH() *histogram.FloatHistogram { return nil }
 func (p point) Type() chunkenc.ValueType      { return chunkenc.ValFloat }
 func (p point) Copy() chunks.Sample           { return p }
 
-// memoryOf reads the texts of all scrapes. A series that a scrape does not show any more ends, as in
-// Prometheus, with a mark.
+// memoryOf parses the texts of all scrapes. As in Prometheus, a series that disappears from a scrape ends with a
+// staleness marker.
 func memoryOf(scrapes Scrapes) (memory, error) {
 	all := memory{}
 	before := map[string]map[uint64]bool{}
@@ -252,7 +252,7 @@ func (m memory) add(line, instance, job string, at int64, now map[uint64]bool) e
 	return nil
 }
 
-// Querier makes a memory what the engine asks.
+// Querier implements storage.Queryable, so that the engine can query the samples.
 func (m memory) Querier(_, _ int64) (storage.Querier, error) { return querier{m}, nil }
 
 type querier struct{ memory }

@@ -6,5 +6,5 @@ import (
 	"github.com/prometheus/prometheus/model/value"
 )
 
-// stale ends a series.
+// stale is Prometheus's staleness marker, which ends a series.
 var stale = math.Float64frombits(value.StaleNaN)

@@ -62,7 +62,7 @@ func deploy(t testing.TB, product harness.Kind, s settings, flags ...string) *de
 	flags = append(flags, d.commonFlags(t, product)...)
 	for _, m := range d.Members {
 		m.Flags = slices.Clone(flags)
-		m.Env = append(m.Env, "ETCD_VERIFY=") // etcd's checks of itself would slow the baseline
+		m.Env = append(m.Env, "ETCD_VERIFY=") // etcd's internal checks would slow the baseline
 		d.urls[m] = m.ClientURL()
 		d.disks[m], err = harness.AttachDisk(m, d.program)
 		must(t, err)
@@ -151,7 +151,7 @@ func (d *deployment) enableUsers(t testing.TB) {
 	readWrite := clientv3.PermissionType(clientv3.PermReadWrite)
 	mustEventually(t, func(ctx context.Context) error {
 		for _, name := range []string{rootUser, appUser, noisyUser} {
-			// These fail if an earlier attempt has succeeded. Other failures show in the next step.
+			// These two calls fail if an earlier attempt has succeeded. Other failures show in the next step.
 			_, _ = client.UserAdd(ctx, name, password)
 			_, _ = client.RoleAdd(ctx, name)
 			if _, err := client.UserGrantRole(ctx, name, name); err != nil {

@@ -15,7 +15,7 @@ import (
 const (
 	noisyUser     = "noisy"
 	noiseInterval = 100 * time.Millisecond
-	// Only the noisy user reaches a limit. All other requests are counted, and reserve their space.
+	// Only the noisy user reaches a limit. All other requests are still counted, and reserve space in the quota.
 	limitsFile = `
 users:
 - {users: [noisy], requestsPerSecond: 1}
@@ -52,7 +52,8 @@ func (r *run) startNoise(client *clientv3.Client) {
 	})
 }
 
-// checkAuditLogs requires a line of a successful write from each member, and its user if there are users.
+// checkAuditLogs requires an audit line for a successful write from each member. With authentication, the line must
+// name the user.
 func (r *run) checkAuditLogs(t testing.TB) {
 	t.Helper()
 	for _, path := range r.auditLogs {

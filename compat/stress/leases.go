@@ -133,7 +133,7 @@ func (r *run) contendInSession(via route, p *probe, c contest) {
 		p.failed(err)
 		return
 	}
-	// Otherwise the key of an ended session would block the others for another TTL.
+	// Revoke the lease, or the key of an ended session would block the other contenders for another TTL.
 	defer retry(r.ctx, func(ctx context.Context) error {
 		_, err := via.Revoke(ctx, lease)
 		return ignore(err, rpctypes.ErrLeaseNotFound)
@@ -159,7 +159,7 @@ func (r *run) contendInSession(via route, p *probe, c contest) {
 			r.progress(c.gap)
 			pause = contendInterval
 		}
-		// Also after an error, because the key may have been created.
+		// Delete the key even after an error, because it may have been created.
 		_ = retry(session.Ctx(), func(ctx context.Context) error {
 			_, err := via.Delete(ctx, key)
 			return err

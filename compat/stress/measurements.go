@@ -81,7 +81,7 @@ func (t *tally) value(m measure) float64 {
 	return t.values[m]
 }
 
-// explain lists the errors behind a count, one a line.
+// explain lists the errors behind a count, one per line.
 func (t *tally) explain(m measure) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

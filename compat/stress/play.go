@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// hangTimeout is far above anything that a busy machine causes.
+	// hangTimeout is far longer than any delay that a busy machine causes.
 	hangTimeout   = time.Minute
 	retryInterval = 300 * time.Millisecond
 	pollInterval  = 25 * time.Millisecond
@@ -32,7 +32,7 @@ type run struct {
 	// neverRestarted keeps its process, so that a soak can see its leaks.
 	neverRestarted *harness.Member
 
-	ctx, sending        context.Context // of everything; of the loops that send at a fixed rate
+	ctx, sending        context.Context // ctx ends the whole run; sending ends only the fixed-rate loops
 	cancel, stopSending context.CancelFunc
 	requests            sync.WaitGroup // the loops that send at a fixed rate, and their requests
 	background          sync.WaitGroup // all other clients
@@ -41,7 +41,7 @@ type run struct {
 	lastProgress map[measure]*atomic.Int64
 	current      atomic.Pointer[tally]
 	tallies      []*tally     // one for each episode played
-	writes       atomic.Int64 // numbers the values
+	writes       atomic.Int64 // a counter that makes each written value unique
 	compacted    atomic.Int64 // the highest revision at which a compaction was requested
 	isRestarting atomic.Bool  // a rolling restart is in progress
 	roles        roles
@@ -122,7 +122,7 @@ func (r *run) awaitService(after string) time.Duration {
 			}
 			r.giveUp(fmt.Errorf("not served %s after %s:\n  %s",
 				hangTimeout, after, strings.Join(slices.Compact(names), "\n  ")))
-			// A run on etcd goes on as a baseline for the remaining clients.
+			// Drop the clients that hang, so that a run on etcd remains a baseline for the other clients.
 			r.probes = slices.DeleteFunc(r.probes, func(p *probe) bool { return slices.Contains(waiting, p) })
 			break
 		}

@@ -18,7 +18,7 @@ type rule struct {
 	measure measure
 	// slack applies always, and outageSlack in addition if etcd had an outage.
 	slack, outageSlack float64
-	// share of etcd's mean, which applies always.
+	// share is the fraction of etcd's mean that is always allowed as slack.
 	share float64
 }
 
@@ -55,8 +55,8 @@ func (rule rule) limits(etcd []*tally) (suspicious, limit float64) {
 	if hadOutage(etcd, rule.measure) {
 		slack += rule.outageSlack
 	}
-	// A session that is cut off while it is in the queue blocks the others until its lease ends. On
-	// both products it is chance whether it is in the queue at that moment.
+	// A session that is cut off while it is queued blocks the other sessions until its lease expires. On both products,
+	// whether it is queued at that moment is a matter of chance.
 	if (rule.measure == lockGap || rule.measure == campaignGap) && slices.Min(valuesOf(etcd, sessionsEnded)) > 0 {
 		slack = max(slack, rule.slack+leaseSeconds)
 	}

@@ -41,10 +41,10 @@ func (r *run) startWatchers(via route) {
 func (r *run) watch(ctx context.Context, via route, p *probe, next int64) int64 {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// Starting before a compaction that is known would count a cancellation that is not the server's.
+	// Never start before a known compaction: the resulting cancellation would be wrongly blamed on the server.
 	next = max(next, r.compacted.Load())
 	record := r.history.addWatch(p.name, next)
-	// Its own stream, so that a new watch also gets a new token.
+	// Use a separate stream, so that a new watch also gets a new token.
 	watcher := clientv3.NewWatcher(via.Client)
 	defer watcher.Close()
 	cause := errWatchClosed

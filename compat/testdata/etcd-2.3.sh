@@ -1,6 +1,6 @@
 #!/bin/bash
 # Run with etcd 2.3.8 (github.com/coreos/etcd, built in GOPATH mode) as `etcd`.
-# Makes the directory of an etcd 2.3 with keys in a snapshot and in the log behind it.
+# Creates an etcd 2.3 data directory with keys in a snapshot, and more keys in the WAL after it.
 set -e
 rm -rf member.etcd
 client=http://127.0.0.1:32379

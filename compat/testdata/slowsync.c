@@ -1,4 +1,4 @@
-/* Makes syncs of files slow: as many milliseconds as the file named by SLOWSYNC says, now. */
+/* Delays each file sync by the number of milliseconds currently in the file named by SLOWSYNC. */
 #define _GNU_SOURCE
 #include <stdio.h>
 #include <stdlib.h>

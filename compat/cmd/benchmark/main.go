@@ -1,4 +1,4 @@
-// etcd's load generator, as etcd builds it.
+// Command benchmark is etcd's load generator, unchanged.
 package main
 
 import (

@@ -1,6 +1,6 @@
-// An application at work on a cluster: it writes, reads and watches through the Go client until it is
-// interrupted, tries again what failed, and then says what it noticed. It fails if a request failed in
-// the end, a revision went back, the watch missed something, or members tell different histories.
+// Command load simulates an application. It writes, reads and watches through the Go client, with retries, until it is
+// interrupted, and then prints a report. It fails if a request failed for good, a revision went backwards, the watch
+// missed an event, or the members have different histories.
 package main
 
 import (
@@ -61,7 +61,7 @@ wait:
 		len(members), "members tell the same history")
 }
 
-// compare reads the history from every member, and checks it against what the load was told.
+// compare reads the history from every member, and checks it against the responses that the load received.
 func compare(load *harness.Load, members []string) ([]string, error) {
 	var first []harness.Event
 	revision := int64(0)

@@ -1,5 +1,5 @@
-// Messages lists the protobuf messages of the release of etcd that it is built with, a line a field: what
-// one release has and another has not shows as a difference.
+// Command messages lists the protobuf messages of the etcd release that it is built with, one field per line. A diff of
+// two outputs shows the API changes between two releases.
 package main
 
 import (

@@ -1,7 +1,7 @@
-// Command v2users lets programs that were written for the v2 API use ours: python-etcd, and Patroni
-// with its section `etcd:`, which keeps two PostgreSQL servers and loses one.
+// Command v2users runs real v2 API clients against Quorate: python-etcd, and Patroni with its `etcd:` section, which
+// manages two PostgreSQL servers through a failover.
 //
-// It needs Python with pip and PostgreSQL's programs, which no machine of a newcomer must have.
+// The command needs Python with pip and PostgreSQL's programs, which the ordinary tests do not require.
 package main
 
 import (
@@ -29,7 +29,7 @@ var keys string
 //go:embed patroni.yml
 var configuration string
 
-// python is the machine's own: PostgreSQL's user may run it, too.
+// python is the system's interpreter, which the postgres user can also run.
 const python = "/usr/bin/python3"
 
 const patience = 90 * time.Second
@@ -73,7 +73,7 @@ func run() error {
 	return failover(dir, packages, member)
 }
 
-// server is one PostgreSQL and the Patroni that keeps it.
+// server is one PostgreSQL server and the Patroni process that manages it.
 type server struct {
 	name, dir, log string
 	rest           int
@@ -101,7 +101,7 @@ func failover(dir, packages string, member *harness.Member) error {
 			return err
 		}
 	}
-	// Patroni is gone without a word, and so is its server.
+	// Kill Patroni and its PostgreSQL server without warning.
 	servers[0].stop()
 	begun := time.Now()
 	if err := servers[1].wait("primary"); err != nil {
@@ -133,7 +133,7 @@ func (s *server) start(packages, bin, endpoint string) error {
 	s.cmd.Stdout, s.cmd.Stderr = output, output
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if os.Getuid() == 0 {
-		// PostgreSQL refuses to be root's.
+		// PostgreSQL refuses to run as root.
 		postgres, err := user.Lookup("postgres")
 		if err != nil {
 			return err
@@ -150,7 +150,7 @@ func (s *server) start(packages, bin, endpoint string) error {
 	return s.cmd.Start()
 }
 
-// stop kills both, the server by the number that it has left in its directory.
+// stop kills Patroni and PostgreSQL. The process ID of PostgreSQL is read from its data directory.
 func (s *server) stop() {
 	_ = s.cmd.Process.Kill()
 	_, _ = s.cmd.Process.Wait()
@@ -163,7 +163,7 @@ func (s *server) stop() {
 	}
 }
 
-// wait waits until the server runs in this role.
+// wait waits until the server has the given role.
 func (s *server) wait(role string) error {
 	var last string
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
