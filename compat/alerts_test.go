@@ -132,8 +132,8 @@ var (
 	alertsSeen = map[string]bool{}
 )
 
-// ofSlowness lists the alerts that may rightly fire on a machine that is busy with other tests.
-var ofSlowness = []string{"etcdHeartbeatsLate", "etcdHighFsyncDurations", "etcdHighCommitDurations",
+// slownessAlerts lists the alerts that may rightly fire on a machine that is busy with other tests.
+var slownessAlerts = []string{"etcdHeartbeatsLate", "etcdHighFsyncDurations", "etcdHighCommitDurations",
 	"etcdHighNumberOfLeaderChanges", "etcdMemberCommunicationSlow"}
 
 // expect requires that the given alerts have fired, and no others except those in may. Alerts about slowness are also
@@ -141,7 +141,7 @@ var ofSlowness = []string{"etcdHeartbeatsLate", "etcdHighFsyncDurations", "etcdH
 func (p *prometheus) expect(alerts []string, may ...string) {
 	p.t.Helper()
 	if !harness.Full() {
-		may = append(may, ofSlowness...)
+		may = append(may, slownessAlerts...)
 	}
 	fired := p.fired()
 	for _, alert := range alerts {
@@ -396,8 +396,8 @@ func alertDisk(t *testing.T) {
 		"etcdHighNumberOfFailedProposals")
 }
 
-// limit sets how many files a process may open.
-func limit(t *testing.T, pid int, files uint64) {
+// setFileLimit sets how many files a process may open.
+func setFileLimit(t *testing.T, pid int, files uint64) {
 	t.Helper()
 	both := [2]uint64{files, files}
 	const ofFiles = 7 // RLIMIT_NOFILE
@@ -437,7 +437,7 @@ func alertSpace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	limit(t, m.Pid(), uint64(len(files)+4))
+	setFileLimit(t, m.Pid(), uint64(len(files)+4))
 	p.scrape(24, quickly)
 	id, err := m.ID()
 	if err != nil {

@@ -17,9 +17,9 @@ import (
 	"quorate/compat/harness"
 )
 
-// asker is a raw HTTP/2 client that can send invalid requests, and reports how each request ended. It indexes header
-// fields as Go's client does.
-type asker struct {
+// rawHTTP2Client is a raw HTTP/2 client that can send invalid requests, and reports how each request ended. It indexes
+// header fields as Go's client does.
+type rawHTTP2Client struct {
 	conn    net.Conn
 	framer  *http2.Framer
 	block   bytes.Buffer
@@ -27,22 +27,22 @@ type asker struct {
 	stream  uint32
 }
 
-// entrance is a client port of a member, with or without TLS.
-type entrance struct {
+// clientPort is a client port of a member, with or without TLS.
+type clientPort struct {
 	name    string
 	address string
 	dial    func() (net.Conn, error)
 }
 
-// entrances starts a member with one plaintext port and one TLS port.
-func entrances(t *testing.T, kind harness.Kind, flags ...string) (*harness.Member, []entrance) {
+// launchWithClientPorts starts a member with one plaintext port and one TLS port.
+func launchWithClientPorts(t *testing.T, kind harness.Kind, flags ...string) (*harness.Member, []clientPort) {
 	t.Helper()
-	cert, key := hostileCertificate(t)
+	cert, key := selfSignedCertificate(t)
 	m := harness.Prepare(t, kind, append(flags, "--cert-file="+cert, "--key-file="+key)...)
 	secure := fmt.Sprint("127.0.0.1:", harness.FreePort())
 	m.Flags = append(m.Flags, "--listen-client-urls="+m.ClientURL()+",https://"+secure)
 	harness.MustStart(t, m)
-	return m, []entrance{
+	return m, []clientPort{
 		{"plain", m.Endpoint(), func() (net.Conn, error) { return net.Dial("tcp", m.Endpoint()) }},
 		{"TLS", secure, func() (net.Conn, error) {
 			// The certificate is self-signed and exists only for this test.
@@ -51,12 +51,12 @@ func entrances(t *testing.T, kind harness.Kind, flags ...string) (*harness.Membe
 	}
 }
 
-func newAsker(d entrance) *asker {
+func newRawHTTP2Client(d clientPort) *rawHTTP2Client {
 	conn, err := d.dial()
 	if err != nil {
 		panic(abort(err.Error()))
 	}
-	a := &asker{conn: conn, framer: http2.NewFramer(conn, conn), stream: 1}
+	a := &rawHTTP2Client{conn: conn, framer: http2.NewFramer(conn, conn), stream: 1}
 	a.encoder = hpack.NewEncoder(&a.block)
 	a.framer.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
 	_, _ = io.WriteString(conn, http2.ClientPreface)
@@ -89,7 +89,7 @@ func headers(path string, changes ...string) [][2]string {
 }
 
 // ask sends a request with one message. If more is set, the stream stays open.
-func (a *asker) ask(fields [][2]string, message []byte, more bool) {
+func (a *rawHTTP2Client) ask(fields [][2]string, message []byte, more bool) {
 	a.block.Reset()
 	for _, field := range fields {
 		_ = a.encoder.WriteField(hpack.HeaderField{Name: field[0], Value: field[1]})
@@ -100,7 +100,7 @@ func (a *asker) ask(fields [][2]string, message []byte, more bool) {
 }
 
 // ended waits for the request's stream to end, and returns the status or the way in which it was aborted.
-func (a *asker) ended(limit time.Duration) string {
+func (a *rawHTTP2Client) ended(limit time.Duration) string {
 	defer func() { a.stream += 2 }()
 	_ = a.conn.SetReadDeadline(time.Now().Add(limit))
 	for {

@@ -20,8 +20,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// audited is a line of the audit log.
-type audited struct {
+// auditRecord is a line of the audit log.
+type auditRecord struct {
 	Level, Method, User, AboutUser, AboutRole, AboutMember, AboutLease string
 	Stage, Branch, Code, Error, RemoteAddress                          string
 
@@ -86,7 +86,7 @@ rules:
 	}
 	var told []string
 	for _, line := range bytes.Split(bytes.TrimSpace(text), b("\n")) {
-		var a audited
+		var a auditRecord
 		if err := json.Unmarshal(line, &a); err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
@@ -177,10 +177,10 @@ func TestAuditStrict(t *testing.T) {
 	}
 }
 
-func parseAudit(t *testing.T, text []byte) (lines []audited) {
+func parseAudit(t *testing.T, text []byte) (lines []auditRecord) {
 	t.Helper()
 	for line := range bytes.Lines(text) {
-		var parsed audited
+		var parsed auditRecord
 		if err := json.Unmarshal(line, &parsed); err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
@@ -261,7 +261,7 @@ func TestSecrets(t *testing.T) {
 				"--enable-pprof", "--metrics=extensive", "--warning-unary-request-duration=1ns"}, cheap...)
 			secrets := []string{"root!", "ann!", "n3w-pass", "wr0ng-pass", "th1rd-pass"}
 			if kind != "simple" {
-				options, _, _ := signing(t, kind)
+				options, _, _ := writeSigningKeys(t, kind)
 				flags = append(flags, "--auth-token="+options)
 				secrets = append(secrets, "a shared secret")
 			}

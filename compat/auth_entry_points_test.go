@@ -106,9 +106,9 @@ func TestV2LongPollAtStop(t *testing.T) {
 	}
 }
 
-// withUserCertificates returns a shop with certificates for ann and root, and the flags of a member
+// withUserCertificates returns certificates for ann and root, and the flags of a member
 // that accepts them.
-func withUserCertificates(t *testing.T) (*shop, []string) {
+func withUserCertificates(t *testing.T) (*certDir, []string) {
 	s := newShop(t)
 	for _, name := range []string{"ann", "root"} {
 		s.issue("cn-"+name, nil, func(c *x509.Certificate) { c.Subject.CommonName = name })

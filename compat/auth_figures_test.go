@@ -19,8 +19,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// processor returns the CPU time that a member has used.
-func processor(t *testing.T, m *harness.Member) time.Duration { return processorOf(t, m.Pid()) }
+// cpuTime returns the CPU time that a member has used.
+func cpuTime(t *testing.T, m *harness.Member) time.Duration { return processorOf(t, m.Pid()) }
 
 // processorOf returns the CPU time of any process. It reads the process's CPU clock, because /proc counts in steps of
 // 10 ms.
@@ -54,8 +54,8 @@ func together(t *testing.T, workers, calls int, call func(i int) error) time.Dur
 	return time.Since(begun)
 }
 
-// rated is a server under measurement, with its results.
-type rated struct {
+// measuredServer is a server under measurement, with its results.
+type measuredServer struct {
 	name  string
 	calls int // calls per turn
 	m     *harness.Member
@@ -74,11 +74,11 @@ func TestAuthFigures(t *testing.T) {
 		calls = 50
 	}
 	roles := min(1000, calls)
-	var servers []*rated
+	var servers []*measuredServer
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 		for _, users := range []string{"without users", "with users", "with 10,000 ranges"} {
 			m := harness.LaunchMeasured(t, kind, cheap...)
-			r := &rated{name: fmt.Sprintf("%s, %s", kind, users), m: m, c: caller(t, m), cpu: map[string]time.Duration{}, took: map[string]time.Duration{}}
+			r := &measuredServer{name: fmt.Sprintf("%s, %s", kind, users), m: m, c: caller(t, m), cpu: map[string]time.Duration{}, took: map[string]time.Duration{}}
 			r.ctx, r.calls = context.Background(), calls
 			if kind == harness.Real && users == "with 10,000 ranges" {
 				r.calls = max(calls/25, 10) // about a hundred writes a second
@@ -129,14 +129,14 @@ func TestAuthFigures(t *testing.T) {
 					return err
 				},
 			} {
-				before := processor(t, r.m)
+				before := cpuTime(t, r.m)
 				r.took[work] += together(t, 64, r.calls, call)
-				r.cpu[work] += processor(t, r.m) - before
+				r.cpu[work] += cpuTime(t, r.m) - before
 			}
 		}
 	}
 	for _, work := range []string{"put", "get"} {
-		cost := func(r *rated) float64 { return float64(r.cpu[work].Microseconds()) / float64(turns*r.calls) }
+		cost := func(r *measuredServer) float64 { return float64(r.cpu[work].Microseconds()) / float64(turns*r.calls) }
 		for i, r := range servers {
 			t.Logf("evidence: %s, %s: %.0f a second, %.1f us of the processor each, x%.2f of that without users",
 				r.name, work, float64(turns*r.calls)/r.took[work].Seconds(), cost(r), cost(r)/max(cost(servers[i/3*3]), 1))

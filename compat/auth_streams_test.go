@@ -19,11 +19,11 @@ type longCalls struct {
 	watch       *W
 	leaders     chan *epb.LeaderResponse
 	observerEnd chan error
-	waiter      chan said
+	waiter      chan callResult
 }
 
 func startLongCalls(t *testing.T, kind harness.Kind) *longCalls {
-	options, _, _ := signing(t, "HS256")
+	options, _, _ := writeSigningKeys(t, "HS256")
 	c := &longCalls{C: caller(t, harness.Launch(t, kind, "--bcrypt-cost=4", "--auth-token="+options))}
 	c.Guarded("role grant r rw s/ s0")
 	c.As("root", func() {

@@ -42,8 +42,8 @@ func caller(t *testing.T, m *harness.Member) *C {
 		Lease: pb.NewLeaseClient(conn), Cluster: pb.NewClusterClient(conn), Maint: pb.NewMaintenanceClient(conn)}
 }
 
-// open lists the methods that need no authentication.
-var open = map[string]bool{"AuthStatus": true, "Authenticate": true, "Check": true, "List": true, "Watch/Health": true}
+// anonymousMethods lists the methods that need no authentication.
+var anonymousMethods = map[string]bool{"AuthStatus": true, "Authenticate": true, "Check": true, "List": true, "Watch/Health": true}
 
 // eachMethod visits every method of every service, with a request that is valid apart from its missing credentials.
 func eachMethod(t *testing.T, visit func(name string, method protoreflect.MethodDescriptor, request proto.Message)) {
@@ -95,7 +95,7 @@ func TestNobody(t *testing.T) {
 	eachMethod(t, func(name string, method protoreflect.MethodDescriptor, request proto.Message) {
 		said := c.ask(method, request)
 		refused := strings.Contains(said, "user name is empty")
-		if refused == open[name] {
+		if refused == anonymousMethods[name] {
 			t.Errorf("%s: %s", method.FullName(), said)
 		}
 		path := string(method.Parent().FullName()) + "/" + string(method.Name())

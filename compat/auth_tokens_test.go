@@ -24,8 +24,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// signing writes a key pair for a JWT signing method. The methods use different common file formats.
-func signing(t *testing.T, method string) (options string, public, private string) {
+// writeSigningKeys writes a key pair for a JWT signing method. The methods use different common file formats.
+func writeSigningKeys(t *testing.T, method string) (options string, public, private string) {
 	t.Helper()
 	dir := t.TempDir()
 	public, private = filepath.Join(dir, "public"), filepath.Join(dir, "private")
@@ -78,16 +78,16 @@ func TestSignedTokens(t *testing.T) {
 	for _, method := range []string{"RS256", "PS512", "ES256", "ES384", "ES512", "EdDSA", "HS384"} {
 		t.Run(method, func(t *testing.T) {
 			t.Parallel()
-			options, public, _ := signing(t, method)
+			options, public, _ := writeSigningKeys(t, method)
 			c := harness.LaunchCluster(t, false, mix("QE").kinds(), "--bcrypt-cost=4", "--auth-token="+options)
 			caller(t, c.Members[0]).Guarded("role grant r rw a")
-			tokens := map[string]string{"none": "x", "unsigned": unsigned("none", "", nil)}
+			tokens := map[string]string{"none": "x", "unsigned": forgedToken("none", "", nil)}
 			if public != "" {
 				key, err := os.ReadFile(public)
 				if err != nil {
 					t.Fatal(err)
 				}
-				tokens["by the public key as a secret"] = unsigned("HS256", "ann", key)
+				tokens["by the public key as a secret"] = forgedToken("HS256", "ann", key)
 			}
 			for _, m := range c.Members {
 				tokens["of "+m.Kind.String()] = caller(t, m).Login("ann", "ann!")
@@ -123,7 +123,7 @@ func TestSignedTokens(t *testing.T) {
 // TestTokensOfOtherIssuers gives both products tokens that another program has signed.
 func TestTokensOfOtherIssuers(t *testing.T) {
 	t.Parallel()
-	options, _, private := signing(t, "PS256")
+	options, _, private := writeSigningKeys(t, "PS256")
 	file, err := os.ReadFile(private)
 	if err != nil {
 		t.Fatal(err)
@@ -188,8 +188,8 @@ func TestShortSigningKey(t *testing.T) {
 	}
 }
 
-// unsigned forges a token that no member has issued, for the given user or for root.
-func unsigned(method, user string, secret []byte) string {
+// forgedToken forges a token that no member has issued, for the given user or for root.
+func forgedToken(method, user string, secret []byte) string {
 	if user == "" {
 		user = "root"
 	}
@@ -214,7 +214,7 @@ func TestTokenKeys(t *testing.T) {
 	if realTwice() {
 		t.Skip("etcd reads its keys once")
 	}
-	options, _, private := signing(t, "HS256")
+	options, _, private := writeSigningKeys(t, "HS256")
 	m := harness.Launch(t, harness.Ours, "--bcrypt-cost=4", "--auth-token="+options+",ttl=2s")
 	c := caller(t, m)
 	c.Guarded("role grant r rw a")

@@ -25,11 +25,11 @@ const statusPath = "/etcdserverpb.Maintenance/Status"
 func TestAuthorities(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
-		_, ways := entrances(t, kind)
+		_, ways := launchWithClientPorts(t, kind)
 		var lines []string
 		for _, way := range ways {
 			for _, authority := range authorities {
-				a := newAsker(way)
+				a := newRawHTTP2Client(way)
 				for _, path := range []string{rangePath, statusPath, rangePath} {
 					message := []byte{}
 					if path == rangePath {
@@ -42,7 +42,7 @@ func TestAuthorities(t *testing.T) {
 			}
 			// grpc-go 1.83 and later rejects a request with no authority at all, but Quorate serves it.
 			for _, changes := range [][]string{{":authority", "host=#"}, {"host=other"}} {
-				a := newAsker(way)
+				a := newRawHTTP2Client(way)
 				a.ask(headers(rangePath, changes...), []byte{0x0a, 1, 'a'}, false)
 				lines = append(lines, fmt.Sprintf("%s: %q: %s", way.name, changes, a.ended(5*time.Second)))
 				a.conn.Close()
@@ -90,7 +90,7 @@ func TestAuthorityOfClients(t *testing.T) {
 func TestOddRequests(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
-		_, ways := entrances(t, kind)
+		_, ways := launchWithClientPorts(t, kind)
 		var lines []string
 		for _, way := range ways {
 			if way.name != "plain" {
@@ -99,7 +99,7 @@ func TestOddRequests(t *testing.T) {
 			for _, change := range []string{":scheme=https", ":scheme=unix", ":scheme=a b", ":scheme=%", ":scheme=http://",
 				":scheme=", ":path=/a b", ":path=/etcdserverpb.KV/Range ", ":path=/<>", ":path=/ü/x", ":path=*", ":path=x/y",
 				"te"} {
-				a := newAsker(way)
+				a := newRawHTTP2Client(way)
 				a.ask(headers(rangePath, change), []byte{0x0a, 1, 'a'}, false)
 				ended, _, _ := strings.Cut(a.ended(5*time.Second), ` "`)
 				lines = append(lines, fmt.Sprintf("%q: %s", change, ended))

@@ -236,12 +236,12 @@ func init() {
 			look("with it again")
 		}},
 	)
-	registerRights()
+	registerKeyPermissions()
 	registerServices()
 }
 
-// registerRights adds the cases for permissions on keys.
-func registerRights() {
+// registerKeyPermissions adds the cases for permissions on keys.
+func registerKeyPermissions() {
 	put := func(key string) *pb.RequestOp { return putOp(&pb.PutRequest{Key: b(key), Value: b("v")}) }
 	get := func(key, end string) *pb.RequestOp {
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: b(key), RangeEnd: b(end)}}}

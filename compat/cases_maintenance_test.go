@@ -181,7 +181,7 @@ func init() {
 			c.HTTP("GET", "/readyz/data_corruption")
 			c.HTTP("GET", "/livez")
 		}},
-		Case{Name: "quota is exceeded", Flags: []string{"--quota-backend-bytes=3000000"}, Run: overQuota},
+		Case{Name: "quota is exceeded", Flags: []string{"--quota-backend-bytes=3000000"}, Run: exceedQuota},
 	)
 	register("maintenance",
 		Case{Name: "status", Run: func(c *C) {
@@ -389,8 +389,8 @@ func (c *C) settle() {
 	}
 }
 
-// overQuota exceeds a small quota, and logs which requests are rejected until the alarm is disarmed.
-func overQuota(c *C) {
+// exceedQuota exceeds a small quota, and logs which requests are rejected until the alarm is disarmed.
+func exceedQuota(c *C) {
 	value := bytes.Repeat(b("x"), 100000)
 	var refused error
 	for i := range 1000 {

@@ -284,8 +284,8 @@ func registerTxnRuns() {
 	)
 }
 
-// aborts runs a transaction that fails during apply, and logs all keys to show that it had no effect.
-func aborts(c *C, ops ...*pb.RequestOp) {
+// runAbortingTxn runs a transaction that fails during apply, and logs all keys to show that it had no effect.
+func runAbortingTxn(c *C, ops ...*pb.RequestOp) {
 	c.Txn(then(ops...))
 	c.All()
 }
@@ -293,77 +293,77 @@ func aborts(c *C, ops ...*pb.RequestOp) {
 func registerTxnRefusals() {
 	register("txn refused",
 		Case{Name: "range in the future", Run: func(c *C) {
-			aborts(c, put("a", "1"), rangeOp(&pb.RangeRequest{Key: b("a"), Revision: c.Rev(1)}))
-			aborts(c, rangeOp(&pb.RangeRequest{Key: b("a"), Revision: c.Rev(1)}))
+			runAbortingTxn(c, put("a", "1"), rangeOp(&pb.RangeRequest{Key: b("a"), Revision: c.Rev(1)}))
+			runAbortingTxn(c, rangeOp(&pb.RangeRequest{Key: b("a"), Revision: c.Rev(1)}))
 		}},
 		Case{Name: "range at a compacted revision", Run: func(c *C) {
 			c.Put("a=1", "a=2", "a=3")
 			c.Compact(c.Rev(2), true)
-			aborts(c, put("b", "1"), rangeOp(&pb.RangeRequest{Key: b("a"), Revision: c.Rev(1)}))
-			aborts(c, put("b", "1"), rangeOp(&pb.RangeRequest{Key: b("a"), Revision: -1}))
-			aborts(c, rangeOp(&pb.RangeRequest{Key: b("a"), Revision: -1}))
-			aborts(c, rangeOp(&pb.RangeRequest{Key: b("a"), Revision: c.Rev(1)}))
-			aborts(c, rangeOp(&pb.RangeRequest{Key: b("a"), Revision: c.Rev(2)}))
+			runAbortingTxn(c, put("b", "1"), rangeOp(&pb.RangeRequest{Key: b("a"), Revision: c.Rev(1)}))
+			runAbortingTxn(c, put("b", "1"), rangeOp(&pb.RangeRequest{Key: b("a"), Revision: -1}))
+			runAbortingTxn(c, rangeOp(&pb.RangeRequest{Key: b("a"), Revision: -1}))
+			runAbortingTxn(c, rangeOp(&pb.RangeRequest{Key: b("a"), Revision: c.Rev(1)}))
+			runAbortingTxn(c, rangeOp(&pb.RangeRequest{Key: b("a"), Revision: c.Rev(2)}))
 		}},
 		Case{Name: "negative revision before any compaction", Own: true, Run: func(c *C) {
-			aborts(c, put("b", "1"), rangeOp(&pb.RangeRequest{Key: b("a"), Revision: -1}))
-			aborts(c, rangeOp(&pb.RangeRequest{Key: b("a"), Revision: -2}))
+			runAbortingTxn(c, put("b", "1"), rangeOp(&pb.RangeRequest{Key: b("a"), Revision: -1}))
+			runAbortingTxn(c, rangeOp(&pb.RangeRequest{Key: b("a"), Revision: -2}))
 		}},
 		Case{Name: "unknown lease", Run: func(c *C) {
-			aborts(c, put("b", "1"), putOp(&pb.PutRequest{Key: b("a"), Lease: 999}))
+			runAbortingTxn(c, put("b", "1"), putOp(&pb.PutRequest{Key: b("a"), Lease: 999}))
 		}},
 		Case{Name: "ignore_value on a missing key", Run: func(c *C) {
-			aborts(c, put("b", "1"), putOp(&pb.PutRequest{Key: b("a"), IgnoreValue: true}))
-			aborts(c, sub(then(put("b", "1"))), putOp(&pb.PutRequest{Key: b("a"), IgnoreLease: true}))
+			runAbortingTxn(c, put("b", "1"), putOp(&pb.PutRequest{Key: b("a"), IgnoreValue: true}))
+			runAbortingTxn(c, sub(then(put("b", "1"))), putOp(&pb.PutRequest{Key: b("a"), IgnoreLease: true}))
 		}},
 		Case{Name: "invalid operations", Run: func(c *C) {
-			aborts(c, putOp(&pb.PutRequest{}))
-			aborts(c, rangeOp(&pb.RangeRequest{}))
-			aborts(c, delOp(&pb.DeleteRangeRequest{}))
-			aborts(c, rangeOp(&pb.RangeRequest{Key: b("a"), SortOrder: 7}))
-			aborts(c, rangeOp(&pb.RangeRequest{Key: b("a"), SortTarget: 7}))
-			aborts(c, putOp(&pb.PutRequest{Key: b("a"), Value: b("x"), IgnoreValue: true}))
-			aborts(c, putOp(&pb.PutRequest{Key: b("a"), Lease: 1, IgnoreLease: true}))
+			runAbortingTxn(c, putOp(&pb.PutRequest{}))
+			runAbortingTxn(c, rangeOp(&pb.RangeRequest{}))
+			runAbortingTxn(c, delOp(&pb.DeleteRangeRequest{}))
+			runAbortingTxn(c, rangeOp(&pb.RangeRequest{Key: b("a"), SortOrder: 7}))
+			runAbortingTxn(c, rangeOp(&pb.RangeRequest{Key: b("a"), SortTarget: 7}))
+			runAbortingTxn(c, putOp(&pb.PutRequest{Key: b("a"), Value: b("x"), IgnoreValue: true}))
+			runAbortingTxn(c, putOp(&pb.PutRequest{Key: b("a"), Lease: 1, IgnoreLease: true}))
 		}},
 		Case{Name: "invalid operations in the branch not taken", Run: func(c *C) {
 			c.Txn(&pb.TxnRequest{Failure: []*pb.RequestOp{putOp(&pb.PutRequest{})}})
 			c.Txn(then(sub(&pb.TxnRequest{Failure: []*pb.RequestOp{rangeOp(&pb.RangeRequest{})}})))
 		}},
 		Case{Name: "operation without a request", Run: func(c *C) {
-			aborts(c, &pb.RequestOp{})
-			aborts(c, sub(then(&pb.RequestOp{})))
+			runAbortingTxn(c, &pb.RequestOp{})
+			runAbortingTxn(c, sub(then(&pb.RequestOp{})))
 			c.Txn(&pb.TxnRequest{Failure: []*pb.RequestOp{{}}})
 		}},
 		Case{Name: "nested transaction without a body", Run: func(c *C) {
-			aborts(c, &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{}})
-			aborts(c, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{}})
+			runAbortingTxn(c, &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{}})
+			runAbortingTxn(c, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{}})
 		}},
-		Case{Name: "put put of one key", Run: func(c *C) { aborts(c, put("a", "1"), put("a", "2")) }},
+		Case{Name: "put put of one key", Run: func(c *C) { runAbortingTxn(c, put("a", "1"), put("a", "2")) }},
 		Case{Name: "put delete overlap", Run: func(c *C) {
-			aborts(c, put("a", "1"), del("a", ""))
-			aborts(c, del("a", ""), put("a", "1"))
-			aborts(c, put("b", "1"), del("a", "c"))
-			aborts(c, del("a", "\x00"), put("b", "1"))
-			aborts(c, del("\x00", "\x00"), put("b", "1"))
-			aborts(c, del("a", "b"), put("b", "1"))
-			aborts(c, del("c", "a"), put("b", "1"))
+			runAbortingTxn(c, put("a", "1"), del("a", ""))
+			runAbortingTxn(c, del("a", ""), put("a", "1"))
+			runAbortingTxn(c, put("b", "1"), del("a", "c"))
+			runAbortingTxn(c, del("a", "\x00"), put("b", "1"))
+			runAbortingTxn(c, del("\x00", "\x00"), put("b", "1"))
+			runAbortingTxn(c, del("a", "b"), put("b", "1"))
+			runAbortingTxn(c, del("c", "a"), put("b", "1"))
 		}},
 		Case{Name: "delete delete overlap is fine", Run: func(c *C) {
 			c.Put("a=1", "b=1")
-			aborts(c, del("a", "c"), del("b", ""), del("a", "\x00"))
+			runAbortingTxn(c, del("a", "c"), del("b", ""), del("a", "\x00"))
 		}},
-		Case{Name: "range put overlap is fine", Run: func(c *C) { aborts(c, get("a"), put("a", "1"), get("a")) }},
+		Case{Name: "range put overlap is fine", Run: func(c *C) { runAbortingTxn(c, get("a"), put("a", "1"), get("a")) }},
 		Case{Name: "duplicates across nested transactions", Run: func(c *C) {
-			aborts(c, put("a", "1"), sub(then(put("a", "2"))))
-			aborts(c, sub(then(put("a", "1"))), sub(then(put("a", "2"))))
-			aborts(c, sub(then(put("a", "1"))), sub(then(del("a", "b"))))
-			aborts(c, sub(then(del("a", "b"))), put("a", "1"))
-			aborts(c, sub(&pb.TxnRequest{Success: []*pb.RequestOp{put("a", "1")},
+			runAbortingTxn(c, put("a", "1"), sub(then(put("a", "2"))))
+			runAbortingTxn(c, sub(then(put("a", "1"))), sub(then(put("a", "2"))))
+			runAbortingTxn(c, sub(then(put("a", "1"))), sub(then(del("a", "b"))))
+			runAbortingTxn(c, sub(then(del("a", "b"))), put("a", "1"))
+			runAbortingTxn(c, sub(&pb.TxnRequest{Success: []*pb.RequestOp{put("a", "1")},
 				Failure: []*pb.RequestOp{put("a", "2")}}))
-			aborts(c, sub(&pb.TxnRequest{Success: []*pb.RequestOp{put("a", "1")},
+			runAbortingTxn(c, sub(&pb.TxnRequest{Success: []*pb.RequestOp{put("a", "1")},
 				Failure: []*pb.RequestOp{del("a", "")}}))
-			aborts(c, put("b", "1"), sub(&pb.TxnRequest{Failure: []*pb.RequestOp{put("b", "2")}}))
-			aborts(c, sub(then(sub(then(put("x", "1"))))), sub(then(sub(then(del("x", ""))))))
+			runAbortingTxn(c, put("b", "1"), sub(&pb.TxnRequest{Failure: []*pb.RequestOp{put("b", "2")}}))
+			runAbortingTxn(c, sub(then(sub(then(put("x", "1"))))), sub(then(sub(then(del("x", ""))))))
 		}},
 		Case{Name: "duplicates in the else branch", Run: func(c *C) {
 			c.Txn(&pb.TxnRequest{Failure: []*pb.RequestOp{put("a", "1"), put("a", "2")}})
@@ -424,24 +424,24 @@ func registerTxnRefusals() {
 			c.All()
 		}},
 		Case{Name: "128 levels and many", Run: func(c *C) {
-			aborts(c, sub(nest(127, then(put("deep", "1")))))
-			aborts(c, sub(nest(200, then(put("deep", "1")))))
-			aborts(c, sub(nest(4000, then(put("deep", "1")))))
+			runAbortingTxn(c, sub(nest(127, then(put("deep", "1")))))
+			runAbortingTxn(c, sub(nest(200, then(put("deep", "1")))))
+			runAbortingTxn(c, sub(nest(4000, then(put("deep", "1")))))
 		}},
 		Case{Name: "more levels than the parser takes", Run: func(c *C) {
-			aborts(c, sub(nest(4900, then(put("deep", "1")))))
-			aborts(c, sub(nest(5100, then(put("deep", "1")))))
+			runAbortingTxn(c, sub(nest(4900, then(put("deep", "1")))))
+			runAbortingTxn(c, sub(nest(5100, then(put("deep", "1")))))
 		}},
 		Case{Name: "max-txn-ops", Flags: []string{"--max-txn-ops=3"}, Run: func(c *C) {
-			aborts(c, get("a"), get("b"), get("c"))
-			aborts(c, get("a"), get("b"), get("c"), get("d"))
-			aborts(c, get("a"), sub(then(get("b"))))
-			aborts(c, get("a"), sub(then(get("b"), get("c"))))
+			runAbortingTxn(c, get("a"), get("b"), get("c"))
+			runAbortingTxn(c, get("a"), get("b"), get("c"), get("d"))
+			runAbortingTxn(c, get("a"), sub(then(get("b"))))
+			runAbortingTxn(c, get("a"), sub(then(get("b"), get("c"))))
 		}},
 		Case{Name: "request too large", Run: func(c *C) {
 			big := string(make([]byte, 800000))
-			aborts(c, put("a", big), put("b", big))
-			aborts(c, put("a", big), put("b", "1"))
+			runAbortingTxn(c, put("a", big), put("b", big))
+			runAbortingTxn(c, put("a", big), put("b", "1"))
 		}},
 	)
 }

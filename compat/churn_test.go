@@ -26,8 +26,8 @@ const (
 	churnSlack = 16 << 20
 )
 
-// churned is a member whose keys are continually created, updated and deleted.
-type churned struct {
+// churnMember is a member whose keys are continually created, updated and deleted.
+type churnMember struct {
 	name      string
 	m         *harness.Member
 	compacted bool
@@ -42,7 +42,7 @@ type churned struct {
 func TestChurn(t *testing.T) {
 	t.Parallel()
 	length := time.Duration(harness.EnvInt(t, "COMPAT_CHURN", 4)) * time.Second
-	all := []*churned{
+	all := []*churnMember{
 		{name: "etcd, compacted", m: harness.LaunchMeasured(t, harness.Real), compacted: true},
 		{name: "quorate, compacted", m: harness.LaunchMeasured(t, harness.Ours), compacted: true},
 		// The large quota lets this member keep all its history, however fast the machine writes.
@@ -62,7 +62,7 @@ func TestChurn(t *testing.T) {
 	}
 }
 
-func (c *churned) run(t *testing.T, length time.Duration) {
+func (c *churnMember) run(t *testing.T, length time.Duration) {
 	client := c.m.Client()
 	defer client.Close()
 	end := time.Now().Add(length)

@@ -39,7 +39,7 @@ func catchUp(t *testing.T, m mix) {
 				continue
 			}
 			shown[pair] = true
-			refresh(t, c, leader)
+			restartAsLeader(t, c, leader)
 			before := installed(t, lagging)
 			lagging.Kill()
 			fillLog(t, c, leader, lagEntries)
@@ -64,9 +64,9 @@ func keysOf(set map[string]bool) func(func(string) bool) {
 	}
 }
 
-// refresh restarts a member and makes it the leader. An etcd leader keeps its whole log for 30 seconds after sending a
-// snapshot, and the restart ends that period.
-func refresh(t *testing.T, c *harness.Cluster, leader *harness.Member) {
+// restartAsLeader restarts a member and makes it the leader. An etcd leader keeps its whole log for 30 seconds after
+// sending a snapshot, and the restart ends that period.
+func restartAsLeader(t *testing.T, c *harness.Cluster, leader *harness.Member) {
 	t.Helper()
 	harness.MustStop(t, leader)
 	c.Start(leader)
@@ -129,7 +129,7 @@ func installKilled(t *testing.T, m mix, rounds int) {
 	got := 0
 	for round := range rounds {
 		leader := c.Members[round%(len(c.Members)-1)]
-		refresh(t, c, leader)
+		restartAsLeader(t, c, leader)
 		before := installed(t, lagging)
 		lagging.Kill()
 		fillLog(t, c, leader, lagEntries)

@@ -121,7 +121,7 @@ func TestMembershipRefusals(t *testing.T) {
 // refusals sends the invalid requests to a cluster, and returns the transcript.
 func refusals(t *testing.T, m mix) []string {
 	c := harness.LaunchCluster(t, false, m.kinds())
-	r := &refuser{t: t, c: c, leader: c.WaitLeader()}
+	r := &refusalProbe{t: t, c: c, leader: c.WaitLeader()}
 	r.follower = c.Others(r.leader)[0]
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -134,8 +134,8 @@ func refusals(t *testing.T, m mix) []string {
 	return r.said
 }
 
-// refuser sends requests that a cluster should reject, and logs the responses.
-type refuser struct {
+// refusalProbe sends requests that a cluster should reject, and logs the responses.
+type refusalProbe struct {
 	t                *testing.T
 	c                *harness.Cluster
 	leader, follower *harness.Member
@@ -147,7 +147,7 @@ type refuser struct {
 type rpc func(context.Context, *grpc.ClientConn) error
 
 // ask sends calls to a member and logs the results. The calls run concurrently, because some take long.
-func (r *refuser) ask(m *harness.Member, questions ...question) {
+func (r *refusalProbe) ask(m *harness.Member, questions ...question) {
 	r.t.Helper()
 	conn, err := m.Dial()
 	if err != nil {
@@ -168,7 +168,7 @@ func (r *refuser) ask(m *harness.Member, questions ...question) {
 }
 
 // askInTurn is like ask, but sends the calls one after another.
-func (r *refuser) askInTurn(m *harness.Member, questions ...question) {
+func (r *refusalProbe) askInTurn(m *harness.Member, questions ...question) {
 	r.t.Helper()
 	for _, q := range questions {
 		r.ask(m, q)
@@ -276,7 +276,7 @@ func requireLeader(one rpc) rpc {
 	}
 }
 
-func (r *refuser) wrongChanges() {
+func (r *refusalProbe) wrongChanges() {
 	leader, follower := r.c.MustID(r.leader), r.c.MustID(r.follower)
 	there := r.follower.PeerURL()
 	for _, through := range []*harness.Member{r.leader, r.follower} {
@@ -307,7 +307,7 @@ func (r *refuser) wrongChanges() {
 }
 
 // waitConnected waits until a member has been connected to its peers long enough to accept new members.
-func (r *refuser) waitConnected(m *harness.Member) {
+func (r *refusalProbe) waitConnected(m *harness.Member) {
 	r.t.Helper()
 	conn, err := m.Dial()
 	if err != nil {
@@ -326,7 +326,7 @@ func (r *refuser) waitConnected(m *harness.Member) {
 }
 
 // learner sends requests that a learner must reject, before and after the learner has started.
-func (r *refuser) learner() {
+func (r *refusalProbe) learner() {
 	t, c := r.t, r.c
 	m := c.Join(r.leader.Kind, true)
 	id := c.MustID(m)
@@ -444,7 +444,7 @@ func (r *refuser) learner() {
 }
 
 // fewMembers sends requests while one, and then two, of three members are down.
-func (r *refuser) fewMembers() {
+func (r *refusalProbe) fewMembers() {
 	c := r.c
 	gone := r.follower
 	leaderID := c.MustID(r.leader)
@@ -505,7 +505,7 @@ func (r *refuser) fewMembers() {
 }
 
 // waitUnhealthy waits until the leader has noticed that a member is down.
-func (r *refuser) waitUnhealthy() {
+func (r *refusalProbe) waitUnhealthy() {
 	r.t.Helper()
 	conn, err := r.leader.Dial()
 	if err != nil {

@@ -251,13 +251,13 @@ func peerAbuse(t *testing.T, m mix, rounds int) {
 		}
 	}
 	finish(t, c, l, 30)
-	memory(t, m, c, 250)
+	checkPeakMemory(t, m, c, 250)
 }
 
 func (m mix) ours() bool { return strings.ContainsRune(string(m), 'Q') }
 
-// memory requires that no Quorate member has ever used more than the given number of MiB.
-func memory(t *testing.T, m mix, c *harness.Cluster, most int) {
+// checkPeakMemory requires that no Quorate member has ever used more than the given number of MiB.
+func checkPeakMemory(t *testing.T, m mix, c *harness.Cluster, most int) {
 	t.Helper()
 	var told []string
 	for _, one := range c.Members {
@@ -426,7 +426,7 @@ func peerStops(t *testing.T, m mix, megabytes int) {
 	}
 	c.Net.Heal()
 	finish(t, c, l, 10)
-	memory(t, m, c, 400+megabytes)
+	checkPeakMemory(t, m, c, 400+megabytes)
 }
 
 // TestPeerImpostors runs the wrong server at a member's address: a member of another cluster, a member that lost its

@@ -55,11 +55,11 @@ func writeThrough(t *testing.T, m *harness.Member) {
 func TestClusterSnapshotCut(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) {
-		c, lagging, leader, before := halfSnapshot(t, m)
+		c, lagging, leader, before := startPartialSnapshot(t, m)
 		c.Net.Isolate(lagging, harness.Link{Cut: true})
-		eventually(t, "the part is removed", func() bool { return len(parts(lagging)) == 0 })
+		eventually(t, "the part is removed", func() bool { return len(partialSnapshots(lagging)) == 0 })
 		c.Net.Heal()
-		wholeAfter(t, c, lagging, before)
+		requireCaughtUp(t, c, lagging, before)
 		t.Logf("evidence: %s: a snapshot from %s to %s was cut, and another came", m, leader.Kind, lagging.Kind)
 	}, "QQE", "EQQ")
 }
@@ -69,13 +69,13 @@ func TestClusterSnapshotCut(t *testing.T) {
 func TestClusterSnapshotTwice(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) {
-		c, lagging, leader, before := halfSnapshot(t, m)
+		c, lagging, leader, before := startPartialSnapshot(t, m)
 		c.Net.Set(leader, lagging, harness.Link{Hold: true})
 		next := c.Others(leader, lagging)[0]
 		c.MoveLeader(next)
 		eventually(t, "a snapshot of the next leader", func() bool { return installed(t, lagging) > before })
 		c.Net.Heal()
-		wholeAfter(t, c, lagging, before)
+		requireCaughtUp(t, c, lagging, before)
 		t.Logf("evidence: %s: one from %s was stuck, one from %s came", m, leader.Kind, next.Kind)
 	}, "QEQ", "EQQ")
 }
@@ -133,8 +133,8 @@ func slowPeer(t *testing.T, m mix) {
 		m, short(took), behind, leader.Kind, peak)
 }
 
-// halfSnapshot makes the first member send a snapshot to the last member, and returns when a part has arrived.
-func halfSnapshot(t *testing.T, m mix) (c *harness.Cluster, lagging, leader *harness.Member, before int) {
+// startPartialSnapshot makes the first member send a snapshot to the last member, and returns when a part has arrived.
+func startPartialSnapshot(t *testing.T, m mix) (c *harness.Cluster, lagging, leader *harness.Member, before int) {
 	t.Helper()
 	c = harness.LaunchCluster(t, true, m.kinds(), lagFlags...)
 	leader, lagging = c.Members[0], c.Members[len(c.Members)-1]
@@ -142,7 +142,7 @@ func halfSnapshot(t *testing.T, m mix) (c *harness.Cluster, lagging, leader *har
 	for i := range 40 {
 		putKey(t, client, fmt.Sprint("large/", i), strings.Repeat("l", 400_000))
 	}
-	refresh(t, c, leader)
+	restartAsLeader(t, c, leader)
 	before = installed(t, lagging)
 	lagging.Kill()
 	fillLog(t, c, leader, lagEntries)
@@ -150,12 +150,12 @@ func halfSnapshot(t *testing.T, m mix) (c *harness.Cluster, lagging, leader *har
 	if err := lagging.Spawn(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a part of a snapshot", func() bool { return len(parts(lagging)) > 0 })
+	eventually(t, "a part of a snapshot", func() bool { return len(partialSnapshots(lagging)) > 0 })
 	return c, lagging, leader, before
 }
 
-// wholeAfter requires that a member has caught up by a snapshot, and that no partial snapshot files remain.
-func wholeAfter(t *testing.T, c *harness.Cluster, lagging *harness.Member, before int) {
+// requireCaughtUp requires that a member has caught up by a snapshot, and that no partial snapshot files remain.
+func requireCaughtUp(t *testing.T, c *harness.Cluster, lagging *harness.Member, before int) {
 	t.Helper()
 	if err := lagging.WaitReady(30 * time.Second); err != nil {
 		t.Fatal(err)
@@ -164,12 +164,12 @@ func wholeAfter(t *testing.T, c *harness.Cluster, lagging *harness.Member, befor
 	if installed(t, lagging) == before {
 		t.Error("no snapshot was installed")
 	}
-	eventually(t, "no part is left", func() bool { return len(parts(lagging)) == 0 })
+	eventually(t, "no part is left", func() bool { return len(partialSnapshots(lagging)) == 0 })
 	restartAll(t, c)
 }
 
-// parts lists the temporary files of the snapshots that a member is receiving.
-func parts(m *harness.Member) []string {
+// partialSnapshots lists the temporary files of the snapshots that a member is receiving.
+func partialSnapshots(m *harness.Member) []string {
 	found, _ := filepath.Glob(m.Dir + "/member/snap/tmp*")
 	return found
 }

@@ -44,7 +44,7 @@ func startRefusals(t *testing.T, m mix, kind harness.Kind) string {
 	names := newNames(t, c)
 	try := func(what string, one *harness.Member) {
 		t.Helper()
-		said = append(said, what+": "+names.replace(endOf(t, one)))
+		said = append(said, what+": "+names.replace(exitOf(t, one)))
 	}
 	// This member tries to join a cluster to which it was never added.
 	stranger := func() *harness.Member {
@@ -120,8 +120,8 @@ func (n *names) add(name string, m *harness.Member) {
 
 func (n *names) replace(text string) string { return strings.NewReplacer(n.pairs...).Replace(text) }
 
-// endOf starts a member that must exit by itself, and returns its exit code and error.
-func endOf(t *testing.T, m *harness.Member) string {
+// exitOf starts a member that must exit by itself, and returns its exit code and error.
+func exitOf(t *testing.T, m *harness.Member) string {
 	t.Helper()
 	if err := m.Spawn(); err != nil {
 		t.Fatal(err)

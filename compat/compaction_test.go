@@ -101,8 +101,9 @@ loop:
 	return all
 }
 
-// noticed holds the write latencies with and without a disturbance, over several rounds. All three lists are sorted.
-type noticed struct {
+// latencyImpact holds the write latencies with and without a disturbance, over several rounds. All three lists are
+// sorted.
+type latencyImpact struct {
 	quiet, during []time.Duration
 	// The ratio of the two p99 latencies in each round.
 	ratios []float64
@@ -110,7 +111,7 @@ type noticed struct {
 
 // round measures writes for one phase, then during the disturbance that begin starts, and then for another phase. The
 // baseline is taken on both sides because the speed of a shared disk drifts.
-func (n *noticed) round(t *testing.T, client *clientv3.Client, phase time.Duration, begin func() <-chan time.Time) {
+func (n *latencyImpact) round(t *testing.T, client *clientv3.Client, phase time.Duration, begin func() <-chan time.Time) {
 	around := writes(t, client, time.After(phase))
 	beside := writes(t, client, begin())
 	around = append(around, writes(t, client, time.After(phase))...)

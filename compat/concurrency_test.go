@@ -18,33 +18,33 @@ import (
 	"quorate/compat/harness"
 )
 
-// said is the result of a blocking call.
-type said struct {
+// callResult is the result of a blocking call.
+type callResult struct {
 	p   proto.Message
 	err error
 }
 
-func (c *C) lock(ctx context.Context, name string, lease int64) chan said {
-	out := make(chan said, 1)
+func (c *C) lock(ctx context.Context, name string, lease int64) chan callResult {
+	out := make(chan callResult, 1)
 	go func() {
 		p, err := lpb.NewLockClient(c.Conn).Lock(ctx, &lpb.LockRequest{Name: b(name), Lease: lease})
-		out <- said{p, err}
+		out <- callResult{p, err}
 	}()
 	return out
 }
 
-func (c *C) campaign(ctx context.Context, name string, lease int64, value string) chan said {
-	out := make(chan said, 1)
+func (c *C) campaign(ctx context.Context, name string, lease int64, value string) chan callResult {
+	out := make(chan callResult, 1)
 	go func() {
 		p, err := epb.NewElectionClient(c.Conn).Campaign(ctx,
 			&epb.CampaignRequest{Name: b(name), Lease: lease, Value: b(value)})
-		out <- said{p, err}
+		out <- callResult{p, err}
 	}()
 	return out
 }
 
 // Said waits for the result of a blocking call and logs it.
-func (c *C) Said(what string, out chan said) proto.Message {
+func (c *C) Said(what string, out chan callResult) proto.Message {
 	select {
 	case s := <-out:
 		c.Answer(what, s.p, s.err)
@@ -56,7 +56,7 @@ func (c *C) Said(what string, out chan said) proto.Message {
 }
 
 // Silent checks that a blocking call has not returned.
-func (c *C) Silent(what string, out chan said) {
+func (c *C) Silent(what string, out chan callResult) {
 	select {
 	case s := <-out:
 		c.Answer(what+" did not wait", s.p, s.err)
@@ -271,7 +271,7 @@ func init() {
 		}},
 		Case{Name: "fifty wait in order", Run: func(c *C) {
 			const count = 50
-			var outs []chan said
+			var outs []chan callResult
 			for i := range int64(count) {
 				c.grants(i + 1)
 				outs = append(outs, c.lock(c.Ctx, "l", i+1))
@@ -302,7 +302,7 @@ func init() {
 			m := concurrency.NewMutex(s, "l")
 			c.Must(m.Lock(c.Ctx))
 			waits := c.lock(c.Ctx, "l", foreign)
-			c.Present2(fmt.Sprintf("l/%x", foreign))
+			c.WaitForKeyQuietly(fmt.Sprintf("l/%x", foreign))
 			c.Silent("service", waits)
 			c.Must(m.Unlock(c.Ctx))
 			got := <-waits
@@ -310,7 +310,7 @@ func init() {
 			c.Log("the service's turn")
 			back := make(chan error, 1)
 			go func() { back <- m.Lock(c.Ctx) }()
-			c.Present2(fmt.Sprintf("l/%x", own))
+			c.WaitForKeyQuietly(fmt.Sprintf("l/%x", own))
 			_, err = lpb.NewLockClient(c.Conn).Unlock(c.Ctx, &lpb.UnlockRequest{Key: got.p.(*lpb.LockResponse).Key})
 			c.Must(err)
 			c.Must(<-back)
@@ -502,8 +502,8 @@ func init() {
 	)
 }
 
-// Present2 waits for a key whose name differs between the servers.
-func (c *C) Present2(key string) {
+// WaitForKeyQuietly waits for a key whose name differs between the servers.
+func (c *C) WaitForKeyQuietly(key string) {
 	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); time.Sleep(2 * time.Millisecond) {
 		p, err := c.KV.Range(c.Ctx, &pb.RangeRequest{Key: b(key)})
 		c.Must(err)

@@ -21,33 +21,33 @@ import (
 	"quorate/compat/harness"
 )
 
-// door is the response for one HTTP path: the status, the headers that matter to clients, and the body.
-type door struct {
+// httpResult is the response for one HTTP path: the status, the headers that matter to clients, and the body.
+type httpResult struct {
 	status string
 	body   []byte
 	header http.Header
 }
 
-func ask(method, url string) door {
+func ask(method, url string) httpResult {
 	q, err := http.NewRequest(method, url, nil)
 	if err != nil {
-		return door{status: err.Error()}
+		return httpResult{status: err.Error()}
 	}
 	client := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	p, err := client.Do(q)
 	if err != nil {
-		return door{status: "no answer"}
+		return httpResult{status: "no answer"}
 	}
 	defer p.Body.Close()
 	body, err := io.ReadAll(p.Body)
 	if err != nil {
-		return door{status: "cut off"}
+		return httpResult{status: "cut off"}
 	}
-	return door{p.Status, body, p.Header}
+	return httpResult{p.Status, body, p.Header}
 }
 
-func (d door) head() string {
+func (d httpResult) head() string {
 	text := d.status
 	for _, name := range []string{"Content-Type", "X-Content-Type-Options", "Allow", "X-Go-Pprof", "Location",
 		"Content-Disposition", "Access-Control-Allow-Origin"} {
@@ -59,7 +59,7 @@ func (d door) head() string {
 }
 
 // sorted sorts the lines of a health probe's response, which etcd lists in random order.
-func (d door) sorted() string {
+func (d httpResult) sorted() string {
 	lines := strings.SplitAfter(string(d.body), "\n")
 	slices.Sort(lines)
 	return strings.Join(lines, "")
@@ -174,7 +174,7 @@ func TestProfile(t *testing.T) {
 		}
 		return top, slices.DeleteFunc(all, func(want string) bool { return strings.Contains(top, want) })
 	}
-	var first, second door
+	var first, second httpResult
 	var both sync.WaitGroup
 	both.Go(func() { first = ask("GET", m.ClientURL()+"/debug/pprof/profile?seconds=3") })
 	time.Sleep(500 * time.Millisecond)
@@ -221,7 +221,7 @@ func TestProfile(t *testing.T) {
 			t.Errorf("%s: the allocator's own functions are told\n%.2000s", name, top)
 		}
 	}
-	var picture door
+	var picture httpResult
 	for seconds := 1; seconds < 20 && !strings.Contains(string(picture.body), "pump"); seconds *= 4 {
 		picture = ask("GET", fmt.Sprintf("%s/debug/pprof/flamegraph?seconds=%d", m.ClientURL(), seconds))
 	}
@@ -379,7 +379,7 @@ func crowd(t *testing.T, m *harness.Member, client *clientv3.Client, count int) 
 	}
 	defer conn.Close()
 	c := &C{M: m, Ctx: context.Background(), Conn: conn, KV: pb.NewKVClient(conn), Lease: pb.NewLeaseClient(conn)}
-	var outs []chan said
+	var outs []chan callResult
 	for i := range int64(count) {
 		c.grants(i + 1)
 		outs = append(outs, c.lock(c.Ctx, "l", i+1))

@@ -78,7 +78,7 @@ type frameClient struct {
 	answers map[uint32]*frameAnswer
 }
 
-func dialFrames(t *testing.T, way entrance) *frameClient {
+func dialFrames(t *testing.T, way clientPort) *frameClient {
 	t.Helper()
 	conn, err := way.dial()
 	if err != nil {
@@ -141,7 +141,7 @@ func (c *frameClient) readFrame() error {
 
 // compareSteps runs steps on a new connection to each product, for as long as etcd keeps its connection.
 // It returns how many steps that were.
-func compareSteps(t *testing.T, ways [2]entrance, steps []frameStep) int {
+func compareSteps(t *testing.T, ways [2]clientPort, steps []frameStep) int {
 	t.Helper()
 	real, ours := dialFrames(t, ways[harness.Real]), dialFrames(t, ways[harness.Ours])
 	defer real.conn.Close()
@@ -184,9 +184,9 @@ func TestFrameSequences(t *testing.T) {
 		connections = 5_000
 	}
 	connections = harness.EnvInt(t, "COMPAT_FRAME_CONNECTIONS", connections)
-	var all [2][]entrance
+	var all [2][]clientPort
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
-		m, ways := entrances(t, kind)
+		m, ways := launchWithClientPorts(t, kind)
 		client := m.Client()
 		ctx, cancel := context.WithTimeout(t.Context(), framesWaitMax)
 		_, err := client.Put(ctx, "k", framesValue)
@@ -199,7 +199,7 @@ func TestFrameSequences(t *testing.T) {
 	}
 	for i, way := range all[harness.Real] {
 		t.Run(way.name, func(t *testing.T) {
-			ways := [2]entrance{all[0][i], all[1][i]}
+			ways := [2]clientPort{all[0][i], all[1][i]}
 			random := rand.New(rand.NewSource(seed))
 			isTLS := way.name == "TLS"
 			calls, noises := oddCalls(isTLS), frameNoises()

@@ -7,7 +7,7 @@ import (
 
 // With an empty request, these routes block, grant a short lease with a random ID, or are rejected by Quorate on
 // purpose.
-var gatewayWaits = []string{"/v3/lease/grant", "/v3/cluster/member/update", "/v3/lock/lock", "/v3/election/campaign", "/v3/election/observe"}
+var gatewaySkippedWhenEmpty = []string{"/v3/lease/grant", "/v3/cluster/member/update", "/v3/lock/lock", "/v3/election/campaign", "/v3/election/observe"}
 
 // gatewayCorpus returns the requests that both servers receive, in order.
 func gatewayCorpus(routes []string) []gatewayRequest {
@@ -29,7 +29,7 @@ func gatewayCorpus(routes []string) []gatewayRequest {
 		below := strings.TrimPrefix(route, "/v3/")
 		bodies := []string{"[]", "{", "nonsense", `{"header":`}
 		waits := false
-		for _, one := range gatewayWaits {
+		for _, one := range gatewaySkippedWhenEmpty {
 			waits = waits || one == route
 		}
 		if !waits {
@@ -58,7 +58,7 @@ func gatewayCorpus(routes []string) []gatewayRequest {
 	gatewayTxns(post)
 	gatewayRest(post, soon)
 	gatewayHeaderCases(add)
-	gatewayOwners(post, soon)
+	gatewayLocksAndElections(post, soon)
 	return corpus
 }
 
@@ -186,8 +186,9 @@ func gatewayHeaderCases(add func(method, path, body string, headers ...string)) 
 	add("OPTIONS", "/v3/nonsense", "")
 }
 
-// gatewayOwners adds the requests for locks and elections. They come last, in case a server lacks these services.
-func gatewayOwners(post, soon func(path string, bodies ...string)) {
+// gatewayLocksAndElections adds the requests for locks and elections. They come last, in case a server lacks these
+// services.
+func gatewayLocksAndElections(post, soon func(path string, bodies ...string)) {
 	post("lease/grant", `{"TTL":100,"ID":21}`, `{"TTL":100,"ID":22}`)
 	post("lock/lock", `{"name":"bA==","lease":"21"}`, `{"name":"bA==","lease":21}`, `{"name":"bA==","lease":999}`)
 	soon("lock/lock", `{"name":"bA==","lease":"22"}`)

@@ -149,8 +149,8 @@ func (g *gateway) ask(q gatewayRequest) string {
 	return string(body)
 }
 
-// unbuilt reports whether a response says that Quorate lacks the service, so that there is nothing to compare.
-func unbuilt(line string) bool {
+// isUnimplemented reports whether a response says that Quorate lacks the service, so that there is nothing to compare.
+func isUnimplemented(line string) bool {
 	return strings.Contains(line, "unknown service v3lockpb") || strings.Contains(line, "unknown service v3election") ||
 		strings.Contains(line, "authentication is not supported by this version")
 }
@@ -163,7 +163,7 @@ func compareGateways(t *testing.T, etcd, ours []string) {
 		switch {
 		case i >= len(etcd):
 			t.Fatalf("ours says more: %s", line)
-		case unbuilt(line):
+		case isUnimplemented(line):
 			missing++
 		case line != etcd[i] && (strings.Contains(line, "Timeout: 200m") || strings.Contains(line, "Timeout: 300m")):
 			harness.Timing(t).Errorf("line %d\netcd %.2500s\nours %.2500s", i+1, etcd[i], line)

@@ -20,28 +20,28 @@ import (
 
 const (
 	// The number of clients of each kind that disconnect or stop reading.
-	goneClients = 200
+	disconnectClients = 200
 	// The timeout for a member to notice that clients are gone.
-	goneNoticed = 30 * time.Second
+	disconnectTimeout = 30 * time.Second
 	// The memory growth allowed after clients have disconnected, and while clients are not reading.
-	goneGrowthMax = 48 // MiB
-	slowGrowthMax = 192
+	disconnectGrowthMax = 48 // MiB
+	slowGrowthMax       = 192
 )
 
-// burden lists the resources that a member holds for its clients.
-type burden struct{ files, threads, watchers, streams, memory int }
+// clientResources lists the resources that a member holds for its clients.
+type clientResources struct{ files, threads, watchers, streams, memory int }
 
-func burdenOf(m *harness.Member) burden {
+func clientResourcesOf(m *harness.Member) clientResources {
 	files, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", m.Pid()))
 	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", m.Pid()))
 	samples := scrape(m)
 	memory, _, _ := m.Memory()
-	return burden{len(files), len(threads), int(samples["etcd_debugging_mvcc_watcher_total"]),
+	return clientResources{len(files), len(threads), int(samples["etcd_debugging_mvcc_watcher_total"]),
 		int(samples["etcd_debugging_mvcc_watch_stream_total"]), memory}
 }
 
-// goneCase is a kind of client. begin connects one client, and returns a Closer unless the client ends by itself.
-type goneCase struct {
+// disconnectCase is a kind of client. begin connects one client, and returns a Closer unless the client ends by itself.
+type disconnectCase struct {
 	name string
 	// most is the memory growth, in MiB, that Quorate is allowed while these clients are connected.
 	most  int
@@ -49,18 +49,18 @@ type goneCase struct {
 }
 
 // silentConn opens a connection and sends one request, whose responses are never read.
-func silentConn(m *harness.Member, path string, message []byte, more bool) (*asker, error) {
+func silentConn(m *harness.Member, path string, message []byte, more bool) (*rawHTTP2Client, error) {
 	conn, err := net.Dial("tcp", m.Endpoint())
 	if err != nil {
 		return nil, err
 	}
 	_ = conn.(*net.TCPConn).SetReadBuffer(4096)
-	a := newAsker(entrance{dial: func() (net.Conn, error) { return conn, nil }})
+	a := newRawHTTP2Client(clientPort{dial: func() (net.Conn, error) { return conn, nil }})
 	a.ask(headers(path), message, more)
 	return a, nil
 }
 
-func goneCases(t *testing.T) []goneCase {
+func disconnectCases(t *testing.T) []disconnectCase {
 	watch := encoded(t, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
 		CreateRequest: &pb.WatchCreateRequest{Key: b("a"), StartRevision: 1}}})
 	silent := func(path string, message []byte, more bool) func(*harness.Member) (io.Closer, error) {
@@ -82,7 +82,7 @@ func goneCases(t *testing.T) []goneCase {
 		}
 	}
 	key := base64.StdEncoding.EncodeToString(b("a"))
-	return []goneCase{
+	return []disconnectCase{
 		{"watches", slowGrowthMax, silent("/etcdserverpb.Watch/Watch", watch, true)},
 		{"locks that wait", slowGrowthMax, silent("/v3lockpb.Lock/Lock", encoded(t, &v3lockpb.LockRequest{Name: b("taken")}), false)},
 		{"readers of a long answer", slowGrowthMax, silent(rangePath, encoded(t, all(&pb.RangeRequest{})), false)},
@@ -95,15 +95,15 @@ func goneCases(t *testing.T) []goneCase {
 // TestGoneClients checks that a member releases the resources of clients that disconnect, gracefully or not.
 func TestGoneClients(t *testing.T) {
 	t.Parallel()
-	for _, one := range harness.Draw(t, 2, goneCases(t)...) {
+	for _, one := range harness.Draw(t, 2, disconnectCases(t)...) {
 		t.Run(one.name, func(t *testing.T) {
-			_, etcdDuring, etcdAfter := gone(t, one, harness.Real, 0)
-			before, during, after := gone(t, one, harness.Ours, etcdAfter.memory/2)
+			_, etcdDuring, etcdAfter := connectAndDisconnect(t, one, harness.Real, 0)
+			before, during, after := connectAndDisconnect(t, one, harness.Ours, etcdAfter.memory/2)
 			if after.files > before.files+2 || after.watchers != 0 || after.streams != 0 {
 				t.Error("clients that are gone still hold something")
 			}
 			// Tolerate memory that the allocator retains, as long as it is small compared with etcd's use.
-			if after.memory > max(before.memory+goneGrowthMax, etcdAfter.memory/2) {
+			if after.memory > max(before.memory+disconnectGrowthMax, etcdAfter.memory/2) {
 				t.Errorf("memory grew by %d MiB", after.memory-before.memory)
 			}
 			if during.memory > max(before.memory+one.most, etcdDuring.memory/2) {
@@ -113,9 +113,9 @@ func TestGoneClients(t *testing.T) {
 	}
 }
 
-// gone connects and disconnects clients, and returns the member's resources before, during and after. It waits until
-// the member has released the clients' resources, except for `enough` MiB of memory.
-func gone(t *testing.T, one goneCase, kind harness.Kind, enough int) (before, during, after burden) {
+// connectAndDisconnect connects and disconnects clients, and returns the member's resources before, during and after.
+// It waits until the member has released the clients' resources, except for `enough` MiB of memory.
+func connectAndDisconnect(t *testing.T, one disconnectCase, kind harness.Kind, enough int) (before, during, after clientResources) {
 	m := harness.Launch(t, kind)
 	client := m.Client()
 	defer client.Close()
@@ -133,9 +133,9 @@ func gone(t *testing.T, one goneCase, kind harness.Kind, enough int) (before, du
 		&v3lockpb.LockRequest{Name: b("taken"), Lease: int64(granted.ID)}); err != nil {
 		t.Fatal(err)
 	}
-	round := func() (during burden) {
+	round := func() (during clientResources) {
 		var open []io.Closer
-		for range goneClients {
+		for range disconnectClients {
 			conn, err := one.begin(m)
 			if err != nil {
 				t.Fatal(err)
@@ -147,26 +147,26 @@ func gone(t *testing.T, one goneCase, kind harness.Kind, enough int) (before, du
 			t.Error(err)
 		}
 		time.Sleep(time.Second) // let the member buffer as much as it will
-		during = burdenOf(m)
+		during = clientResourcesOf(m)
 		for _, conn := range open {
 			conn.Close()
 		}
 		return during
 	}
-	before = burdenOf(m)
+	before = clientResourcesOf(m)
 	for range 2 { // one-time allocations are not leaks
-		before.memory = burdenOf(m).memory
+		before.memory = clientResourcesOf(m).memory
 		during = round()
-		for end := time.Now().Add(goneNoticed); ; time.Sleep(50 * time.Millisecond) {
-			after = burdenOf(m)
+		for end := time.Now().Add(disconnectTimeout); ; time.Sleep(50 * time.Millisecond) {
+			after = clientResourcesOf(m)
 			isGone := after.files <= before.files+2 && after.watchers == 0 && after.streams == 0 &&
-				after.memory <= max(before.memory+goneGrowthMax, enough)
+				after.memory <= max(before.memory+disconnectGrowthMax, enough)
 			if kind == harness.Real || isGone || time.Now().After(end) {
 				break
 			}
 		}
 	}
-	t.Logf("evidence: %s, %s: before %+v, with %d clients %+v, after %+v", one.name, kind, before, goneClients, during, after)
+	t.Logf("evidence: %s, %s: before %+v, with %d clients %+v, after %+v", one.name, kind, before, disconnectClients, during, after)
 	return before, during, after
 }
 
@@ -175,8 +175,8 @@ func TestHalfOpenWatches(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
 		m := harness.Launch(t, kind, "--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=1s")
-		before := burdenOf(m)
-		watch := goneCases(t)[0].begin
+		before := clientResourcesOf(m)
+		watch := disconnectCases(t)[0].begin
 		for range 20 {
 			conn, err := watch(m)
 			if err != nil {
@@ -185,19 +185,19 @@ func TestHalfOpenWatches(t *testing.T) {
 			defer conn.Close()
 		}
 		seen := 0
-		for end := time.Now().Add(goneNoticed); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-			now := burdenOf(m)
+		for end := time.Now().Add(disconnectTimeout); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+			now := clientResourcesOf(m)
 			seen = max(seen, now.watchers)
 			if seen == 20 && now.watchers == 0 && now.files <= before.files+2 {
 				return "all gone"
 			}
 		}
-		if seen < 20 && burdenOf(m).watchers == 0 {
+		if seen < 20 && clientResourcesOf(m).watchers == 0 {
 			// The first watchers were dropped before the last were counted.
 			harness.Timing(t).Errorf("%s: only %d watchers were seen at once", kind, seen)
 			return "all gone"
 		}
-		return fmt.Sprintf("%d were there; %+v", seen, burdenOf(m))
+		return fmt.Sprintf("%d were there; %+v", seen, clientResourcesOf(m))
 	})
 	t.Logf("%s", out)
 	if out[0] != out[1] {

@@ -29,8 +29,8 @@ const (
 	growthRealMax = 1_000_000
 )
 
-// costly is a request whose cost is measured as the store grows.
-type costly struct {
+// measuredRequest is a request whose cost is measured as the store grows.
+type measuredRequest struct {
 	name string
 	// most is the maximum number of calls.
 	most int
@@ -78,8 +78,8 @@ func (g *growth) read(q *pb.RangeRequest) error {
 	return err
 }
 
-// followed creates a watcher, waits for its confirmation or its first event, and cancels it.
-func (g *growth) followed(q *pb.WatchCreateRequest) error {
+// watchOnce creates a watcher, waits for its confirmation or its first event, and cancels it.
+func (g *growth) watchOnce(q *pb.WatchCreateRequest) error {
 	ctx, cancel := context.WithCancel(g.Ctx)
 	defer cancel()
 	stream, err := watchFrom(ctx, g.Conn, q)
@@ -114,7 +114,7 @@ func (g *growth) page(int) error {
 // cachedPage names the request that has a performance target. It gets more rounds, each after growth.cache.
 const cachedPage = "page, the file in the kernel's cache"
 
-var costlies = []costly{
+var costlies = []measuredRequest{
 	{"get", 20000, func(g *growth, i int) error { return g.read(&pb.RangeRequest{Key: g.any(0)}) }},
 	{"get of an old revision", 20000, func(g *growth, i int) error {
 		return g.read(&pb.RangeRequest{Key: g.any(0), Revision: g.revision})
@@ -175,9 +175,9 @@ var costlies = []costly{
 	{"count of an old revision", 200, func(g *growth, i int) error {
 		return g.read(&pb.RangeRequest{Key: g.any(0), RangeEnd: zero, CountOnly: true, Revision: g.revision})
 	}},
-	{"watch", 5000, func(g *growth, i int) error { return g.followed(&pb.WatchCreateRequest{Key: g.any(0)}) }},
+	{"watch", 5000, func(g *growth, i int) error { return g.watchOnce(&pb.WatchCreateRequest{Key: g.any(0)}) }},
 	{"watch from the past", 200, func(g *growth, i int) error {
-		return g.followed(&pb.WatchCreateRequest{Key: growthKey(rand.Intn(g.keys/10) * 10), StartRevision: g.revision})
+		return g.watchOnce(&pb.WatchCreateRequest{Key: growthKey(rand.Intn(g.keys/10) * 10), StartRevision: g.revision})
 	}},
 	{"lease with a key", 5000, func(g *growth, i int) error {
 		p, err := g.Lease.LeaseGrant(g.Ctx, &pb.LeaseGrantRequest{TTL: 600})
@@ -221,7 +221,7 @@ func TestGrowth(t *testing.T) {
 			var stores []*growth
 			for _, size := range sizes {
 				if kind == harness.Ours || size <= growthRealMax {
-					stores = append(stores, grown(t, kind, size, directory))
+					stores = append(stores, launchFilled(t, kind, size, directory))
 				}
 			}
 			compareGrowth(t, name, stores, rounds, most)
@@ -237,8 +237,8 @@ func TestGrowth(t *testing.T) {
 	}
 }
 
-// grown starts a member with its data under the given directory, and fills it with keys.
-func grown(t *testing.T, kind harness.Kind, keys int, directory string) *growth {
+// launchFilled starts a member with its data under the given directory, and fills it with keys.
+func launchFilled(t *testing.T, kind harness.Kind, keys int, directory string) *growth {
 	data, err := os.MkdirTemp(directory, "growth")
 	if err != nil {
 		t.Fatal(err)
@@ -294,12 +294,12 @@ func compareGrowth(t *testing.T, server string, stores []*growth, rounds, most i
 }
 
 // cost returns the CPU time per request.
-func (r costly) cost(t *testing.T, g *growth, most int) time.Duration {
+func (r measuredRequest) cost(t *testing.T, g *growth, most int) time.Duration {
 	t.Helper()
 	most = min(most, r.most)
-	before, calls := processor(t, g.M), 0
+	before, calls := cpuTime(t, g.M), 0
 	// Start with few calls, because one request may take a second.
-	for turn := 1; calls < most && processor(t, g.M)-before < growthRound; turn *= 2 {
+	for turn := 1; calls < most && cpuTime(t, g.M)-before < growthRound; turn *= 2 {
 		turn = min(turn, most-calls)
 		together(t, min(8, turn), turn, func(i int) error { return r.call(g, i) })
 		calls += turn
@@ -307,5 +307,5 @@ func (r costly) cost(t *testing.T, g *growth, most int) time.Duration {
 			t.Fatalf("%s failed", r.name)
 		}
 	}
-	return (processor(t, g.M) - before) / time.Duration(calls)
+	return (cpuTime(t, g.M) - before) / time.Duration(calls)
 }

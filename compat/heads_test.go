@@ -50,7 +50,7 @@ func TestRequestHeads(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
 		// Both grpc-go and net/http treat a stream limit of 0 as unset, rather than as allowing no streams.
-		_, ways := entrances(t, kind, "--max-concurrent-streams=0")
+		_, ways := launchWithClientPorts(t, kind, "--max-concurrent-streams=0")
 		var lines []string
 		for _, way := range ways {
 			// The certificate is self-signed and exists only for this test.
@@ -82,7 +82,7 @@ func TestProxyLargeHeads(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours)
 	p := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()})
-	way := entrance{name: "plain", dial: func() (net.Conn, error) { return net.Dial("tcp", p.address) }}
+	way := clientPort{name: "plain", dial: func() (net.Conn, error) { return net.Dial("tcp", p.address) }}
 	for _, call := range largeCalls() {
 		client := dialFrames(t, way)
 		step := newFrameWriter(rand.New(rand.NewSource(1))).step([]oddCall{call}, nil)

@@ -42,8 +42,8 @@ const (
 	hostileRatioMax = 2.0
 )
 
-// hostility is one way of abusing a member while other clients write.
-type hostility struct {
+// abuse is one way of abusing a member while other clients write.
+type abuse struct {
 	name string
 	// stays says that the abuse cannot be undone.
 	stays bool
@@ -52,11 +52,11 @@ type hostility struct {
 	prepare func(t *testing.T, m *harness.Member) func(ctx context.Context)
 }
 
-// chatty makes the member log a line for every request.
-const chatty = "--warning-unary-request-duration=1ns"
+// logEveryRequest makes the member log a line for every request.
+const logEveryRequest = "--warning-unary-request-duration=1ns"
 
-func hostilities() []hostility {
-	return []hostility{
+func abuses() []abuse {
+	return []abuse{
 		{"stderr that nobody reads", true, blockedStderr},
 		{"a log on a full disk", true, fullLogDisk},
 		{"100 scrapers that do not read", false, hangingScrapers},
@@ -72,7 +72,7 @@ func blockedStderr(t *testing.T, m *harness.Member) func(context.Context) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { reader.Close(); writer.Close() })
-	m.Flags = append(m.Flags, chatty)
+	m.Flags = append(m.Flags, logEveryRequest)
 	m.Output = writer
 	return func(context.Context) {
 		// Fill the pipe. The copy then blocks until the end of the test.
@@ -83,7 +83,7 @@ func blockedStderr(t *testing.T, m *harness.Member) func(context.Context) {
 
 func fullLogDisk(t *testing.T, m *harness.Member) func(context.Context) {
 	dir := smallDisk(t, 1)
-	m.Flags = append(m.Flags, chatty, "--log-outputs="+filepath.Join(dir, "log"))
+	m.Flags = append(m.Flags, logEveryRequest, "--log-outputs="+filepath.Join(dir, "log"))
 	return func(context.Context) {
 		file, err := os.Create(filepath.Join(dir, "rest"))
 		if err != nil {
@@ -120,7 +120,7 @@ func hangingScrapers(t *testing.T, m *harness.Member) func(context.Context) {
 }
 
 func halfOpen(t *testing.T, m *harness.Member) func(context.Context) {
-	cert, key := hostileCertificate(t)
+	cert, key := selfSignedCertificate(t)
 	address := fmt.Sprintf("127.0.0.1:%d", harness.FreePort())
 	m.Flags = append(m.Flags, "--cert-file="+cert, "--key-file="+key,
 		"--listen-client-urls="+m.ClientURL()+",https://"+address)
@@ -194,8 +194,8 @@ func requestNothing(t *testing.T, ctx context.Context, m *harness.Member) {
 	}
 }
 
-// hostileCertificate creates a self-signed certificate for the loopback address.
-func hostileCertificate(t *testing.T) (cert, key string) {
+// selfSignedCertificate creates a self-signed certificate for the loopback address.
+func selfSignedCertificate(t *testing.T) (cert, key string) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -279,14 +279,14 @@ func TestHostileClients(t *testing.T) {
 	if seconds > 0 {
 		kinds = append(kinds, harness.Real)
 	}
-	for _, h := range hostilities() {
+	for _, h := range abuses() {
 		for _, kind := range kinds {
 			t.Run(h.name+"/"+kind.String(), func(t *testing.T) { hostile(t, h, kind, seconds) })
 		}
 	}
 }
 
-func hostile(t *testing.T, h hostility, kind harness.Kind, seconds int) {
+func hostile(t *testing.T, h abuse, kind harness.Kind, seconds int) {
 	m := harness.NewMember(kind, t.TempDir())
 	begin := h.prepare(t, m)
 	if err := m.Start(); err != nil {

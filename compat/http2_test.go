@@ -28,7 +28,7 @@ var h2specDeviations = []string{
 func TestHTTP2(t *testing.T) {
 	t.Parallel()
 	// h2spec opens one stream more than the limit.
-	_, ways := entrances(t, harness.Ours, "--max-concurrent-streams=100")
+	_, ways := launchWithClientPorts(t, harness.Ours, "--max-concurrent-streams=100")
 	host, port, err := net.SplitHostPort(ways[1].address)
 	if err != nil {
 		t.Fatal(err)

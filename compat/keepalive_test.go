@@ -97,8 +97,8 @@ func (w *wire) listen() {
 	}
 }
 
-// hear logs received frames until a line has the given beginning, or until the connection closes.
-func (w *wire) hear(beginning string) {
+// logUntil logs received frames until a line has the given beginning, or until the connection closes.
+func (w *wire) logUntil(beginning string) {
 	limit := time.After(5 * time.Second)
 	for {
 		select {
@@ -125,7 +125,7 @@ func (w *wire) pings(n int, pause time.Duration) {
 		if !w.write(func() error { return w.framer.WritePing(false, [8]byte{w.ping}) }) {
 			return
 		}
-		w.hear("pong")
+		w.logUntil("pong")
 	}
 }
 
@@ -143,7 +143,7 @@ func (w *wire) call(path string, message []byte) {
 	})
 	if message != nil {
 		w.write(func() error { return w.framer.WriteData(w.stream, true, frame(0, message)) })
-		w.hear("end of stream")
+		w.logUntil("end of stream")
 	} else {
 		// Quorate sends the headers of a stream's response at once, which forgives the next ping. The
 		// round trip makes sure that this is the first ping, which never counts anyway.
@@ -163,15 +163,15 @@ func TestKeepalive(t *testing.T) {
 		flags []string
 		run   func(*wire)
 	}{
-		{"no stream", nil, func(w *wire) { w.pings(6, 0); w.hear("closed") }},
-		{"no stream, however long the pause", short, func(w *wire) { w.pings(6, 100*time.Millisecond); w.hear("closed") }},
-		{"a stream", nil, func(w *wire) { w.call(watchPath, nil); w.pings(6, 0); w.hear("closed") }},
+		{"no stream", nil, func(w *wire) { w.pings(6, 0); w.logUntil("closed") }},
+		{"no stream, however long the pause", short, func(w *wire) { w.pings(6, 100*time.Millisecond); w.logUntil("closed") }},
+		{"a stream", nil, func(w *wire) { w.call(watchPath, nil); w.pings(6, 0); w.logUntil("closed") }},
 		{"a stream and patience", short, func(w *wire) {
 			w.call(watchPath, nil)
 			w.pings(6, 100*time.Millisecond)
 			w.write(func() error { return w.framer.WriteRSTStream(1, http2.ErrCodeCancel) })
 			w.pings(6, 100*time.Millisecond)
-			w.hear("closed")
+			w.logUntil("closed")
 		}},
 		{"answers forgive", nil, func(w *wire) {
 			for range 4 {
@@ -179,15 +179,15 @@ func TestKeepalive(t *testing.T) {
 				w.call(rangePath, []byte{0x0a, 1, 'a'})
 			}
 			w.pings(6, 0)
-			w.hear("closed")
+			w.logUntil("closed")
 		}},
 		{"zero is the default of the library", []string{"--grpc-keepalive-min-time=0"}, func(w *wire) {
 			w.call(watchPath, nil)
 			w.pings(6, 0)
-			w.hear("closed")
+			w.logUntil("closed")
 		}},
 		{"a port for gRPC alone", []string{"--listen-client-http-urls=http://127.0.0.1:0"},
-			func(w *wire) { w.pings(6, 0); w.hear("closed") }},
+			func(w *wire) { w.pings(6, 0); w.logUntil("closed") }},
 	} {
 		t.Run(one.name, func(t *testing.T) {
 			t.Parallel()

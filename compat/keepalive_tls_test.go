@@ -21,7 +21,7 @@ func TestKeepaliveTLS(t *testing.T) {
 		t.Run(one.name, func(t *testing.T) {
 			t.Parallel()
 			out := both(func(kind harness.Kind) string {
-				_, ways := entrances(t, kind, one.flags...)
+				_, ways := launchWithClientPorts(t, kind, one.flags...)
 				var lines []string
 				for _, way := range ways {
 					conn, err := way.dial()

@@ -10,9 +10,9 @@ import (
 	"quorate/compat/harness"
 )
 
-// forgetBareLeases clears the lease IDs of keys without a value. etcd 3.7 omits lease IDs from keys-only reads, while
-// Quorate returns them as 3.6 does.
-func forgetBareLeases(p proto.Message) {
+// clearKeysOnlyLeases clears the lease IDs of keys without a value. etcd 3.7 omits lease IDs from keys-only reads,
+// while Quorate returns them as 3.6 does.
+func clearKeysOnlyLeases(p proto.Message) {
 	switch p := p.(type) {
 	case *pb.RangeResponse:
 		for _, kv := range p.GetKvs() {
@@ -22,9 +22,9 @@ func forgetBareLeases(p proto.Message) {
 		}
 	case *pb.TxnResponse:
 		for _, one := range p.GetResponses() {
-			forgetBareLeases(one.GetResponseRange())
+			clearKeysOnlyLeases(one.GetResponseRange())
 			if inner := one.GetResponseTxn(); inner != nil {
-				forgetBareLeases(inner)
+				clearKeysOnlyLeases(inner)
 			}
 		}
 	}

@@ -17,10 +17,10 @@ import (
 
 const (
 	checkpointGate = "--feature-gates=LeaseCheckpoint=true"
-	keptTTL        = 60 // seconds
+	checkpointTTL  = 60 // seconds
 	// The time that leader changes may add to a lease: the time since the last checkpoint (a tenth of the TTL), an
 	// election timeout for each of the two changes, and rounding.
-	keptExtra = 12 * time.Second
+	checkpointSlack = 12 * time.Second
 )
 
 // TestLeaseKept changes the leader twice, the second time by a kill. With lease checkpoints, a lease that is not
@@ -33,7 +33,7 @@ func TestLeaseKept(t *testing.T) {
 	defer cancel()
 	grant := func() (clientv3.LeaseID, time.Time, time.Time) {
 		asked := time.Now()
-		p, err := client.Grant(ctx, keptTTL)
+		p, err := client.Grant(ctx, checkpointTTL)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,8 +59,8 @@ func TestLeaseKept(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		least := keptTTL*time.Second - time.Since(lease.least) - time.Second
-		most := keptTTL*time.Second - before.Sub(lease.most) + keptExtra
+		least := checkpointTTL*time.Second - time.Since(lease.least) - time.Second
+		most := checkpointTTL*time.Second - before.Sub(lease.most) + checkpointSlack
 		if ttl := time.Duration(p.TTL) * time.Second; ttl < least {
 			t.Errorf("%v are left of lease %x, less than %v", ttl, lease.id, least)
 		} else if ttl > most { // slow elections add time
@@ -77,7 +77,7 @@ func TestLeaseRestarts(t *testing.T) {
 			t.Parallel()
 			c := harness.LaunchCluster(t, false, products.kinds())
 			client := c.Client()
-			granted, err := client.Grant(t.Context(), keptTTL)
+			granted, err := client.Grant(t.Context(), checkpointTTL)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -88,7 +88,7 @@ func TestLeaseRestarts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if least := keptTTL - time.Since(moved).Seconds() - 1; float64(left.TTL) < least {
+			if least := checkpointTTL - time.Since(moved).Seconds() - 1; float64(left.TTL) < least {
 				t.Errorf("%d s are left, less than %.0f", left.TTL, least)
 			}
 		})

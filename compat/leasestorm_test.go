@@ -23,7 +23,7 @@ const (
 	// How long writes are measured before the leases expire, and again after they are gone.
 	stormQuiet = 4 * time.Second
 	// The interval of polling for remaining leases, long enough not to delay writes.
-	stormLook = 100 * time.Millisecond
+	stormPollInterval = 100 * time.Millisecond
 	// The timeout for expired leases to be revoked.
 	stormGoneMax = 60 * time.Second
 )
@@ -57,7 +57,7 @@ func leaseStorm(t *testing.T, kind harness.Kind, leases int) {
 	}
 	client := m.Client()
 	defer client.Close()
-	var n noticed
+	var n latencyImpact
 	for range rounds {
 		end := grantMany(ctx, t, m, leases/stormShare, phase)
 		time.Sleep(time.Until(end) - phase)
@@ -120,7 +120,7 @@ func allGone(ctx context.Context, t *testing.T, m *harness.Member, leases int, e
 	go func() {
 		defer close(gone)
 		for time.Since(end) < stormGoneMax && leasedKeys(ctx, t, c) > 0 {
-			time.Sleep(stormLook)
+			time.Sleep(stormPollInterval)
 		}
 		if n := leasedKeys(ctx, t, c); n > 0 && m.Kind == harness.Ours { // etcd revokes a thousand a second
 			t.Errorf("%d leases have not ended", n)

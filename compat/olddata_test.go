@@ -27,11 +27,11 @@ import (
 // v2Directories is the nesting depth of the deepest v2 key.
 const v2Directories = 60
 
-// v2Draw sends random v2 API requests.
-func v2Draw(t *testing.T, m *harness.Member, r *rand.Rand, calls int) {
+// v2SendRandom sends random v2 API requests.
+func v2SendRandom(t *testing.T, m *harness.Member, r *rand.Rand, calls int) {
 	t.Helper()
 	for range calls {
-		if _, err := send(m, drawCall(r)); err != nil {
+		if _, err := send(m, randomV2Call(r)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -143,12 +143,12 @@ func old34(t *testing.T, isKilled bool, count int) (*harness.Member, string) {
 	t.Helper()
 	m := harness.Launch(t, harness.Real34, "--enable-v2", fmt.Sprintf("--snapshot-count=%d", count))
 	r := rand.New(rand.NewSource(int64(count)))
-	v2Draw(t, m, r, 100)
+	v2SendRandom(t, m, r, 100)
 	v2Fill(t, m)
 	work(t, m, r, 40)
 	// Quorate accepts no writes through either API while a NOSPACE alarm is active.
 	disarm(t, m)
-	v2Draw(t, m, r, 200)
+	v2SendRandom(t, m, r, 200)
 	before := v2State(t, m)
 	harness.MustEnd(t, m, isKilled)
 	m.Kind = harness.Ours
@@ -324,7 +324,7 @@ func TestV2ToV3(t *testing.T) {
 				r := rand.New(rand.NewSource(int64(count)))
 				work(t, m, r, 30)
 				disarm(t, m)
-				v2Draw(t, m, r, 150)
+				v2SendRandom(t, m, r, 150)
 				v2Fill(t, m)
 				client := m.Client()
 				defer client.Close()
@@ -376,7 +376,7 @@ func TestNativeExit(t *testing.T) {
 			v2Fill(t, m)
 			work(t, m, r, 100)
 			disarm(t, m)
-			v2Draw(t, m, r, 100)
+			v2SendRandom(t, m, r, 100)
 			before := state(t, m)
 			harness.MustEnd(t, m, isKilled)
 			m.Flags = nil
@@ -417,17 +417,17 @@ func TestNativeExit(t *testing.T) {
 					killed++
 				}
 				oursUtl(t, true, exitArgs(dir)...)
-				exited(t, m.Clone(harness.Real, dir), before)
+				checkConvertedBack(t, m.Clone(harness.Real, dir), before)
 			}
 			t.Logf("evidence: killed before its end %d times", killed)
 			oursUtl(t, true, exitArgs(m.Dir)...)
-			exited(t, m, before)
+			checkConvertedBack(t, m, before)
 		})
 	}
 }
 
-// exited starts etcd on a converted directory, and requires all v3 data and no trace of the v2 API.
-func exited(t *testing.T, m *harness.Member, before string) {
+// checkConvertedBack starts etcd on a converted directory, and requires all v3 data and no trace of the v2 API.
+func checkConvertedBack(t *testing.T, m *harness.Member, before string) {
 	t.Helper()
 	if err := harness.CheckDir(m.Dir); err != nil {
 		t.Error(err)

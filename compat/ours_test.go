@@ -18,9 +18,9 @@ func (c *C) RaftIndex() uint64 {
 	return p.RaftIndex
 }
 
-// deadly sends a transaction that would crash every etcd member, again at each restart. Quorate must respond, and must
-// keep the transaction out of the raft log, because other members may run etcd.
-func (c *C) deadly(q *pb.TxnRequest) {
+// sendEtcdCrasher sends a transaction that would crash every etcd member, again at each restart. Quorate must respond,
+// and must keep the transaction out of the raft log, because other members may run etcd.
+func (c *C) sendEtcdCrasher(q *pb.TxnRequest) {
 	before := c.RaftIndex()
 	_, err := c.KV.Txn(c.Ctx, q)
 	if got := harness.Error(err); got != harness.Error(rpctypes.ErrGRPCKeyNotFound) {
@@ -44,11 +44,11 @@ func TestOursAlone(t *testing.T) {
 		{Name: "unknown alarm action", Run: func(c *C) { c.Alarm(9, c.Self, pb.AlarmType_NOSPACE) }},
 		{Name: "a put keeps a value that its transaction deletes", Run: func(c *C) {
 			c.Put("a=1")
-			c.deadly(then(del("a", "\x00"), keepValue))
+			c.sendEtcdCrasher(then(del("a", "\x00"), keepValue))
 		}},
 		{Name: "a put keeps a lease that its transaction deletes", Run: func(c *C) {
 			c.Put("a=1")
-			c.deadly(then(del("\x00", "\x00"), sub(then(keepLease))))
+			c.sendEtcdCrasher(then(del("\x00", "\x00"), sub(then(keepLease))))
 		}},
 		{Name: "a put keeps a deleted value in the branch that is taken", Run: func(c *C) {
 			c.Put("a=1")

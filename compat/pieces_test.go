@@ -46,7 +46,7 @@ func TestHistoryPieces(t *testing.T) {
 			{Key: b("k3"), StartRevision: 500},
 		} {
 			lines = append(lines, fmt.Sprintf("from %d, fragment %v, before %v: %s",
-				one.StartRevision, one.Fragment, one.PrevKv, replayed(t, conn, one, revisions+1)))
+				one.StartRevision, one.Fragment, one.PrevKv, replayBatchSizes(t, conn, one, revisions+1)))
 		}
 		if _, peak, _ := m.Memory(); kind == harness.Ours && !realTwice() && peak > before+64 {
 			lines = append(lines, fmt.Sprintf("%d MiB before, %d at most", before, peak))
@@ -59,8 +59,8 @@ func TestHistoryPieces(t *testing.T) {
 	}
 }
 
-// replayed lists the number of events in each watch response, up to the response with the last revision.
-func replayed(t *testing.T, conn *grpc.ClientConn, create *pb.WatchCreateRequest, last int64) string {
+// replayBatchSizes lists the number of events in each watch response, up to the response with the last revision.
+func replayBatchSizes(t *testing.T, conn *grpc.ClientConn, create *pb.WatchCreateRequest, last int64) string {
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()
 	stream, err := pb.NewWatchClient(conn).Watch(ctx)

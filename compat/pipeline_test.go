@@ -161,7 +161,7 @@ type fixture struct {
 	t      *testing.T
 	member *harness.Member
 	client *C
-	shop   *shop
+	shop   *certDir
 	secure int // the port with TLS
 	audit  *bufio.Reader
 	// charges holds the number of requests charged to each account after the previous cell.
@@ -194,12 +194,12 @@ func newFixture(t *testing.T) *fixture {
 // skipAuditLines sends a marker request, and skips the audit log up to the marker's line.
 func (f *fixture) skipAuditLines() {
 	v2Call{method: "GET", path: "/v2/auth/roles/marker"}.answer(f.member.ClientURL())
-	f.readAudit(func(line audited) bool { return line.AboutRole == "marker" })
+	f.readAudit(func(line auditRecord) bool { return line.AboutRole == "marker" })
 	f.charges = f.charged()
 }
 
 // readAudit waits for the next audit line that satisfies isWanted.
-func (f *fixture) readAudit(isWanted func(audited) bool) (line audited) {
+func (f *fixture) readAudit(isWanted func(auditRecord) bool) (line auditRecord) {
 	f.t.Helper()
 	var text []byte
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
@@ -208,7 +208,7 @@ func (f *fixture) readAudit(isWanted func(audited) bool) (line audited) {
 			time.Sleep(time.Millisecond)
 			continue
 		}
-		line = audited{}
+		line = auditRecord{}
 		f.shop.must(json.Unmarshal(text, &line))
 		if text = nil; isWanted(line) {
 			return line
@@ -242,7 +242,7 @@ func (f *fixture) check(c cell) {
 	if refusal := refusalIn(response); refusal != c.refusal && !c.hidesRefusal || response == "" {
 		f.t.Errorf("%s: expected the refusal %q, got %.200q", c.title, c.refusal, response)
 	}
-	line := f.readAudit(func(line audited) bool {
+	line := f.readAudit(func(line auditRecord) bool {
 		isProbe := strings.HasSuffix(line.Method, "/Txn") && len(line.Keys) == 0 ||
 			len(line.Keys) == 1 && line.Keys[0].Key == "__lostleader"
 		return line.Method == c.method && !isProbe

@@ -21,7 +21,7 @@ import (
 // TestBothSchemes serves TLS and plaintext on the same port, with the two URLs in either order.
 func TestBothSchemes(t *testing.T) {
 	t.Parallel()
-	cert, key := hostileCertificate(t)
+	cert, key := selfSignedCertificate(t)
 	out := both(func(kind harness.Kind) string {
 		var lines []string
 		for _, order := range []string{"http,https", "https,http"} {

@@ -21,7 +21,7 @@ func TestQuota(t *testing.T) {
 	t.Parallel()
 	for _, one := range []struct {
 		name string
-		run  func(*quotaStory)
+		run  func(*quotaScenario)
 	}{
 		{"filled, freed, restarted", quotaFreed},
 		{"restarted while it is full", quotaRestarted},
@@ -29,7 +29,7 @@ func TestQuota(t *testing.T) {
 	} {
 		t.Run(one.name, func(t *testing.T) {
 			out := both(func(kind harness.Kind) string {
-				s := &quotaStory{t: t, kind: kind}
+				s := &quotaScenario{t: t, kind: kind}
 				s.tell(one.run)
 				return strings.Join(s.said, "\n")
 			})
@@ -43,8 +43,8 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// quotaStory runs a quota scenario on one product, and records the transcript.
-type quotaStory struct {
+// quotaScenario runs a quota scenario on one product, and records the transcript.
+type quotaScenario struct {
 	t      *testing.T
 	kind   harness.Kind
 	m      *harness.Member
@@ -57,18 +57,18 @@ var clientLog = regexp.MustCompile(`(?m)^\{.*\n`)
 
 var figures = regexp.MustCompile(`\b[0-9a-f]*[0-9][0-9a-f.]*(ms|µs|s)?\b`)
 
-func (s *quotaStory) log(format string, args ...any) {
+func (s *quotaScenario) log(format string, args ...any) {
 	s.said = append(s.said, fmt.Sprintf(format, args...))
 }
 
-// quotaOver is the panic value that aborts a scenario.
-type quotaOver struct{ error }
+// quotaAbort is the panic value that aborts a scenario.
+type quotaAbort struct{ error }
 
-func (s *quotaStory) tell(story func(*quotaStory)) {
+func (s *quotaScenario) tell(story func(*quotaScenario)) {
 	defer func() {
 		switch reason := recover().(type) {
 		case nil:
-		case quotaOver:
+		case quotaAbort:
 			s.t.Errorf("%s: %v\nso far:\n%s", s.kind, reason, strings.Join(s.said, "\n"))
 		default:
 			panic(reason)
@@ -77,13 +77,13 @@ func (s *quotaStory) tell(story func(*quotaStory)) {
 	story(s)
 }
 
-func (s *quotaStory) must(err error) {
+func (s *quotaScenario) must(err error) {
 	if err != nil {
-		panic(quotaOver{err})
+		panic(quotaAbort{err})
 	}
 }
 
-func (s *quotaStory) start(quota int) {
+func (s *quotaScenario) start(quota int) {
 	flags := []string{fmt.Sprintf("--quota-backend-bytes=%d", quota)}
 	if s.kind == harness.Ours && !realTwice() {
 		flags = append(flags, "--auto-disarm-nospace=false")
@@ -93,14 +93,14 @@ func (s *quotaStory) start(quota int) {
 	s.t.Cleanup(func() { s.client.Close() })
 }
 
-func (s *quotaStory) restart() {
+func (s *quotaScenario) restart() {
 	s.must(s.m.Stop())
 	s.must(s.m.Start())
 	s.log("restarted")
 }
 
 // ctl runs etcdctl, and records its output without the numbers that differ between servers.
-func (s *quotaStory) ctl(args ...string) {
+func (s *quotaScenario) ctl(args ...string) {
 	out, err := s.m.Etcdctl(args...)
 	out = clientLog.ReplaceAllString(out, "")
 	s.log("$ %s\n%s%v", figures.ReplaceAllString(strings.Join(args, " "), "N"),
@@ -108,7 +108,7 @@ func (s *quotaStory) ctl(args ...string) {
 }
 
 // fill overwrites a few keys until a write is rejected.
-func (s *quotaStory) fill(size int) {
+func (s *quotaScenario) fill(size int) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for i := 0; ; i++ {
@@ -120,7 +120,7 @@ func (s *quotaStory) fill(size int) {
 	}
 }
 
-func (s *quotaStory) status() (size, used int64) {
+func (s *quotaScenario) status() (size, used int64) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	status, err := s.client.Status(ctx, s.m.Endpoint())
@@ -129,7 +129,7 @@ func (s *quotaStory) status() (size, used int64) {
 }
 
 // free compacts all history, defragments, and disarms the alarm.
-func (s *quotaStory) free() {
+func (s *quotaScenario) free() {
 	out, err := s.m.Etcdctl("endpoint", "status", "--write-out=json")
 	s.must(err)
 	var status []struct {
@@ -142,7 +142,7 @@ func (s *quotaStory) free() {
 	s.ctl("alarm", "list")
 }
 
-func quotaFreed(s *quotaStory) {
+func quotaFreed(s *quotaScenario) {
 	const quota = 16 << 20
 	s.start(quota)
 	s.fill(100_000)
@@ -172,7 +172,7 @@ func quotaFreed(s *quotaStory) {
 	s.must(harness.CheckDir(s.m.Dir))
 }
 
-func quotaRestarted(s *quotaStory) {
+func quotaRestarted(s *quotaScenario) {
 	s.start(4 << 20)
 	s.fill(50_000)
 	s.restart()
@@ -183,7 +183,7 @@ func quotaRestarted(s *quotaStory) {
 }
 
 // quotaSmall repeats the scenario of etcd's own alarm test, whose quota is barely larger than an empty database.
-func quotaSmall(s *quotaStory) {
+func quotaSmall(s *quotaScenario) {
 	s.start(13 * 4096)
 	s.ctl("put", "first", strings.Repeat("a", 64))
 	s.fill(4096)

@@ -199,7 +199,7 @@ func (l *lockstep) both(q proto.Message) (proto.Message, error) {
 // withoutMember clears the fields that are expected to differ: the member ID in the header, and the lease IDs that etcd
 // 3.7 omits from keys-only reads.
 func withoutMember(p proto.Message) proto.Message {
-	forgetBareLeases(p)
+	clearKeysOnlyLeases(p)
 	if h, ok := p.(interface{ GetHeader() *pb.ResponseHeader }); ok && h.GetHeader() != nil {
 		h.GetHeader().MemberId = 0
 	}

@@ -20,8 +20,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// duo is a member with a Go client, against which the Rust examples run.
-type duo struct {
+// recipeFixture is a member with a Go client, against which the Rust examples run.
+type recipeFixture struct {
 	*testing.T
 	m      *harness.Member
 	client *clientv3.Client
@@ -29,14 +29,14 @@ type duo struct {
 
 // example is the running process of a Rust example.
 type example struct {
-	p     *duo
+	p     *recipeFixture
 	name  string
 	cmd   *exec.Cmd
 	in    io.WriteCloser
 	lines chan string
 }
 
-func (p *duo) rust(name string, words ...string) *example {
+func (p *recipeFixture) rust(name string, words ...string) *example {
 	p.Helper()
 	bin, err := harness.RustExample(name)
 	p.must(err)
@@ -58,8 +58,8 @@ func (p *duo) rust(name string, words ...string) *example {
 	return e
 }
 
-// says waits for the next line of output, and requires it to begin with want.
-func (e *example) says(want string) {
+// expectLine waits for the next line of output, and requires it to begin with want.
+func (e *example) expectLine(want string) {
 	e.p.Helper()
 	select {
 	case line, ok := <-e.lines:
@@ -80,8 +80,8 @@ func (e *example) isSilent() {
 	}
 }
 
-// enters writes a line to the example's standard input.
-func (e *example) enters(line string) {
+// writeLine writes a line to the example's standard input.
+func (e *example) writeLine(line string) {
 	_, err := io.WriteString(e.in, line+"\n")
 	e.p.must(err)
 }
@@ -96,7 +96,7 @@ func (e *example) ends() {
 	e.p.must(e.cmd.Wait())
 }
 
-func (p *duo) must(err error) {
+func (p *recipeFixture) must(err error) {
 	p.Helper()
 	if err != nil {
 		p.Fatal(err)
@@ -104,14 +104,14 @@ func (p *duo) must(err error) {
 }
 
 // session opens a session, which stands for one Go process.
-func (p *duo) session() *concurrency.Session {
+func (p *recipeFixture) session() *concurrency.Session {
 	s, err := concurrency.NewSession(p.client, concurrency.WithTTL(60))
 	p.must(err)
 	return s
 }
 
-// stand waits until the given number of keys exist under a prefix.
-func (p *duo) stand(prefix string, count int64) {
+// waitForKeys waits until the given number of keys exist under a prefix.
+func (p *recipeFixture) waitForKeys(prefix string, count int64) {
 	p.Helper()
 	for deadline := time.Now().Add(60 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		r, err := p.client.Get(p.Context(), prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
@@ -126,7 +126,7 @@ func (p *duo) stand(prefix string, count int64) {
 }
 
 // later starts a blocking Go call in the background, and returns a function that waits for it.
-func (p *duo) later(work func() error) func() {
+func (p *recipeFixture) later(work func() error) func() {
 	done := make(chan error, 1)
 	go func() { done <- work() }()
 	return func() {
@@ -149,13 +149,13 @@ func TestRustRecipes(t *testing.T) {
 		client := m.Client()
 		for _, one := range []struct {
 			name string
-			run  func(*duo)
+			run  func(*recipeFixture)
 		}{
 			{"lock", sharedLock}, {"election", sharedElection}, {"queue", sharedQueue},
 			{"priority queue", sharedPriorityQueue}, {"barrier", sharedBarrier},
 			{"double barrier", sharedDoubleBarrier}, {"read-write lock", sharedRWMutex}, {"service", sharedService},
 		} {
-			t.Run(fmt.Sprint(kind, "/", one.name), func(t *testing.T) { one.run(&duo{t, m, client}) })
+			t.Run(fmt.Sprint(kind, "/", one.name), func(t *testing.T) { one.run(&recipeFixture{t, m, client}) })
 		}
 	}
 }
@@ -171,9 +171,9 @@ func TestRustRecipesKilled(t *testing.T) {
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 		t.Run(kind.String(), func(t *testing.T) {
 			const workers, rounds, kills = 4, 8, 3
-			p := &duo{T: t, m: harness.Launch(t, kind)}
+			p := &recipeFixture{T: t, m: harness.Launch(t, kind)}
 			listener := p.rust("topic", "hits")
-			listener.says("listening")
+			listener.expectLine("listening")
 			counted := make(chan error, workers)
 			for range workers {
 				go func() {
@@ -188,7 +188,7 @@ func TestRustRecipesKilled(t *testing.T) {
 				}()
 			}
 			for i := range workers * rounds {
-				listener.says(fmt.Sprint(i + 1))
+				listener.expectLine(fmt.Sprint(i + 1))
 				if i%8 == 4 && i/8 < kills {
 					p.m.Kill()
 					harness.MustStart(t, p.m)
@@ -202,30 +202,30 @@ func TestRustRecipesKilled(t *testing.T) {
 	}
 }
 
-func sharedLock(p *duo) {
+func sharedLock(p *recipeFixture) {
 	first, last := concurrency.NewMutex(p.session(), "l"), concurrency.NewMutex(p.session(), "l")
 	p.must(first.Lock(p.Context()))
 	rust := p.rust("lock", "l")
-	p.stand("l/", 2)
+	p.waitForKeys("l/", 2)
 	locked := p.later(func() error { return last.Lock(p.Context()) })
-	p.stand("l/", 3)
+	p.waitForKeys("l/", 3)
 	rust.isSilent()
 	p.must(first.Unlock(p.Context()))
-	rust.says("locked, token ")
+	rust.expectLine("locked, token ")
 	if err := first.TryLock(p.Context()); err != concurrency.ErrLocked {
 		p.Fatalf("Go takes the lock that Rust has: %v", err)
 	}
-	rust.enters("")
-	rust.says("unlocked")
+	rust.writeLine("")
+	rust.expectLine("unlocked")
 	locked()
 	p.must(last.Unlock(p.Context()))
 	rust.ends()
-	p.stand("l/", 0)
+	p.waitForKeys("l/", 0)
 }
 
-func sharedElection(p *duo) {
+func sharedElection(p *recipeFixture) {
 	rust := p.rust("election", "e", "one")
-	rust.says("elected")
+	rust.expectLine("elected")
 	ctx, cancel := context.WithCancel(p.Context())
 	defer cancel()
 	candidate := concurrency.NewElection(p.session(), "e")
@@ -242,23 +242,23 @@ func sharedElection(p *duo) {
 		}
 	}
 	sees("one")
-	rust.enters("two")
-	rust.says("proclaimed")
+	rust.writeLine("two")
+	rust.expectLine("proclaimed")
 	sees("two")
 	elected := p.later(func() error { return candidate.Campaign(p.Context(), "three") })
-	p.stand("e/", 2)
+	p.waitForKeys("e/", 2)
 	observer := p.rust("election", "e")
-	observer.says("two")
+	observer.expectLine("two")
 	rust.ends()
 	elected()
-	observer.says("three")
+	observer.expectLine("three")
 	sees("three")
 	p.must(candidate.Proclaim(p.Context(), "four"))
-	observer.says("four")
+	observer.expectLine("four")
 	p.must(candidate.Resign(p.Context()))
 }
 
-func sharedQueue(p *duo) {
+func sharedQueue(p *recipeFixture) {
 	queue := recipe.NewQueue(p.client, "q")
 	dequeues := func(want string) {
 		p.Helper()
@@ -271,23 +271,23 @@ func sharedQueue(p *duo) {
 	p.must(queue.Enqueue("d"))
 	dequeues("a")
 	rust := p.rust("queue", "q", "take", "2")
-	rust.says("b")
-	rust.says("c")
+	rust.expectLine("b")
+	rust.expectLine("c")
 	rust.ends()
 	dequeues("d")
 	// A waiting consumer must be woken by a producer in the other language.
 	rust = p.rust("queue", "q", "take", "1")
 	p.must(queue.Enqueue("e"))
-	rust.says("e")
+	rust.expectLine("e")
 	rust.ends()
 	taken := p.later(func() error { dequeues("f"); return nil })
 	p.rust("queue", "q", "put", "f").ends()
 	taken()
-	p.stand("q/", 0)
-	p.stand("__q/", 0)
+	p.waitForKeys("q/", 0)
+	p.waitForKeys("__q/", 0)
 }
 
-func sharedPriorityQueue(p *duo) {
+func sharedPriorityQueue(p *recipeFixture) {
 	queue := recipe.NewPriorityQueue(p.client, "p")
 	p.must(queue.Enqueue("low", 900))
 	p.rust("priority_queue", "p", "put", "5", "middle").ends()
@@ -295,26 +295,26 @@ func sharedPriorityQueue(p *duo) {
 	p.rust("priority_queue", "p", "put", "5", "last").ends()
 	p.must(queue.Enqueue("high", 1))
 	rust := p.rust("priority_queue", "p", "take", "2")
-	rust.says("high")
-	rust.says("middle")
+	rust.expectLine("high")
+	rust.expectLine("middle")
 	rust.ends()
 	if got, err := queue.Dequeue(); err != nil || got != "later" {
 		p.Fatalf("Go takes %q (%v)", got, err)
 	}
 	rust = p.rust("priority_queue", "p", "take", "2")
-	rust.says("last")
-	rust.says("low")
+	rust.expectLine("last")
+	rust.expectLine("low")
 	rust.ends()
-	p.stand("p/", 0)
+	p.waitForKeys("p/", 0)
 }
 
-func sharedBarrier(p *duo) {
+func sharedBarrier(p *recipeFixture) {
 	barrier := recipe.NewBarrier(p.client, "b")
 	p.must(barrier.Hold())
 	rust := p.rust("barrier", "b", "wait")
 	rust.isSilent()
 	p.must(barrier.Release())
-	rust.says("wait: done")
+	rust.expectLine("wait: done")
 	rust.ends()
 	p.rust("barrier", "b", "hold").ends()
 	if err := barrier.Hold(); err != recipe.ErrKeyExists {
@@ -325,67 +325,67 @@ func sharedBarrier(p *duo) {
 	waited()
 }
 
-func sharedDoubleBarrier(p *duo) {
+func sharedDoubleBarrier(p *recipeFixture) {
 	for _, isRustFirst := range []bool{true, false} {
 		barrier := recipe.NewDoubleBarrier(p.session(), "d", 3)
 		other := recipe.NewDoubleBarrier(p.session(), "d", 3)
 		var rust *example
 		if isRustFirst {
 			rust = p.rust("double_barrier", "d", "3")
-			p.stand("d/waiters", 1)
+			p.waitForKeys("d/waiters", 1)
 		}
 		entered := p.later(barrier.Enter)
-		p.stand("d/waiters", map[bool]int64{true: 2, false: 1}[isRustFirst])
+		p.waitForKeys("d/waiters", map[bool]int64{true: 2, false: 1}[isRustFirst])
 		alsoEntered := p.later(other.Enter)
 		if !isRustFirst {
-			p.stand("d/waiters", 2)
+			p.waitForKeys("d/waiters", 2)
 			rust = p.rust("double_barrier", "d", "3")
 		}
 		entered()
 		alsoEntered()
-		rust.says("all are here")
+		rust.expectLine("all are here")
 		left := p.later(barrier.Leave)
 		rust.isSilent()
-		rust.enters("")
+		rust.writeLine("")
 		alsoLeft := p.later(other.Leave)
 		left()
 		alsoLeft()
-		rust.says("all have left")
+		rust.expectLine("all have left")
 		rust.ends()
-		p.stand("d/waiters", 0)
+		p.waitForKeys("d/waiters", 0)
 	}
 }
 
-func sharedRWMutex(p *duo) {
+func sharedRWMutex(p *recipeFixture) {
 	reader, writer := recipe.NewRWMutex(p.session(), "rw"), recipe.NewRWMutex(p.session(), "rw")
 	p.must(reader.RLock())
 	rust := p.rust("rwlock", "rw", "read")
-	rust.says("reading")
+	rust.expectLine("reading")
 	locked := p.later(writer.Lock)
-	p.stand("rw/", 3)
+	p.waitForKeys("rw/", 3)
 	late := p.rust("rwlock", "rw", "write")
-	p.stand("rw/", 4)
+	p.waitForKeys("rw/", 4)
 	p.must(reader.RUnlock())
-	rust.enters("")
+	rust.writeLine("")
 	locked()
 	late.isSilent()
 	p.must(writer.Unlock())
-	late.says("writing")
+	late.expectLine("writing")
 	late.ends()
 	rust.ends()
 }
 
-func sharedService(p *duo) {
+func sharedService(p *recipeFixture) {
 	manager, err := endpoints.NewManager(p.client, "svc")
 	p.must(err)
 	rust := p.rust("service", "svc")
-	rust.says("[]")
+	rust.expectLine("[]")
 	metadata := map[string]any{"zone": "<a>"}
 	p.must(manager.AddEndpoint(p.Context(), "svc/1", endpoints.Endpoint{Addr: "go:1", Metadata: metadata}))
-	rust.says("[go:1]")
+	rust.expectLine("[go:1]")
 	offers := p.rust("service", "svc", "rust:2")
-	offers.says("registered")
-	rust.says("[go:1 rust:2]")
+	offers.expectLine("registered")
+	rust.expectLine("[go:1 rust:2]")
 	all, err := manager.List(p.Context())
 	p.must(err)
 	var addresses []string
@@ -396,7 +396,7 @@ func sharedService(p *duo) {
 		p.Fatalf("Go finds %v", addresses)
 	}
 	p.must(manager.DeleteEndpoint(p.Context(), "svc/1"))
-	rust.says("[rust:2]")
+	rust.expectLine("[rust:2]")
 	offers.ends()
-	rust.says("[]")
+	rust.expectLine("[]")
 }

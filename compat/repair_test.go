@@ -39,13 +39,13 @@ func TestRepair(t *testing.T) {
 			// Restart the member. It has its own writes in memory, but a new process reads them from disk.
 			harness.MustStop(t, m)
 			if finder == "start" {
-				spoil(t, m, rotten)
+				flipBits(t, m, rotten)
 			}
 			c.Start(m)
 			l := startPatientLoad(t, c, 4, harness.Seed(t), time.Minute)
 			progress(t, l, 100)
 			if finder != "start" {
-				spoil(t, m, rotten)
+				flipBits(t, m, rotten)
 			}
 			if finder == "reader" {
 				readThrough(t, m, rotten)
@@ -115,7 +115,7 @@ func TestRepairAtStart(t *testing.T) {
 		c.Settle()
 		harness.MustStop(t, lost)
 		harness.MustStop(t, damaged)
-		spoil(t, damaged, rotten)
+		flipBits(t, damaged, rotten)
 		c.Start(damaged, behind)
 		repaired(t, c, damaged, 61)
 	})
@@ -125,7 +125,7 @@ func TestRepairAtStart(t *testing.T) {
 		damaged := c.Members[0]
 		c.MoveLeader(c.Members[2])
 		harness.MustStop(t, damaged)
-		spoil(t, damaged, rotten)
+		flipBits(t, damaged, rotten)
 		c.Start(damaged)
 		repaired(t, c, damaged, 60)
 	})
@@ -140,8 +140,8 @@ func mustGet(t *testing.T, client *clientv3.Client, prefix string) *clientv3.Get
 	return found
 }
 
-// spoil flips a bit in every copy of the value in a member's database file.
-func spoil(t *testing.T, m *harness.Member, value string) {
+// flipBits flips a bit in every copy of the value in a member's database file.
+func flipBits(t *testing.T, m *harness.Member, value string) {
 	t.Helper()
 	name := harness.DBFile(m.Dir)
 	text, err := os.ReadFile(name)

@@ -25,7 +25,7 @@ func TestRoundsAuth(t *testing.T) {
 		m.Kind = kind
 		harness.MustStart(t, m)
 		name := "u" + string(rune('0'+turn))
-		knows(t, m)
+		checkAnnsAccess(t, m)
 		c := caller(t, m)
 		c.Prepare("user add "+name, "user grant "+name+" r", "role grant r r "+name)
 		if !strings.Contains(before, `authEnabled" = "\x01"`) {
@@ -59,7 +59,7 @@ func TestRoundsAuth(t *testing.T) {
 			harness.CopyDir(t, dir, one.Dir)
 			one.Root = m.Root
 			harness.MustStart(t, one)
-			knows(t, one)
+			checkAnnsAccess(t, one)
 			harness.MustStop(t, one)
 			if after := rows(t, one, "auth", "authUsers", "authRoles"); after != people {
 				t.Errorf("%s on what %s made:\n%s", kind, name, differences(people, after))
@@ -68,8 +68,8 @@ func TestRoundsAuth(t *testing.T) {
 	}
 }
 
-// knows requires that a member lets ann log in, and gives her access to her own keys only.
-func knows(t *testing.T, m *harness.Member) {
+// checkAnnsAccess requires that a member lets ann log in, and gives her access to her own keys only.
+func checkAnnsAccess(t *testing.T, m *harness.Member) {
 	t.Helper()
 	c := caller(t, m)
 	for _, step := range []struct{ who, key, want string }{

@@ -27,9 +27,9 @@ const roundsMax = 10 * time.Minute
 // roundLease is a TTL that no test outlives.
 const roundLease = 100_000
 
-// fillRounds writes every kind of data except users: bulk keys, binary keys, empty and large values, long histories,
+// fillAllKinds writes every kind of data except users: bulk keys, binary keys, empty and large values, long histories,
 // deletions, leases with and without keys, and a compaction.
-func fillRounds(t *testing.T, m *harness.Member, r *rand.Rand, keys int) {
+func fillAllKinds(t *testing.T, m *harness.Member, r *rand.Rand, keys int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), roundsMax)
 	defer cancel()
@@ -87,7 +87,7 @@ func fillRounds(t *testing.T, m *harness.Member, r *rand.Rand, keys int) {
 	check(err)
 	_, err = client.Delete(ctx, "bulk/1", clientv3.WithPrefix())
 	check(err)
-	touchRounds(t, m, r)
+	touchAllKinds(t, m, r)
 }
 
 // bulk writes keys in large transactions, from several concurrent workers.
@@ -118,8 +118,8 @@ func bulk(ctx context.Context, t *testing.T, client *clientv3.Client, seed int64
 	}
 }
 
-// touchRounds makes a small change to each kind of data, so that each product modifies the data of another.
-func touchRounds(t *testing.T, m *harness.Member, r *rand.Rand) {
+// touchAllKinds makes a small change to each kind of data, so that each product modifies the data of another.
+func touchAllKinds(t *testing.T, m *harness.Member, r *rand.Rand) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), roundsMax)
 	defer cancel()
@@ -152,10 +152,10 @@ func touchRounds(t *testing.T, m *harness.Member, r *rand.Rand) {
 	}
 }
 
-// peopleRounds gives an etcd member users and roles, enables and disables authentication, and adds and removes a
+// addUsersAndLearners gives an etcd member users and roles, enables and disables authentication, and adds and removes a
 // learner. If awaits is set, it also adds a learner that never starts, which keeps the cluster and storage versions
 // from rising.
-func peopleRounds(t *testing.T, m *harness.Member, awaits bool) {
+func addUsersAndLearners(t *testing.T, m *harness.Member, awaits bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -216,10 +216,10 @@ func peopleRounds(t *testing.T, m *harness.Member, awaits bool) {
 // pageKeys is the page size with which holdings reads keys.
 const pageKeys = 4000
 
-// holdings describes all data of a member, whatever its size. It lists each key with its versions and lease (as one
+// describeData describes all data of a member, whatever its size. It lists each key with its versions and lease (as one
 // digest per page if there are many keys), HashKV and the key count at the given number of revisions, leases, alarms
 // and members. For etcd members it also lists users and roles.
-func holdings(t *testing.T, m *harness.Member, points int64) string {
+func describeData(t *testing.T, m *harness.Member, points int64) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), roundsMax)
 	defer cancel()
@@ -271,7 +271,7 @@ func holdings(t *testing.T, m *harness.Member, points int64) string {
 		must(err)
 		fmt.Fprintf(&out, "at %d: hash %d, %d keys\n", at, hash.Hash, old.Count)
 	}
-	leaseRounds(ctx, t, pb.NewLeaseClient(conn), &out)
+	describeLeases(ctx, t, pb.NewLeaseClient(conn), &out)
 	alarms, err := maint.Alarm(ctx, &pb.AlarmRequest{})
 	must(err)
 	for _, alarm := range alarms.Alarms {
@@ -285,9 +285,9 @@ func holdings(t *testing.T, m *harness.Member, points int64) string {
 	return out.String()
 }
 
-// leaseRounds lists the leases with their granted TTL and their keys. It omits the remaining TTL, which restarts with
-// each new leader.
-func leaseRounds(ctx context.Context, t *testing.T, lease pb.LeaseClient, out *strings.Builder) {
+// describeLeases lists the leases with their granted TTL and their keys. It omits the remaining TTL, which restarts
+// with each new leader.
+func describeLeases(ctx context.Context, t *testing.T, lease pb.LeaseClient, out *strings.Builder) {
 	t.Helper()
 	leases, err := lease.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 	if err != nil {
@@ -307,8 +307,8 @@ func leaseRounds(ctx context.Context, t *testing.T, lease pb.LeaseClient, out *s
 	}
 }
 
-// people lists the users and roles of an etcd member.
-func people(t *testing.T, m *harness.Member) string {
+// describeUsers lists the users and roles of an etcd member.
+func describeUsers(t *testing.T, m *harness.Member) string {
 	t.Helper()
 	client := m.Client()
 	defer client.Close()

@@ -56,15 +56,15 @@ func TestSnapshotRounds(t *testing.T) {
 			t.Parallel()
 			m := harness.Launch(t, from)
 			if from != harness.Ours {
-				peopleRounds(t, m, false)
+				addUsersAndLearners(t, m, false)
 			}
-			fillRounds(t, m, rand.New(rand.NewSource(harness.Seed(t))), 100)
+			fillAllKinds(t, m, rand.New(rand.NewSource(harness.Seed(t))), 100)
 			version := map[harness.Kind]string{harness.Real35: "3.5.0", harness.Real36: "3.6.0"}[from]
 			if version == "" {
 				version = "3.7.0"
 			}
 			waitVersions(t, m, version, version)
-			before := contents(holdings(t, m, 6))
+			before := contents(describeData(t, m, 6))
 			file := filepath.Join(t.TempDir(), "snapshot.db")
 			if out, err := m.Etcdctl("snapshot", "save", file); err != nil {
 				t.Fatal(err, out)
@@ -115,7 +115,7 @@ func restoreRound(t *testing.T, tool restorer, m *harness.Member, file, before s
 		if out, err := exec.Command(tool.tool[0], args...).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", tool.name, err, out)
 		}
-		same(t, seen, fmt.Sprintf("ids, bump %v", bump), tool.name, harnessIdentity(t, made))
+		requireSameResult(t, seen, fmt.Sprintf("ids, bump %v", bump), tool.name, harnessIdentity(t, made))
 		for at, arg := range args {
 			if arg == made {
 				args[at] = filepath.Join(t.TempDir(), "alone")
@@ -133,20 +133,20 @@ func restoreRound(t *testing.T, tool restorer, m *harness.Member, file, before s
 				t.Fatalf("%s on what %s made of a snapshot of %s: %v", kind, tool.name, m.Kind, err)
 			}
 			if bump {
-				bumped(t, one)
-			} else if after := contents(holdings(t, one, 6)); after != before {
+				checkBumpedRevision(t, one)
+			} else if after := contents(describeData(t, one, 6)); after != before {
 				t.Errorf("%s on what %s made of a snapshot of %s\n%s", kind, tool.name, m.Kind, differences(before, after))
 			}
-			identity, _, _ := strings.Cut(holdings(t, one, 1), " revision ")
-			same(t, seen, fmt.Sprintf("members, bump %v", bump), tool.name, identity)
+			identity, _, _ := strings.Cut(describeData(t, one, 1), " revision ")
+			requireSameResult(t, seen, fmt.Sprintf("members, bump %v", bump), tool.name, identity)
 			one.Kill()
 		}
 		t.Logf("a snapshot of %s by %s, bump %v: %v start", m.Kind, tool.name, bump, kinds)
 	}
 }
 
-// same requires that every tool produces the same result as the first tool.
-func same(t *testing.T, seen map[string]string, what, who, found string) {
+// requireSameResult requires that every tool produces the same result as the first tool.
+func requireSameResult(t *testing.T, seen map[string]string, what, who, found string) {
 	t.Helper()
 	if first, there := seen[what]; there && first != found {
 		t.Errorf("%s of %s: %s, not %s", what, who, found, first)
@@ -164,9 +164,9 @@ func harnessIdentity(t *testing.T, dir string) string {
 	return identity
 }
 
-// bumped acts as a client that remembers a revision from before the restore. A watch and a read at that revision must
-// fail as compacted, and a new write must get a higher revision than the client has ever seen.
-func bumped(t *testing.T, m *harness.Member) {
+// checkBumpedRevision acts as a client that remembers a revision from before the restore. A watch and a read at that
+// revision must fail as compacted, and a new write must get a higher revision than the client has ever seen.
+func checkBumpedRevision(t *testing.T, m *harness.Member) {
 	t.Helper()
 	client := m.Client()
 	defer client.Close()

@@ -15,15 +15,15 @@ import (
 	"quorate/compat/harness"
 )
 
-// firsts lists the etcd releases that create the initial data directories.
-var firsts = []harness.Kind{harness.Real35, harness.Real36, harness.Real}
+// initialProducts lists the etcd releases that create the initial data directories.
+var initialProducts = []harness.Kind{harness.Real35, harness.Real36, harness.Real}
 
 // TestRounds runs Quorate, and then etcd 3.7, on directories of etcd 3.5, 3.6 and 3.7 that contain every kind of data.
 // All products must see the same data, and rows that Quorate did not touch must stay byte for byte the same. If another
 // member keeps the versions from rising, the original etcd release runs last.
 func TestRounds(t *testing.T) {
 	t.Parallel()
-	for _, first := range harness.Draw(t, 1, firsts...) {
+	for _, first := range harness.Draw(t, 1, initialProducts...) {
 		for _, kill := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/killed=%v", first, kill), func(t *testing.T) {
 				if os.Getenv("COMPAT_ROUNDS_KEYS") == "" {
@@ -35,13 +35,13 @@ func TestRounds(t *testing.T) {
 	}
 }
 
-// sized are flags that suit any number of keys.
-var sized = []string{"--quota-backend-bytes=8589934592", "--snapshot-count=200"}
+// largeStoreFlags are flags that suit any number of keys.
+var largeStoreFlags = []string{"--quota-backend-bytes=8589934592", "--snapshot-count=200"}
 
 func rounds(t *testing.T, first harness.Kind, kill bool) {
 	keys := harness.EnvInt(t, "COMPAT_ROUNDS_KEYS", 300)
-	m, r, told := beginRounds(t, first, keys, !kill)
-	h := hopper{t: t, m: m, r: r, people: told, points: 12}
+	m, r, told := launchFilledEtcd(t, first, keys, !kill)
+	h := productSwitcher{t: t, m: m, r: r, people: told, points: 12}
 	huge := keys > 100_000
 	if huge {
 		h.points = 3 // each hash reads all rows
@@ -61,18 +61,18 @@ func rounds(t *testing.T, first harness.Kind, kill bool) {
 	t.Logf("evidence: from %s, killed %v: %s", first, kill, h.summary)
 }
 
-// beginRounds starts an etcd member and fills it. The last result describes its users and roles.
-func beginRounds(t *testing.T, first harness.Kind, keys int, awaits bool) (*harness.Member, *rand.Rand, string) {
+// launchFilledEtcd starts an etcd member and fills it. The last result describes its users and roles.
+func launchFilledEtcd(t *testing.T, first harness.Kind, keys int, awaits bool) (*harness.Member, *rand.Rand, string) {
 	t.Helper()
 	r := rand.New(rand.NewSource(harness.Seed(t)))
-	m := harness.Launch(t, first, sized...)
-	peopleRounds(t, m, awaits)
-	fillRounds(t, m, r, keys)
-	return m, r, people(t, m)
+	m := harness.Launch(t, first, largeStoreFlags...)
+	addUsersAndLearners(t, m, awaits)
+	fillAllKinds(t, m, r, keys)
+	return m, r, describeUsers(t, m)
 }
 
-// hopper runs one product after another on the same data directory.
-type hopper struct {
+// productSwitcher runs one product after another on the same data directory.
+type productSwitcher struct {
 	t       *testing.T
 	m       *harness.Member
 	r       *rand.Rand
@@ -83,31 +83,31 @@ type hopper struct {
 }
 
 // to stops or kills the member, starts another product on its directory, compares the data, and makes small changes.
-func (h *hopper) to(next harness.Kind, kill bool) {
+func (h *productSwitcher) to(next harness.Kind, kill bool) {
 	h.t.Helper()
 	t, m := h.t, h.m
-	before, last := holdings(t, m, h.points), m.Kind
+	before, last := describeData(t, m, h.points), m.Kind
 	h.stop(kill)
 	m.Kind = next
 	begun := time.Now()
 	harness.MustStart(t, m)
 	took := time.Since(begun)
-	if after := holdings(t, m, h.points); after != before {
+	if after := describeData(t, m, h.points); after != before {
 		t.Fatalf("what %s left is on %s\n%s", last, next, differences(before, after))
 	}
 	if next != harness.Ours {
-		if now := people(t, m); now != h.people {
+		if now := describeUsers(t, m); now != h.people {
 			t.Fatalf("users after %s\n%s", last, differences(h.people, now))
 		}
 	}
 	h.summary += fmt.Sprintf("%s, ", next)
 	t.Logf("%s to %s, killed %v: serves after %s; %s", last, next, kill, took.Round(time.Millisecond),
 		strings.SplitN(before, "\n", 2)[0])
-	touchRounds(t, m, h.r)
+	touchAllKinds(t, m, h.r)
 }
 
 // stop stops or kills the member. After a graceful stop, the rows of users and members must be unchanged.
-func (h *hopper) stop(kill bool) {
+func (h *productSwitcher) stop(kill bool) {
 	h.t.Helper()
 	halt(h.t, h.m, kill)
 	if kill {
@@ -120,9 +120,9 @@ func (h *hopper) stop(kill bool) {
 	h.kept = kept
 }
 
-func (h *hopper) end() {
+func (h *productSwitcher) end() {
 	h.t.Helper()
-	line, _, _ := strings.Cut(holdings(h.t, h.m, 1), "\n")
+	line, _, _ := strings.Cut(describeData(h.t, h.m, 1), "\n")
 	h.summary += "equal at each hop; at the end " + line
 	h.stop(false)
 }
@@ -132,7 +132,7 @@ func (h *hopper) end() {
 func TestRoundsKilled(t *testing.T) {
 	t.Parallel()
 	kills := harness.EnvInt(t, "COMPAT_ROUND_KILLS", 3)
-	for _, first := range harness.Draw(t, 1, firsts...) {
+	for _, first := range harness.Draw(t, 1, initialProducts...) {
 		t.Run(first.String(), func(t *testing.T) {
 			t.Parallel()
 			roundsKilled(t, first, kills)
@@ -189,13 +189,13 @@ func roundsKilled(t *testing.T, first harness.Kind, kills int) {
 // which lowers the cluster and storage versions, and `migrate` of both tools, which lowers only the storage version.
 func TestRoundsDown(t *testing.T) {
 	t.Parallel()
-	m, r, told := beginRounds(t, harness.Real, harness.EnvInt(t, "COMPAT_ROUNDS_KEYS", 100), false)
-	h := hopper{t: t, m: m, r: r, people: told, points: 6}
+	m, r, told := launchFilledEtcd(t, harness.Real, harness.EnvInt(t, "COMPAT_ROUNDS_KEYS", 100), false)
+	h := productSwitcher{t: t, m: m, r: r, people: told, points: 6}
 	h.to(harness.Ours, false)
-	lower(t, m, "3.6")
+	downgradeTo(t, m, "3.6")
 	migrations(t, &h)
 	h.to(harness.Real36, false)
-	lower(t, m, "3.5")
+	downgradeTo(t, m, "3.5")
 	h.to(harness.Real35, true)
 	waitLowered(t, m)
 	h.to(harness.Ours, true)
@@ -205,8 +205,8 @@ func TestRoundsDown(t *testing.T) {
 	t.Logf("evidence: 3.7 to ours, 3.6, 3.5, ours and 3.7 on one directory: %s", h.summary)
 }
 
-// lower downgrades a single member to a version, and waits until the downgrade is complete.
-func lower(t *testing.T, m *harness.Member, version string) {
+// downgradeTo downgrades a single member to a version, and waits until the downgrade is complete.
+func downgradeTo(t *testing.T, m *harness.Member, version string) {
 	t.Helper()
 	waitLowered(t, m) // only one downgrade may be in progress
 	if out, err := m.Etcdctl("downgrade", "enable", version); err != nil {
@@ -257,13 +257,13 @@ func containsAll(text string, parts []string) bool {
 
 // migrations migrates copies of a stopped member's directory up and down with both tools. Their output and results must
 // be equal, and the older etcd must start on Quorate's result.
-func migrations(t *testing.T, h *hopper) {
+func migrations(t *testing.T, h *productSwitcher) {
 	t.Helper()
 	tools, err := harness.LoadTools()
 	if err != nil {
 		t.Fatal(err)
 	}
-	before := holdings(t, h.m, h.points)
+	before := describeData(t, h.m, h.points)
 	h.stop(false)
 	var left [2]string
 	for i, tool := range [][]string{{tools.Etcdutl}, {tools.Ours, "utl"}} {
@@ -280,7 +280,7 @@ func migrations(t *testing.T, h *hopper) {
 		}
 		// etcd 3.6 refuses storage version 3.7 whatever the cluster version is, and accepts storage version 3.6.
 		harness.MustStart(t, copied)
-		if after := holdings(t, copied, h.points); after != before {
+		if after := describeData(t, copied, h.points); after != before {
 			t.Fatalf("after migrate\n%s", differences(before, after))
 		}
 		copied.Kill()

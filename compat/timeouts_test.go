@@ -18,7 +18,7 @@ func TestTimeouts(t *testing.T) {
 	watch := encoded(t, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
 		CreateRequest: &pb.WatchCreateRequest{Key: b("a")}}})
 	out := both(func(kind harness.Kind) string {
-		m, ways := entrances(t, kind)
+		m, ways := launchWithClientPorts(t, kind)
 		client := m.Client()
 		defer client.Close()
 		granted, err := client.Grant(t.Context(), 600)
@@ -50,7 +50,7 @@ func TestTimeouts(t *testing.T) {
 				{"/v3lockpb.Lock/Lock", encoded(t, &v3lockpb.LockRequest{Name: b("lock"), Lease: int64(other.ID)}), false},
 				{rangePath, []byte{0x0a, 1, 'a'}, true},
 			} {
-				a := newAsker(way)
+				a := newRawHTTP2Client(way)
 				began := time.Now()
 				a.ask(headers(one.path, "grpc-timeout=300m"), one.message, one.more)
 				ended := a.ended(5 * time.Second)

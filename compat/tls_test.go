@@ -37,8 +37,8 @@ type authority struct {
 	pem  []byte
 }
 
-// shop is a directory of test certificates.
-type shop struct {
+// certDir is a directory of test certificates.
+type certDir struct {
 	t    testing.TB
 	dir  string
 	root *authority
@@ -46,8 +46,8 @@ type shop struct {
 
 const revokedSerial = 0xbeef
 
-func newShop(t testing.TB) *shop {
-	s := &shop{t: t, dir: t.TempDir()}
+func newShop(t testing.TB) *certDir {
+	s := &certDir{t: t, dir: t.TempDir()}
 	s.root = s.authority("root", nil)
 	s.write("ca.pem", s.root.pem)
 	s.issue("good", nil, nil)
@@ -61,17 +61,17 @@ func newShop(t testing.TB) *shop {
 	return s
 }
 
-func (s *shop) must(err error) {
+func (s *certDir) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *shop) path(name string) string { return filepath.Join(s.dir, name) }
+func (s *certDir) path(name string) string { return filepath.Join(s.dir, name) }
 
 // write replaces a file atomically.
-func (s *shop) write(name string, contents []byte) {
+func (s *certDir) write(name string, contents []byte) {
 	s.t.Helper()
 	s.must(os.WriteFile(s.path(name+".new"), contents, 0o600))
 	s.must(os.Rename(s.path(name+".new"), s.path(name)))
@@ -82,7 +82,7 @@ func subject(name string) pkix.Name {
 		Locality: []string{"BeiJing"}, Country: []string{"CN"}}
 }
 
-func (s *shop) authority(name string, by *authority, change ...func(*x509.Certificate)) *authority {
+func (s *certDir) authority(name string, by *authority, change ...func(*x509.Certificate)) *authority {
 	s.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	s.must(err)
@@ -106,7 +106,7 @@ func (s *shop) authority(name string, by *authority, change ...func(*x509.Certif
 }
 
 // issue creates NAME.pem and NAME-key.pem. The default CA signs the certificate unless another CA is given.
-func (s *shop) issue(name string, by *authority, change func(*x509.Certificate), chain ...[]byte) {
+func (s *certDir) issue(name string, by *authority, change func(*x509.Certificate), chain ...[]byte) {
 	s.t.Helper()
 	if by == nil {
 		by = s.root
@@ -137,7 +137,7 @@ func (s *shop) issue(name string, by *authority, change func(*x509.Certificate),
 }
 
 // callers creates client certificates of every kind, and returns their names.
-func (s *shop) callers() []string {
+func (s *certDir) callers() []string {
 	s.t.Helper()
 	other := s.authority("other", nil)
 	s.issue("other-ca", other, nil)
@@ -185,7 +185,7 @@ func (s *shop) callers() []string {
 }
 
 // config returns a client TLS configuration with the named certificate, or with none if name is empty.
-func (s *shop) config(name string) *tls.Config {
+func (s *certDir) config(name string) *tls.Config {
 	s.t.Helper()
 	pool := x509.NewCertPool()
 	pool.AddCert(s.root.cert)
@@ -201,12 +201,12 @@ func (s *shop) config(name string) *tls.Config {
 	return config
 }
 
-// quiet is how long a TLS 1.3 client waits for a rejection after its handshake.
-const quiet = 400 * time.Millisecond
+// rejectionWait is how long a TLS 1.3 client waits for a rejection after its handshake.
+const rejectionWait = 400 * time.Millisecond
 
-// knock reports how far a TLS client gets. With TLS 1.3 the server verifies the client's certificate after the client's
-// handshake, so a rejection arrives later, as an alert or as a closed connection.
-func knock(network, address string, config *tls.Config) string {
+// tryTLS reports how far a TLS client gets. With TLS 1.3 the server verifies the client's certificate after the
+// client's handshake, so a rejection arrives later, as an alert or as a closed connection.
+func tryTLS(network, address string, config *tls.Config) string {
 	raw, err := net.DialTimeout(network, address, 5*time.Second)
 	if err != nil {
 		return "nobody listens"
@@ -215,31 +215,31 @@ func knock(network, address string, config *tls.Config) string {
 	conn := tls.Client(raw, config)
 	_ = raw.SetDeadline(time.Now().Add(5 * time.Second))
 	if err := conn.Handshake(); err != nil {
-		return "handshake: " + manner(err)
+		return "handshake: " + outcomeKind(err)
 	}
-	_ = conn.SetReadDeadline(time.Now().Add(quiet))
+	_ = conn.SetReadDeadline(time.Now().Add(rejectionWait))
 	reader := bufio.NewReader(conn)
 	if _, err := reader.Peek(1); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		return "after the handshake: " + manner(err)
+		return "after the handshake: " + outcomeKind(err)
 	}
 	// The read timeout has made this connection unusable, so send the request over a new one.
 	conn.Close()
 	again, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, network, address, config)
 	if err != nil {
-		return "handshake: " + manner(err)
+		return "handshake: " + outcomeKind(err)
 	}
 	defer again.Close()
 	_ = again.SetDeadline(time.Now().Add(5 * time.Second))
 	fmt.Fprint(again, "GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 	answer, err := http.ReadResponse(bufio.NewReader(again), nil)
 	if err != nil {
-		return "request: " + manner(err)
+		return "request: " + outcomeKind(err)
 	}
 	answer.Body.Close()
 	return fmt.Sprint("served ", answer.StatusCode)
 }
 
-func manner(err error) string {
+func outcomeKind(err error) string {
 	text := err.Error()
 	switch {
 	case strings.Contains(text, "remote error"):
@@ -253,8 +253,9 @@ func manner(err error) string {
 	return text
 }
 
-// knocks connects with each client certificate over TLS 1.2 and 1.3, and reports only the kind of each outcome.
-func (s *shop) knocks(network, address string, callers []string, protocols ...string) []string {
+// tryCertificates connects with each client certificate over TLS 1.2 and 1.3, and reports only the kind of each
+// outcome.
+func (s *certDir) tryCertificates(network, address string, callers []string, protocols ...string) []string {
 	s.t.Helper()
 	lines := make([]string, 2*len(callers))
 	var wg sync.WaitGroup
@@ -264,7 +265,7 @@ func (s *shop) knocks(network, address string, callers []string, protocols ...st
 			config.MinVersion, config.MaxVersion, config.NextProtos = version, version, protocols
 			wg.Go(func() {
 				lines[2*i+j] = fmt.Sprintf("%s by %s: %s", name, tls.VersionName(version),
-					knock(network, address, config))
+					tryTLS(network, address, config))
 			})
 		}
 	}
@@ -278,7 +279,7 @@ func fetchTLS(url string, config *tls.Config) string {
 		TLSClientConfig: config, ForceAttemptHTTP2: true, DisableKeepAlives: true}}
 	p, err := client.Get(url)
 	if err != nil {
-		return "no answer: " + manner(err)
+		return "no answer: " + outcomeKind(err)
 	}
 	defer p.Body.Close()
 	body, err := io.ReadAll(p.Body)
@@ -304,7 +305,7 @@ func etcdctl(t testing.TB, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-func (s *shop) ctlFlags(name string) []string {
+func (s *certDir) ctlFlags(name string) []string {
 	flags := []string{"--cacert=" + s.path("ca.pem")}
 	if name != "" {
 		flags = append(flags, "--cert="+s.path(name+".pem"), "--key="+s.path(name+"-key.pem"))
@@ -317,12 +318,12 @@ func local(scheme string, port int) string { return fmt.Sprintf("%s://127.0.0.1:
 func host(port int) string { return fmt.Sprint("127.0.0.1:", port) }
 
 // presented returns the serial number of a server's certificate.
-func (s *shop) presented(address string) string {
+func (s *certDir) presented(address string) string {
 	config := s.config("good")
 	config.RootCAs, config.InsecureSkipVerify = nil, true
 	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", address, config)
 	if err != nil {
-		return "none: " + manner(err)
+		return "none: " + outcomeKind(err)
 	}
 	defer conn.Close()
 	return conn.ConnectionState().PeerCertificates[0].SerialNumber.Text(16)
@@ -366,7 +367,7 @@ func compareTLS(t *testing.T, out [2]string) {
 // covers the real etcdctl, both HTTP versions, and certificate files that are replaced at run time.
 func TestTLSClients(t *testing.T) {
 	t.Parallel()
-	shops := [2]*shop{newShop(t), newShop(t)} // one directory per server, because its files get replaced
+	shops := [2]*certDir{newShop(t), newShop(t)} // one directory per server, because its files get replaced
 	out := both(func(kind harness.Kind) string {
 		s := shops[kind]
 		callers := s.callers()
@@ -381,9 +382,9 @@ func TestTLSClients(t *testing.T) {
 			return err.Error()
 		}
 		lines := []string{"client port"}
-		lines = append(lines, s.knocks("tcp", host(port), callers)...)
+		lines = append(lines, s.tryCertificates("tcp", host(port), callers)...)
 		lines = append(lines, "metrics port")
-		lines = append(lines, s.knocks("tcp", host(metrics), callers)...)
+		lines = append(lines, s.tryCertificates("tcp", host(metrics), callers)...)
 		for _, path := range []string{"/version", "/health", "/metrics", "/nonsense", "/livez"} {
 			lines = append(lines, path+" "+fetchTLS(local("https", port)+path, s.config("good")),
 				path+" "+fetchTLS(local("https", metrics)+path, s.config("good")))
@@ -392,8 +393,8 @@ func TestTLSClients(t *testing.T) {
 		old.MinVersion, old.MaxVersion = tls.VersionTLS10, tls.VersionTLS11
 		odd := s.config("good")
 		odd.NextProtos = []string{"foo"}
-		lines = append(lines, "TLS 1.1: "+knock("tcp", host(port), old),
-			"another protocol: "+knock("tcp", host(port), odd))
+		lines = append(lines, "TLS 1.1: "+tryTLS("tcp", host(port), old),
+			"another protocol: "+tryTLS("tcp", host(port), odd))
 
 		ctl := func(name, endpoint string, args ...string) string {
 			args = append(append([]string{"--endpoints=" + endpoint}, s.ctlFlags(name)...), args...)
@@ -412,7 +413,7 @@ func TestTLSClients(t *testing.T) {
 
 		look := func(what string) {
 			lines = append(lines, what+": server shows "+s.presented(host(port)),
-				what+": "+knock("tcp", host(port), s.config("good")))
+				what+": "+tryTLS("tcp", host(port), s.config("good")))
 		}
 		look("at first")
 		s.issue("server", nil, func(c *x509.Certificate) { c.SerialNumber = big.NewInt(0xa2) })
@@ -453,10 +454,10 @@ func TestTLSBounds(t *testing.T) {
 		}
 		var lines []string
 		// A gRPC-only port does not speak HTTP/1, so only the handshake can be compared.
-		for _, line := range s.knocks("tcp", host(port), callers, "h2") {
+		for _, line := range s.tryCertificates("tcp", host(port), callers, "h2") {
 			lines = append(lines, "gRPC: "+strings.Split(line, " request: ")[0])
 		}
-		lines = append(lines, s.knocks("tcp", host(web), callers)...)
+		lines = append(lines, s.tryCertificates("tcp", host(web), callers)...)
 		lines = append(lines, fetchTLS(local("https", web)+"/health", s.config("good")))
 		for _, endpoint := range []string{local("https", port), "unixs://" + socket, "unix://" + socket + "2"} {
 			args := []string{"--endpoints=" + endpoint}
@@ -481,14 +482,14 @@ func TestTLSBounds(t *testing.T) {
 				return err.Error()
 			}
 			for _, kind := range []string{"client", "peer"} {
-				lines = append(lines, describeMade(filepath.Join(m.Dir, "fixtures", kind)))
+				lines = append(lines, describeGeneratedCert(filepath.Join(m.Dir, "fixtures", kind)))
 			}
 			config := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13}
-			lines = append(lines, "TLS 1.3: "+knock("tcp", host(port), config))
+			lines = append(lines, "TLS 1.3: "+tryTLS("tcp", host(port), config))
 			for _, suite := range []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
 				tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384} {
 				config := &tls.Config{InsecureSkipVerify: true, CipherSuites: []uint16{suite}, MaxVersion: tls.VersionTLS12}
-				lines = append(lines, tls.CipherSuiteName(suite)+": "+knock("tcp", host(port), config))
+				lines = append(lines, tls.CipherSuiteName(suite)+": "+tryTLS("tcp", host(port), config))
 			}
 			lines = append(lines, "etcdctl: "+etcdctl(t, "--endpoints="+local("https", port),
 				"--insecure-transport=false", "--insecure-skip-tls-verify", "put", "a", "b"))
@@ -502,8 +503,8 @@ func TestTLSBounds(t *testing.T) {
 	compareTLS(t, both(made))
 }
 
-// describeMade describes the fields of a member's self-generated certificate that are not random.
-func describeMade(dir string) string {
+// describeGeneratedCert describes the fields of a member's self-generated certificate that are not random.
+func describeGeneratedCert(dir string) string {
 	key, err := os.Stat(filepath.Join(dir, "key.pem"))
 	if err != nil {
 		return err.Error()
@@ -554,7 +555,7 @@ func TestTLSPeers(t *testing.T) {
 	var out [2]string
 	for _, m := range c.Members[1:] {
 		address := strings.TrimPrefix(m.Advertise, "https://")
-		lines := s.knocks("tcp", address, callers)
+		lines := s.tryCertificates("tcp", address, callers)
 		out[m.Kind] = joinLines(append(lines, rejections(m.Log(), s.dir)...))
 	}
 	compareTLS(t, out)

@@ -18,11 +18,11 @@ import (
 	"quorate/compat/harness"
 )
 
-// urlsTold is the maximum number of differences that TestURLs reports.
-const urlsTold = 20
+// urlDifferencesMax is the maximum number of differences that TestURLs reports.
+const urlDifferencesMax = 20
 
-// readByEtcd describes how etcd parses a URL, in the output format of the `urls` example of the crate `base`.
-func readByEtcd(text string) string {
+// parsedByEtcd describes how etcd parses a URL, in the output format of the `urls` example of the crate `base`.
+func parsedByEtcd(text string) string {
 	urls, err := types.NewURLs([]string{text})
 	if err != nil {
 		return fmt.Sprintf("no %q", err.Error())
@@ -35,9 +35,9 @@ func readByEtcd(text string) string {
 		strings.ToValidUTF8(socket, "\ufffd"))
 }
 
-// someURL returns a random, possibly malformed URL like those that people and templates produce. Each part may be
+// randomURL returns a random, possibly malformed URL like those that people and templates produce. Each part may be
 // invalid, and sometimes there is an extra character.
-func someURL(r *rand.Rand) string {
+func randomURL(r *rand.Rand) string {
 	pick := func(all ...string) string { return all[r.Intn(len(all))] }
 	seldom := func(one string) string {
 		if r.Intn(8) == 0 {
@@ -84,7 +84,7 @@ func TestURLs(t *testing.T) {
 	r := rand.New(rand.NewSource(seed))
 	texts := make([]string, harness.EnvInt(t, "COMPAT_URLS", 50_000))
 	for i := range texts {
-		texts[i] = someURL(r)
+		texts[i] = randomURL(r)
 	}
 	bin, err := harness.RustExample("urls")
 	if err != nil {
@@ -105,14 +105,14 @@ func TestURLs(t *testing.T) {
 	taken, different := 0, 0
 	for i, text := range texts {
 		// Go shows a run of invalid UTF-8 bytes as one replacement character, while Rust may show several.
-		theirs, ours := marks.ReplaceAllString(readByEtcd(text), "\ufffd"), marks.ReplaceAllString(ours[i], "\ufffd")
+		theirs, ours := marks.ReplaceAllString(parsedByEtcd(text), "\ufffd"), marks.ReplaceAllString(ours[i], "\ufffd")
 		if strings.HasPrefix(theirs, "ok ") {
 			taken++
 		}
 		if theirs == ours || !utf8.ValidString(theirs) {
 			continue
 		}
-		if different++; different <= urlsTold {
+		if different++; different <= urlDifferencesMax {
 			t.Errorf("%q\netcd %s\nours %s", text, theirs, ours)
 		}
 	}

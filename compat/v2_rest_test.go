@@ -137,7 +137,7 @@ func TestV2Members(t *testing.T) {
 	r := rand.New(rand.NewSource(2))
 	var calls []v2Call
 	for range 300 {
-		calls = append(calls, drawCall(r))
+		calls = append(calls, randomV2Call(r))
 	}
 	if theirs, ours := v2Counted(pair[0], calls), v2Counted(pair[1], calls); theirs != ours {
 		t.Errorf("etcd 3.4 has counted %s, quorate %s", theirs, ours)

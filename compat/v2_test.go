@@ -116,8 +116,8 @@ func (c v2Call) answer(base string) string {
 	return v2Mask(fmt.Sprintf("%s\n%s%v", text, body, err))
 }
 
-// drawCall returns a random request. Listings are requested sorted, because etcd's order is otherwise random.
-func drawCall(r *rand.Rand) v2Call {
+// randomV2Call returns a random request. Listings are requested sorted, because etcd's order is otherwise random.
+func randomV2Call(r *rand.Rand) v2Call {
 	keys := []string{"/a", "/b", "/d", "/d/x", "/d/y", "/d/_h", "/_h", "/d/e/f", "", "/", "/a/b", "/ä b", "//a", "/d/../a", "/d/"}
 	key := keys[r.Intn(len(keys))]
 	pick := func(values ...string) string { return values[r.Intn(len(values))] }
@@ -172,7 +172,7 @@ func TestV2Corpus(t *testing.T) {
 	pair := v2Pair(t)
 	seen, differences := map[string]int{}, 0
 	for i := range harness.EnvInt(t, "V2_CALLS", 1500) {
-		c := drawCall(r)
+		c := randomV2Call(r)
 		if i%50 == 49 {
 			c = v2Call{method: "GET", path: "/v2/keys/?recursive=true&sorted=true"}
 		}

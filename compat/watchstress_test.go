@@ -16,8 +16,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// seen records the events that one watcher received.
-type seen struct {
+// watcherRecord records the events that one watcher received.
+type watcherRecord struct {
 	ask     *pb.WatchCreateRequest
 	from    int64 // the first revision that the watcher must receive
 	events  []*mvccpb.Event
@@ -27,7 +27,7 @@ type seen struct {
 }
 
 // wants reports whether the watcher must receive an event.
-func (s *seen) wants(e *mvccpb.Event) bool {
+func (s *watcherRecord) wants(e *mvccpb.Event) bool {
 	if e.Kv.ModRevision < s.from {
 		return false
 	}
@@ -92,7 +92,7 @@ func concurrentWatches(t *testing.T, kind harness.Kind) {
 		})
 	}
 	var mu sync.Mutex
-	var all []*seen
+	var all []*watcherRecord
 	for id := range 12 {
 		conn := dial()
 		watchers.Go(func() {
@@ -133,7 +133,7 @@ func concurrentWatches(t *testing.T, kind harness.Kind) {
 	t.Logf("%d revisions, %d watchers, %d events", full[len(full)-1].Kv.ModRevision, len(all), total)
 }
 
-func sameEvents(want []*mvccpb.Event, s *seen) string {
+func sameEvents(want []*mvccpb.Event, s *watcherRecord) string {
 	normal := &harness.Normal{}
 	for i := range min(len(want), len(s.events)) {
 		expected := proto.Clone(want[i]).(*mvccpb.Event)
@@ -156,7 +156,7 @@ func sameEvents(want []*mvccpb.Event, s *seen) string {
 // A lazy stream is not read at all while the writers run.
 func watchForAWhile(
 	ctx context.Context, conn *grpc.ClientConn, seed int64, lazy bool, written <-chan struct{},
-) ([]*seen, error) {
+) ([]*watcherRecord, error) {
 	stream, err := pb.NewWatchClient(conn).Watch(ctx)
 	if err != nil {
 		return nil, err
@@ -176,8 +176,8 @@ func watchForAWhile(
 		}
 	}()
 	g := newGenerator(1000 + seed)
-	byID := map[int64]*seen{}
-	var all []*seen
+	byID := map[int64]*watcherRecord{}
+	var all []*watcherRecord
 	create := func(id int64) error {
 		q := &pb.WatchCreateRequest{WatchId: id, PrevKv: g.chance(2), Fragment: g.chance(2)}
 		q.Key, q.RangeEnd = g.interval()
@@ -190,7 +190,7 @@ func watchForAWhile(
 		if g.chance(3) {
 			q.Filters = []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_FilterType(g.Intn(2))}
 		}
-		s := &seen{ask: q, from: q.StartRevision}
+		s := &watcherRecord{ask: q, from: q.StartRevision}
 		byID[id], all = s, append(all, s)
 		return send(&pb.WatchRequest{
 			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: q}})

@@ -409,14 +409,14 @@ func (c *Cluster) change(members []*Member, ask func(context.Context, *clientv3.
 		if err == nil {
 			return
 		}
-		if !passing(err) || time.Now().After(deadline) {
+		if !isTransient(err) || time.Now().After(deadline) {
 			c.t.Fatalf("changing the membership: %v\n%s", err, c.describe())
 		}
 	}
 }
 
-// passing reports whether an error is transient, so that a retry may succeed.
-func passing(err error) bool {
+// isTransient reports whether an error is transient, so that a retry may succeed.
+func isTransient(err error) bool {
 	for _, text := range []string{
 		"unhealthy cluster", "in sync with leader", "request timed out", "leader changed", "no leader",
 		"not enough started members", "connection refused", "transport is closing", "EOF",

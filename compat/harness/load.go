@@ -158,7 +158,7 @@ func (l *Load) try(ctx context.Context, what string, request func(context.Contex
 		if ctx.Err() != nil {
 			return 0, false
 		}
-		if !repeatable(err) {
+		if !isRetryable(err) {
 			l.problem("%s failed: %v", what, err)
 			return 0, false
 		}
@@ -169,9 +169,9 @@ func (l *Load) try(ctx context.Context, what string, request func(context.Contex
 	}
 }
 
-// repeatable reports whether an application would retry after the error: a member is unavailable, there is no leader,
+// isRetryable reports whether an application would retry after the error: a member is unavailable, there is no leader,
 // or the attempt timed out.
-func repeatable(err error) bool {
+func isRetryable(err error) bool {
 	if _, ok := err.(rpctypes.EtcdError); !ok {
 		if s, ok := status.FromError(err); ok {
 			switch s.Code() {

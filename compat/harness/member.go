@@ -103,12 +103,12 @@ type Member struct {
 	last                 Kind // the product that was started last, if any
 	isUsed               bool
 
-	mu     sync.Mutex
-	cmd    *exec.Cmd
-	exited chan struct{} // closed when the process has exited
-	conns  []*grpc.ClientConn
-	asking *grpc.ClientConn // reused for the harness's own requests to the member
-	plain  *grpc.ClientConn
+	mu         sync.Mutex
+	cmd        *exec.Cmd
+	exited     chan struct{} // closed when the process has exited
+	conns      []*grpc.ClientConn
+	sharedConn *grpc.ClientConn // reused for the harness's own requests to the member
+	plain      *grpc.ClientConn
 }
 
 // NewMember prepares a member in dir, but does not start it.
@@ -333,8 +333,8 @@ func (m *Member) WaitReady(timeout time.Duration) error {
 	}
 }
 
-// door returns the address to which clients connect.
-func (m *Member) door() string {
+// clientAddress returns the address to which clients connect.
+func (m *Member) clientAddress() string {
 	if m.Door != "" {
 		return m.Door
 	}
@@ -356,7 +356,7 @@ func (m *Member) Dial(options ...grpc.DialOption) (*grpc.ClientConn, error) {
 			MinConnectTimeout: 5 * time.Second,
 		}),
 	}, options...)
-	conn, err := grpc.NewClient("passthrough:///"+m.door(), options...)
+	conn, err := grpc.NewClient("passthrough:///"+m.clientAddress(), options...)
 	if err != nil {
 		return nil, err
 	}
@@ -378,7 +378,7 @@ func userOf(password string) string {
 func (m *Member) Client() *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{
 		Username: userOf(m.Root), Password: m.Root,
-		Endpoints:          []string{m.door()},
+		Endpoints:          []string{m.clientAddress()},
 		DialTimeout:        10 * time.Second,
 		Logger:             zap.NewNop(),
 		BackoffWaitBetween: 5 * time.Millisecond,
@@ -489,14 +489,14 @@ func (m *Member) Plain() (*grpc.ClientConn, error) {
 // Reconnect drops the shared connection, so that the next request opens a new one.
 func (m *Member) Reconnect() {
 	m.mu.Lock()
-	m.asking = nil
+	m.sharedConn = nil
 	m.mu.Unlock()
 }
 
 // shared returns the connection that the harness reuses for its own requests.
 func (m *Member) shared() (*grpc.ClientConn, error) {
 	m.mu.Lock()
-	conn := m.asking
+	conn := m.sharedConn
 	m.mu.Unlock()
 	if conn != nil {
 		return conn, nil
@@ -506,7 +506,7 @@ func (m *Member) shared() (*grpc.ClientConn, error) {
 		return nil, err
 	}
 	m.mu.Lock()
-	m.asking = conn
+	m.sharedConn = conn
 	m.mu.Unlock()
 	return conn, nil
 }
@@ -514,7 +514,7 @@ func (m *Member) shared() (*grpc.ClientConn, error) {
 func (m *Member) closeConns() {
 	m.mu.Lock()
 	conns := m.conns
-	m.conns, m.asking, m.plain = nil, nil, nil
+	m.conns, m.sharedConn, m.plain = nil, nil, nil
 	m.mu.Unlock()
 	for _, conn := range conns {
 		conn.Close()

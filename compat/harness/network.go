@@ -137,8 +137,8 @@ func (n *Network) Poisoned(from, to *Member) int {
 	return 0
 }
 
-// taint injects the poison frame after the header of a streaming response, whose body has no known length.
-func (n *Network) taint(from, to *Member, answer []byte) []byte {
+// injectPoison injects the poison frame after the header of a streaming response, whose body has no known length.
+func (n *Network) injectPoison(from, to *Member, answer []byte) []byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	p := n.poisons[[2]*Member{from, to}]
@@ -186,8 +186,8 @@ func (n *Network) change(how func()) {
 	}
 }
 
-// look returns a link and a channel that is closed at the next change.
-func (n *Network) look(from, to *Member) (Link, chan struct{}) {
+// linkOf returns a link and a channel that is closed at the next change.
+func (n *Network) linkOf(from, to *Member) (Link, chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.links[[2]*Member{from, to}], n.changed
@@ -264,7 +264,7 @@ func (p *pipe) abort() {
 // passable waits while the link is held; it returns the link, or false when the pipe broke.
 func (p *pipe) passable(from, to *Member) (Link, bool) {
 	for {
-		link, changed := p.net.look(from, to)
+		link, changed := p.net.linkOf(from, to)
 		if !link.Hold {
 			return link, true
 		}
@@ -293,10 +293,10 @@ func (p *pipe) run(from, to *Member, in, out *net.TCPConn, answers bool) {
 			count, err := in.Read(buffer)
 			block := bytes.Clone(buffer[:max(0, count)])
 			if answers {
-				block = p.net.taint(from, to, block)
+				block = p.net.injectPoison(from, to, block)
 			}
 			if count > 0 {
-				link, _ := p.net.look(from, to)
+				link, _ := p.net.linkOf(from, to)
 				due := time.Now().Add(link.Delay)
 				if link.Loss > 0 && p.net.draw() < link.Loss {
 					due = due.Add(retransmission)
