@@ -12,18 +12,18 @@ import (
 	"quorate/compat/harness"
 )
 
-// longCalls are the calls of ann that stream or wait, on a member whose signed tokens become outdated
-// with every change of users or roles. Root holds the lock "s/lock" and leads the election "s/election".
+// longCalls are the streaming and blocking calls of user ann, on a member whose signed tokens become outdated with
+// every change of users or roles. Root holds the lock "s/lock" and leads the election "s/election".
 type longCalls struct {
 	*C
 	watch       *W
 	leaders     chan *epb.LeaderResponse
 	observerEnd chan error
-	waiter      chan said
+	waiter      chan callResult
 }
 
 func startLongCalls(t *testing.T, kind harness.Kind) *longCalls {
-	options, _, _ := signing(t, "HS256")
+	options, _, _ := writeSigningKeys(t, "HS256")
 	c := &longCalls{C: caller(t, harness.Launch(t, kind, "--bcrypt-cost=4", "--auth-token="+options))}
 	c.Guarded("role grant r rw s/ s0")
 	c.As("root", func() {
@@ -73,7 +73,7 @@ func TestLongCallsOutliveTheirToken(t *testing.T) {
 	}
 }
 
-// TestLongCallsEndWithThePermission takes ann's role away: her calls end without any further event.
+// TestLongCallsEndWithThePermission revokes ann's role. Her calls must end without delivering any further event.
 func TestLongCallsEndWithThePermission(t *testing.T) {
 	t.Parallel()
 	c := startLongCalls(t, harness.Ours)

@@ -24,8 +24,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// signing makes the files of a key pair for a method of signing, each in another usual form.
-func signing(t *testing.T, method string) (options string, public, private string) {
+// writeSigningKeys writes a key pair for a JWT signing method. The methods use different common file formats.
+func writeSigningKeys(t *testing.T, method string) (options string, public, private string) {
 	t.Helper()
 	dir := t.TempDir()
 	public, private = filepath.Join(dir, "public"), filepath.Join(dir, "private")
@@ -71,23 +71,23 @@ func signing(t *testing.T, method string) (options string, public, private strin
 	return "jwt,sign-method=" + method + ",pub-key=" + public + ",priv-key=" + private, public, private
 }
 
-// TestSignedTokens lets etcd and ours share keys of every kind: each takes the tokens of the other, and
-// refuses what was signed by something else, in the same words.
+// TestSignedTokens gives etcd and Quorate the same keys, for each signing method. Each product must accept the other's
+// tokens, and reject tokens signed with another key with the same error.
 func TestSignedTokens(t *testing.T) {
 	t.Parallel()
 	for _, method := range []string{"RS256", "PS512", "ES256", "ES384", "ES512", "EdDSA", "HS384"} {
 		t.Run(method, func(t *testing.T) {
 			t.Parallel()
-			options, public, _ := signing(t, method)
+			options, public, _ := writeSigningKeys(t, method)
 			c := harness.LaunchCluster(t, false, mix("QE").kinds(), "--bcrypt-cost=4", "--auth-token="+options)
 			caller(t, c.Members[0]).Guarded("role grant r rw a")
-			tokens := map[string]string{"none": "x", "unsigned": unsigned("none", "", nil)}
+			tokens := map[string]string{"none": "x", "unsigned": forgedToken("none", "", nil)}
 			if public != "" {
 				key, err := os.ReadFile(public)
 				if err != nil {
 					t.Fatal(err)
 				}
-				tokens["by the public key as a secret"] = unsigned("HS256", "ann", key)
+				tokens["by the public key as a secret"] = forgedToken("HS256", "ann", key)
 			}
 			for _, m := range c.Members {
 				tokens["of "+m.Kind.String()] = caller(t, m).Login("ann", "ann!")
@@ -123,7 +123,7 @@ func TestSignedTokens(t *testing.T) {
 // TestTokensOfOtherIssuers gives both products tokens that another program has signed.
 func TestTokensOfOtherIssuers(t *testing.T) {
 	t.Parallel()
-	options, _, private := signing(t, "PS256")
+	options, _, private := writeSigningKeys(t, "PS256")
 	file, err := os.ReadFile(private)
 	if err != nil {
 		t.Fatal(err)
@@ -133,7 +133,7 @@ func TestTokensOfOtherIssuers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The revision is that of the users below.
+	// The revision in the token is the auth revision after the users are created below.
 	part := func(text []byte) string { return base64.RawURLEncoding.EncodeToString(text) }
 	sign := func(claim string, salt int) string {
 		token := part(b(`{"alg":"PS256"}`)) + "." + part(b(`{"revision":8,"username":"ann",`+claim+`}`))
@@ -190,8 +190,8 @@ func TestShortSigningKey(t *testing.T) {
 	}
 }
 
-// unsigned makes a token for root or another user that no member has made.
-func unsigned(method, user string, secret []byte) string {
+// forgedToken forges a token that no member has issued, for the given user or for root.
+func forgedToken(method, user string, secret []byte) string {
 	if user == "" {
 		user = "root"
 	}
@@ -210,13 +210,13 @@ func signedToken(method, claims string, secret []byte) string {
 	return token + "." + base64.RawURLEncoding.EncodeToString(signature.Sum(nil))
 }
 
-// TestTokenKeys replaces the keys under a running member, and lets tokens expire.
+// TestTokenKeys replaces the signing keys of a running member, and lets tokens expire.
 func TestTokenKeys(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
 		t.Skip("etcd reads its keys once")
 	}
-	options, _, private := signing(t, "HS256")
+	options, _, private := writeSigningKeys(t, "HS256")
 	m := harness.Launch(t, harness.Ours, "--bcrypt-cost=4", "--auth-token="+options+",ttl=2s")
 	c := caller(t, m)
 	c.Guarded("role grant r rw a")
@@ -236,7 +236,7 @@ func TestTokenKeys(t *testing.T) {
 	token := c.Login("ann", "ann!")
 	until("a new token", token, "ok")
 	until("an old token", token, invalid)
-	// What cannot be used changes nothing; the next key does.
+	// The member must ignore an unusable key file, and load the valid key that follows.
 	for _, key := range []string{"", "another secret"} {
 		if err := os.WriteFile(private, []byte(key), 0o600); err != nil {
 			t.Fatal(err)

@@ -19,11 +19,11 @@ import (
 	"quorate/compat/harness"
 )
 
-// wire is one bare HTTP/2 connection that logs what it hears.
+// wire is a raw HTTP/2 connection that logs the frames it receives.
 type wire struct {
 	conn   net.Conn
 	framer *http2.Framer
-	mu     sync.Mutex // of what the framer writes
+	mu     sync.Mutex // guards writes to the framer
 	frames chan string
 	lines  []string
 	stream uint32
@@ -60,14 +60,14 @@ func (w *wire) awaitSettingsAck() {
 	}
 }
 
-// write says whether it could be written; what cannot be shows in what is heard.
+// write reports whether a frame could be written. The cause of a failure shows in the received frames.
 func (w *wire) write(one func() error) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return one() == nil
 }
 
-// listen passes on what both products send alike; settings and windows are a product's own.
+// listen forwards the frames that both products must send alike. Settings and window updates may differ.
 func (w *wire) listen() {
 	defer close(w.frames)
 	for {
@@ -97,8 +97,8 @@ func (w *wire) listen() {
 	}
 }
 
-// hear logs everything up to a line with this beginning, or the end.
-func (w *wire) hear(beginning string) {
+// logUntil logs received frames until a line has the given beginning, or until the connection closes.
+func (w *wire) logUntil(beginning string) {
 	limit := time.After(5 * time.Second)
 	for {
 		select {
@@ -117,7 +117,7 @@ func (w *wire) hear(beginning string) {
 	}
 }
 
-// pings sends pings one after the other, each after the answer to the one before.
+// pings sends n pings, each after the previous one was acknowledged.
 func (w *wire) pings(n int, pause time.Duration) {
 	for range n {
 		time.Sleep(pause)
@@ -125,7 +125,7 @@ func (w *wire) pings(n int, pause time.Duration) {
 		if !w.write(func() error { return w.framer.WritePing(false, [8]byte{w.ping}) }) {
 			return
 		}
-		w.hear("pong")
+		w.logUntil("pong")
 	}
 }
 
@@ -143,7 +143,7 @@ func (w *wire) call(path string, message []byte) {
 	})
 	if message != nil {
 		w.write(func() error { return w.framer.WriteData(w.stream, true, frame(0, message)) })
-		w.hear("end of stream")
+		w.logUntil("end of stream")
 	} else {
 		// Quorate sends the headers of a stream's response at once, which forgives the next ping. The
 		// round trip makes sure that this is the first ping, which never counts anyway.
@@ -153,7 +153,7 @@ func (w *wire) call(path string, message []byte) {
 	w.stream += 2
 }
 
-// TestKeepalive compares how clients that ping too often are told to calm down.
+// TestKeepalive compares the GOAWAY (ENHANCE_YOUR_CALM) that clients receive when they ping too often.
 func TestKeepalive(t *testing.T) {
 	t.Parallel()
 	const watchPath = "/etcdserverpb.Watch/Watch"
@@ -163,15 +163,15 @@ func TestKeepalive(t *testing.T) {
 		flags []string
 		run   func(*wire)
 	}{
-		{"no stream", nil, func(w *wire) { w.pings(6, 0); w.hear("closed") }},
-		{"no stream, however long the pause", short, func(w *wire) { w.pings(6, 100*time.Millisecond); w.hear("closed") }},
-		{"a stream", nil, func(w *wire) { w.call(watchPath, nil); w.pings(6, 0); w.hear("closed") }},
+		{"no stream", nil, func(w *wire) { w.pings(6, 0); w.logUntil("closed") }},
+		{"no stream, however long the pause", short, func(w *wire) { w.pings(6, 100*time.Millisecond); w.logUntil("closed") }},
+		{"a stream", nil, func(w *wire) { w.call(watchPath, nil); w.pings(6, 0); w.logUntil("closed") }},
 		{"a stream and patience", short, func(w *wire) {
 			w.call(watchPath, nil)
 			w.pings(6, 100*time.Millisecond)
 			w.write(func() error { return w.framer.WriteRSTStream(1, http2.ErrCodeCancel) })
 			w.pings(6, 100*time.Millisecond)
-			w.hear("closed")
+			w.logUntil("closed")
 		}},
 		{"answers forgive", nil, func(w *wire) {
 			for range 4 {
@@ -179,15 +179,15 @@ func TestKeepalive(t *testing.T) {
 				w.call(rangePath, []byte{0x0a, 1, 'a'})
 			}
 			w.pings(6, 0)
-			w.hear("closed")
+			w.logUntil("closed")
 		}},
 		{"zero is the default of the library", []string{"--grpc-keepalive-min-time=0"}, func(w *wire) {
 			w.call(watchPath, nil)
 			w.pings(6, 0)
-			w.hear("closed")
+			w.logUntil("closed")
 		}},
 		{"a port for gRPC alone", []string{"--listen-client-http-urls=http://127.0.0.1:0"},
-			func(w *wire) { w.pings(6, 0); w.hear("closed") }},
+			func(w *wire) { w.pings(6, 0); w.logUntil("closed") }},
 	} {
 		t.Run(one.name, func(t *testing.T) {
 			t.Parallel()
@@ -205,9 +205,9 @@ func TestKeepalive(t *testing.T) {
 	}
 }
 
-// TestKeepaliveClient: the shortest interval that the Go client allows, ten seconds, is too short while it has
-// no stream; with one it is not. So the one connection breaks after its fourth ping and the other lives.
-// It waits for a minute: as a test of its own it begins before those within others.
+// TestKeepaliveClient pings at the Go client's minimum interval of ten seconds, which servers allow only while a stream
+// is open. The connection without a stream must break after its fourth ping, and the other must survive. This takes a
+// minute, so it is a top-level test, which starts earlier than subtests do.
 func TestKeepaliveClient(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {

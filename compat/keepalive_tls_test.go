@@ -8,7 +8,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestKeepaliveTLS: with TLS, pings have a policy only on a port for gRPC alone.
+// TestKeepaliveTLS checks that with TLS the ping policy applies only on a port that serves gRPC alone.
 func TestKeepaliveTLS(t *testing.T) {
 	t.Parallel()
 	for _, one := range []struct {
@@ -21,7 +21,7 @@ func TestKeepaliveTLS(t *testing.T) {
 		t.Run(one.name, func(t *testing.T) {
 			t.Parallel()
 			out := both(func(kind harness.Kind) string {
-				_, ways := entrances(t, kind, one.flags...)
+				_, ways := launchWithClientPorts(t, kind, one.flags...)
 				var lines []string
 				for _, way := range ways {
 					conn, err := way.dial()

@@ -15,13 +15,13 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestQuota exceeds the space quota of both products, and frees space as an operator does, with the
-// real etcdctl: what is refused and what is accepted is the same at each step.
+// TestQuota exceeds the space quota of both products, and frees space with etcdctl as an operator would. At each step,
+// both must accept and reject the same requests.
 func TestQuota(t *testing.T) {
 	t.Parallel()
 	for _, one := range []struct {
 		name string
-		run  func(*quotaStory)
+		run  func(*quotaScenario)
 	}{
 		{"filled, freed, restarted", quotaFreed},
 		{"restarted while it is full", quotaRestarted},
@@ -29,7 +29,7 @@ func TestQuota(t *testing.T) {
 	} {
 		t.Run(one.name, func(t *testing.T) {
 			out := both(func(kind harness.Kind) string {
-				s := &quotaStory{t: t, kind: kind}
+				s := &quotaScenario{t: t, kind: kind}
 				s.tell(one.run)
 				return strings.Join(s.said, "\n")
 			})
@@ -43,8 +43,8 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// quotaStory is what one product says.
-type quotaStory struct {
+// quotaScenario runs a quota scenario on one product, and records the transcript.
+type quotaScenario struct {
 	t      *testing.T
 	kind   harness.Kind
 	m      *harness.Member
@@ -52,23 +52,23 @@ type quotaStory struct {
 	said   []string
 }
 
-// clientLog is what etcdctl's library logs, with addresses of its own memory.
+// clientLog matches the log lines of etcdctl's client library, which contain memory addresses.
 var clientLog = regexp.MustCompile(`(?m)^\{.*\n`)
 
 var figures = regexp.MustCompile(`\b[0-9a-f]*[0-9][0-9a-f.]*(ms|µs|s)?\b`)
 
-func (s *quotaStory) log(format string, args ...any) {
+func (s *quotaScenario) log(format string, args ...any) {
 	s.said = append(s.said, fmt.Sprintf(format, args...))
 }
 
-// quotaOver ends a story early.
-type quotaOver struct{ error }
+// quotaAbort is the panic value that aborts a scenario.
+type quotaAbort struct{ error }
 
-func (s *quotaStory) tell(story func(*quotaStory)) {
+func (s *quotaScenario) tell(story func(*quotaScenario)) {
 	defer func() {
 		switch reason := recover().(type) {
 		case nil:
-		case quotaOver:
+		case quotaAbort:
 			s.t.Errorf("%s: %v\nso far:\n%s", s.kind, reason, strings.Join(s.said, "\n"))
 		default:
 			panic(reason)
@@ -77,13 +77,13 @@ func (s *quotaStory) tell(story func(*quotaStory)) {
 	story(s)
 }
 
-func (s *quotaStory) must(err error) {
+func (s *quotaScenario) must(err error) {
 	if err != nil {
-		panic(quotaOver{err})
+		panic(quotaAbort{err})
 	}
 }
 
-func (s *quotaStory) start(quota int) {
+func (s *quotaScenario) start(quota int) {
 	flags := []string{fmt.Sprintf("--quota-backend-bytes=%d", quota)}
 	if s.kind == harness.Ours && !realTwice() {
 		flags = append(flags, "--auto-disarm-nospace=false")
@@ -93,22 +93,22 @@ func (s *quotaStory) start(quota int) {
 	s.t.Cleanup(func() { s.client.Close() })
 }
 
-func (s *quotaStory) restart() {
+func (s *quotaScenario) restart() {
 	s.must(s.m.Stop())
 	s.must(s.m.Start())
 	s.log("restarted")
 }
 
-// ctl runs etcdctl, and tells what it says without the figures, which differ.
-func (s *quotaStory) ctl(args ...string) {
+// ctl runs etcdctl, and records its output without the numbers that differ between servers.
+func (s *quotaScenario) ctl(args ...string) {
 	out, err := s.m.Etcdctl(args...)
 	out = clientLog.ReplaceAllString(out, "")
 	s.log("$ %s\n%s%v", figures.ReplaceAllString(strings.Join(args, " "), "N"),
 		figures.ReplaceAllString(out, "N"), err == nil)
 }
 
-// fill writes values over few keys until they are refused.
-func (s *quotaStory) fill(size int) {
+// fill overwrites a few keys until a write is rejected.
+func (s *quotaScenario) fill(size int) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for i := 0; ; i++ {
@@ -120,7 +120,7 @@ func (s *quotaStory) fill(size int) {
 	}
 }
 
-func (s *quotaStory) status() (size, used int64) {
+func (s *quotaScenario) status() (size, used int64) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	status, err := s.client.Status(ctx, s.m.Endpoint())
@@ -128,8 +128,8 @@ func (s *quotaStory) status() (size, used int64) {
 	return status.DbSize, status.DbSizeInUse
 }
 
-// free compacts everything, defragments, and takes the alarm back.
-func (s *quotaStory) free() {
+// free compacts all history, defragments, and disarms the alarm.
+func (s *quotaScenario) free() {
 	out, err := s.m.Etcdctl("endpoint", "status", "--write-out=json")
 	s.must(err)
 	var status []struct {
@@ -142,7 +142,7 @@ func (s *quotaStory) free() {
 	s.ctl("alarm", "list")
 }
 
-func quotaFreed(s *quotaStory) {
+func quotaFreed(s *quotaScenario) {
 	const quota = 16 << 20
 	s.start(quota)
 	s.fill(100_000)
@@ -158,7 +158,7 @@ func quotaFreed(s *quotaStory) {
 	file, err := os.Stat(harness.DBFile(s.m.Dir))
 	s.must(err)
 	s.log("less than a sixteenth of the quota: size %v, in use %v", size < quota/16, used < quota/16)
-	if s.kind == harness.Ours && !realTwice() && file.Size() > quota/16 { // etcd's grows by 16 MiB at least
+	if s.kind == harness.Ours && !realTwice() && file.Size() > quota/16 { // etcd's file grows by at least 16 MiB
 		s.must(fmt.Errorf("the file has %d bytes, of which %d are in use", file.Size(), used))
 	}
 	s.restart()
@@ -172,7 +172,7 @@ func quotaFreed(s *quotaStory) {
 	s.must(harness.CheckDir(s.m.Dir))
 }
 
-func quotaRestarted(s *quotaStory) {
+func quotaRestarted(s *quotaScenario) {
 	s.start(4 << 20)
 	s.fill(50_000)
 	s.restart()
@@ -182,8 +182,8 @@ func quotaRestarted(s *quotaStory) {
 	s.ctl("put", "small", "y")
 }
 
-// quotaSmall is what etcd's own test of alarms does, whose quota is barely more than a new database.
-func quotaSmall(s *quotaStory) {
+// quotaSmall repeats the scenario of etcd's own alarm test, whose quota is barely larger than an empty database.
+func quotaSmall(s *quotaScenario) {
 	s.start(13 * 4096)
 	s.ctl("put", "first", strings.Repeat("a", 64))
 	s.fill(4096)
@@ -195,7 +195,7 @@ func quotaSmall(s *quotaStory) {
 	s.ctl("get", "first")
 }
 
-// alertFragmentation: a member of etcd has compacted most of what it had.
+// alertFragmentation compacts most of an etcd member's data, which leaves its database fragmented.
 func alertFragmentation(t *testing.T) {
 	m := harness.Launch(t, harness.Real)
 	client := m.Client()

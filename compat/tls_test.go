@@ -29,16 +29,16 @@ import (
 	"quorate/compat/harness"
 )
 
-// authority signs certificates in the style of cfssl: ECDSA on P-256, names in the subject, both
-// usages.
+// authority is a CA that signs certificates as cfssl does: ECDSA on P-256, with names in the subject, for both server
+// and client authentication.
 type authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 	pem  []byte
 }
 
-// shop is a directory with certificates.
-type shop struct {
+// certDir is a directory of test certificates.
+type certDir struct {
 	t    testing.TB
 	dir  string
 	root *authority
@@ -46,8 +46,8 @@ type shop struct {
 
 const revokedSerial = 0xbeef
 
-func newShop(t testing.TB) *shop {
-	s := &shop{t: t, dir: t.TempDir()}
+func newShop(t testing.TB) *certDir {
+	s := &certDir{t: t, dir: t.TempDir()}
 	s.root = s.authority("root", nil)
 	s.write("ca.pem", s.root.pem)
 	s.issue("good", nil, nil)
@@ -61,17 +61,17 @@ func newShop(t testing.TB) *shop {
 	return s
 }
 
-func (s *shop) must(err error) {
+func (s *certDir) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *shop) path(name string) string { return filepath.Join(s.dir, name) }
+func (s *certDir) path(name string) string { return filepath.Join(s.dir, name) }
 
-// write replaces a file at once.
-func (s *shop) write(name string, contents []byte) {
+// write replaces a file atomically.
+func (s *certDir) write(name string, contents []byte) {
 	s.t.Helper()
 	s.must(os.WriteFile(s.path(name+".new"), contents, 0o600))
 	s.must(os.Rename(s.path(name+".new"), s.path(name)))
@@ -82,7 +82,7 @@ func subject(name string) pkix.Name {
 		Locality: []string{"BeiJing"}, Country: []string{"CN"}}
 }
 
-func (s *shop) authority(name string, by *authority, change ...func(*x509.Certificate)) *authority {
+func (s *certDir) authority(name string, by *authority, change ...func(*x509.Certificate)) *authority {
 	s.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	s.must(err)
@@ -105,8 +105,8 @@ func (s *shop) authority(name string, by *authority, change ...func(*x509.Certif
 	return &authority{cert, key, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})}
 }
 
-// issue makes NAME.pem and NAME-key.pem, by our authority if no other is named.
-func (s *shop) issue(name string, by *authority, change func(*x509.Certificate), chain ...[]byte) {
+// issue creates NAME.pem and NAME-key.pem. The default CA signs the certificate unless another CA is given.
+func (s *certDir) issue(name string, by *authority, change func(*x509.Certificate), chain ...[]byte) {
 	s.t.Helper()
 	if by == nil {
 		by = s.root
@@ -136,8 +136,8 @@ func (s *shop) issue(name string, by *authority, change func(*x509.Certificate),
 	s.write(name+"-key.pem", pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}))
 }
 
-// callers makes certificates of every kind and lists their names.
-func (s *shop) callers() []string {
+// callers creates client certificates of every kind, and returns their names.
+func (s *certDir) callers() []string {
 	s.t.Helper()
 	other := s.authority("other", nil)
 	s.issue("other-ca", other, nil)
@@ -184,8 +184,8 @@ func (s *shop) callers() []string {
 		"expired-ca", "narrow-ca", "named-ca"}
 }
 
-// config is a client's, with the certificate NAME unless that is empty.
-func (s *shop) config(name string) *tls.Config {
+// config returns a client TLS configuration with the named certificate, or with none if name is empty.
+func (s *certDir) config(name string) *tls.Config {
 	s.t.Helper()
 	pool := x509.NewCertPool()
 	pool.AddCert(s.root.cert)
@@ -193,7 +193,7 @@ func (s *shop) config(name string) *tls.Config {
 	if name != "" {
 		pair, err := tls.LoadX509KeyPair(s.path(name+".pem"), s.path(name+"-key.pem"))
 		s.must(err)
-		// Whatever authorities the server names.
+		// Send the certificate regardless of which CAs the server accepts.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &pair, nil
 		}
@@ -201,12 +201,12 @@ func (s *shop) config(name string) *tls.Config {
 	return config
 }
 
-// quiet is how long a server that refuses a client of TLS 1.3 has to say so.
-const quiet = 400 * time.Millisecond
+// rejectionWait is how long a TLS 1.3 client waits for a rejection after its handshake.
+const rejectionWait = 400 * time.Millisecond
 
-// knock tells how far a client gets: what is read after the handshake is an alert of the server that
-// has only now looked at the certificate, or the end.
-func knock(network, address string, config *tls.Config) string {
+// tryTLS reports how far a TLS client gets. With TLS 1.3 the server verifies the client's certificate after the
+// client's handshake, so a rejection arrives later, as an alert or as a closed connection.
+func tryTLS(network, address string, config *tls.Config) string {
 	raw, err := net.DialTimeout(network, address, 5*time.Second)
 	if err != nil {
 		return "nobody listens"
@@ -215,31 +215,31 @@ func knock(network, address string, config *tls.Config) string {
 	conn := tls.Client(raw, config)
 	_ = raw.SetDeadline(time.Now().Add(5 * time.Second))
 	if err := conn.Handshake(); err != nil {
-		return "handshake: " + manner(err)
+		return "handshake: " + outcomeKind(err)
 	}
-	_ = conn.SetReadDeadline(time.Now().Add(quiet))
+	_ = conn.SetReadDeadline(time.Now().Add(rejectionWait))
 	reader := bufio.NewReader(conn)
 	if _, err := reader.Peek(1); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		return "after the handshake: " + manner(err)
+		return "after the handshake: " + outcomeKind(err)
 	}
-	// A timeout has broken the reading half for good, so that the request goes over another one.
+	// The read timeout has made this connection unusable, so send the request over a new one.
 	conn.Close()
 	again, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, network, address, config)
 	if err != nil {
-		return "handshake: " + manner(err)
+		return "handshake: " + outcomeKind(err)
 	}
 	defer again.Close()
 	_ = again.SetDeadline(time.Now().Add(5 * time.Second))
 	fmt.Fprint(again, "GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 	answer, err := http.ReadResponse(bufio.NewReader(again), nil)
 	if err != nil {
-		return "request: " + manner(err)
+		return "request: " + outcomeKind(err)
 	}
 	answer.Body.Close()
 	return fmt.Sprint("served ", answer.StatusCode)
 }
 
-func manner(err error) string {
+func outcomeKind(err error) string {
 	text := err.Error()
 	switch {
 	case strings.Contains(text, "remote error"):
@@ -253,8 +253,9 @@ func manner(err error) string {
 	return text
 }
 
-// knocks has all callers at a door, by both versions of TLS; only their kind of end is told.
-func (s *shop) knocks(network, address string, callers []string, protocols ...string) []string {
+// tryCertificates connects with each client certificate over TLS 1.2 and 1.3, and reports only the kind of each
+// outcome.
+func (s *certDir) tryCertificates(network, address string, callers []string, protocols ...string) []string {
 	s.t.Helper()
 	lines := make([]string, 2*len(callers))
 	var wg sync.WaitGroup
@@ -264,7 +265,7 @@ func (s *shop) knocks(network, address string, callers []string, protocols ...st
 			config.MinVersion, config.MaxVersion, config.NextProtos = version, version, protocols
 			wg.Go(func() {
 				lines[2*i+j] = fmt.Sprintf("%s by %s: %s", name, tls.VersionName(version),
-					knock(network, address, config))
+					tryTLS(network, address, config))
 			})
 		}
 	}
@@ -272,13 +273,13 @@ func (s *shop) knocks(network, address string, callers []string, protocols ...st
 	return lines
 }
 
-// fetchTLS asks by whatever HTTP the server offers.
+// fetchTLS fetches a URL with whichever HTTP version the server offers.
 func fetchTLS(url string, config *tls.Config) string {
 	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{
 		TLSClientConfig: config, ForceAttemptHTTP2: true, DisableKeepAlives: true}}
 	p, err := client.Get(url)
 	if err != nil {
-		return "no answer: " + manner(err)
+		return "no answer: " + outcomeKind(err)
 	}
 	defer p.Body.Close()
 	body, err := io.ReadAll(p.Body)
@@ -288,7 +289,7 @@ func fetchTLS(url string, config *tls.Config) string {
 	return fmt.Sprintf("%s %d %s %q", p.Proto, p.StatusCode, p.Header.Get("Content-Type"), withoutDecidedVersions(body))
 }
 
-// etcdctl runs the real one and tells what it printed, or that it failed.
+// etcdctl runs the real etcdctl, and returns its output or a note that it failed.
 func etcdctl(t testing.TB, args ...string) string {
 	t.Helper()
 	tools, err := harness.LoadTools()
@@ -304,7 +305,7 @@ func etcdctl(t testing.TB, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-func (s *shop) ctlFlags(name string) []string {
+func (s *certDir) ctlFlags(name string) []string {
 	flags := []string{"--cacert=" + s.path("ca.pem")}
 	if name != "" {
 		flags = append(flags, "--cert="+s.path(name+".pem"), "--key="+s.path(name+"-key.pem"))
@@ -316,20 +317,20 @@ func local(scheme string, port int) string { return fmt.Sprintf("%s://127.0.0.1:
 
 func host(port int) string { return fmt.Sprint("127.0.0.1:", port) }
 
-// presented is the serial number of the certificate that a server shows.
-func (s *shop) presented(address string) string {
+// presented returns the serial number of a server's certificate.
+func (s *certDir) presented(address string) string {
 	config := s.config("good")
 	config.RootCAs, config.InsecureSkipVerify = nil, true
 	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", address, config)
 	if err != nil {
-		return "none: " + manner(err)
+		return "none: " + outcomeKind(err)
 	}
 	defer conn.Close()
 	return conn.ConnectionState().PeerCertificates[0].SerialNumber.Text(16)
 }
 
-// rejections are the lines that say who was not let in and why, each kind once. Left out are times,
-// and what the products know differently of a client: the versions and protocols that it offered.
+// rejections returns the distinct log lines about rejected connections. It omits timestamps, and the TLS versions and
+// protocols that the client offered, which the two products report differently.
 func rejections(log, dir string) []string {
 	var lines []string
 	for line := range strings.Lines(log) {
@@ -362,11 +363,11 @@ func compareTLS(t *testing.T, out [2]string) {
 	}
 }
 
-// TestTLSClients has clients with every kind of certificate at both servers, on the client port and
-// on the port for metrics; the real etcdctl; HTTP of both versions; and files that are replaced.
+// TestTLSClients connects to the client and metrics ports of both products with every kind of certificate. It also
+// covers the real etcdctl, both HTTP versions, and certificate files that are replaced at run time.
 func TestTLSClients(t *testing.T) {
 	t.Parallel()
-	shops := [2]*shop{newShop(t), newShop(t)} // each replaces its own files
+	shops := [2]*certDir{newShop(t), newShop(t)} // one directory per server, because its files get replaced
 	out := both(func(kind harness.Kind) string {
 		s := shops[kind]
 		callers := s.callers()
@@ -381,9 +382,9 @@ func TestTLSClients(t *testing.T) {
 			return err.Error()
 		}
 		lines := []string{"client port"}
-		lines = append(lines, s.knocks("tcp", host(port), callers)...)
+		lines = append(lines, s.tryCertificates("tcp", host(port), callers)...)
 		lines = append(lines, "metrics port")
-		lines = append(lines, s.knocks("tcp", host(metrics), callers)...)
+		lines = append(lines, s.tryCertificates("tcp", host(metrics), callers)...)
 		for _, path := range []string{"/version", "/health", "/metrics", "/nonsense", "/livez"} {
 			lines = append(lines, path+" "+fetchTLS(local("https", port)+path, s.config("good")),
 				path+" "+fetchTLS(local("https", metrics)+path, s.config("good")))
@@ -392,8 +393,8 @@ func TestTLSClients(t *testing.T) {
 		old.MinVersion, old.MaxVersion = tls.VersionTLS10, tls.VersionTLS11
 		odd := s.config("good")
 		odd.NextProtos = []string{"foo"}
-		lines = append(lines, "TLS 1.1: "+knock("tcp", host(port), old),
-			"another protocol: "+knock("tcp", host(port), odd))
+		lines = append(lines, "TLS 1.1: "+tryTLS("tcp", host(port), old),
+			"another protocol: "+tryTLS("tcp", host(port), odd))
 
 		ctl := func(name, endpoint string, args ...string) string {
 			args = append(append([]string{"--endpoints=" + endpoint}, s.ctlFlags(name)...), args...)
@@ -412,7 +413,7 @@ func TestTLSClients(t *testing.T) {
 
 		look := func(what string) {
 			lines = append(lines, what+": server shows "+s.presented(host(port)),
-				what+": "+knock("tcp", host(port), s.config("good")))
+				what+": "+tryTLS("tcp", host(port), s.config("good")))
 		}
 		look("at first")
 		s.issue("server", nil, func(c *x509.Certificate) { c.SerialNumber = big.NewInt(0xa2) })
@@ -430,8 +431,8 @@ func TestTLSClients(t *testing.T) {
 	compareTLS(t, out)
 }
 
-// TestTLSBounds compares what flags allow: versions, ciphers, names; certificates that a member
-// makes; sockets with and without TLS; a port for HTTP alone.
+// TestTLSBounds compares the flags that restrict TLS versions, ciphers and names. It also covers self-generated
+// certificates, Unix sockets with and without TLS, and a separate HTTP port.
 func TestTLSBounds(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -452,11 +453,11 @@ func TestTLSBounds(t *testing.T) {
 			return err.Error()
 		}
 		var lines []string
-		// The port for gRPC alone speaks no HTTP/1: the handshake is all that can be compared.
-		for _, line := range s.knocks("tcp", host(port), callers, "h2") {
+		// A gRPC-only port does not speak HTTP/1, so only the handshake can be compared.
+		for _, line := range s.tryCertificates("tcp", host(port), callers, "h2") {
 			lines = append(lines, "gRPC: "+strings.Split(line, " request: ")[0])
 		}
-		lines = append(lines, s.knocks("tcp", host(web), callers)...)
+		lines = append(lines, s.tryCertificates("tcp", host(web), callers)...)
 		lines = append(lines, fetchTLS(local("https", web)+"/health", s.config("good")))
 		for _, endpoint := range []string{local("https", port), "unixs://" + socket, "unix://" + socket + "2"} {
 			args := []string{"--endpoints=" + endpoint}
@@ -481,14 +482,14 @@ func TestTLSBounds(t *testing.T) {
 				return err.Error()
 			}
 			for _, kind := range []string{"client", "peer"} {
-				lines = append(lines, describeMade(filepath.Join(m.Dir, "fixtures", kind)))
+				lines = append(lines, describeGeneratedCert(filepath.Join(m.Dir, "fixtures", kind)))
 			}
 			config := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13}
-			lines = append(lines, "TLS 1.3: "+knock("tcp", host(port), config))
+			lines = append(lines, "TLS 1.3: "+tryTLS("tcp", host(port), config))
 			for _, suite := range []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
 				tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384} {
 				config := &tls.Config{InsecureSkipVerify: true, CipherSuites: []uint16{suite}, MaxVersion: tls.VersionTLS12}
-				lines = append(lines, tls.CipherSuiteName(suite)+": "+knock("tcp", host(port), config))
+				lines = append(lines, tls.CipherSuiteName(suite)+": "+tryTLS("tcp", host(port), config))
 			}
 			lines = append(lines, "etcdctl: "+etcdctl(t, "--endpoints="+local("https", port),
 				"--insecure-transport=false", "--insecure-skip-tls-verify", "put", "a", "b"))
@@ -502,8 +503,8 @@ func TestTLSBounds(t *testing.T) {
 	compareTLS(t, both(made))
 }
 
-// describeMade tells of a certificate that a member made what is not drawn by lot.
-func describeMade(dir string) string {
+// describeGeneratedCert describes the fields of a member's self-generated certificate that are not random.
+func describeGeneratedCert(dir string) string {
 	key, err := os.Stat(filepath.Join(dir, "key.pem"))
 	if err != nil {
 		return err.Error()
@@ -523,7 +524,7 @@ func describeMade(dir string) string {
 		cert.SignatureAlgorithm)
 }
 
-// secure turns the peer ports of a cluster to TLS.
+// secure switches the peer ports of a cluster to TLS.
 func secure(c *harness.Cluster, flags ...string) {
 	var initial []string
 	for _, m := range c.Members {
@@ -536,8 +537,8 @@ func secure(c *harness.Cluster, flags ...string) {
 	}
 }
 
-// TestTLSPeers runs a mixed cluster whose members know each other by certificates, and has strangers
-// with every kind of certificate at the peer port of each product.
+// TestTLSPeers runs a mixed cluster whose members authenticate each other by certificates, and connects to each
+// product's peer port with every kind of certificate.
 func TestTLSPeers(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -554,12 +555,12 @@ func TestTLSPeers(t *testing.T) {
 	var out [2]string
 	for _, m := range c.Members[1:] {
 		address := strings.TrimPrefix(m.Advertise, "https://")
-		lines := s.knocks("tcp", address, callers)
+		lines := s.tryCertificates("tcp", address, callers)
 		out[m.Kind] = joinLines(append(lines, rejections(m.Log(), s.dir)...))
 	}
 	compareTLS(t, out)
 
-	// Another certificate of all members, while they run; whoever comes back must use it.
+	// Replace the certificate of all running members. Each member must use the new one after its restart.
 	s.issue("good", nil, func(c *x509.Certificate) { c.SerialNumber = big.NewInt(0xa2) })
 	for _, m := range c.Members {
 		if err := m.Stop(); err != nil {
@@ -578,7 +579,7 @@ func TestTLSPeers(t *testing.T) {
 	}
 }
 
-// TestTLSPeersOfTheirOwnMaking runs a mixed cluster whose members make their certificates.
+// TestTLSPeersOfTheirOwnMaking runs a mixed cluster whose members generate their own certificates.
 func TestTLSPeersOfTheirOwnMaking(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, false, []harness.Kind{harness.Ours, harness.Real, harness.Ours})
@@ -590,7 +591,7 @@ func TestTLSPeersOfTheirOwnMaking(t *testing.T) {
 	c.Agree(3)
 }
 
-// TestTLSRefusals compares the last words of starts that cannot be.
+// TestTLSRefusals compares the errors with which both products refuse to start on invalid TLS settings.
 func TestTLSRefusals(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -638,7 +639,7 @@ func TestTLSRefusals(t *testing.T) {
 	}
 }
 
-// lastError is the text of the last line that has one.
+// lastError returns the last error field in a log.
 func lastError(log string) string {
 	at := strings.LastIndex(log, `"error":"`)
 	if at < 0 {
@@ -655,8 +656,8 @@ func lastError(log string) string {
 	return text[:end]
 }
 
-// TestTLSHalfOpen holds many connections to our member half open; whoever wants to speak speaks, and
-// what they take is bounded.
+// TestTLSHalfOpen holds many TLS handshakes with a Quorate member unfinished. Other clients must still be served, and
+// the member's resource use must stay bounded.
 func TestTLSHalfOpen(t *testing.T) {
 	t.Parallel()
 	const held = 1500
@@ -673,7 +674,7 @@ func TestTLSHalfOpen(t *testing.T) {
 		s.must(err)
 		defer conn.Close()
 		if i%2 == 0 {
-			// The head of a handshake that never comes.
+			// Send the beginning of a handshake record, and never the rest.
 			_, _ = conn.Write([]byte{22, 3, 1, 2, 0, 1})
 		}
 	}

@@ -18,11 +18,11 @@ import (
 	"quorate/compat/harness"
 )
 
-// urlsTold is how often TestURLs shows texts that the products read differently.
-const urlsTold = 20
+// urlDifferencesMax is the maximum number of differences that TestURLs reports.
+const urlDifferencesMax = 20
 
-// readByEtcd tells what etcd makes of a text, as the example `urls` of our crate `base` tells it.
-func readByEtcd(text string) string {
+// parsedByEtcd describes how etcd parses a URL, in the output format of the `urls` example of the crate `base`.
+func parsedByEtcd(text string) string {
 	urls, err := types.NewURLs([]string{text})
 	if err != nil {
 		return fmt.Sprintf("no %q", err.Error())
@@ -35,9 +35,9 @@ func readByEtcd(text string) string {
 		strings.ToValidUTF8(socket, "\ufffd"))
 }
 
-// someURL is a text like those that people and templates put where an address belongs: put together
-// from parts, each of which may be wrong, and sometimes with a character too many.
-func someURL(r *rand.Rand) string {
+// randomURL returns a random, possibly malformed URL like those that people and templates produce. Each part may be
+// invalid, and sometimes there is an extra character.
+func randomURL(r *rand.Rand) string {
 	pick := func(all ...string) string { return all[r.Intn(len(all))] }
 	seldom := func(one string) string {
 		if r.Intn(8) == 0 {
@@ -75,16 +75,16 @@ func someURL(r *rand.Rand) string {
 
 var marks = regexp.MustCompile("\ufffd+")
 
-// TestURLs reads generated texts as addresses with etcd's own code and with ours: the same are taken,
-// they mean the same, and the others are refused in the same words. A member of etcd ends at every
-// start on an address in its cluster that it cannot read.
+// TestURLs parses generated URLs with etcd's code and with Quorate's. Both must accept the same URLs with the same
+// meaning, and reject the others with the same error. This matters because an etcd member crashes at every start if its
+// cluster has a URL that it cannot parse.
 func TestURLs(t *testing.T) {
 	t.Parallel()
 	seed := harness.Seed(t)
 	r := rand.New(rand.NewSource(seed))
 	texts := make([]string, harness.EnvInt(t, "COMPAT_URLS", 50_000))
 	for i := range texts {
-		texts[i] = someURL(r)
+		texts[i] = randomURL(r)
 	}
 	bin, err := harness.RustExample("urls")
 	if err != nil {
@@ -104,15 +104,15 @@ func TestURLs(t *testing.T) {
 	}
 	taken, different := 0, 0
 	for i, text := range texts {
-		// Go shows bytes in a row that are no text as one mark, Rust may show several.
-		theirs, ours := marks.ReplaceAllString(readByEtcd(text), "\ufffd"), marks.ReplaceAllString(ours[i], "\ufffd")
+		// Go shows a run of invalid UTF-8 bytes as one replacement character, while Rust may show several.
+		theirs, ours := marks.ReplaceAllString(parsedByEtcd(text), "\ufffd"), marks.ReplaceAllString(ours[i], "\ufffd")
 		if strings.HasPrefix(theirs, "ok ") {
 			taken++
 		}
 		if theirs == ours || !utf8.ValidString(theirs) {
 			continue
 		}
-		if different++; different <= urlsTold {
+		if different++; different <= urlDifferencesMax {
 			t.Errorf("%q\netcd %s\nours %s", text, theirs, ours)
 		}
 	}
@@ -123,8 +123,8 @@ func TestURLs(t *testing.T) {
 		len(texts)-different, taken, different)
 }
 
-// TestMemberURLs asks members of ours for addresses that real etcd members die of, as templates that
-// nobody filled in leave them, and a real one for the same with ours as leader: none gets into the log.
+// TestMemberURLs requests member URLs that crash etcd members, such as unexpanded templates. It sends them to Quorate
+// members, and to an etcd follower of a Quorate leader. None may enter the raft log.
 func TestMemberURLs(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
@@ -154,7 +154,8 @@ func TestMemberURLs(t *testing.T) {
 	if _, updated := ask(ours, time.Minute); harness.Error(updated) != want {
 		t.Errorf("no address: %v", updated)
 	}
-	// It looks at addresses only when it is asked to add a member, and then waits for what does not come.
+	// etcd validates URLs only when adding a member. It forwards this update, and waits for a result until it times
+	// out.
 	if _, updated := ask(c.Members[1], 5*time.Second, "http://${NODE_IP}:2380"); updated == nil {
 		t.Error("a real member has taken an address that is none")
 	}

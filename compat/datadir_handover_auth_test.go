@@ -1,0 +1,96 @@
+package compat
+
+import (
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"quorate/compat/harness"
+)
+
+// TestRoundsAuth lets the products take turns on a directory with authentication enabled, after stops and kills. Each
+// product must accept the same users with the same permissions, and adds some users itself. The result is then saved,
+// restored and rescued, and must still enforce authentication.
+func TestRoundsAuth(t *testing.T) {
+	t.Parallel()
+	m := harness.Launch(t, harness.Real35, cheap...)
+	caller(t, m).Guarded("role grant r rw mine/ mine0")
+	m.Root = "root!"
+	m.Reconnect()
+	for turn, kind := range []harness.Kind{harness.Ours, harness.Real, harness.Ours, harness.Real, harness.Ours} {
+		before := rowsAfter(t, m, turn%2 == 0)
+		m.Kind = kind
+		harness.MustStart(t, m)
+		name := "u" + string(rune('0'+turn))
+		checkAnnsAccess(t, m)
+		c := caller(t, m)
+		c.Prepare("user add "+name, "user grant "+name+" r", "role grant r r "+name)
+		if !strings.Contains(before, `authEnabled" = "\x01"`) {
+			t.Errorf("authentication is off before turn %d:\n%s", turn, before)
+		}
+	}
+	file := filepath.Join(t.TempDir(), "snapshot.db")
+	if out, err := m.Etcdctl("snapshot", "save", file); err != nil {
+		t.Fatal(out, err)
+	}
+	harness.MustStop(t, m)
+	people := rows(t, m, "auth", "authUsers", "authRoles")
+	tools, err := harness.LoadTools()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, made := range map[string][]string{
+		"restore": {"snapshot", "restore", file, "--data-dir"},
+		"rescue":  {"rescue", m.Dir, "--output-dir"},
+	} {
+		dir := filepath.Join(t.TempDir(), name)
+		args := append([]string{"utl"}, append(made, dir, "--name", m.Name, "--initial-advertise-peer-urls", m.PeerURL())...)
+		if name == "restore" {
+			args = append(args, "--initial-cluster", m.Name+"="+m.PeerURL())
+		}
+		if out, err := exec.Command(tools.Ours, args...).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", name, err, out)
+		}
+		for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
+			one := m.Clone(kind, filepath.Join(t.TempDir(), "one"))
+			harness.CopyDir(t, dir, one.Dir)
+			one.Root = m.Root
+			harness.MustStart(t, one)
+			checkAnnsAccess(t, one)
+			harness.MustStop(t, one)
+			if after := rows(t, one, "auth", "authUsers", "authRoles"); after != people {
+				t.Errorf("%s on what %s made:\n%s", kind, name, differences(people, after))
+			}
+		}
+	}
+}
+
+// checkAnnsAccess requires that a member lets ann log in, and gives her access to her own keys only.
+func checkAnnsAccess(t *testing.T, m *harness.Member) {
+	t.Helper()
+	c := caller(t, m)
+	for _, step := range []struct{ who, key, want string }{
+		{"ann", "mine/1", "ok"}, {"ann", "other", "PermissionDenied: etcdserver: permission denied"},
+		{"bob", "mine/1", "PermissionDenied: etcdserver: permission denied"}, {"root", "other", "ok"},
+	} {
+		c.As(step.who, func() {
+			_, err := c.KV.Put(c.Ctx, &pb.PutRequest{Key: b(step.key), Value: b("v")})
+			if said := harness.Error(err); said != step.want {
+				t.Errorf("%s: %s puts %s: %s", m.Kind, step.who, step.key, said)
+			}
+		})
+	}
+}
+
+// rowsAfter stops or kills a member, and returns the database rows of its users.
+func rowsAfter(t *testing.T, m *harness.Member, kill bool) string {
+	t.Helper()
+	halt(t, m, kill)
+	return rows(t, m, "auth", "authUsers", "authRoles")
+}
+
+// rowsAfterStop stops a member, and returns the database rows of its users.
+func rowsAfterStop(t *testing.T, m *harness.Member) string { return rowsAfter(t, m, false) }

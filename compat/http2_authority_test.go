@@ -1,0 +1,114 @@
+package compat
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"quorate/compat/harness"
+)
+
+// authorities lists values that clients send as :authority. The Go client 3.5.0 (used by Kubernetes 1.22) begins it
+// with "#initially", and gRPC's C core sends the escaped path of a Unix socket.
+var authorities = []string{"localhost:2379", "[::1]:2379", "", "/", "%", "#", " ", "a%2Fb", "/run/etcd.sock",
+	"a:b:c:1", "#initially=[http://10.0.0.1:2379;http://10.0.0.2:2379]", "[::1", "schlüssel",
+	strings.Repeat("%", 300)}
+
+const statusPath = "/etcdserverpb.Maintenance/Status"
+
+// TestAuthorities checks that a server accepts any :authority, both as a literal and when it is indexed in the HPACK
+// table.
+func TestAuthorities(t *testing.T) {
+	t.Parallel()
+	out := both(func(kind harness.Kind) string {
+		_, ways := launchWithClientPorts(t, kind)
+		var lines []string
+		for _, way := range ways {
+			for _, authority := range authorities {
+				a := newRawHTTP2Client(way)
+				for _, path := range []string{rangePath, statusPath, rangePath} {
+					message := []byte{}
+					if path == rangePath {
+						message = []byte{0x0a, 1, 'a'}
+					}
+					a.ask(headers(path, ":authority="+authority), message, false)
+					lines = append(lines, fmt.Sprintf("%s: %q: %s", way.name, authority, a.ended(5*time.Second)))
+				}
+				a.conn.Close()
+			}
+			// grpc-go 1.83 and later rejects a request with no authority at all, but Quorate serves it.
+			for _, changes := range [][]string{{":authority", "host=#"}, {"host=other"}} {
+				a := newRawHTTP2Client(way)
+				a.ask(headers(rangePath, changes...), []byte{0x0a, 1, 'a'}, false)
+				lines = append(lines, fmt.Sprintf("%s: %q: %s", way.name, changes, a.ended(5*time.Second)))
+				a.conn.Close()
+			}
+		}
+		return joinLines(lines)
+	})
+	t.Logf("%s", out[0])
+	if out[0] != out[1] {
+		t.Errorf("answers differ\n%s", sideBySide(out[0], out[1]))
+	}
+	if count := strings.Count(out[1], `status 0`); count < 2*3*len(authorities) {
+		t.Errorf("%d requests were answered", count)
+	}
+}
+
+// TestAuthorityOfClients checks the :authority values that real clients send.
+func TestAuthorityOfClients(t *testing.T) {
+	t.Parallel()
+	out := both(func(kind harness.Kind) string {
+		m := harness.Launch(t, kind)
+		var lines []string
+		for _, authority := range authorities {
+			conn, err := m.Dial(grpc.WithAuthority(authority))
+			if err != nil {
+				lines = append(lines, err.Error())
+				continue
+			}
+			for range 2 {
+				p, err := pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: b("a")})
+				lines = append(lines, fmt.Sprintf("%q: %s, revision %d", authority, harness.Error(err),
+					p.GetHeader().GetRevision()))
+			}
+		}
+		return joinLines(lines)
+	})
+	t.Logf("%s", out[0])
+	if out[0] != out[1] {
+		t.Errorf("answers differ\n%s", sideBySide(out[0], out[1]))
+	}
+}
+
+// TestOddRequests sends schemes and paths that are invalid in a URL. Any unknown path gives UNIMPLEMENTED, although the
+// message may differ. etcd's TLS port is stricter than its plaintext port.
+func TestOddRequests(t *testing.T) {
+	t.Parallel()
+	out := both(func(kind harness.Kind) string {
+		_, ways := launchWithClientPorts(t, kind)
+		var lines []string
+		for _, way := range ways {
+			if way.name != "plain" {
+				continue
+			}
+			for _, change := range []string{":scheme=https", ":scheme=unix", ":scheme=a b", ":scheme=%", ":scheme=http://",
+				":scheme=", ":path=/a b", ":path=/etcdserverpb.KV/Range ", ":path=/<>", ":path=/ü/x", ":path=*", ":path=x/y",
+				"te"} {
+				a := newRawHTTP2Client(way)
+				a.ask(headers(rangePath, change), []byte{0x0a, 1, 'a'}, false)
+				ended, _, _ := strings.Cut(a.ended(5*time.Second), ` "`)
+				lines = append(lines, fmt.Sprintf("%q: %s", change, ended))
+				a.conn.Close()
+			}
+		}
+		return joinLines(lines)
+	})
+	if out[0] != out[1] || !strings.Contains(out[0], "status 12") {
+		t.Errorf("answers differ\n%s", sideBySide(out[0], out[1]))
+	}
+}
