@@ -111,15 +111,45 @@ func watchWhilePermissionsChange(t *testing.T, c *C, endpoint string) {
 		Endpoints: []string{endpoint}, Username: "ann", Password: "ann!", Logger: zap.NewNop()})
 	c.Must(err)
 	defer ann.Close()
+	// Both watchers share one stream. They stay idle while the history is compacted.
 	events := ann.Watch(c.Ctx, "a", clientv3.WithCreatedNotify())
+	others := ann.Watch(c.Ctx, "b", clientv3.WithCreatedNotify())
 	<-events
-	c.Guarded("role grant r rw a")
-	c.As("root", func() { c.Put("a=1") })
-	if response := <-events; len(response.Events) != 1 {
-		t.Fatalf("after authentication was enabled: %+v, %v", response, response.Err())
+	<-others
+	compact := func() {
+		c.Put("x=1", "x=2")
+		put, err := c.KV.Put(c.Ctx, &pb.PutRequest{Key: b("x")})
+		c.Must(err)
+		_, err = c.KV.Compact(c.Ctx, &pb.CompactionRequest{Revision: put.Header.Revision})
+		c.Must(err)
 	}
+	next := func(channel clientv3.WatchChan) clientv3.WatchResponse {
+		for {
+			if response, isOpen := <-channel; !isOpen || !response.IsProgressNotify() {
+				return response
+			}
+		}
+	}
+	expectEvent := func(when string, channel clientv3.WatchChan, key string) {
+		t.Helper()
+		c.As("root", func() { c.Put(key + "=1") })
+		if response := next(channel); len(response.Events) != 1 {
+			t.Fatalf("%s, the watcher of %s gets %+v, %v", when, key, response, response.Err())
+		}
+	}
+	compact()
+	c.Guarded("role grant r rw a", "role add s", "role grant s rw b", "user grant ann s")
+	expectEvent("after auth enable", events, "a")
+	expectEvent("after auth enable", others, "b")
+
+	c.As("root", func() { compact(); c.Prepare("user revoke ann s") })
+	if response := next(others); response.Err() == nil || !strings.Contains(response.CancelReason, "permission denied") {
+		t.Errorf("one of two watchers lost its permission: %+v, %v", response, response.Err())
+	}
+	expectEvent("after the other watcher was cancelled", events, "a")
+
 	c.As("root", func() { c.Prepare("user revoke ann r") })
-	if response := <-events; !strings.Contains(harness.Error(response.Err()), "permission denied") {
-		t.Errorf("after the role was revoked: %+v, %v", response, response.Err())
+	if response := next(events); !strings.Contains(harness.Error(response.Err()), "permission denied") {
+		t.Errorf("the last watcher lost its permission: %+v, %v", response, response.Err())
 	}
 }

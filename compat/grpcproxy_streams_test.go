@@ -140,6 +140,37 @@ func TestGrpcProxyHealthUnderLimit(t *testing.T) {
 	t.Error("the proxy is never healthy")
 }
 
+// TestGrpcProxyResumesUnderLimit restarts the member behind a proxy. At the member's rate limit, resuming all
+// watchers takes more than ten seconds, and none may be lost or created twice meanwhile.
+func TestGrpcProxyResumesUnderLimit(t *testing.T) {
+	t.Parallel()
+	const watchers = 130
+	file := write(t, filepath.Join(t.TempDir(), "limits"), "")
+	m := harness.Launch(t, harness.Ours, "--limits="+file)
+	p := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()})
+	ctx, must := proxyContext(t), succeeds(t)
+	watch := openProxyWatch(t, ctx, p.dial())
+	var puts []*pb.RequestOp
+	for i := range watchers {
+		watch.create(fmt.Sprint(i))
+		puts = append(puts, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: b(fmt.Sprint(i))}}})
+	}
+	m.Kill()
+	write(t, file, `users: [{users: ["*"], requestsPerSecond: 10}]`)
+	m.Flags = append(m.Flags, "--max-txn-ops=200")
+	harness.MustStart(t, m)
+	c := caller(t, m)
+	must(c.KV.Txn(ctx, &pb.TxnRequest{Success: puts}))
+	for range watchers {
+		if response := watch.next(); len(response.Events) != 1 {
+			t.Fatalf("after the restart a watcher gets %v", response)
+		}
+	}
+	if created := m.Metric(`quorate_user_requests_total{user=""}`); created > watchers+20 {
+		t.Errorf("%v requests resumed %d watchers", created, watchers)
+	}
+}
+
 // TestGrpcProxyWatchPermissions lets two users watch the same key. A watch must survive the expiry of its token, and
 // end only for the user who loses the permission.
 func TestGrpcProxyWatchPermissions(t *testing.T) {

@@ -139,8 +139,9 @@ impl Keys {
         let user = claims.get("username").and_then(Value::as_str).ok_or(Error::Claims)?;
         let revision = claims.get("revision").and_then(Value::as_f64).ok_or(Error::Claims)?;
         // Go converts the JSON number to an unsigned integer in the same way.
-        let (user, revision) = (user.to_owned(), revision as u64);
-        Ok(Claims { user, revision, expires })
+        let revision =
+            if revision < 0.0 { (revision as i64).cast_unsigned() } else { revision as u64 };
+        Ok(Claims { user: user.to_owned(), revision, expires })
     }
 }
 

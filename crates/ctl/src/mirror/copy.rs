@@ -61,9 +61,11 @@ pub(super) async fn copy(
     mirror.is_known.set(true);
     let extra = equalize(mirror, theirs, ours).await?;
     if extra > 0 {
-        let message = match mirror.prunes {
-            true => "removed keys that the source no longer has",
-            false => "kept keys that the source does not have; --prune would remove them",
+        let may_prune = mirror.map.owns_destination() && !mirror.is_within_source.get();
+        let message = match (mirror.prunes, may_prune) {
+            (true, _) => "removed keys that the source no longer has",
+            (false, true) => "kept keys that the source does not have; --prune would remove them",
+            (false, false) => "kept other keys in the destination range",
         };
         log(message, &[("keys", &extra.to_string())]);
     }

@@ -39,12 +39,20 @@ pub(super) async fn look(
     destination: &Client,
 ) -> Result<(), Interrupt> {
     let now = of_source(mirror, source).await.map_err(|error| Interrupt::of(SOURCE, error))?;
+    let is_within_source =
+        mirror.map.overlaps() && is_source_itself(now, source, destination).await?;
+    mirror.is_within_source.set(is_within_source);
     // `--prune` would remove the source's own keys from a range that contains them.
-    let is_harmful = mirror.map.is_endless() || mirror.prunes && mirror.map.overlaps();
-    if is_harmful && is_source_itself(now, source, destination).await? {
+    if is_within_source && (mirror.map.is_endless() || mirror.prunes) {
         let reason = "the destination is the source itself, and its keys would be mirrored again \
                       or pruned: choose a --prefix and a --dest-prefix that do not overlap";
         return Err(Interrupt::End(Failure::new(failure::BAD_ARGS, reason)));
+    }
+    if is_within_source {
+        log(
+            "the destination range contains the source range, so source keys may be overwritten",
+            &[],
+        );
     }
     if mirror.source_seen.get().is_some_and(|before| !before.leads_to(now)) {
         if !mirror.copies {

@@ -130,6 +130,7 @@ async fn run(call: &mut Call) -> Outcome {
         prunes,
         begun: Cell::new(false),
         is_known: Cell::new(false),
+        is_within_source: Cell::new(false),
         source_seen: Cell::new(None),
         next: Cell::new(if revision <= 1 { 0 } else { revision }),
         total: Cell::new(0),
@@ -205,6 +206,8 @@ struct Mirror {
     begun: Cell<bool>,
     /// Whether the destination's range is known to be this mirror's.
     is_known: Cell<bool>,
+    /// Whether both sides are one cluster, in which their ranges overlap.
+    is_within_source: Cell<bool>,
     /// The source's cluster ID, and its newest revision seen so far.
     source_seen: Cell<Option<Seen>>,
     /// The next revision to replay, or 0 if a copy must be made first.

@@ -177,14 +177,50 @@ impl WatchStream {
 
     /// Cancels a watcher, and sends `reason` to its client: for example, a lost permission.
     pub fn expel(&mut self, id: WatchId, reason: &str) {
+        self.cancel(id, reason, Revision(0));
+    }
+
+    /// Cancels a watcher as a compaction does, with `reason` in addition. That is the only
+    /// cancellation of a single watcher that etcd's Go client reports as an error.
+    pub fn expel_as_compacted(&mut self, id: WatchId, reason: &str) {
+        self.cancel(id, reason, self.shared.revision());
+    }
+
+    fn cancel(&mut self, id: WatchId, reason: &str, compact_revision: Revision) {
         if self.remove(id) {
-            let revision = self.shared.revision();
+            let response = Response::new(id, self.shared.revision());
             let cancel_reason = reason.into();
-            self.out.push(Response {
-                canceled: true,
-                cancel_reason,
-                ..Response::new(id, revision)
-            });
+            self.out.push(Response { canceled: true, cancel_reason, compact_revision, ..response });
+        }
+    }
+
+    /// Drops the unsent events of these watchers, both here and in `taken`, which holds responses
+    /// that the caller has taken but not sent. The caller must then cancel the watchers.
+    ///
+    /// With `reports_progress`, each watcher that has missed nothing is told the current revision.
+    /// A client that resumes an idle watcher then does not start at a compacted revision.
+    pub fn withhold_events(
+        &mut self,
+        ids: &BTreeSet<WatchId>,
+        taken: &mut Vec<Response>,
+        reports_progress: bool,
+    ) {
+        let settled = self.settle();
+        let with_events = taken.iter().chain(&self.out).filter(|it| !it.events.is_empty());
+        let missing: BTreeSet<_> =
+            with_events.map(|it| it.watch).filter(|id| ids.contains(id)).collect();
+        // A progress notification after dropped events would hide the gap from the client.
+        let is_sent = |it: &Response| {
+            let has_gap =
+                missing.contains(&it.watch) || it.watch == NO_WATCH && !missing.is_empty();
+            it.created || it.canceled || !has_gap
+        };
+        taken.retain(is_sent);
+        self.out.retain(is_sent);
+        for id in ids.difference(&missing) {
+            if reports_progress && self.watchers.get(id).is_some_and(|it| it.is_settled(settled)) {
+                self.out.push(Response::new(*id, settled));
+            }
         }
     }
 

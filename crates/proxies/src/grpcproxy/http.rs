@@ -31,9 +31,6 @@ const METRICS_MAX: Duration = Duration::from_secs(30);
 /// The maximum size of a member's metrics page.
 const METRICS_BYTES_MAX: usize = 64 << 20;
 
-/// The key that health checks read.
-const KEY: &[u8] = b"a";
-
 const METRICS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
 const PROXY_METRICS: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
@@ -84,7 +81,8 @@ fn show_health(proxy: &Proxy, probed: Result<(), String>) -> Response<grpc::Body
 
 /// Checks health with a read. A rejection of the caller counts as healthy if there is a leader.
 async fn read(proxy: &Proxy, upstream: &Upstream) -> Result<(), String> {
-    let request = RangeRequest { key: Bytes::from_static(KEY), ..RangeRequest::default() };
+    let request =
+        RangeRequest { key: Bytes::from_static(super::leader::KEY), ..RangeRequest::default() };
     let headers = upstream::headers();
     let asked = upstream.ask::<RangeResponse>(method::Method::Range, &headers, &request, true);
     let reason = match tokio::time::timeout(READ_MAX, asked).await {
@@ -112,7 +110,8 @@ fn rejects_caller(status: &Status) -> bool {
 async fn probe(proxy: &Proxy) -> Result<(), String> {
     let Some(own) = &proxy.own else { return Err("no connection to proxy".to_owned()) };
     read(proxy, own).await?;
-    let create = WatchCreateRequest { key: Bytes::from_static(KEY), ..Default::default() };
+    let create =
+        WatchCreateRequest { key: Bytes::from_static(super::leader::KEY), ..Default::default() };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let created = async {
         let (sender, messages) = mpsc::channel(1);

@@ -35,7 +35,8 @@ use super::{Proxy, request_body, upstream};
 const WANTS_LEADER: &str = "hasleader";
 
 /// The key of the monitoring watch. Its start revision is never reached, so it has no events.
-const KEY: &[u8] = b"__lostleader";
+/// Health checks use this key too, because members limit it separately from client requests.
+pub(super) const KEY: &[u8] = b"__lostleader";
 const REVISION: i64 = i64::MAX - 2;
 
 /// The pause before the monitoring watch is reopened.

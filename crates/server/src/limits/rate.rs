@@ -12,7 +12,7 @@ use node::requests::plan::RateClass;
 use parking_lot::Mutex;
 use telemetry::metrics::Counter;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::queue::FairQueue;
 
@@ -22,9 +22,6 @@ const BURST: Duration = Duration::from_secs(1);
 /// The longest delay of an ordinary request, a login or a rejection.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The longest wait of a queued request.
-const QUEUE_WAIT_MAX: Duration = Duration::from_secs(30);
-
 /// A large request or response uses up at most this much of the user's future capacity.
 const DEBT_MAX: Duration = Duration::from_secs(60);
 
@@ -32,9 +29,9 @@ const DEBT_MAX: Duration = Duration::from_secs(60);
 /// clients retry immediately.
 const SLOW_REFUSALS_MAX: usize = 4_096;
 
-/// The maximum number of logins or status requests that are delayed beyond the rate. Further ones
-/// are rejected.
-const DELAYED_MAX: usize = 1_024;
+/// The maximum number of a user's requests of one class that are queued or delayed beyond the rate.
+/// Further ones are rejected.
+const WAITING_MAX: usize = 65_536;
 
 /// Knuth's multiplicative hash constant, whose multiples spread evenly over the range of `u32`.
 const SPREAD: u32 = 2_654_435_769;
@@ -96,8 +93,8 @@ struct ClassState {
     /// A request is charged only at the head of this queue, so a cancelled request delays no
     /// others.
     queue: FairQueue,
-    /// Counts the requests that are delayed beyond the rate: each holds one reference.
-    delayed: Arc<()>,
+    /// Each waiting request holds a reference, which counts them.
+    waiting: Arc<()>,
 }
 
 /// The rate-limiting state of one user.
@@ -148,25 +145,21 @@ impl Account {
     pub(super) async fn pace(&self, class: RateClass, key: &[u8], cost: Cost) -> bool {
         let Some(state) = self.classes.get(class as usize) else { return true };
         self.requests.add(cost.requests as u64);
-        match class {
-            RateClass::Exempt => true,
-            RateClass::Ordinary => self.wait_briefly(&state.bucket, cost).await,
-            RateClass::Lock | RateClass::Lease | RateClass::Watch | RateClass::Election => {
-                self.wait_in(state, key, cost).await
-            }
-            // A client that must log in to renew a lease can neither wait long nor be refused.
-            RateClass::Login | RateClass::Status => {
-                if self.wait_briefly(&state.bucket, cost).await {
-                    return true;
-                }
-                if Arc::strong_count(&state.delayed) > DELAYED_MAX {
-                    return false;
-                }
-                let _delayed = Arc::clone(&state.delayed);
-                sleep(WAIT_MAX).await;
-                true
-            }
+        if class == RateClass::Ordinary {
+            return self.wait_briefly(&state.bucket, cost).await;
         }
+        if Arc::strong_count(&state.waiting) > WAITING_MAX {
+            return false;
+        }
+        let _waiting = Arc::clone(&state.waiting);
+        if !matches!(class, RateClass::Login | RateClass::Status) {
+            // There is no timeout, because a rejection would end a resumed watcher for good.
+            state.queue.in_turn(key, self.wait_for_capacity(&state.bucket, cost)).await;
+        } else if !self.wait_briefly(&state.bucket, cost).await {
+            // A client that must log in to renew a lease can neither wait long nor be refused.
+            sleep(WAIT_MAX).await;
+        }
+        true
     }
 
     /// Charges an invalid or unauthorized request, and delays it if the user exceeds the rate.
@@ -196,18 +189,15 @@ impl Account {
         true
     }
 
-    async fn wait_in(&self, state: &ClassState, key: &[u8], cost: Cost) -> bool {
-        let waiting = async {
-            loop {
-                let (rates, now) = (*self.rates.lock(), Instant::now());
-                if state.bucket.reserve(cost, rates, Duration::ZERO, now).is_some() {
-                    return;
-                }
-                // Sleep in short steps, because the rates may change.
-                sleep_until(state.bucket.free_at(now).min(now + WAIT_MAX)).await;
+    async fn wait_for_capacity(&self, bucket: &Bucket, cost: Cost) {
+        loop {
+            let (rates, now) = (*self.rates.lock(), Instant::now());
+            if bucket.reserve(cost, rates, Duration::ZERO, now).is_some() {
+                return;
             }
-        };
-        timeout(QUEUE_WAIT_MAX, state.queue.in_turn(key, waiting)).await.is_ok()
+            // Sleep in short steps, because the rates may change.
+            sleep_until(bucket.free_at(now).min(now + WAIT_MAX)).await;
+        }
     }
 
     /// Delays a rejection, so that the client does not retry in a tight loop.
@@ -223,6 +213,8 @@ impl Account {
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::timeout;
+
     use super::*;
 
     const ONE: Cost = Cost { requests: 1, bytes: 10 };
@@ -267,7 +259,13 @@ mod tests {
     async fn each_class_has_its_own_capacity_and_its_own_answer_to_excess() {
         // At this rate, a single request uses up the capacity of a minute.
         let account = Account::new(Rates { requests: 0.01, bytes: 0.0 });
-        let queued = [RateClass::Lock, RateClass::Lease, RateClass::Watch, RateClass::Election];
+        let queued = [
+            RateClass::Lock,
+            RateClass::Release,
+            RateClass::Lease,
+            RateClass::Watch,
+            RateClass::Election,
+        ];
         for class in queued.into_iter().chain([RateClass::Ordinary, RateClass::Login]) {
             assert!(account.pace(class, b"", ONE).await, "{class:?}");
         }

@@ -90,6 +90,9 @@ impl Rules {
         // The cast saturates at `i64::MAX`, which also means no limit.
         let most = |node| quantity(file, node).map(|it| it.map_or(i64::MAX, |it| it as i64));
         let mut limit = Amount { keys: most(keys)?, bytes: most(bytes)? };
+        if limit.keys == i64::MAX && limit.bytes == i64::MAX {
+            file.warn(node, format!("the prefix {prefix:?} has no limit: set keys or bytes"));
+        }
         if let Some(Amount { keys, bytes }) = self.prefixes.get(&prefix) {
             file.warn(
                 node,

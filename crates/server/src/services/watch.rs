@@ -9,6 +9,7 @@
 //!    time it was requested.
 //! 4. Existing watchers keep getting events while a new watcher waits for admission.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -176,28 +177,42 @@ impl Requests {
     }
 
     /// Cancels the watchers whose keys the client may no longer read, and drops their pending
-    /// responses.
+    /// events. Permitted watchers are not affected.
     ///
-    /// The Go client does not report why a watcher was cancelled, so its whole stream is closed
-    /// instead. The Go client then logs in again, resumes its watchers, and reports the watchers
-    /// that are rejected.
+    /// The Go client reports no error for a plain cancellation. If none of its watchers is
+    /// permitted, its stream is closed instead: it then logs in again, resumes the watchers, and
+    /// reports those that are rejected. Otherwise the watchers are cancelled as if compacted.
     async fn recheck_permissions(
         &mut self,
-        call: &Call,
+        stream: &mut Stream,
         session: &mut WatchStream,
         responses: &mut Vec<Response>,
     ) -> Result<(), Status> {
         self.checked_at = self.owner.store.auth().changes();
         let watched: Vec<_> =
             session.watched().map(|(id, watched)| (id, watched.clone())).collect();
+        let mut rejected = BTreeMap::new();
         for (id, watched) in watched {
             let keys = WatchedKeys { key: &watched.key, range_end: &watched.range_end };
             if let Err(reason) = self.owner.authorize(&keys).await {
-                if call.is_go_client() {
-                    return Err(Status::new(Code::Unavailable, format!("{reason}: watch again")));
-                }
-                session.expel(id, &refusal(&reason));
-                responses.retain(|response| response.watch != id || response.events.is_empty());
+                rejected.insert(id, reason);
+            }
+        }
+        let Some(first) = rejected.values().next() else { return Ok(()) };
+        let is_go_client = stream.call.is_go_client();
+        let closes_stream = is_go_client && rejected.len() == session.watchers();
+        // After `auth enable`, any client may log in and resume its watchers.
+        let may_resume = closes_stream || *first != Rejected::PermissionDenied;
+        session.withhold_events(&rejected.keys().copied().collect(), responses, may_resume);
+        if closes_stream {
+            responses.append(&mut session.take_responses());
+            send_and_handle_requests(stream, std::mem::take(responses), self, session).await?;
+            return Err(Status::new(Code::Unavailable, format!("{first}: watch again")));
+        }
+        for (id, reason) in &rejected {
+            match is_go_client {
+                true => session.expel_as_compacted(*id, &refusal(reason)),
+                false => session.expel(*id, &refusal(reason)),
             }
         }
         Ok(())
@@ -277,14 +292,12 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
                 api.metrics.watch_loop.progress.observe(begun.elapsed());
             }
             Next::Rights => {
-                requests.recheck_permissions(&stream.call, &mut session, &mut Vec::new()).await?;
+                requests.recheck_permissions(stream, &mut session, &mut Vec::new()).await?;
                 requests.gauge.set(session.watchers());
             }
             Next::Responses(mut responses) => {
                 if api.store.auth().changes() != requests.checked_at {
-                    requests
-                        .recheck_permissions(&stream.call, &mut session, &mut responses)
-                        .await?;
+                    requests.recheck_permissions(stream, &mut session, &mut responses).await?;
                 }
                 send_and_handle_requests(stream, responses, &mut requests, &mut session).await?;
                 requests.gauge.set(session.watchers());

@@ -74,7 +74,9 @@ impl Request for RangeRequest {
         let is_predecessor = is_oldest_key_lookup(self)
             && self.sort_order == SortOrder::Descend as i32
             && self.max_create_revision > 0;
-        if is_predecessor || is_lock_key(&self.key, &self.range_end, store) {
+        if self.key == PROXY_PROBE_KEY && self.range_end.is_empty() {
+            RateClass::Status
+        } else if is_predecessor || is_lock_key(&self.key, &self.range_end, store) {
             RateClass::Lock
         } else if is_oldest_key_lookup(self) {
             RateClass::Election
@@ -139,7 +141,7 @@ impl Request for DeleteRangeRequest {
 
     fn rate_class(&self, store: &Shared) -> RateClass {
         let is_release = is_lock_key(&self.key, &self.range_end, store);
-        if is_release { RateClass::Lock } else { RateClass::Ordinary }
+        if is_release { RateClass::Release } else { RateClass::Ordinary }
     }
 }
 
@@ -181,7 +183,13 @@ impl Request for TxnRequest {
                 };
                 let mut ops = self.success.iter().chain(&self.failure);
                 let is_lock = ops.all(uses_key) && is_lock_key(key, &[], store);
-                if is_lock { RateClass::Lock } else { RateClass::Ordinary }
+                let deletes =
+                    |op: &RequestOp| matches!(op.request, Some(Op::RequestDeleteRange(_)));
+                match (is_lock, &self.success[..], &self.failure[..]) {
+                    (false, ..) => RateClass::Ordinary,
+                    (true, [only], []) if deletes(only) => RateClass::Release,
+                    (true, ..) => RateClass::Lock,
+                }
             }
             _ => RateClass::Ordinary,
         }
@@ -274,7 +282,11 @@ impl Request for LeaseRevokeRequest {
     /// Revoking an existing lease counts as a lock request, because closing a session releases its
     /// locks.
     fn rate_class(&self, store: &Shared) -> RateClass {
-        if store.lessor().exists(LeaseId(self.id)) { RateClass::Lock } else { RateClass::Ordinary }
+        if store.lessor().exists(LeaseId(self.id)) {
+            RateClass::Release
+        } else {
+            RateClass::Ordinary
+        }
     }
 }
 

@@ -167,8 +167,10 @@ impl<'a> Subject<'a> {
 pub enum RateClass {
     /// Everything that is in no other class.
     Ordinary,
-    /// Taking, checking and releasing locks, and campaigning in elections.
+    /// Acquiring and checking locks, and campaigning in elections.
     Lock,
+    /// Releasing locks, resigning from elections, and revoking leases.
+    Release,
     /// Granting leases, which each new session begins with.
     Lease,
     /// The class for requests that create watchers.

@@ -24,7 +24,7 @@ use super::follower::{Follower, Watched};
 use super::group::{Group, Slot};
 use super::stream::NO_WATCH;
 use super::unsynced;
-use super::watcher::{NewestSent, Watcher};
+use super::watcher::{ClientState, Watcher};
 use crate::grpcproxy::body::Body;
 use crate::grpcproxy::cache::Range;
 use crate::grpcproxy::caller::Caller;
@@ -47,14 +47,14 @@ pub(crate) async fn serve(
     let messages = forward::messages(&mut headers, body)?;
     let lost = leader::lost(proxy, &headers)?;
     let (sender, queue) = sender::queue();
+    let is_go_client = headers.contains_key(grpc::CLIENT_API_VERSION);
     let client = Client {
         proxy: Arc::clone(proxy),
         caller: Caller::of(&headers),
-        is_go_client: headers.contains_key(grpc::CLIENT_API_VERSION),
         sender: sender.clone(),
         watchers: Mutex::default(),
         header: Mutex::default(),
-        newest_sent: NewestSent::default(),
+        state: Arc::new(ClientState { is_go_client, ..ClientState::default() }),
         progress: Notify::new(),
     };
     net::contain::spawn(async move {
@@ -116,12 +116,11 @@ impl Watchers {
 struct Client {
     proxy: Arc<Proxy>,
     caller: Caller,
-    is_go_client: bool,
     sender: MessageSender,
     watchers: Mutex<Watchers>,
     /// The header of the most recent response from a member.
     header: Mutex<ResponseHeader>,
-    newest_sent: NewestSent,
+    state: Arc<ClientState>,
     progress: Notify,
 }
 
@@ -201,15 +200,8 @@ impl Client {
         });
         let slot = self.proxy.watches.slot(&watched);
         let number = self.proxy.watches.next_number();
-        let (sender, newest_sent) = (self.sender.clone(), Arc::clone(&self.newest_sent));
-        let watcher = Watcher::new(
-            number,
-            id,
-            create.progress_notify,
-            self.is_go_client,
-            sender,
-            newest_sent,
-        );
+        let (state, sender) = (Arc::clone(&self.state), self.sender.clone());
+        let watcher = Watcher::new(number, id, create.progress_notify, state, sender);
         let watcher = Arc::new(watcher);
         let start = create.start_revision;
         let entry = Entry { watcher, slot };
@@ -390,7 +382,7 @@ impl Client {
             return true;
         };
         let header = ResponseHeader { revision, ..*self.header.lock() };
-        let newest_sent = self.newest_sent.lock();
+        let newest_sent = self.state.newest_sent.lock();
         if *newest_sent <= revision {
             let header = Some(header);
             let response = WatchResponse { header, watch_id: NO_WATCH, ..WatchResponse::default() };

@@ -17,7 +17,7 @@ use grpc::Status;
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::position::Position;
 use super::stream::{Interrupted, MemberWatch, NO_WATCH};
@@ -25,9 +25,6 @@ use crate::grpcproxy::cache::Range;
 use crate::grpcproxy::caller::Caller;
 use crate::grpcproxy::namespace::NamespacedResponse as _;
 use crate::grpcproxy::{Proxy, upstream};
-
-/// The timeout for creating a watch at a member.
-const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The bounds of the exponential backoff between attempts to create a watch.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -249,9 +246,11 @@ impl Follower {
         let (mut pause, mut learners) = (PAUSE_MIN, 0);
         loop {
             let mut watch = self.create();
-            match timeout(CREATE_TIMEOUT, watch.next()).await {
-                Ok(Ok(created)) if is_resumed && is_over_limit(&created.cancel_reason) => {}
-                Ok(Ok(created)) => {
+            // There is no timeout, because the request may be queued by the member's rate limit.
+            // If the member stops responding, the proxy fails over, which ends the stream.
+            match watch.next().await {
+                Ok(created) if is_resumed && is_over_limit(&created.cancel_reason) => {}
+                Ok(created) => {
                     // A pending progress request blocks other historical watches from joining a
                     // shared stream. Delay it, so that watches that are created together can join
                     // first.
@@ -260,7 +259,7 @@ impl Follower {
                     self.open = Some(Open { watch, fragments: Vec::new(), asked });
                     return Ok(created);
                 }
-                Ok(Err(Interrupted::Own(status) | Interrupted::Shared(status)))
+                Err(Interrupted::Own(status) | Interrupted::Shared(status))
                     if upstream::is_learner(&status) =>
                 {
                     learners += 1;
@@ -268,10 +267,9 @@ impl Follower {
                         return Err(status);
                     }
                 }
-                Ok(Err(Interrupted::Own(status)))
+                Err(Interrupted::Own(status))
                     if is_resumed && status.code == Code::ResourceExhausted => {}
-                Ok(Err(interrupted)) => self.recover(interrupted)?,
-                Err(_) => {}
+                Err(interrupted) => self.recover(interrupted)?,
             }
             drop(watch);
             sleep(pause).await;

@@ -21,8 +21,8 @@ use tokio::time::timeout;
 
 use super::follower::{Follower, PendingProgress, Update, Watched};
 use super::position::{Position, revision_of};
-use super::unsynced;
 use super::watcher::{Shared, Watcher};
+use super::{cancellation, unsynced};
 use crate::grpcproxy::Proxy;
 use crate::grpcproxy::sender::Refused;
 
@@ -287,8 +287,8 @@ impl Run {
                 Ok(Update::Progress(response, is_asked)) => {
                     self.group.deliver_progress(&response, is_asked, follower.position);
                 }
-                Ok(Update::Ended(response)) => return self.end(Ok(response)),
-                Err(status) => return self.end(Err(status)),
+                Ok(Update::Ended(response)) => return self.end(Ok(response), follower.position),
+                Err(status) => return self.end(Err(status), follower.position),
             }
         }
     }
@@ -303,16 +303,17 @@ impl Run {
     }
 
     /// Dissolves the group: forwards the member's cancellation, or ends the streams with an error.
-    fn end(self, ended: Result<WatchResponse, Status>) {
+    fn end(self, ended: Result<WatchResponse, Status>, position: Position) {
         let mut slot = self.slot.group.lock();
         *slot = None;
         let members = std::mem::take(&mut self.group.state.lock().members);
         self.group.state.lock().removed(&self.proxy, members.len());
         drop(slot);
-        for Member { watcher, .. } in members.into_values() {
+        for Member { watcher, from } in members.into_values() {
             match &ended {
                 Ok(response) => {
-                    tokio::spawn(unsynced::end(watcher, response.clone()));
+                    let position = position.not_before(from);
+                    tokio::spawn(cancellation::forward(watcher, response.clone(), position));
                 }
                 Err(status) => watcher.end_stream(status.clone()),
             }

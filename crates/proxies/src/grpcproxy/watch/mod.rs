@@ -14,6 +14,7 @@
 //!
 //! *Contract.* Clients receive what `server/etcdserver/api/v3rpc/watch.go` of etcd v3.7 sends.
 
+mod cancellation;
 mod client;
 mod follower;
 mod group;

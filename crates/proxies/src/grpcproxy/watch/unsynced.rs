@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use grpc::Status;
-use node::requests::Code;
-use proto::etcdserverpb::WatchResponse;
-
+use super::cancellation;
 use super::follower::{Follower, Update, Watched};
 use super::group::Slot;
 use super::watcher::{Shared, Watcher};
@@ -36,7 +33,9 @@ pub(super) async fn catch_up(
                     false => Ok(()),
                 }
             }
-            Ok(Update::Ended(response)) => return end(watcher, response).await,
+            Ok(Update::Ended(response)) => {
+                return cancellation::forward(watcher, response, follower.position).await;
+            }
             Err(status) => return watcher.end_stream(status),
         };
         if sent.is_err() {
@@ -49,21 +48,4 @@ pub(super) async fn catch_up(
             };
         }
     }
-}
-
-/// Tells a watcher's client that the member has cancelled the watch.
-pub(super) async fn end(watcher: Arc<Watcher>, mut response: WatchResponse) {
-    // The Go client closes a cancelled watcher's channel without an error. If the stream breaks
-    // instead, it logs in again, resumes its watchers, and reports those that are rejected.
-    if watcher.is_go_client
-        && let Some((_code, reason)) = response.cancel_reason.split_once(" desc = ")
-    {
-        return watcher
-            .end_stream(Status::new(Code::Unavailable, format!("{reason}: watch again")));
-    }
-    // The client already got its `created` response, even if this one answers a resumed watch.
-    response.created = false;
-    // `send` fails only if the client has disconnected.
-    let _gone = watcher.send(Shared::of(response)).await;
-    watcher.end();
 }

@@ -1,6 +1,7 @@
 //! One watcher of a client, and the encoding of shared responses with that watcher's ID.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use grpc::{PREFIX, Status, wire};
@@ -73,8 +74,16 @@ fn head(id: i64, fields: &[u8], spare: usize) -> BytesMut {
     head
 }
 
-/// The highest revision that was sent to any watcher of one client.
-pub(super) type NewestSent = Arc<Mutex<i64>>;
+/// The state that all watchers of one client stream share.
+#[derive(Default)]
+pub(super) struct ClientState {
+    /// Whether the client is etcd's Go library, or identifies itself like that library.
+    pub is_go_client: bool,
+    /// The newest revision in a response to any of the watchers.
+    pub newest_sent: Mutex<i64>,
+    /// The number of watchers that have not ended.
+    pub watchers: AtomicUsize,
+}
 
 /// One watcher of a client. It keeps its identity when it joins or leaves a group.
 pub(super) struct Watcher {
@@ -83,10 +92,8 @@ pub(super) struct Watcher {
     /// The watch ID within the client's stream.
     pub id: i64,
     pub wants_progress: bool,
-    /// Whether the client is etcd's Go library, or identifies itself like that library.
-    pub is_go_client: bool,
+    pub client: Arc<ClientState>,
     sender: MessageSender,
-    newest_sent: NewestSent,
     /// Locked while a response is queued, so that nothing is queued after the watcher ends.
     is_over: Mutex<bool>,
     over: Notify,
@@ -97,12 +104,12 @@ impl Watcher {
         number: u64,
         id: i64,
         wants_progress: bool,
-        is_go_client: bool,
+        client: Arc<ClientState>,
         sender: MessageSender,
-        newest_sent: NewestSent,
     ) -> Self {
+        client.watchers.fetch_add(1, Ordering::Relaxed);
         let (is_over, over) = (Mutex::new(false), Notify::new());
-        Self { number, id, wants_progress, is_go_client, sender, newest_sent, is_over, over }
+        Self { number, id, wants_progress, client, sender, is_over, over }
     }
 
     /// Queues a response if the client's queue has capacity.
@@ -139,7 +146,7 @@ impl Watcher {
         if *is_over {
             return Err(Disconnected);
         }
-        let mut newest_sent = self.newest_sent.lock();
+        let mut newest_sent = self.client.newest_sent.lock();
         *newest_sent = revision.max(*newest_sent);
         self.sender.put(message, permit)
     }
@@ -147,6 +154,7 @@ impl Watcher {
     /// Ends the watcher, so that nothing more is sent. Returns false if it had already ended.
     pub(super) fn end(&self) -> bool {
         let was_over = std::mem::replace(&mut *self.is_over.lock(), true);
+        self.client.watchers.fetch_sub(usize::from(!was_over), Ordering::Relaxed);
         self.over.notify_waiters();
         !was_over
     }
@@ -171,6 +179,12 @@ impl Watcher {
     /// Ends the client's whole stream, including its other watchers.
     pub(super) fn end_stream(&self, status: Status) {
         self.sender.end(Err(status));
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.end();
     }
 }
 

@@ -1,0 +1,56 @@
+//! Tells a client that the member has cancelled one of its watchers.
+//!
+//! The Go client closes the channel of a cancelled watcher without an error. For a rejection of its
+//! credentials or permissions, the proxy therefore acts as a member does:
+//!
+//! - If the client must log in, or has no other watcher, its stream is closed. The client logs in,
+//!   resumes its watchers, and reports those that are rejected.
+//! - Otherwise the watcher is cancelled as if compacted, and the other watchers go on.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use grpc::Status;
+use node::requests::{Code, Rejected};
+use proto::etcdserverpb::{ResponseHeader, WatchResponse};
+
+use super::position::Position;
+use super::watcher::{Shared, Watcher};
+
+/// How long a stream stays open before its client must log in, so that the client's other watchers
+/// can report their positions too.
+const LOGIN_DELAY: Duration = Duration::from_secs(1);
+
+/// Forwards the member's cancellation to a watcher that has received all events before `position`.
+pub(super) async fn forward(
+    watcher: Arc<Watcher>,
+    mut response: WatchResponse,
+    position: Position,
+) {
+    let header = response.header.unwrap_or_default();
+    if watcher.client.is_go_client
+        && let Some((_code, reason)) = response.cancel_reason.split_once(" desc = ")
+    {
+        let needs_login = reason != Rejected::PermissionDenied.status().1;
+        if needs_login || watcher.client.watchers.load(Ordering::Relaxed) == 1 {
+            // Without this notification, an idle watcher could resume at a compacted revision.
+            if position.next <= header.revision + 1 {
+                let header = Some(ResponseHeader { revision: position.next - 1, ..header });
+                let _gone =
+                    watcher.send(Shared::of(WatchResponse { header, ..Default::default() })).await;
+            }
+            if needs_login {
+                tokio::time::sleep(LOGIN_DELAY).await;
+            }
+            let text = format!("{reason}: watch again");
+            return watcher.end_stream(Status::new(Code::Unavailable, text));
+        }
+        response.compact_revision = header.revision;
+    }
+    // The client already got its `created` response, even if this one answers a resumed watch.
+    response.created = false;
+    // `send` fails only if the client has disconnected.
+    let _gone = watcher.send(Shared::of(response)).await;
+    watcher.end();
+}
