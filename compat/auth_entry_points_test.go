@@ -109,7 +109,7 @@ func TestV2LongPollAtStop(t *testing.T) {
 // withUserCertificates returns certificates for ann and root, and the flags of a member
 // that accepts them.
 func withUserCertificates(t *testing.T) (*certDir, []string) {
-	s := newShop(t)
+	s := newCertDir(t)
 	for _, name := range []string{"ann", "root"} {
 		s.issue("cn-"+name, nil, func(c *x509.Certificate) { c.Subject.CommonName = name })
 	}
@@ -182,7 +182,7 @@ func TestPromotionWithUsers(t *testing.T) {
 				defer conn.Close()
 				ctx, cluster = root.Ctx, pb.NewClusterClient(conn)
 			}
-			eventually(t, "the promotion", func() bool {
+			eventually(t, "the learner is promoted", func() bool {
 				_, err := cluster.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: id})
 				return err == nil
 			})

@@ -23,7 +23,7 @@ import (
 // token takes precedence, and the gateway's own certificate identifies no user (CVE-2018-16886).
 func TestCertificatesAsUsers(t *testing.T) {
 	t.Parallel()
-	s := newShop(t)
+	s := newCertDir(t)
 	for _, name := range []string{"ann", "root", "nobody", ""} {
 		s.issue("cn-"+name, nil, func(c *x509.Certificate) { c.Subject.CommonName = name })
 	}
@@ -71,7 +71,7 @@ func TestCertificatesAsUsers(t *testing.T) {
 			// etcd's gateway dials either of its own ports, and presents the server's certificate at one of them.
 			isOther := kind == harness.Real && name == "" && strings.Contains(string(body), "permission denied")
 			if !strings.Contains(string(body), want) && !isOther {
-				t.Errorf("the gateway of %s tells %q: %s", kind, name, body)
+				t.Errorf("unexpected response from the gateway of %s for the common name %q: %s", kind, name, body)
 			}
 		}
 		return joinLines(lines)
@@ -85,7 +85,7 @@ func TestCertificatesAsUsers(t *testing.T) {
 // (GHSA-3wh4-j44w-pg92).
 func TestRevokedOnHTTPPort(t *testing.T) {
 	t.Parallel()
-	s := newShop(t)
+	s := newCertDir(t)
 	s.issue("revoked", nil, func(c *x509.Certificate) { c.SerialNumber = big.NewInt(revokedSerial) })
 	plain := harness.FreePort()
 	m := harness.Prepare(t, harness.Ours, "--cert-file="+s.path("good.pem"), "--key-file="+s.path("good-key.pem"),

@@ -11,7 +11,7 @@ import (
 // service that demands certificates: one that is believed by its authority, and one by nothing.
 func TestBootstrapDiscoveryByTLS(t *testing.T) {
 	t.Parallel()
-	s := newShop(t)
+	s := newCertDir(t)
 	own := []string{"--discovery-cert=" + s.path("good.pem"), "--discovery-key=" + s.path("good-key.pem")}
 	for _, one := range []struct {
 		service harness.Kind

@@ -50,7 +50,7 @@ func TestCtlAuthWhy(t *testing.T) {
 func TestCtlByCertificate(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
-	s := newShop(t)
+	s := newCertDir(t)
 	s.issue("cn-ann", nil, func(c *x509.Certificate) { c.Subject.CommonName = "ann" })
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 		secure := harness.FreePort()

@@ -20,7 +20,7 @@ func TestCtlSRV(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
 	dns := startDNS(t)
-	s := newShop(t)
+	s := newCertDir(t)
 	s.issue("server", nil, func(c *x509.Certificate) {
 		c.DNSNames = append(c.DNSNames, "m1"+strings.TrimSuffix(hostsOf, "."))
 	})

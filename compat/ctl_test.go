@@ -48,8 +48,9 @@ type side struct {
 	kind harness.Kind
 }
 
-// TestCtl runs each corpus with etcdctl and with `quorate ctl`, each against both servers. In CI it runs only etcdctl
-// on etcd and `quorate ctl` on Quorate, which still reveals a difference in either the tool or the server.
+// TestCtl runs each corpus with etcdctl and with `quorate ctl`, each against both servers. Unless the run is full-size,
+// it runs only etcdctl on etcd and `quorate ctl` on Quorate, which still reveals a difference in either the tool or the
+// server.
 func TestCtl(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)
@@ -92,7 +93,7 @@ func ctlShell(t *testing.T, kind harness.Kind, demands map[string]bool, tool ...
 		m.Flags = append(m.Flags, "--enable-v2")
 	}
 	if demands["tls"] {
-		s := newShop(t)
+		s := newCertDir(t)
 		s.issue("server", nil, nil)
 		s.issue("other", s.authority("other", nil), nil)
 		s.write("broken.pem", []byte("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"))

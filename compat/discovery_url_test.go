@@ -157,10 +157,10 @@ func TestDiscoveryURL(t *testing.T) {
 					}
 				}
 				if ids[0] != ids[1] {
-					t.Errorf("ids\n%s", sideBySide(ids[0], ids[1]))
+					t.Errorf("the IDs differ\n%s", sideBySide(ids[0], ids[1]))
 				}
 				if asked[0] != asked[1] {
-					t.Errorf("questions\n%s", sideBySide(asked[0], asked[1]))
+					t.Errorf("the requests to the discovery service differ\n%s", sideBySide(asked[0], asked[1]))
 				}
 				t.Log(ids[0] + "\n" + asked[0])
 			}
@@ -210,8 +210,8 @@ func (r *recorder) forget() {
 
 var waitIndex = regexp.MustCompile(`waitIndex=\d+`)
 
-// said returns the recorded requests without the service's indexes, which differ between runs. With several members,
-// the order and the number of repeats vary too, so inOrder can be turned off.
+// said returns the recorded requests with their waitIndex masked, because it differs between runs. If inOrder is false,
+// the requests are sorted and deduplicated, because their order and number vary with several members.
 func (r *recorder) said(inOrder bool) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -238,7 +238,7 @@ func (r *recorder) waitFor(t *testing.T, parts ...string) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("nobody asks for %q\n%s", parts, r.said(true))
+			t.Fatalf("the discovery service received no request for %q\n%s", parts, r.said(true))
 		}
 	}
 }
@@ -336,7 +336,7 @@ func TestDiscoveryURLErrors(t *testing.T) {
 					select {
 					case <-m.Exited():
 					case <-time.After(harness.StartTimeout):
-						t.Fatalf("%s goes on\n%s", m.Kind, m.LogTail(5))
+						t.Fatalf("%s is still running, but should have exited\n%s", m.Kind, m.LogTail(5))
 					}
 					out[i], ends[i] = discoveryLines(m)
 					out[i] += "\n" + m.ExitText()
@@ -348,7 +348,7 @@ func TestDiscoveryURLErrors(t *testing.T) {
 					t.Errorf("the last line does not say %q of %s: %s", one.advice, token, ends[1])
 				}
 				if _, err := os.Stat(ours.Dir + "/member/wal"); err == nil {
-					t.Error("a log was made")
+					t.Error("the failed start created a WAL")
 				}
 				t.Log(out[0] + "\n" + ends[1])
 			})
@@ -424,7 +424,7 @@ func TestDiscoveryURLRetries(t *testing.T) {
 				}
 			}
 			if !strings.Contains(record.said(true), "GET "+token+"/_config/size") {
-				t.Errorf("the proxy is not told the whole URL\n%s", record.said(true))
+				t.Errorf("the proxy did not receive the absolute URL\n%s", record.said(true))
 			}
 			checkCluster(t, c)
 		})
@@ -472,7 +472,7 @@ func TestDiscoveryURLElsewhere(t *testing.T) {
 		t.Run(kind.String(), func(t *testing.T) {
 			t.Parallel()
 			service := launchV2(t, kind)
-			s := newShop(t)
+			s := newCertDir(t)
 			pair, err := tls.LoadX509KeyPair(s.path("good.pem"), s.path("good-key.pem"))
 			if err != nil {
 				t.Fatal(err)

@@ -85,7 +85,7 @@ func (p *proxy) until(what string) {
 func TestGrpcProxyWords(t *testing.T) {
 	t.Parallel()
 	bins := gatewayBins(t)
-	s := newShop(t)
+	s := newCertDir(t)
 	taken := harness.FreePort()
 	free := "--listen-addr=" + host(harness.FreePort())
 	for _, line := range []string{
@@ -181,7 +181,8 @@ func TestGrpcProxyManyWatches(t *testing.T) {
 		}
 		ready.Wait()
 		if now := watchersOf(t, m); now != before+1 {
-			t.Errorf("%s: %d watchers in front are %d at the member", kind, streams*each, now-before)
+			t.Errorf("%s: %d client watchers became %d watchers at the member, expected one",
+				kind, streams*each, now-before)
 		}
 		client := m.Client()
 		defer client.Close()
@@ -200,7 +201,7 @@ func TestGrpcProxyManyWatches(t *testing.T) {
 		cancel()
 		for deadline := time.Now().Add(30 * time.Second); watchersOf(t, m) != before; time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatalf("%s: %d watchers stay when nobody watches", kind, watchersOf(t, m)-before)
+				t.Fatalf("%s: %d watchers remain after all clients have cancelled", kind, watchersOf(t, m)-before)
 			}
 		}
 	}
@@ -467,7 +468,7 @@ func TestGrpcProxyUsers(t *testing.T) {
 		}
 		must(ann.Put(ctx, "a", "2"))
 		if answer := <-watched; answer.Err() != nil || len(answer.Events) != 1 || string(answer.Events[0].Kv.Value) != "2" {
-			t.Errorf("%s: ann is told %v, %v", kind, answer, answer.Err())
+			t.Errorf("%s: ann's watch received %v, %v", kind, answer, answer.Err())
 		}
 		_, err = bob.Put(ctx, "a", "3")
 		refused("bob writes a", err, rpctypes.ErrPermissionDenied)
@@ -477,7 +478,7 @@ func TestGrpcProxyUsers(t *testing.T) {
 // TestGrpcProxyTLS uses mutual TLS on both sides of the proxy, and replaces a certificate while the proxy runs.
 func TestGrpcProxyTLS(t *testing.T) {
 	t.Parallel()
-	s := newShop(t)
+	s := newCertDir(t)
 	s.issue("nameless", nil, func(c *x509.Certificate) { c.Subject = pkix.Name{} })
 	s.issue("proxy", nil, nil)
 	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
@@ -504,7 +505,7 @@ func TestGrpcProxyTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		if answer := <-events; len(answer.Events) != 1 {
-			t.Errorf("%s: the watch tells %v, %v", kind, answer, answer.Err())
+			t.Errorf("%s: the watch received %v, %v", kind, answer, answer.Err())
 		}
 		if conn, err := tls.Dial("tcp", p.address, &tls.Config{RootCAs: roots}); err == nil {
 			// With TLS 1.3, the client sees the rejection only on its first read.
@@ -567,7 +568,7 @@ func TestGrpcProxySilentMember(t *testing.T) {
 				break
 			}
 			if ctx.Err() != nil {
-				t.Fatalf("member %d is silent, and no other is asked: %v", i, err)
+				t.Fatalf("member %d is suspended, and the proxy did not fail over: %v", i, err)
 			}
 		}
 		for told := ""; told != fmt.Sprint(i); {
@@ -691,7 +692,7 @@ func TestGrpcProxySlowClient(t *testing.T) {
 	}
 	for deadline := time.Now().Add(30 * time.Second); watchersOf(t, m) != alone-1; time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("the slow client does not come back to the others: %d watchers", watchersOf(t, m))
+			t.Fatalf("the slow client did not rejoin the shared watch: %d watchers", watchersOf(t, m))
 		}
 	}
 }
@@ -791,6 +792,6 @@ func TestGrpcProxyLeaderLost(t *testing.T) {
 		}
 	}
 	if answer := <-patient; answer.Err() != nil || len(answer.Events) == 0 {
-		t.Errorf("the patient watch is told %v, %v", answer, answer.Err())
+		t.Errorf("the watch that requires no leader received %v, %v", answer, answer.Err())
 	}
 }

@@ -172,7 +172,7 @@ func TestHTTPProxyAnswers(t *testing.T) {
 			counts[i] = joinLines(lines)
 		}
 		if counts[0] != counts[1] {
-			t.Errorf("counts\n%s", sideBySide(counts[0], counts[1]))
+			t.Errorf("the counters differ\n%s", sideBySide(counts[0], counts[1]))
 		}
 	}
 }
@@ -358,8 +358,8 @@ func TestHTTPProxyItself(t *testing.T) {
 	}
 }
 
-// TestHTTPProxyGRPC runs v3 clients through our HTTP proxy against etcd 3.7. Writes, a watch and a lock's session must
-// survive when the member in use is killed.
+// TestHTTPProxyGRPC runs a v3 client through Quorate's HTTP proxy against a mixed cluster. Writes and a watch must
+// survive when each member is killed in turn. A read-only proxy must serve reads and reject writes.
 func TestHTTPProxyGRPC(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Real, harness.Real, harness.Ours})
@@ -382,7 +382,7 @@ func TestHTTPProxyGRPC(t *testing.T) {
 					}
 				}
 			case <-time.After(harness.StartTimeout):
-				t.Fatalf("%s is not heard\n%s", want, proxy.LogTail(10))
+				t.Fatalf("the watch did not receive %s\n%s", want, proxy.LogTail(10))
 			}
 		}
 	}
@@ -432,7 +432,8 @@ func TestHTTPProxyGRPC(t *testing.T) {
 }
 
 // TestHTTPProxyFallback forms a cluster of three through a discovery URL. A fourth process must fall back to proxy
-// mode, and remain a proxy after a restart with other flags, even on a directory that etcd 3.4 would reject.
+// mode, and remain a proxy after a restart with other flags. Quorate must also start on the directory that etcd 3.4's
+// proxy leaves, although etcd 3.4 itself rejects that directory.
 func TestHTTPProxyFallback(t *testing.T) {
 	t.Parallel()
 	for _, kind := range v2Servers {
@@ -466,7 +467,7 @@ func TestHTTPProxyFallback(t *testing.T) {
 					fourth.Kind = harness.Ours // etcd 3.4 rejects a directory with both member and proxy data
 				}
 				if _, err := os.Stat(filepath.Join(fourth.Dir, "member", "wal")); err == nil {
-					t.Error("the proxy has a log")
+					t.Error("the proxy created a WAL")
 				}
 				return joinLines(lines)
 			})
@@ -517,7 +518,7 @@ func TestHTTPProxyCrowd(t *testing.T) {
 // TestHTTPProxyTLS requires client certificates on both sides of each proxy, and on the peer port.
 func TestHTTPProxyTLS(t *testing.T) {
 	t.Parallel()
-	s := newShop(t)
+	s := newCertDir(t)
 	files := []string{"--cert-file=" + s.path("good.pem"), "--key-file=" + s.path("good-key.pem"),
 		"--trusted-ca-file=" + s.path("ca.pem"), "--client-cert-auth",
 		"--peer-cert-file=" + s.path("good.pem"), "--peer-key-file=" + s.path("good-key.pem"),

@@ -19,7 +19,7 @@ const renewalsAtOnce = 1200
 func TestRenewals(t *testing.T) {
 	t.Parallel()
 	eachMix(t, func(t *testing.T, m mix) {
-		s := newShop(t)
+		s := newCertDir(t)
 		// The long election timeout keeps the leader in place when a busy machine delays its heartbeats.
 		c := harness.NewCluster(t, false, m.kinds(), "--election-timeout=3000")
 		secure(c, "--peer-cert-file="+s.path("good.pem"), "--peer-key-file="+s.path("good-key.pem"),

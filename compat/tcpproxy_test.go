@@ -102,7 +102,7 @@ func TestTCPGateway(t *testing.T) {
 					return
 				}
 				if time.Now().After(deadline) {
-					t.Fatalf("%s does not say %q\n%s", bin, what, text)
+					t.Fatalf("%s does not log %q\n%s", bin, what, text)
 				}
 			}
 		}
@@ -141,7 +141,7 @@ func TestTCPGateway(t *testing.T) {
 // plain member.
 func TestTCPGatewayTLS(t *testing.T) {
 	t.Parallel()
-	s := newShop(t)
+	s := newCertDir(t)
 	m := harness.Launch(t, harness.Ours)
 	address := host(harness.FreePort())
 	cmd := exec.Command(gatewayBins(t)[1], "gateway", "start", "--listen-addr="+address, "--endpoints="+m.Endpoint(),

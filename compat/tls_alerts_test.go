@@ -17,7 +17,7 @@ import (
 // server receives.
 func TestTLSAlerts(t *testing.T) {
 	t.Parallel()
-	s := newShop(t)
+	s := newCertDir(t)
 	s.issue("strange", s.authority("strange-ca", nil), nil)
 	s.issue("over", nil, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })
 	s.issue("elsewhere", nil, func(c *x509.Certificate) { c.IPAddresses, c.DNSNames = nil, []string{"elsewhere"} })

@@ -46,7 +46,7 @@ type certDir struct {
 
 const revokedSerial = 0xbeef
 
-func newShop(t testing.TB) *certDir {
+func newCertDir(t testing.TB) *certDir {
 	s := &certDir{t: t, dir: t.TempDir()}
 	s.root = s.authority("root", nil)
 	s.write("ca.pem", s.root.pem)
@@ -201,42 +201,47 @@ func (s *certDir) config(name string) *tls.Config {
 	return config
 }
 
-// rejectionWait is how long a TLS 1.3 client waits for a rejection after its handshake.
-const rejectionWait = 400 * time.Millisecond
-
 // tryTLS reports how far a TLS client gets. With TLS 1.3 the server verifies the client's certificate after the
-// client's handshake, so a rejection arrives later, as an alert or as a closed connection.
+// client's handshake, so a rejection arrives later, as an alert or as a closed connection. To tell such a rejection
+// from a failed request, tryTLS connects a second time and waits for the rejection without sending anything.
 func tryTLS(network, address string, config *tls.Config) string {
-	raw, err := net.DialTimeout(network, address, 5*time.Second)
-	if err != nil {
-		return "nobody listens"
+	conn, failure := connectTLS(network, address, config)
+	if conn == nil {
+		return failure
 	}
-	defer raw.Close()
-	conn := tls.Client(raw, config)
-	_ = raw.SetDeadline(time.Now().Add(5 * time.Second))
-	if err := conn.Handshake(); err != nil {
-		return "handshake: " + outcomeKind(err)
+	defer conn.Close()
+	fmt.Fprint(conn, "GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+	answer, requestErr := http.ReadResponse(bufio.NewReader(conn), nil)
+	if requestErr == nil {
+		answer.Body.Close()
+		return fmt.Sprint("served ", answer.StatusCode)
 	}
-	_ = conn.SetReadDeadline(time.Now().Add(rejectionWait))
-	reader := bufio.NewReader(conn)
-	if _, err := reader.Peek(1); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+	silent, failure := connectTLS(network, address, config)
+	if silent == nil {
+		return "second connection: " + failure
+	}
+	defer silent.Close()
+	if _, err := silent.Read(make([]byte, 1)); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		return "after the handshake: " + outcomeKind(err)
 	}
-	// The read timeout has made this connection unusable, so send the request over a new one.
-	conn.Close()
-	again, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, network, address, config)
+	return "request: " + outcomeKind(requestErr)
+}
+
+// connectTLS completes the client's handshake, or returns nil and a description of the failure. The connection's
+// deadline starts before the dial, so it expires before a server's own 5 s timeout closes an idle connection.
+func connectTLS(network, address string, config *tls.Config) (*tls.Conn, string) {
+	deadline := time.Now().Add(5 * time.Second)
+	raw, err := (&net.Dialer{Deadline: deadline}).Dial(network, address)
 	if err != nil {
-		return "handshake: " + outcomeKind(err)
+		return nil, "nobody listens"
 	}
-	defer again.Close()
-	_ = again.SetDeadline(time.Now().Add(5 * time.Second))
-	fmt.Fprint(again, "GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-	answer, err := http.ReadResponse(bufio.NewReader(again), nil)
-	if err != nil {
-		return "request: " + outcomeKind(err)
+	_ = raw.SetDeadline(deadline)
+	conn := tls.Client(raw, config)
+	if err := conn.Handshake(); err != nil {
+		raw.Close()
+		return nil, "handshake: " + outcomeKind(err)
 	}
-	answer.Body.Close()
-	return fmt.Sprint("served ", answer.StatusCode)
+	return conn, ""
 }
 
 func outcomeKind(err error) string {
@@ -367,9 +372,9 @@ func compareTLS(t *testing.T, out [2]string) {
 // covers the real etcdctl, both HTTP versions, and certificate files that are replaced at run time.
 func TestTLSClients(t *testing.T) {
 	t.Parallel()
-	shops := [2]*certDir{newShop(t), newShop(t)} // one directory per server, because its files get replaced
+	certDirs := [2]*certDir{newCertDir(t), newCertDir(t)} // one per server, because the test replaces files
 	out := both(func(kind harness.Kind) string {
-		s := shops[kind]
+		s := certDirs[kind]
 		callers := s.callers()
 		port, metrics := harness.FreePort(), harness.FreePort()
 		s.issue("server", nil, func(c *x509.Certificate) { c.SerialNumber = big.NewInt(0xa1) })
@@ -435,7 +440,7 @@ func TestTLSClients(t *testing.T) {
 // certificates, Unix sockets with and without TLS, and a separate HTTP port.
 func TestTLSBounds(t *testing.T) {
 	t.Parallel()
-	s := newShop(t)
+	s := newCertDir(t)
 	callers := []string{"", "good", "other-name", "other-host"}
 	s.issue("other-name", nil, func(c *x509.Certificate) { c.Subject.CommonName = "nobody" })
 	s.issue("other-host", nil, func(c *x509.Certificate) { c.DNSNames = []string{"n.invalid"} })
@@ -541,7 +546,7 @@ func secure(c *harness.Cluster, flags ...string) {
 // product's peer port with every kind of certificate.
 func TestTLSPeers(t *testing.T) {
 	t.Parallel()
-	s := newShop(t)
+	s := newCertDir(t)
 	callers := s.callers()
 	c := harness.NewCluster(t, false, []harness.Kind{harness.Ours, harness.Ours, harness.Real})
 	secure(c, "--peer-cert-file="+s.path("good.pem"), "--peer-key-file="+s.path("good-key.pem"),
@@ -574,7 +579,7 @@ func TestTLSPeers(t *testing.T) {
 	c.Agree(3)
 	for _, m := range c.Members {
 		if shown := s.presented(strings.TrimPrefix(m.Advertise, "https://")); shown != "a2" {
-			t.Errorf("%s shows %s", m.Name, shown)
+			t.Errorf("%s presents the certificate with serial number %s, expected a2", m.Name, shown)
 		}
 	}
 }
@@ -594,7 +599,7 @@ func TestTLSPeersOfTheirOwnMaking(t *testing.T) {
 // TestTLSRefusals compares the errors with which both products refuse to start on invalid TLS settings.
 func TestTLSRefusals(t *testing.T) {
 	t.Parallel()
-	s := newShop(t)
+	s := newCertDir(t)
 	s.issue("stray", nil, nil)
 	cert, key, stray := s.path("good.pem"), s.path("good-key.pem"), s.path("stray-key.pem")
 	for name, flags := range map[string][]string{
@@ -661,7 +666,7 @@ func lastError(log string) string {
 func TestTLSHalfOpen(t *testing.T) {
 	t.Parallel()
 	const held = 1500
-	s := newShop(t)
+	s := newCertDir(t)
 	port := harness.FreePort()
 	m := harness.Prepare(t, harness.Ours, "--cert-file="+s.path("good.pem"),
 		"--key-file="+s.path("good-key.pem"), "--trusted-ca-file="+s.path("ca.pem"))
