@@ -28,7 +28,7 @@ func TestAbandonedRequests(t *testing.T) {
 				}
 			}
 			signalOthers(syscall.SIGSTOP)
-			eventually(t, "the loss of the leader", func() bool {
+			eventually(t, "the member has no leader", func() bool {
 				status, err := stays.Status()
 				return err == nil && status.Leader == 0
 			})
@@ -39,11 +39,13 @@ func TestAbandonedRequests(t *testing.T) {
 			if _, err := alone.KV.Put(ctx, &pb.PutRequest{Key: b("key")}); err == nil || (<-lock).err == nil {
 				t.Fatal("a write succeeded without a quorum")
 			}
-			eventually(t, "the end of the calls", func() bool { return scrape(stays)["etcd_server_proposals_pending"] == 0 })
+			eventually(t, "no proposals are pending", func() bool {
+				return scrape(stays)["etcd_server_proposals_pending"] == 0
+			})
 			signalOthers(syscall.SIGCONT)
 
 			// This write is ordered after any proposals that the member still had queued.
-			eventually(t, "a write", func() bool {
+			eventually(t, "a write succeeds", func() bool {
 				_, err := alone.KV.Put(alone.Ctx, &pb.PutRequest{Key: b("after")})
 				return err == nil
 			})

@@ -137,7 +137,7 @@ var slownessAlerts = []string{"etcdHeartbeatsLate", "etcdHighFsyncDurations", "e
 	"etcdHighNumberOfLeaderChanges", "etcdMemberCommunicationSlow"}
 
 // expect requires that the given alerts have fired, and no others except those in may. Alerts about slowness are also
-// allowed, except in full size, where this test runs alone.
+// allowed, except in a full-size run (harness.Full), where this test runs alone.
 func (p *prometheus) expect(alerts []string, may ...string) {
 	p.t.Helper()
 	if !harness.Full() {
@@ -146,12 +146,12 @@ func (p *prometheus) expect(alerts []string, may ...string) {
 	fired := p.fired()
 	for _, alert := range alerts {
 		if !slices.Contains(fired, alert) {
-			harness.Timing(p.t).Errorf("%s did not fire, but %v", alert, fired)
+			harness.Timing(p.t).Errorf("the alert %s did not fire; these fired: %v", alert, fired)
 		}
 	}
 	for _, alert := range fired {
 		if !slices.Contains(alerts, alert) && !slices.Contains(may, alert) {
-			p.t.Errorf("%s fired", alert)
+			p.t.Errorf("the alert %s fired unexpectedly", alert)
 		}
 	}
 	alertsMu.Lock()
@@ -222,7 +222,8 @@ func keepBusy(t *testing.T, members ...*harness.Member) (stop func()) {
 	return func() { cancel(); wg.Wait(); client.Close() }
 }
 
-// alertQuiet checks that no alert fires for a healthy etcd or Quorate cluster within 17 simulated minutes.
+// alertQuiet checks that no alert fires for a healthy cluster within 17 simulated minutes. A full-size run checks an
+// etcd cluster as well as a Quorate cluster.
 func alertQuiet(t *testing.T) {
 	kinds := []harness.Kind{harness.Ours}
 	if harness.Full() {
@@ -262,7 +263,7 @@ func alertMembers(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
 			if _, err := client.Put(ctx, fmt.Sprint("lost", i), ""); err == nil {
-				t.Error("a write without a majority")
+				t.Error("a write succeeded without a quorum")
 			}
 		})
 	}
@@ -324,7 +325,7 @@ func alertNetwork(t *testing.T) {
 			first = looks()
 		}
 		if len(p.scrapes) > 55 {
-			t.Fatal("nobody looks at round trips")
+			t.Fatal("the member did not measure the round-trip time twice")
 		}
 	}
 	p.scrape(25, quickly)
@@ -378,7 +379,7 @@ func alertDisk(t *testing.T) {
 	defer conn.Close()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// Each write times out after a few seconds. Stagger the writers, so that a write is always pending.
+	// Each Defragment call times out after a few seconds. Stagger the callers, so that a call is always pending.
 	for i := range 3 {
 		go func() {
 			time.Sleep(time.Duration(i) * 2 * time.Second)
@@ -387,7 +388,7 @@ func alertDisk(t *testing.T) {
 			}
 		}()
 	}
-	eventually(t, "everything stands still", func() bool {
+	eventually(t, "the stalled disk blocks the member", func() bool {
 		now := scrape(m)
 		return now["etcd_disk_defrag_inflight"] > 0 && now["quorate_disk_stalled_seconds"] > 3
 	})
@@ -408,7 +409,7 @@ func setFileLimit(t *testing.T, pid int, files uint64) {
 	}
 }
 
-// alertSpace exhausts the quota and the file descriptors, and makes the members differ.
+// alertSpace exhausts the quota, nearly exhausts the file descriptors, and raises a CORRUPT alarm through the API.
 func alertSpace(t *testing.T) {
 	m := harness.Launch(t, harness.Ours, "--quota-backend-bytes=4194304")
 	client := m.Client()
@@ -461,7 +462,7 @@ func alertSnapshot(t *testing.T) {
 	lagging.Kill()
 	fillLog(t, c, leader, lagEntries)
 	p := newPrometheus(t, c.Others(lagging)...)
-	p.scrape(62, time.Millisecond) // 15 simulated minutes, the window of the rule
+	p.scrape(62, time.Millisecond) // just over 15 simulated minutes, the window of the rule
 	c.Net.Set(leader, lagging, harness.Link{Rate: 40_000})
 	if err := lagging.Spawn(); err != nil {
 		t.Fatal(err)

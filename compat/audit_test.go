@@ -45,7 +45,7 @@ func TestAudit(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	log := filepath.Join(dir, "log", "audit.json")
-	// Save the policy as a Windows editor does, with a byte order mark.
+	// Save the policy as a Windows editor does, with a byte order mark and CRLF line endings.
 	policy := write(t, filepath.Join(dir, "policy.yaml"), "\ufeff"+strings.ReplaceAll(`apiVersion: audit.k8s.io/v1
 kind: Policy
 rules:
@@ -82,7 +82,7 @@ rules:
 		t.Fatal(err)
 	}
 	if bytes.Contains(text, b("aGlkZGVu")) || bytes.Contains(text, b("hidden")) {
-		t.Errorf("a value of /secret/ is told")
+		t.Errorf("the audit log contains a value from /secret/")
 	}
 	var told []string
 	for _, line := range bytes.Split(bytes.TrimSpace(text), b("\n")) {
@@ -109,7 +109,7 @@ rules:
 		"Metadata Txn write /noise/a, write /secret/b, OK ",
 	}
 	if got := strings.Join(told, "\n"); got != strings.Join(want, "\n") {
-		t.Errorf("told is\n%s", got)
+		t.Errorf("unexpected audit log:\n%s", got)
 	}
 }
 
@@ -147,17 +147,17 @@ func TestAuditStrict(t *testing.T) {
 		}
 	}
 	if !strings.Contains(refused, "code = Unavailable desc = etcdserver: the audit log takes no more lines") {
-		t.Fatalf("refused is %q", refused)
+		t.Fatalf("expected a rejection because of the audit log, got %q", refused)
 	}
 	if !strings.Contains(m.Log(), "cannot write the audit log") {
-		t.Error("the log says nothing of it")
+		t.Error("the member did not log that the audit log is unwritable")
 	}
 	if err := os.Remove(log); err != nil {
 		t.Fatal(err)
 	}
 	for deadline := time.Now().Add(20 * time.Second); put() != nil; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("there is room again, and still it refuses")
+			t.Fatal("puts are still rejected although the audit log is writable again")
 		}
 	}
 	good++
@@ -199,7 +199,7 @@ func TestAuditStrictOnFullDisk(t *testing.T) {
 		t.Errorf("the put: %v", err)
 	}
 	if response, err := c.KV.Range(c.Ctx, &pb.RangeRequest{Key: b("a")}); err != nil || response.Count != 0 {
-		t.Errorf("a read that needs no line: %v, %v", response, err)
+		t.Errorf("a read that needs no audit line failed or found the rejected key: %v, %v", response, err)
 	}
 	expectStatus(t, m.ClientURL(), v2Call{method: "GET", path: "/readyz"}, "503")
 	expectStatus(t, m.ClientURL(), v2Call{method: "GET", path: "/livez"}, "200")
@@ -209,7 +209,8 @@ func TestAuditStrictOnFullDisk(t *testing.T) {
 	}
 }
 
-// TestAuditDetails writes more than the rotation size to a pipe, and checks the subject of each audit line.
+// TestAuditDetails writes more than the rotation size to an audit log that is a pipe, and checks that the lines name
+// the affected lease, the affected member and the branch that a transaction took.
 func TestAuditDetails(t *testing.T) {
 	t.Parallel()
 	pipe := filepath.Join(t.TempDir(), "audit")
@@ -230,7 +231,7 @@ func TestAuditDetails(t *testing.T) {
 	c.Must(err)
 	_, err = c.KV.Txn(c.Ctx, &pb.TxnRequest{Compare: []*pb.Compare{{Key: b("a"), Result: pb.Compare_GREATER}}})
 	c.Must(err)
-	eventually(t, "the expiry of the lease", func() bool {
+	eventually(t, "the lease has expired", func() bool {
 		response, err := c.Lease.LeaseLeases(c.Ctx, &pb.LeaseLeasesRequest{})
 		return err == nil && len(response.Leases) == 0
 	})
@@ -338,7 +339,7 @@ func TestSecrets(t *testing.T) {
 			for where, text := range map[string]string{"the log": m.Log(), "the audit log": string(text), "what clients hear": said.String()} {
 				for _, secret := range secrets {
 					if secret == "" {
-						t.Error("nobody has logged in")
+						t.Error("no login succeeded")
 					} else if i := strings.Index(text, secret); i >= 0 {
 						t.Errorf("%s has %q: %s", where, secret, text[max(0, i-200):i+len(secret)])
 					}

@@ -81,7 +81,7 @@ func TestAuthFigures(t *testing.T) {
 			r := &measuredServer{name: fmt.Sprintf("%s, %s", kind, users), m: m, c: caller(t, m), cpu: map[string]time.Duration{}, took: map[string]time.Duration{}}
 			r.ctx, r.calls = context.Background(), calls
 			if kind == harness.Real && users == "with 10,000 ranges" {
-				r.calls = max(calls/25, 10) // about a hundred writes a second
+				r.calls = max(calls/25, 10) // etcd manages only about a hundred writes a second here
 			}
 			servers = append(servers, r)
 			if users == "without users" {

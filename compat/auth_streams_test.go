@@ -89,8 +89,8 @@ func TestLongCallsEndWithThePermission(t *testing.T) {
 	}
 }
 
-// TestGoWatcherAndChangingPermissions: the Go client's watch outlasts the start of authentication, as on
-// etcd, and reports a lost permission as an error, also through the gRPC proxy.
+// TestGoWatcherAndChangingPermissions checks that a watch of the Go client survives when authentication is enabled, as
+// on etcd, and reports a revoked permission as an error. It checks the same through the gRPC proxy.
 func TestGoWatcherAndChangingPermissions(t *testing.T) {
 	t.Parallel()
 	for _, route := range []string{"member", "proxy"} {

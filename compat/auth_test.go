@@ -118,7 +118,7 @@ func auditLine(t *testing.T, file, path, want string) {
 			}
 		}
 	}
-	t.Errorf("%s is not told with %s", path, want)
+	t.Errorf("the audit log has no line for %s that contains %s", path, want)
 }
 
 // ask calls any method with one message, and describes the first response.

@@ -24,7 +24,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// writeSigningKeys writes a key pair for a JWT signing method. The methods use different common file formats.
+// writeSigningKeys writes the keys for a JWT signing method, and returns the value for --auth-token and the paths of
+// the keys. The methods use different common file formats. An HS method has a shared secret and no public key.
 func writeSigningKeys(t *testing.T, method string) (options string, public, private string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -72,7 +73,7 @@ func writeSigningKeys(t *testing.T, method string) (options string, public, priv
 }
 
 // TestSignedTokens gives etcd and Quorate the same keys, for each signing method. Each product must accept the other's
-// tokens, and reject tokens signed with another key with the same error.
+// tokens, and both must reject forged and outdated tokens with the same error.
 func TestSignedTokens(t *testing.T) {
 	t.Parallel()
 	for _, method := range []string{"RS256", "PS512", "ES256", "ES384", "ES512", "EdDSA", "HS384"} {
@@ -242,7 +243,7 @@ func TestTokenKeys(t *testing.T) {
 		word := map[bool]string{true: "refused", false: "again"}[key == ""]
 		for deadline := time.Now().Add(30 * time.Second); !strings.Contains(m.Log(), word); time.Sleep(50 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatalf("nothing is said of the keys\n%s", m.LogTail(5))
+				t.Fatalf("the member logged nothing about the changed signing key\n%s", m.LogTail(5))
 			}
 		}
 		until("a token by the keys of now", c.Login("ann", "ann!"), "ok")

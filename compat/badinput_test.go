@@ -20,7 +20,7 @@ type spoiled struct {
 	m     *harness.Member
 	clean string // the path of the intact copy
 	state string
-	// The start of the log has been released, so the older data exists only in the database.
+	// Whether the start of the log has been deleted, so that the older data exists only in the database.
 	released bool
 }
 
@@ -98,7 +98,7 @@ func damaged(t *testing.T, m *harness.Member, file string, offset int64, words .
 func TestBadInput(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
-		t.Skip("asks how ours says it")
+		t.Skip("checks Quorate's own error messages")
 	}
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 		s := newSpoiled(t, kind)
@@ -215,8 +215,8 @@ func (s *spoiled) flippedMetas(t *testing.T) {
 	damaged(t, m, file, 72, "checksum")
 }
 
-// flippedMeta corrupts one meta page, as a crash can. The member must use the other page, lose no data, and log a
-// warning.
+// flippedMeta corrupts one meta page, as a crash can. The member must report the damage, and either refuse to start or
+// use the other meta page without losing data.
 func (s *spoiled) flippedMeta(t *testing.T) {
 	for page := range int64(2) {
 		m := s.again(t)
@@ -239,8 +239,7 @@ func (s *spoiled) flippedMeta(t *testing.T) {
 	}
 }
 
-// flippedPages corrupts the headers of pages in use, one at a time. The member must refuse to start unless the page is
-// no longer needed.
+// flippedPages corrupts the headers of pages in use, one at a time. The member must refuse to start each time.
 func (s *spoiled) flippedPages(t *testing.T) {
 	m := s.again(t)
 	file := harness.DBFile(m.Dir)
@@ -258,8 +257,8 @@ func (s *spoiled) flippedPages(t *testing.T) {
 	}
 }
 
-// leaf finds a leaf page of bucket "key" whose first rows are puts, and returns the offsets of its keys. Only that
-// bucket has keys of 17 bytes, which are revisions.
+// leaf finds a leaf page of bucket "key" whose first rows are puts, and returns the file offsets of the page and of its
+// keys. Only that bucket has keys of 17 bytes, which are revisions.
 func leaf(t *testing.T, file string) (page int64, keys []int64) {
 	t.Helper()
 	bytes, err := os.ReadFile(file)
@@ -307,7 +306,7 @@ func (s *spoiled) flippedElements(t *testing.T) {
 		{"do not fit the page", head + 11, head + 10},
 		{"out of order", keys[1], element(2)}, // the first byte of a revision
 		{"not named by a revision", keys[1] + 8, keys[1]},
-		{"the row is not of this revision, or has no key", keys[2] + 17, keys[2]}, // another field
+		{"the row is not of this revision, or has no key", keys[2] + 17, keys[2]}, // another protobuf field
 	} {
 		m := s.again(t)
 		patch(t, file, one.at, flip, 1)
@@ -383,7 +382,7 @@ func badFlags(t *testing.T) {
 		t.Run(flag, func(t *testing.T) {
 			m := harness.Prepare(t, harness.Ours, flag)
 			name, _, _ := strings.Cut(strings.TrimLeft(flag, "-"), "=")
-			switch name { // etcd's own words
+			switch name { // these errors use etcd's wording instead of the flag name
 			case "initial-cluster":
 				name = "initial cluster configuration"
 			case "auto-compaction-retention":

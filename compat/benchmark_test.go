@@ -142,7 +142,7 @@ func TestBenchmark(t *testing.T) {
 		wanted, expected := benchmarkShape(benchmarkRun(t, theirs, args...))
 		found, count := benchmarkShape(benchmarkRun(t, ours, append([]string{"bench"}, args...)...))
 		if found != wanted {
-			t.Errorf("%s: other lines\n%s", one.line, sideBySide(wanted, found))
+			t.Errorf("%s: the output differs\n%s", one.line, sideBySide(wanted, found))
 		}
 		if one.count >= 0 && (count != one.count || expected != one.count) {
 			t.Errorf("%s: etcd's tool has %d measurements, ours %d", one.line, expected, count)

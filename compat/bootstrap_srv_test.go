@@ -90,7 +90,7 @@ func TestBootstrapSRV(t *testing.T) {
 		// Publish the records only after every member has failed to find both services.
 		for deadline := time.Now().Add(harness.StartTimeout); dns.times() < 6; time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatalf("%d questions", dns.times())
+				t.Fatalf("the DNS server received only %d SRV queries", dns.times())
 			}
 		}
 		dns.set("_etcd-server._tcp.members.test.", records...)

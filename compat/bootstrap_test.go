@@ -85,7 +85,7 @@ func TestBootstrapDiscovery(t *testing.T) {
 			foundBy(c, flags...)
 			c.Start(c.Members...)
 			checkCluster(t, c)
-			// A member that has a log skips discovery, and logs that.
+			// A member that already has a WAL skips discovery, and logs a message about that.
 			for _, m := range c.Members[:2] {
 				harness.MustStop(t, m)
 			}
@@ -101,8 +101,8 @@ func TestBootstrapDiscovery(t *testing.T) {
 	}
 }
 
-// TestBootstrapInterrupted stops members while they wait for the others. After a restart they must have the same
-// identity.
+// TestBootstrapInterrupted sends SIGTERM to an etcd and a Quorate member while they wait for their peers. Both must
+// exit with the same status, and must still form the cluster after a restart.
 func TestBootstrapInterrupted(t *testing.T) {
 	t.Parallel()
 	service := harness.Launch(t, harness.Real)
@@ -121,12 +121,12 @@ func TestBootstrapInterrupted(t *testing.T) {
 		select {
 		case <-m.Exited():
 		case <-time.After(harness.StopTimeout):
-			t.Fatalf("%s goes on after SIGTERM", m.Kind)
+			t.Fatalf("%s is still running after SIGTERM", m.Kind)
 		}
 		ends[m.ExitText()] = true
 	}
 	if len(ends) != 1 {
-		t.Errorf("they end differently: %v", ends)
+		t.Errorf("the members exit with different statuses: %v", ends)
 	}
 	c.Start(c.Members...)
 	checkCluster(t, c)
@@ -140,7 +140,7 @@ func waitFor(t *testing.T, m *harness.Member, msg string) {
 			return
 		}
 		if time.Now().After(deadline) || !m.Running() {
-			t.Fatalf("%s does not say %q\n%s", m.Kind, msg, m.LogTail(5))
+			t.Fatalf("%s does not log %q\n%s", m.Kind, msg, m.LogTail(5))
 		}
 	}
 }
@@ -175,7 +175,7 @@ func logged(t *testing.T, m *harness.Member, msg string) map[string]any {
 		}
 	}
 	if last == nil {
-		t.Errorf("%s does not say %q\n%s", m.Kind, msg, m.LogTail(10))
+		t.Errorf("%s does not log %q\n%s", m.Kind, msg, m.LogTail(10))
 	}
 	return last
 }

@@ -114,10 +114,10 @@ func (c *C) Revoke(id int64) {
 	call(c, "revoke", c.Lease.LeaseRevoke, &pb.LeaseRevokeRequest{ID: id})
 }
 
-// Rev returns the revision that is n after the start of the case.
+// Rev returns the revision at the start of the case plus n.
 func (c *C) Rev(n int64) int64 { return c.Base + n }
 
-// Put writes key=value pairs without logging, each in its own revision.
+// Put writes key=value pairs without logging, each in its own revision, and returns the last revision.
 func (c *C) Put(pairs ...string) int64 {
 	var revision int64
 	for _, pair := range pairs {
@@ -218,9 +218,9 @@ func (w *W) Next() *pb.WatchResponse {
 		}
 		return p
 	case <-time.After(time.Minute):
-		w.c.Fail("no watch answer")
+		w.c.Fail("timed out waiting for a watch response")
 	case <-w.c.Ctx.Done():
-		w.c.Fail("no watch answer in the time of the case")
+		w.c.Fail("the case timed out while waiting for a watch response")
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func withToken(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "token", token)
 }
 
-// Login logs in, logs the outcome, and returns the token.
+// Login authenticates a user, records the outcome in the transcript, and returns the token.
 func (c *C) Login(name, password string) string {
 	p, err := c.Auth().Authenticate(c.Ctx, &pb.AuthenticateRequest{Name: name, Password: password})
 	if err != nil {

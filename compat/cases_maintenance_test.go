@@ -389,7 +389,8 @@ func (c *C) settle() {
 	}
 }
 
-// exceedQuota exceeds a small quota, and logs which requests are rejected until the alarm is disarmed.
+// exceedQuota exceeds a small quota, and logs the alarm and the results of a put and a delete while the alarm is
+// active.
 func exceedQuota(c *C) {
 	value := bytes.Repeat(b("x"), 100000)
 	var refused error

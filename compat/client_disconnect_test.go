@@ -100,7 +100,7 @@ func TestGoneClients(t *testing.T) {
 			_, etcdDuring, etcdAfter := connectAndDisconnect(t, one, harness.Real, 0)
 			before, during, after := connectAndDisconnect(t, one, harness.Ours, etcdAfter.memory/2)
 			if after.files > before.files+2 || after.watchers != 0 || after.streams != 0 {
-				t.Error("clients that are gone still hold something")
+				t.Error("the member still holds files, watchers or streams of disconnected clients")
 			}
 			// Tolerate memory that the allocator retains, as long as it is small compared with etcd's use.
 			if after.memory > max(before.memory+disconnectGrowthMax, etcdAfter.memory/2) {
@@ -114,7 +114,8 @@ func TestGoneClients(t *testing.T) {
 }
 
 // connectAndDisconnect connects and disconnects clients, and returns the member's resources before, during and after.
-// It waits until the member has released the clients' resources, except for `enough` MiB of memory.
+// It waits until a Quorate member has released the clients' resources. A total memory use of up to `enough` MiB counts
+// as released.
 func connectAndDisconnect(t *testing.T, one disconnectCase, kind harness.Kind, enough int) (before, during, after clientResources) {
 	m := harness.Launch(t, kind)
 	client := m.Client()
@@ -154,7 +155,7 @@ func connectAndDisconnect(t *testing.T, one disconnectCase, kind harness.Kind, e
 		return during
 	}
 	before = clientResourcesOf(m)
-	for range 2 { // one-time allocations are not leaks
+	for range 2 { // measure the second round, so that one-time allocations do not count as leaks
 		before.memory = clientResourcesOf(m).memory
 		during = round()
 		for end := time.Now().Add(disconnectTimeout); ; time.Sleep(50 * time.Millisecond) {
@@ -251,7 +252,7 @@ func TestStopWithWatches(t *testing.T) {
 		}
 		t.Logf("evidence: %s ended %s after the signal; its clients were told %v", kind, took.Round(10*time.Millisecond), told)
 		if kind == harness.Ours && (len(told) != 1 || !bytes.Contains([]byte(fmt.Sprint(told)), []byte("server stopped"))) {
-			t.Errorf("clients were told %v", told)
+			t.Errorf("the watches ended with unexpected errors: %v", told)
 		}
 	}
 }

@@ -110,7 +110,7 @@ func authTogether(t *testing.T, m mix, ops int) {
 	for i, m := range c.Members {
 		p, err := caller(t, m).Auth().AuthStatus(context.Background(), &pb.AuthStatusRequest{})
 		if err != nil || !p.Enabled || i > 0 && p.AuthRevision != first {
-			t.Errorf("%s says %v, %v; another one revision %d", m.Kind, p, err, first)
+			t.Errorf("%s reports %v, %v; another member reports revision %d", m.Kind, p, err, first)
 		}
 		first = p.GetAuthRevision()
 	}
@@ -208,7 +208,7 @@ func (w *authWorker) expect(what string, err error, reason string) {
 			return
 		}
 	}
-	// A request sent just before authentication was enabled may be answered just after.
+	// Report only a wrong decision: an allowed request was denied, or a forbidden request succeeded.
 	if reason == "" && text == "etcdserver: permission denied" || reason != "" && text == "" {
 		w.t.Errorf("%s %s: %q instead of %q", w.name, what, text, reason)
 	}

@@ -23,7 +23,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// sideBySideWith runs the same scenario on three etcd members and on a mix, and requires equal transcripts.
+// sideBySideWith runs the same scenario on a cluster of three etcd members and on the cluster that m describes, and
+// requires equal transcripts.
 func sideBySideWith(t *testing.T, m mix, run func(*testing.T, *caseLog, mix)) {
 	said := [2][]string{}
 	t.Run("side by side", func(t *testing.T) {
@@ -444,7 +445,7 @@ func corruption(t *testing.T, l *caseLog, m mix, check string) {
 		select {
 		case <-victim.Exited():
 		case <-time.After(20 * time.Second):
-			t.Fatal("it starts with data that contradicts the others'")
+			t.Fatal("the member started although its data differs from that of its peers")
 		}
 		l.say("exit code %d, found: %t", victim.ExitCode(),
 			strings.Contains(victim.Log(), fmt.Sprintf("%x found data inconsistency with peers", id)))

@@ -10,7 +10,7 @@ import (
 
 // TestDowngradeRounds downgrades a cluster of Quorate and etcd 3.7 to 3.6 under load, by etcd's procedure: run `etcdctl
 // downgrade enable`, and then start etcd 3.6 on each member's directory until the downgrade completes. It then upgrades
-// each member to a different product. The application must not notice.
+// the members again, with the products rotated among them. The application must not notice.
 func TestDowngradeRounds(t *testing.T) {
 	t.Parallel()
 	eachMix(t, downgradeRounds, "QQE")

@@ -49,10 +49,10 @@ func slowLeader(t *testing.T, m mix) {
 		harness.Timing(t).Errorf("%s leads, which is %s", next.Name, next.Kind)
 	}
 	if !strings.Contains(leader.Log(), "the links of this leader are slow; leadership is handed over") {
-		harness.Timing(t).Errorf("the former leader does not say why\n%s", leader.LogTail(12))
+		harness.Timing(t).Errorf("the former leader did not log the reason for the transfer\n%s", leader.LogTail(12))
 	}
 	if moved := scrape(leader)["quorate_leader_relocations_total"]; moved != 1 {
-		harness.Timing(t).Errorf("it counts %v", moved)
+		harness.Timing(t).Errorf("quorate_leader_relocations_total is %v, expected 1", moved)
 	}
 	t.Logf("evidence: %s: links %s the leader are slow by %s; another one leads after %s", m, direction, link.Delay,
 		short(time.Since(begun)))
@@ -65,8 +65,8 @@ func slowLeader(t *testing.T, m mix) {
 // stream's queue, the pending POST requests, and the part of both that the allocator retains.
 const heldForSlowMax = 192
 
-// TestClusterStalledFollower writes values of 4 to 64 KiB while one member is dead, is stopped, or reads 10 KiB a
-// second. The writes must be unaffected, the leader's memory must stay bounded, and the member must catch up.
+// TestClusterStalledFollower writes values of 4 to 64 KiB while one member is dead, is paused, or reads 10 KiB a
+// second. The writes must continue, the leader's memory must stay bounded, and the member must catch up.
 func TestClusterStalledFollower(t *testing.T) {
 	harness.BesideOthers(t)
 	if harness.Full() {
@@ -109,7 +109,7 @@ func stalledFollower(t *testing.T, m mix) {
 			t.Fatal(err)
 		}
 		if harness.FindLeader([]*harness.Member{leader}) == nil {
-			harness.Timing(t).Errorf("%s: it leads no more", trouble.name)
+			harness.Timing(t).Errorf("%s: the leader has lost its leadership", trouble.name)
 		}
 		trouble.end()
 		begun = time.Now()

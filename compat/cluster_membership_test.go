@@ -325,7 +325,8 @@ func (r *refusalProbe) waitConnected(m *harness.Member) {
 	r.t.Fatalf("%s does not find the cluster healthy: %v", m.Name, err)
 }
 
-// learner sends requests that a learner must reject, before and after the learner has started.
+// learner sends requests to a running learner, and requests about a running, a removed and a never started learner.
+// Most of these requests must be rejected.
 func (r *refusalProbe) learner() {
 	t, c := r.t, r.c
 	m := c.Join(r.leader.Kind, true)

@@ -64,7 +64,7 @@ func migrate(t *testing.T, m mix, step func(*testing.T, *harness.Cluster, *harne
 			}
 		}
 		if changed != len(c.Members)-left {
-			t.Errorf("%d members are %s", changed, kind)
+			t.Errorf("an unexpected number of members (%d) run %s", changed, kind)
 		}
 		progress(t, l, 300)
 	}

@@ -144,9 +144,9 @@ func drawRequests(ctx context.Context, t *testing.T, m *harness.Member, seed int
 	}
 }
 
-// readNow makes a writing transaction read only at the current revision. etcd 3.5 and 3.6 skip the reads when they
-// apply another member's proposal. A read that would have failed (at a future or compacted revision) then does not
-// prevent the writes, and the members diverge. Clusters of only those releases diverge in the same way.
+// readNow makes every read in a transaction use the current revision. etcd 3.5 and 3.6 skip the reads when they apply
+// another member's proposal. A read that would have failed (at a future or compacted revision) then does not prevent
+// the writes, and the members diverge. Clusters of only those releases diverge in the same way.
 func readNow(q proto.Message) {
 	txn, ok := q.(*pb.TxnRequest)
 	if !ok {
@@ -218,7 +218,7 @@ func waitNoShortLeases(t *testing.T, c *harness.Cluster) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("leases of two seconds did not run out in 20: %v, %v", p, err)
+			t.Fatalf("two-second leases did not expire within 20 s: %v, %v", p, err)
 		}
 	}
 }

@@ -200,8 +200,8 @@ func peerRequests(t *testing.T, c *harness.Cluster) string {
 	return joinLines(s.said)
 }
 
-// TestPeerAbuse sends input that breaks connections or wastes memory to the members of a loaded cluster. The members
-// must report it, keep their memory bounded, and lose no data.
+// TestPeerAbuse sends input that breaks connections or wastes memory to the members of a cluster under load. The
+// members must report the input, keep their memory bounded, and lose no data.
 func TestPeerAbuse(t *testing.T) {
 	t.Parallel()
 	rounds := harness.EnvInt(t, "COMPAT_ABUSES", 1)
@@ -243,11 +243,11 @@ func peerAbuse(t *testing.T, m mix, rounds int) {
 		for _, line := range []string{"lost TCP streaming connection with remote peer",
 			"failed to save incoming database snapshot"} {
 			if !strings.Contains(said, line) {
-				t.Errorf("%s does not say %q\n%s", m.Name, line, said)
+				t.Errorf("%s does not log %q\n%s", m.Name, line, said)
 			}
 		}
 		if lines := strings.Count(said, "\n"); lines > 2000*rounds {
-			t.Errorf("%s says %d lines", m.Name, lines)
+			t.Errorf("%s logged too much: %d lines", m.Name, lines)
 		}
 	}
 	finish(t, c, l, 30)
@@ -267,7 +267,7 @@ func checkPeakMemory(t *testing.T, m mix, c *harness.Cluster, most int) {
 		}
 		told = append(told, fmt.Sprintf("%s %d MiB now, %d at most", one.Kind, now, peak))
 		if one.Kind == harness.Ours && peak > most {
-			t.Errorf("%s had %d MiB", one.Name, peak)
+			t.Errorf("%s used too much memory: %d MiB", one.Name, peak)
 		}
 	}
 	t.Logf("evidence: %s: %s", m, strings.Join(told, "; "))
@@ -308,7 +308,8 @@ func poisonStreams(t *testing.T, c *harness.Cluster, r *rand.Rand, target *harne
 			}
 		}
 		if !target.Running() {
-			t.Fatalf("%s, %s ended of frame %d: %s\n%s", target.Name, target.Kind, at, target.ExitText(), target.LogTail(30))
+			t.Fatalf("%s, %s exited after invalid frame %d: %s\n%s",
+				target.Name, target.Kind, at, target.ExitText(), target.LogTail(30))
 		}
 	}
 }
@@ -340,7 +341,7 @@ func truncatedSnapshots(t *testing.T, c *harness.Cluster, target *harness.Member
 		_ = conn.(*net.TCPConn).CloseWrite()
 		_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
 		if answer, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil && answer.StatusCode < 300 {
-			t.Errorf("%s takes a snapshot with %d bytes of a million", target.Kind, sent)
+			t.Errorf("%s accepted a snapshot that was truncated after %d of 1,000,000 bytes", target.Kind, sent)
 		}
 		conn.Close()
 	}
@@ -357,7 +358,7 @@ func truncatedSnapshots(t *testing.T, c *harness.Cluster, target *harness.Member
 		}
 		if time.Now().After(deadline) {
 			if target.Kind == harness.Ours {
-				t.Errorf("%s leaves %v of a snapshot that broke off", target.Kind, left)
+				t.Errorf("%s left the files %v after an aborted snapshot transfer", target.Kind, left)
 			}
 			return
 		}
@@ -460,7 +461,7 @@ func peerImpostors(t *testing.T, m mix) {
 			said += one.Log()
 		}
 		if !strings.Contains(said, "cluster ID mismatch") {
-			t.Errorf("nobody says that the cluster at the address of a %s is another one", kind)
+			t.Errorf("no member logged the cluster ID mismatch with the impostor of a %s member", kind)
 		}
 		impostor.Kill()
 		c.Start(victim)

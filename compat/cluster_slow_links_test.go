@@ -57,7 +57,7 @@ func TestClusterSnapshotCut(t *testing.T) {
 	eachMix(t, func(t *testing.T, m mix) {
 		c, lagging, leader, before := startPartialSnapshot(t, m)
 		c.Net.Isolate(lagging, harness.Link{Cut: true})
-		eventually(t, "the part is removed", func() bool { return len(partialSnapshots(lagging)) == 0 })
+		eventually(t, "the partial snapshot is removed", func() bool { return len(partialSnapshots(lagging)) == 0 })
 		c.Net.Heal()
 		requireCaughtUp(t, c, lagging, before)
 		t.Logf("evidence: %s: a snapshot from %s to %s was cut, and another came", m, leader.Kind, lagging.Kind)
@@ -73,7 +73,9 @@ func TestClusterSnapshotTwice(t *testing.T) {
 		c.Net.Set(leader, lagging, harness.Link{Hold: true})
 		next := c.Others(leader, lagging)[0]
 		c.MoveLeader(next)
-		eventually(t, "a snapshot of the next leader", func() bool { return installed(t, lagging) > before })
+		eventually(t, "a snapshot from the new leader is installed", func() bool {
+			return installed(t, lagging) > before
+		})
 		c.Net.Heal()
 		requireCaughtUp(t, c, lagging, before)
 		t.Logf("evidence: %s: one from %s was stuck, one from %s came", m, leader.Kind, next.Kind)
@@ -84,7 +86,7 @@ func TestClusterSnapshotTwice(t *testing.T) {
 var largest = strings.Repeat("m", 3<<19-100)
 
 // TestClusterSlowPeer writes maximum-size values while one member's link is so slow that every queue to it fills, and
-// then writes more while that member is down. No writer may be delayed, and the member must catch up from the log.
+// then writes more while that member is down. The writes must not stall, and the member must catch up from the log.
 func TestClusterSlowPeer(t *testing.T) {
 	t.Parallel()
 	eachMix(t, slowPeer, "QEQ", "EQQ")
@@ -114,7 +116,7 @@ func slowPeer(t *testing.T, m mix) {
 	}
 	behind := revision(leader) - revision(slow)
 	if behind < 30 {
-		harness.Timing(t).Errorf("the slow one is behind by %d writes of 60", behind)
+		harness.Timing(t).Errorf("the slow member is behind by only %d of 60 writes", behind)
 	}
 	_, peak, err := leader.Memory()
 	if err != nil {
@@ -127,7 +129,7 @@ func slowPeer(t *testing.T, m mix) {
 	c.Start(slow)
 	c.Agree(10)
 	if installed(t, slow) != before {
-		t.Error("it got a snapshot")
+		t.Error("the slow member caught up from a snapshot instead of the log")
 	}
 	t.Logf("evidence: %s: 60 writes of 1.5 MB in %s beside a slow member, which was %d behind; %s had %d MiB",
 		m, short(took), behind, leader.Kind, peak)
@@ -150,7 +152,7 @@ func startPartialSnapshot(t *testing.T, m mix) (c *harness.Cluster, lagging, lea
 	if err := lagging.Spawn(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a part of a snapshot", func() bool { return len(partialSnapshots(lagging)) > 0 })
+	eventually(t, "part of a snapshot has arrived", func() bool { return len(partialSnapshots(lagging)) > 0 })
 	return c, lagging, leader, before
 }
 
@@ -164,7 +166,7 @@ func requireCaughtUp(t *testing.T, c *harness.Cluster, lagging *harness.Member, 
 	if installed(t, lagging) == before {
 		t.Error("no snapshot was installed")
 	}
-	eventually(t, "no part is left", func() bool { return len(partialSnapshots(lagging)) == 0 })
+	eventually(t, "no partial snapshot remains", func() bool { return len(partialSnapshots(lagging)) == 0 })
 	restartAll(t, c)
 }
 

@@ -129,7 +129,7 @@ func exitOf(t *testing.T, m *harness.Member) string {
 	select {
 	case <-m.Exited():
 	case <-time.After(40 * time.Second):
-		t.Errorf("it runs on\n%s", m.LogTail(12))
+		t.Errorf("the member is still running, but should have exited\n%s", m.LogTail(12))
 		m.Kill()
 		return "it runs on"
 	}

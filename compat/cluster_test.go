@@ -42,7 +42,8 @@ func kindOf(letter rune) harness.Kind {
 	panic(fmt.Sprintf("no product has the letter %q", letter))
 }
 
-// eachMix runs a test for one randomly chosen mix. In full size it runs all mixes, and COMPAT_MIX replaces the list.
+// eachMix runs a test for one randomly chosen mix, or for all mixes in a full-size run. If COMPAT_MIX is set, the test
+// runs for every mix listed there instead.
 func eachMix(t *testing.T, run func(*testing.T, mix), mixes ...mix) {
 	t.Helper()
 	if text := os.Getenv("COMPAT_MIX"); text != "" {
@@ -80,7 +81,7 @@ func startPatientLoad(t *testing.T, c *harness.Cluster, workers int, seed int64,
 func progress(t *testing.T, l *harness.Load, writes int64) {
 	t.Helper()
 	if err := l.WaitFor(writes, 30*time.Second); err != nil {
-		t.Fatalf("the load stands still: %v", err)
+		t.Fatalf("the load makes no progress: %v", err)
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestCompactionWait makes a compaction slower than the timeout of any other request. A client that asked to wait for
-// the compaction must get its response when the rows are removed.
+// TestCompactionWait makes a compaction take longer than the server's request timeout. A client that asked to wait for
+// the compaction must still get a successful response when the rows are removed.
 func TestCompactionWait(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {

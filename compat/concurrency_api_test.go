@@ -74,12 +74,12 @@ func (c *C) Present(key string, want bool) {
 			return
 		}
 		if time.Now().After(deadline) {
-			c.Fail("%s is there: %v", key, !want)
+			c.Fail("timed out; key %s exists: %v", key, !want)
 		}
 	}
 }
 
-// grants grants leases without logging.
+// grants creates leases with the given IDs, without logging.
 func (c *C) grants(ids ...int64) {
 	for _, id := range ids {
 		_, err := c.Lease.LeaseGrant(c.Ctx, &pb.LeaseGrantRequest{ID: id, TTL: 300})
@@ -502,7 +502,7 @@ func init() {
 	)
 }
 
-// WaitForKeyQuietly waits for a key whose name differs between the servers.
+// WaitForKeyQuietly waits until a key exists. It logs nothing, because the key's name differs between the servers.
 func (c *C) WaitForKeyQuietly(key string) {
 	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); time.Sleep(2 * time.Millisecond) {
 		p, err := c.KV.Range(c.Ctx, &pb.RangeRequest{Key: b(key)})
@@ -511,5 +511,5 @@ func (c *C) WaitForKeyQuietly(key string) {
 			return
 		}
 	}
-	c.Fail("no key")
+	c.Fail("timed out waiting for the key")
 }

@@ -177,7 +177,7 @@ func api2Tool(t *testing.T) string {
 	return filepath.Join(filepath.Dir(etcd), "etcdctl")
 }
 
-// TestCtlAPI2Advice checks the remedies that Quorate adds to errors caused by habits from the v3 API.
+// TestCtlAPI2Advice checks the remedies that Quorate adds to the errors for common mistakes with the v2 commands.
 func TestCtlAPI2Advice(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)

@@ -120,7 +120,7 @@ func (h *held) wait() (int, string) {
 	return h.cmd.ProcessState.ExitCode(), strings.Join(kept, "\n")
 }
 
-// waitFor polls until the condition is true.
+// eventually polls until the condition is true, and fails the test after a minute.
 func eventually(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); time.Sleep(20 * time.Millisecond) {
@@ -168,11 +168,11 @@ func lockLine(t *testing.T, m *harness.Member, client *clientv3.Client, first, s
 	}
 	waiter := startTool(t, second, m, "lock", l, "--ttl", "10")
 	gone := startTool(t, second, m, "lock", l, "--ttl", "10")
-	eventually(t, "three in line", func() bool { return count(client, l+"/") == 3 })
+	eventually(t, "three clients are queued", func() bool { return count(client, l+"/") == 3 })
 	if code, said := gone.stop(syscall.SIGINT); code != 1 || said != "Error: context canceled" {
 		t.Errorf("an interrupted waiter: exit %d, %s", code, said)
 	}
-	eventually(t, "two in line", func() bool { return count(client, l+"/") == 2 })
+	eventually(t, "two clients are queued", func() bool { return count(client, l+"/") == 2 })
 	waiter.quiet()
 	if code, said := holder.stop(syscall.SIGTERM); code != 0 || said != "" {
 		t.Errorf("the holder: exit %d, %s", code, said)
@@ -200,7 +200,7 @@ func electionLine(t *testing.T, m *harness.Member, client *clientv3.Client, firs
 	}
 	next := startTool(t, second, m, "elect", e, "two")
 	gone := startTool(t, second, m, "elect", e, "three")
-	eventually(t, "three in line", func() bool { return count(client, e+"/") == 3 })
+	eventually(t, "three clients are queued", func() bool { return count(client, e+"/") == 3 })
 	if code, said := gone.stop(syscall.SIGTERM); code != 1 || said != "Error: context canceled" {
 		t.Errorf("an interrupted candidate: exit %d, %s", code, said)
 	}
@@ -424,10 +424,13 @@ func mirrorRestarts(t *testing.T, ours []string, source, dest *harness.Member, a
 	}
 	// Mirror a prefix to the root of the destination, where unrelated keys must survive.
 	root := startTool(t, ours, source, "make-mirror", dest.Endpoint(), "--prefix", "a/", "--no-dest-prefix")
-	eventually(t, "keys at the root", func() bool { p, err := b.Get(t.Context(), "again"); return err == nil && len(p.Kvs) == 1 })
+	eventually(t, "the keys are mirrored to the root", func() bool {
+		p, err := b.Get(t.Context(), "again")
+		return err == nil && len(p.Kvs) == 1
+	})
 	root.kill()
 	if n := count(b, "m/"); n == 0 {
-		t.Error("keys beside the mirror were removed")
+		t.Error("keys outside the mirrored range were deleted")
 	}
 }
 

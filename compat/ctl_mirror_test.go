@@ -13,7 +13,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestCtlMirrorSides checks that a mirror does not copy a cluster into itself, does not overwrite unrelated data, and
+// TestCtlMirrorSides checks that a mirror does not copy a cluster into itself, does not delete unrelated data, and
 // notices when its source has been replaced.
 func TestCtlMirrorSides(t *testing.T) {
 	t.Parallel()
@@ -60,14 +60,14 @@ func mirrorForeign(t *testing.T, ours []string, source, dest *harness.Member, a,
 	if code != 1 || !strings.Contains(said, "would remove 2 of them, and only 1 are the source's") || count(b, "m/") != 3 {
 		t.Errorf("a destination with one common key: exit %d, %d keys, %s", code, count(b, "m/"), said)
 	}
-	// Without the flag, the mirror accepts any destination and deletes nothing, like etcdctl.
+	// Without --prune, the mirror accepts any destination and keeps the keys that it finds there, like etcdctl.
 	mirror := startTool(t, ours, source, args...)
 	mustPut(t, a, "a/copied", "after the copy or within it")
-	eventually(t, "the copy", func() bool { return count(b, "m/copied") == 1 })
+	eventually(t, "the key is copied", func() bool { return count(b, "m/copied") == 1 })
 	if _, err := a.Delete(t.Context(), "a/copied"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the replay of a deletion", func() bool { return count(b, "m/copied") == 0 })
+	eventually(t, "the deletion is mirrored", func() bool { return count(b, "m/copied") == 0 })
 	mirror.kill()
 	if n, said := count(b, "m/"), mirror.stderr.String(); n != 12 || !strings.Contains(said, "--prune would remove") {
 		t.Errorf("%d keys, not the source's 10 and the destination's 2: %s", n, said)
@@ -97,7 +97,7 @@ func TestCtlMirrorEqualIDs(t *testing.T) {
 		t.Fatal(err)
 	}
 	startTool(t, tools["quorate ctl"], members[0], "make-mirror", members[1].Endpoint())
-	eventually(t, "a copy without the lease", func() bool {
+	eventually(t, "the mirrored key has no lease", func() bool {
 		p, err := dest.Get(t.Context(), "key")
 		return err == nil && len(p.Kvs) == 1 && p.Kvs[0].Lease == 0
 	})
@@ -118,8 +118,8 @@ func mirrorAnew(t *testing.T, ours []string, source, dest *harness.Member, a, b 
 			return err == nil && errFound == nil && fmt.Sprint(found) == fmt.Sprint(want)
 		}
 	}
-	eventually(t, "the copy equals", equal("m/"))
-	eventually(t, "the replay equals", equal("r/"))
+	eventually(t, "the copy equals the source", equal("m/"))
+	eventually(t, "the replay equals the source", equal("r/"))
 	for _, h := range []*held{mirror, replay} {
 		if err := h.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
@@ -137,13 +137,13 @@ func mirrorAnew(t *testing.T, ours []string, source, dest *harness.Member, a, b 
 	for _, h := range []*held{mirror, replay} {
 		_ = h.cmd.Process.Signal(syscall.SIGCONT)
 	}
-	eventually(t, "the mirror of the new source equals", equal("m/"))
+	eventually(t, "the mirror equals the new source", equal("m/"))
 	if code, said := replay.wait(); code != 1 || !strings.HasPrefix(said, "Error: the source was restored or made anew") {
 		t.Errorf("a replay of a source that is gone: exit %d, %s", code, said)
 	}
 	// The mirror continues to copy new changes.
 	mustPut(t, a, "a/9", "newer")
-	eventually(t, "the mirror goes on", func() bool {
+	eventually(t, "the mirror copies a new change", func() bool {
 		p, err := b.Get(context.Background(), "m/9")
 		return err == nil && len(p.Kvs) == 1 && string(p.Kvs[0].Value) == "newer"
 	})

@@ -46,7 +46,7 @@ func TestCtlPromptSignals(t *testing.T) {
 		s.silent()
 		if answers {
 			s.tmux("send-keys", "secret", "Enter")
-			eventually(t, "an event", func() bool {
+			eventually(t, "the watch prints an event", func() bool {
 				if _, err := client.Put(t.Context(), "k", "v"); err != nil {
 					t.Error(err)
 				}
@@ -69,7 +69,8 @@ func TestCtlPromptSignals(t *testing.T) {
 			line := fmt.Sprintf("%s --endpoints %s --user root %s", tool, m.Endpoint(), test.command)
 			seen := run(line, test.signal, strings.HasPrefix(test.command, "watch"))
 			if !strings.Contains(seen, test.wanted+"\nicanon\necho") {
-				t.Errorf("%s by SIG%s: not %q and the terminal as it was:\n%s", line, test.signal, test.wanted, seen)
+				t.Errorf("%s after SIG%s: expected %q and a restored terminal, got:\n%s",
+					line, test.signal, test.wanted, seen)
 			}
 		}
 	}

@@ -19,7 +19,7 @@ COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _$TOOL; printf '%s\n' "${COMPREPLY[@]
 	"fish": `$TOOL completion fish | source; complete -C "$argv" | string split -f 1 \t; true`,
 }
 
-// TestCompletion tests the completion scripts in every installed shell.
+// TestCompletion tests the completion scripts for bash and fish, if those shells are installed.
 func TestCompletion(t *testing.T) {
 	t.Parallel()
 	tools := ownTools(t)

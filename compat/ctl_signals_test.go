@@ -64,7 +64,7 @@ func TestCtlSignals(t *testing.T) {
 			holder.line()
 		}
 		waiter := startTool(t, ours, m, test.args...)
-		eventually(t, "two in line", func() bool { return count(client, test.prefix) == 2 })
+		eventually(t, "two clients are queued", func() bool { return count(client, test.prefix) == 2 })
 		paused(t, m, func() {
 			for _, h := range []*held{waiter, holder} {
 				if code, said := h.again(syscall.SIGINT); code != 1 || said != "Error: context canceled" {
@@ -95,7 +95,7 @@ func TestCtlSignals(t *testing.T) {
 		prefix := "/etcdctl-" + strings.Join(args, "-") + "/"
 		busy := func() *held {
 			h := startTool(t, ours, m, args...)
-			eventually(t, "keys", func() bool { return count(client, prefix) > 0 })
+			eventually(t, "the command has written keys", func() bool { return count(client, prefix) > 0 })
 			return h
 		}
 		// An interrupted `check perf` prints a verdict; an interrupted `check datascale` does not.
@@ -143,7 +143,7 @@ func TestCtlOutage(t *testing.T) {
 	holder := user("lock", "l", "--ttl", "60")
 	holder.line()
 	waiter := user("lock", "l", "--ttl", "60")
-	eventually(t, "both stand in line", func() bool { return count(client, "l/") == 2 })
+	eventually(t, "both clients are queued", func() bool { return count(client, "l/") == 2 })
 	waiter.quiet()
 	m.Kill()
 	time.Sleep(4 * time.Second)

@@ -169,7 +169,7 @@ func TestCtlUnavailable(t *testing.T) {
 	} {
 		compare(line, always, "--command-timeout", "400ms")
 	}
-	// etcd returns these codes when it finds no leader. etcdctl then retries even a put whose outcome is unknown;
+	// etcd returns this error when it finds no leader. etcdctl then retries even a put whose outcome is unknown;
 	// `quorate ctl` does not.
 	u.refusal = status.Error(codes.DeadlineExceeded, "context deadline exceeded")
 	for _, line := range []string{"get k", "lease grant 60", "lease revoke ID", "member list", "alarm list", "role list"} {

@@ -32,13 +32,13 @@ type churnMember struct {
 	m         *harness.Member
 	compacted bool
 	took      []time.Duration
-	// The file size and the size in use, at the moment of the largest excess.
+	// The file size and the size in use, at the moment when the file exceeded twice the size in use by the most.
 	size, used int64
 }
 
-// TestChurn writes at a steady rate for COMPAT_CHURN seconds. The database file of a member that is compacted
-// continually must be at most twice the size in use. The test also reports write latency with and without compaction,
-// for docs/performance.md.
+// TestChurn writes at a steady rate for COMPAT_CHURN seconds. The database file of a Quorate member that is compacted
+// continually must be at most twice the size in use, plus churnSlack. The test also reports write latency with and
+// without compaction, for docs/performance.md.
 func TestChurn(t *testing.T) {
 	t.Parallel()
 	length := time.Duration(harness.EnvInt(t, "COMPAT_CHURN", 4)) * time.Second

@@ -62,7 +62,8 @@ func TestRoundsAuth(t *testing.T) {
 			checkAnnsAccess(t, one)
 			harness.MustStop(t, one)
 			if after := rows(t, one, "auth", "authUsers", "authRoles"); after != people {
-				t.Errorf("%s on what %s made:\n%s", kind, name, differences(people, after))
+				t.Errorf("%s finds other users in the directory that %s created:\n%s",
+					kind, name, differences(people, after))
 			}
 		}
 	}
@@ -85,12 +86,12 @@ func checkAnnsAccess(t *testing.T, m *harness.Member) {
 	}
 }
 
-// rowsAfter stops or kills a member, and returns the database rows of its users.
+// rowsAfter stops or kills a member, and returns the database rows of its auth status, users and roles.
 func rowsAfter(t *testing.T, m *harness.Member, kill bool) string {
 	t.Helper()
 	halt(t, m, kill)
 	return rows(t, m, "auth", "authUsers", "authRoles")
 }
 
-// rowsAfterStop stops a member, and returns the database rows of its users.
+// rowsAfterStop is like rowsAfter, with a graceful stop.
 func rowsAfterStop(t *testing.T, m *harness.Member) string { return rowsAfter(t, m, false) }

@@ -213,7 +213,7 @@ func addUsersAndLearners(t *testing.T, m *harness.Member, awaits bool) {
 	}
 }
 
-// pageKeys is the page size with which holdings reads keys.
+// pageKeys is the page size with which describeData reads keys.
 const pageKeys = 4000
 
 // describeData describes all data of a member, whatever its size. It lists each key with its versions and lease (as one

@@ -93,11 +93,11 @@ func (h *productSwitcher) to(next harness.Kind, kill bool) {
 	harness.MustStart(t, m)
 	took := time.Since(begun)
 	if after := describeData(t, m, h.points); after != before {
-		t.Fatalf("what %s left is on %s\n%s", last, next, differences(before, after))
+		t.Fatalf("the data that %s left differs when %s reads it\n%s", last, next, differences(before, after))
 	}
 	if next != harness.Ours {
 		if now := describeUsers(t, m); now != h.people {
-			t.Fatalf("users after %s\n%s", last, differences(h.people, now))
+			t.Fatalf("the users changed while %s ran\n%s", last, differences(h.people, now))
 		}
 	}
 	h.summary += fmt.Sprintf("%s, ", next)
@@ -115,7 +115,7 @@ func (h *productSwitcher) stop(kill bool) {
 	}
 	kept := rows(h.t, h.m, keptBuckets...)
 	if h.kept != "" && kept != h.kept {
-		h.t.Fatalf("rows that %s left\n%s", h.m.Kind, differences(h.kept, kept))
+		h.t.Fatalf("%s changed the rows of users or members\n%s", h.m.Kind, differences(h.kept, kept))
 	}
 	h.kept = kept
 }
@@ -171,7 +171,7 @@ func roundsKilled(t *testing.T, first harness.Kind, kills int) {
 		switch {
 		case killed != harness.Ours:
 			m.Kind = harness.Ours
-		case r.Intn(3) > 0: // sometimes the same product again
+		case r.Intn(3) > 0: // after Quorate, usually start etcd, and sometimes Quorate again
 			m.Kind = harness.Real
 		}
 		harness.MustStart(t, m)
@@ -225,7 +225,7 @@ func waitLowered(t *testing.T, m *harness.Member) {
 			return
 		}
 	}
-	t.Fatalf("%s is being downgraded still: %s", m.Kind, told)
+	t.Fatalf("the downgrade of %s has not finished: %s", m.Kind, told)
 }
 
 // waitVersions waits until a member reports the given cluster version and storage version.
@@ -243,7 +243,7 @@ func waitVersions(t *testing.T, m *harness.Member, cluster, storage string) {
 		}
 		return
 	}
-	t.Fatalf("%s does not come to %s: %s", m.Kind, want, told)
+	t.Fatalf("%s did not reach the versions %s: %s", m.Kind, want, told)
 }
 
 func containsAll(text string, parts []string) bool {
@@ -281,12 +281,12 @@ func migrations(t *testing.T, h *productSwitcher) {
 		// etcd 3.6 refuses storage version 3.7 whatever the cluster version is, and accepts storage version 3.6.
 		harness.MustStart(t, copied)
 		if after := describeData(t, copied, h.points); after != before {
-			t.Fatalf("after migrate\n%s", differences(before, after))
+			t.Fatalf("the data differ after migrate\n%s", differences(before, after))
 		}
 		copied.Kill()
 	}
 	if left[0] != left[1] {
-		t.Fatalf("migrate\n%s", differences(left[0], left[1]))
+		t.Fatalf("the two tools migrate differently\n%s", differences(left[0], left[1]))
 	}
 	harness.MustStart(t, h.m)
 }

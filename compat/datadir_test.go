@@ -16,8 +16,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// realTwice reports whether QUORATE_BIN is real etcd, which is how the tests themselves are validated. Checks that
-// apply only to Quorate are then skipped.
+// realTwice reports whether COMPAT_REAL_TWICE is set, which declares that QUORATE_BIN is real etcd too. That setup
+// validates the tests themselves, and skips the checks that apply only to Quorate.
 func realTwice() bool { return os.Getenv("COMPAT_REAL_TWICE") != "" }
 
 // TestDataDir moves data directories between etcd and Quorate.
@@ -304,7 +304,7 @@ func refusal(t *testing.T, m *harness.Member, words ...string) {
 	}
 	for _, sign := range []string{"panicked at", "RUST_BACKTRACE", "stack backtrace", "goroutine "} {
 		if strings.Contains(log, sign) {
-			t.Errorf("a panic instead of a line\n%s", log)
+			t.Errorf("the member panicked instead of logging an error\n%s", log)
 			return
 		}
 	}

@@ -57,7 +57,7 @@ type spoiling struct {
 	spoil func(t *testing.T, dir string)
 	flags []string // DIR stands for the data directory
 	words []string // expected in the error line; empty if Quorate must start
-	small bool     // use a directory whose log is still complete
+	small bool     // use a directory whose log still begins with the first entry
 }
 
 func setRow(bucket, key, value string) func(*testing.T, string) {
@@ -121,7 +121,7 @@ func tearLog(t *testing.T, dir string) {
 	(&spoiled{m: &harness.Member{Dir: dir}}).tear(t)
 }
 
-// loseLogEnd truncates the last records of the newest log segment.
+// loseLogEnd removes the last 15 records from the newest log segment.
 func loseLogEnd(t *testing.T, dir string) {
 	t.Helper()
 	files, err := harness.LogFiles(dir)
@@ -205,8 +205,8 @@ func spoilings() []spoiling {
 }
 
 // TestUntouched starts Quorate with various flags on directories that are too new, partially copied or not etcd's. Each
-// must be rejected with one log line and stay unchanged, byte for byte. With COMPAT_ROUNDS_REAL set, the test also
-// reports what etcd 3.7 does with each directory.
+// must be rejected with one log line and stay unchanged, byte for byte. On directories with harmless damage, Quorate
+// must start. With COMPAT_ROUNDS_REAL set, the test also reports what etcd 3.7 does with each directory.
 func TestUntouched(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
@@ -267,7 +267,7 @@ func untouched(t *testing.T, one spoiling, m *harness.Member, clean string) {
 			refusal(t, m, "adjusted commit index is ahead of the last WAL entry")
 		}
 		if after := tree(t, m.Dir); after != before {
-			t.Errorf("%v: touched\n%s", more, differences(before, after))
+			t.Errorf("%v: the rejected directory was modified\n%s", more, differences(before, after))
 		}
 	}
 	t.Logf("refused%s", realOn(t, one, m, clean, flags))
@@ -305,7 +305,7 @@ func realOn(t *testing.T, one spoiling, m *harness.Member, clean string, flags [
 	return "\n    etcd 3.7 " + became
 }
 
-// lastError returns the error with which a member exited.
+// lastLine returns the last fatal or panic message in a member's log.
 func lastLine(m *harness.Member) string {
 	lines := splitLines(m.LastLog())
 	for _, line := range slices.Backward(lines) {
@@ -336,7 +336,7 @@ func TestUntouchedRequests(t *testing.T) {
 		if _, err := client.RoleAdd(t.Context(), "one"); err != nil {
 			t.Fatal(err)
 		}
-		// The second entry makes the log record that the first one is committed.
+		// Write twice: only the second write makes the log record that the new role is committed.
 		for range 2 {
 			if _, err := client.Put(t.Context(), "a", "1"); err != nil {
 				t.Fatal(err)
@@ -387,6 +387,6 @@ func untouchedBy(t *testing.T, m *harness.Member, words ...string) {
 	m.Kind = harness.Ours
 	refused(t, m, words...)
 	if after := tree(t, m.Dir); after != before {
-		t.Errorf("touched\n%s", differences(before, after))
+		t.Errorf("the rejected directory was modified\n%s", differences(before, after))
 	}
 }

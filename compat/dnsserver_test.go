@@ -52,7 +52,7 @@ func startDNS(t *testing.T) *dnsServer {
 		go s.serveTCP(tcp)
 		return s
 	}
-	t.Fatal("no port 53 can be had on any address: this test needs the rights of root")
+	t.Fatal("cannot listen on port 53 of any loopback address: this test must run as root")
 	return nil
 }
 

@@ -49,14 +49,14 @@ func TestElectionLines(t *testing.T) {
 	} {
 		for kind, found := range shapes {
 			if !found["info N "+shape] {
-				t.Errorf("%s does not say %q", harness.Kind(kind), shape)
+				t.Errorf("%s does not log %q", harness.Kind(kind), shape)
 			}
 		}
 	}
 	for _, shape := range []string{"elected leader N", "lost leader N"} {
 		for kind, found := range shapes {
 			if !found["info raft.node: N "+shape+" at term N"] {
-				t.Errorf("%s does not say %q", harness.Kind(kind), shape)
+				t.Errorf("%s does not log %q", harness.Kind(kind), shape)
 			}
 		}
 	}
@@ -67,7 +67,7 @@ func TestElectionLines(t *testing.T) {
 	}
 	for _, shape := range slices.Sorted(maps.Keys(shapes[harness.Ours])) {
 		if !known(shape) {
-			t.Errorf("etcd does not say %q", shape)
+			t.Errorf("Quorate logs %q, but etcd does not", shape)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// RaftIndex returns the raft index that the member reports in its status.
+// RaftIndex returns the index of the newest entry in the member's log, as its status reports it.
 func (c *C) RaftIndex() uint64 {
 	p, err := c.Maint.Status(c.Ctx, &pb.StatusRequest{})
 	c.Must(err)
@@ -27,7 +27,7 @@ func (c *C) sendEtcdCrasher(q *pb.TxnRequest) {
 		c.Fail("answered with %s", got)
 	}
 	if after := c.RaftIndex(); after != before {
-		c.Fail("it is in the log")
+		c.Fail("the transaction was appended to the raft log")
 	}
 }
 
@@ -75,7 +75,7 @@ func TestOursAlone(t *testing.T) {
 func TestStopWithoutDirectory(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
-		t.Skip("a promise of ours")
+		t.Skip("checks a guarantee that only Quorate gives")
 	}
 	m := harness.Launch(t, harness.Ours)
 	if err := os.RemoveAll(m.Dir); err != nil {

@@ -56,7 +56,7 @@ func flagBin(t testing.TB, kind harness.Kind) string {
 type flagEnd struct {
 	code           int
 	stdout, stderr string
-	serves         bool // the process started serving and was killed
+	serves         bool // the process was killed, because it started serving or timed out
 }
 
 // startGrace is how long a process may take to reject its configuration.
@@ -480,7 +480,7 @@ func startFields(t testing.TB, m *harness.Member) map[string]string {
 		}
 		return fields
 	}
-	t.Errorf("%s does not say how it starts\n%s", m.Kind, m.LogTail(20))
+	t.Errorf("%s does not log its configuration at startup\n%s", m.Kind, m.LogTail(20))
 	return nil
 }
 

@@ -80,7 +80,7 @@ func TestFlagsTexts(t *testing.T) {
 	}
 }
 
-// sameEnd starts both servers with args and compares the outcomes.
+// sameEnd returns a job that starts both servers with args and compares the outcomes.
 func sameEnd(t *testing.T, args ...string) func() error {
 	return func() error {
 		out := both(func(kind harness.Kind) string {

@@ -103,7 +103,7 @@ func fullDisk(t *testing.T, kind harness.Kind) {
 		}
 	case <-time.After(5 * time.Second):
 		if !strings.Contains(refused.Error(), "database space exceeded") {
-			t.Errorf("%s goes on after %v\n%s", kind, refused, m.LogTail(10))
+			t.Errorf("%s is still running after %v\n%s", kind, refused, m.LogTail(10))
 		}
 		m.Kill()
 	}

@@ -162,7 +162,7 @@ func compareGateways(t *testing.T, etcd, ours []string) {
 	for i, line := range ours {
 		switch {
 		case i >= len(etcd):
-			t.Fatalf("ours says more: %s", line)
+			t.Fatalf("Quorate's transcript has an extra line: %s", line)
 		case isUnimplemented(line):
 			missing++
 		case line != etcd[i] && (strings.Contains(line, "Timeout: 200m") || strings.Contains(line, "Timeout: 300m")):
@@ -172,7 +172,7 @@ func compareGateways(t *testing.T, etcd, ours []string) {
 		}
 	}
 	if len(ours) < len(etcd) {
-		t.Errorf("ours says less: %s", etcd[len(ours)])
+		t.Errorf("Quorate's transcript lacks the line: %s", etcd[len(ours)])
 	}
 	t.Logf("%d answers compared, %d of services that are not built", len(ours)-missing, missing)
 }
@@ -451,6 +451,6 @@ func TestGatewayLimits(t *testing.T) {
 		}
 	}
 	if strings.Count(g.lines[2], "result") != 1 {
-		t.Errorf("not one answer: %.300q", g.lines[2][max(0, len(g.lines[2])-300):])
+		t.Errorf("expected exactly one result: %.300q", g.lines[2][max(0, len(g.lines[2])-300):])
 	}
 }

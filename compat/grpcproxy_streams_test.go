@@ -43,8 +43,8 @@ func loggedIn(t *testing.T, ctx context.Context, conn *grpc.ClientConn, user str
 	return metadata.AppendToOutgoingContext(ctx, "token", response.Token)
 }
 
-// TestGrpcProxyStreamLimit opens far more watches, with many tokens, and observers than one connection to the member
-// has streams.
+// TestGrpcProxyStreamLimit opens far more watches, keepalive streams and election observers than the member allows
+// streams on one connection. Some of these calls each use their own auth token.
 func TestGrpcProxyStreamLimit(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
@@ -117,8 +117,8 @@ func TestGrpcProxyHealthWithUsers(t *testing.T) {
 	}
 }
 
-// TestGrpcProxyWatchPermissions lets two users watch the same key. A watch must survive the expiry of its token, and
-// end only for the user who loses the permission.
+// TestGrpcProxyWatchPermissions lets two users watch the same key. A watch must survive when its token becomes invalid,
+// and end only for the user who loses the permission.
 func TestGrpcProxyWatchPermissions(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, cheap...)

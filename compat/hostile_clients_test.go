@@ -45,7 +45,7 @@ const (
 // abuse is one way of abusing a member while other clients write.
 type abuse struct {
 	name string
-	// stays says that the abuse cannot be undone.
+	// Whether the abuse continues after its context has ended.
 	stays bool
 	// prepare configures the member before it starts, and returns a function that begins the abuse. The abuse ends with
 	// the context.
@@ -345,6 +345,6 @@ func hostile(t *testing.T, h abuse, kind harness.Kind, seconds int) {
 		t.Errorf("memory grew by %d MiB", after-before)
 	}
 	if seconds > 0 && ratio > hostileRatioMax {
-		t.Errorf("the p99 of writes is x%.2f of that in quiet", ratio)
+		t.Errorf("the p99 write latency is %.2f times the baseline", ratio)
 	}
 }

@@ -40,7 +40,8 @@ func TestAuthorities(t *testing.T) {
 				}
 				a.conn.Close()
 			}
-			// grpc-go 1.83 and later rejects a request with no authority at all, but Quorate serves it.
+			// These requests have a host header. A request with neither host nor :authority is left out, because
+			// grpc-go 1.83 and later rejects it and Quorate serves it.
 			for _, changes := range [][]string{{":authority", "host=#"}, {"host=other"}} {
 				a := newRawHTTP2Client(way)
 				a.ask(headers(rangePath, changes...), []byte{0x0a, 1, 'a'}, false)
@@ -59,7 +60,7 @@ func TestAuthorities(t *testing.T) {
 	}
 }
 
-// TestAuthorityOfClients checks the :authority values that real clients send.
+// TestAuthorityOfClients sends the same :authority values through the real gRPC client library.
 func TestAuthorityOfClients(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {
@@ -86,7 +87,7 @@ func TestAuthorityOfClients(t *testing.T) {
 }
 
 // TestOddRequests sends schemes and paths that are invalid in a URL. Any unknown path gives UNIMPLEMENTED, although the
-// message may differ. etcd's TLS port is stricter than its plaintext port.
+// message may differ. Only the plaintext port is compared, because etcd's TLS port is stricter.
 func TestOddRequests(t *testing.T) {
 	t.Parallel()
 	out := both(func(kind harness.Kind) string {

@@ -240,7 +240,7 @@ func TestFrameSequences(t *testing.T) {
 	}
 }
 
-// drawSome picks between zero and most random elements, with repetition.
+// drawSome picks a random number of elements, from zero up to the limit `most`. An element may be picked twice.
 func drawSome[T any](random *rand.Rand, from []T, most int) []T {
 	var some []T
 	for range random.Intn(most + 1) {

@@ -218,7 +218,7 @@ func TestProfile(t *testing.T) {
 			}
 		}
 		if strings.Contains(string(top), "_rjem_") {
-			t.Errorf("%s: the allocator's own functions are told\n%.2000s", name, top)
+			t.Errorf("%s: the profile contains the allocator's own functions\n%.2000s", name, top)
 		}
 	}
 	var picture httpResult
@@ -390,7 +390,7 @@ func crowd(t *testing.T, m *harness.Member, client *clientv3.Client, count int) 
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("not all wait: %v %v", p, err)
+			t.Fatalf("not all clients are waiting for the lock: %v %v", p, err)
 		}
 	}
 	told := scrape(m)["etcd_debugging_mvcc_events_total"]

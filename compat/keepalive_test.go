@@ -60,14 +60,16 @@ func (w *wire) awaitSettingsAck() {
 	}
 }
 
-// write reports whether a frame could be written. The cause of a failure shows in the received frames.
+// write calls one under the framer's lock, and reports whether it succeeded. The cause of a failure shows in the
+// received frames.
 func (w *wire) write(one func() error) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return one() == nil
 }
 
-// listen forwards the frames that both products must send alike. Settings and window updates may differ.
+// listen reads frames, and sends a description of those that etcd and Quorate must send alike to w.frames. It leaves
+// out settings and window updates, which may differ.
 func (w *wire) listen() {
 	defer close(w.frames)
 	for {

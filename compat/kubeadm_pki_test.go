@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// kubeadmPKI creates the files that kubeadm keeps in /etc/kubernetes/pki/etcd: a CA, and client and peer certificates
-// that are valid for both server and client authentication.
+// kubeadmPKI creates the files that kubeadm keeps in /etc/kubernetes/pki/etcd: a CA, and a "server" and a "peer"
+// certificate, each valid for both server and client authentication.
 func kubeadmPKI(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()

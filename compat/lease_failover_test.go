@@ -185,7 +185,7 @@ func renewalStorm(t *testing.T, leases int) {
 		}
 		all.Wait()
 		if n := lost.Load(); n > 0 {
-			t.Fatalf("%d of %d leases have ended", n, leases)
+			t.Fatalf("%d of %d leases have expired", n, leases)
 		}
 		return time.Since(begun)
 	}
@@ -272,6 +272,6 @@ func TestLeaseAtThawedLeader(t *testing.T) {
 	asking.Must(err)
 	response, err := asking.Lease.LeaseTimeToLive(asking.Ctx, &pb.LeaseTimeToLiveRequest{ID: 7})
 	if err != nil || response.TTL <= 0 {
-		t.Errorf("the thawed leader answers %v, %v", response, err)
+		t.Errorf("the resumed leader responded with %v, %v", response, err)
 	}
 }

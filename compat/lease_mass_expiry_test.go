@@ -85,8 +85,8 @@ func withLeases(ctx context.Context, t *testing.T, kind harness.Kind, leases int
 	return m
 }
 
-// grantMany grants leases, each with a key, that all expire within one second, the resolution of a TTL. It returns the
-// time of expiry, which is at least one phase away.
+// grantMany grants leases, each with a key, that all expire in the same second (a TTL cannot be more precise). It
+// returns the time of expiry, which lies at least the duration `phase` in the future.
 func grantMany(ctx context.Context, t *testing.T, m *harness.Member, leases int, phase time.Duration) time.Time {
 	t.Helper()
 	c := caller(t, m)
@@ -100,7 +100,7 @@ func grantMany(ctx context.Context, t *testing.T, m *harness.Member, leases int,
 		return err
 	})
 	if n := leasedKeys(ctx, t, c); n != int64(leases) {
-		harness.Timing(t).Fatalf("%d of them are left %v before they end", n, time.Until(end))
+		harness.Timing(t).Fatalf("only %d leased keys exist %v before the leases expire", n, time.Until(end))
 	}
 	return end
 }
@@ -114,7 +114,8 @@ func leasedKeys(ctx context.Context, t *testing.T, c *C) int64 {
 	return p.GetCount()
 }
 
-// allGone returns a channel that signals when all leases that expired at end have been revoked.
+// allGone returns a channel that is closed when all leases that expired at end have been revoked, or stormGoneMax after
+// end.
 func allGone(ctx context.Context, t *testing.T, m *harness.Member, leases int, end time.Time) <-chan time.Time {
 	c, gone := caller(t, m), make(chan time.Time)
 	go func() {
@@ -123,7 +124,7 @@ func allGone(ctx context.Context, t *testing.T, m *harness.Member, leases int, e
 			time.Sleep(stormPollInterval)
 		}
 		if n := leasedKeys(ctx, t, c); n > 0 && m.Kind == harness.Ours { // etcd revokes a thousand a second
-			t.Errorf("%d leases have not ended", n)
+			t.Errorf("%d expired leases were not revoked", n)
 		}
 		t.Logf("evidence: %s: %d leases with a key were gone %.1f s after they ended", m.Kind, leases, time.Since(end).Seconds())
 	}()

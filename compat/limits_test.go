@@ -94,13 +94,13 @@ prefixes:
 		time.Sleep(5 * time.Second)
 		select {
 		case <-session.Done():
-			harness.Timing(t).Errorf("the lease has ended")
+			harness.Timing(t).Errorf("the lease has expired")
 		default:
 		}
 		took := time.Since(begun).Seconds()
 		stop()
 		all.Wait()
-		// Allow two extra seconds of requests: one from the burst allowance, and one from the queue.
+		// Allow two extra seconds' worth of requests: one second from the burst allowance, and one from the queue.
 		if most := 20*(took+2) + 40; float64(good.Load()) > most {
 			t.Errorf("%d puts in %.1f s", good.Load(), took)
 		}
@@ -126,7 +126,7 @@ prefixes:
 			expect(full+"2 keys", key("c", 10))
 			expect(full+"1024 bytes", key("a", 800))
 			if said := ask(key("b", 890)) + ask(key("a", 10)) + ask(&pb.PutRequest{Key: b("/other"), Value: make([]byte, 5000)}); said != "okokok" {
-				t.Errorf("what fits: %s", said)
+				t.Errorf("a request within the quota failed: %s", said)
 			}
 			txn := func(name string) *pb.TxnRequest {
 				op := func(name string) *pb.RequestOp {
@@ -152,7 +152,7 @@ prefixes:
 				word := map[bool]string{true: "limits are refused", false: "read the limits again"}[strings.Contains(text, "x}")]
 				for deadline := time.Now().Add(30 * time.Second); !strings.Contains(m.Log(), word); time.Sleep(50 * time.Millisecond) {
 					if time.Now().After(deadline) {
-						t.Fatalf("nothing is said of the file\n%s", m.LogTail(5))
+						t.Fatalf("the member logged nothing about the changed limits file\n%s", m.LogTail(5))
 					}
 				}
 			}
@@ -194,7 +194,7 @@ func TestLimitsSpareSessions(t *testing.T) {
 	_, err = ann.Get(c.Ctx, "/large")
 	c.Must(err)
 	if _, err := ann.Get(c.Ctx, "/small"); !strings.Contains(harness.Error(err), "too many requests") {
-		t.Fatalf("a read in debt: %v", err)
+		t.Fatalf("a read over the byte limit must be rejected, got: %v", err)
 	}
 	session, err := concurrency.NewSession(ann)
 	c.Must(err)
@@ -204,7 +204,7 @@ func TestLimitsSpareSessions(t *testing.T) {
 	c.Must(held.Lock(c.Ctx))
 	locked := make(chan error)
 	go func() { locked <- wanted.Lock(c.Ctx) }()
-	eventually(t, "a waiter", func() bool { return count(root, "/lock/") == 2 })
+	eventually(t, "a client is waiting", func() bool { return count(root, "/lock/") == 2 })
 	c.Must(held.Unlock(c.Ctx))
 	c.Must(<-locked)
 	c.Must(wanted.Unlock(c.Ctx))
@@ -213,8 +213,9 @@ func TestLimitsSpareSessions(t *testing.T) {
 	}
 }
 
-// TestLimitsSpareLocksBesideSimilarReads: service registries name keys after leases, as locks do. A crowd of
-// reads of such keys, which would take minutes at the user's rate, does not keep the user from a lock.
+// TestLimitsSpareLocksBesideSimilarReads checks that a user still gets a lock while many of its rate-limited reads are
+// queued, enough to take minutes. The reads are for keys named after leases, which service registries and locks both
+// use.
 func TestLimitsSpareLocksBesideSimilarReads(t *testing.T) {
 	t.Parallel()
 	file := write(t, filepath.Join(t.TempDir(), "limits"), `users: [{users: ["*"], requestsPerSecond: 10}]`)
@@ -237,7 +238,7 @@ func TestLimitsSpareLocksBesideSimilarReads(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "reads beyond the burst", func() bool { return reads.Load() > 20 })
+	eventually(t, "more reads than the burst allowance have succeeded", func() bool { return reads.Load() > 20 })
 	mutex := concurrency.NewMutex(session, "/lock")
 	c.Must(mutex.Lock(c.Ctx))
 	c.Must(mutex.Unlock(c.Ctx))

@@ -128,7 +128,7 @@ func (r *registers) live(c *harness.Cluster, members []*harness.Member, writes i
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("through %s no %d writes were answered in %s", behind, writes, within)
+			return fmt.Errorf("%s did not acknowledge %d writes within %s", behind, writes, within)
 		}
 	}
 }

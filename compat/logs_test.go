@@ -60,7 +60,7 @@ func readEntry(t *testing.T, line string) entry {
 	return e
 }
 
-// text returns a field with normalized spacing and request IDs, because both vary between runs of etcd.
+// text returns a field with its spacing normalized and its request ID masked, because both vary between runs of etcd.
 func (e entry) text(name string) string {
 	text := strings.Join(strings.Fields(fmt.Sprint(e.fields[name])), " ")
 	return requestID.ReplaceAllString(text, "ID:1")

@@ -44,14 +44,14 @@ func TestLostDisk(t *testing.T) {
 			select {
 			case <-lost.Exited():
 			case <-time.After(harness.StartTimeout):
-				t.Fatalf("it runs on without its log:\n%s", lost.LogTail(20))
+				t.Fatalf("the member keeps running although its WAL is lost:\n%s", lost.LogTail(20))
 			}
 			if lost.ExitCode() == 0 || !strings.Contains(lost.LastLog(), lostLog) {
 				t.Errorf("%s: %s\n%s", lost.Kind, lost.ExitText(), lost.LogTail(5))
 			}
 			if leader.Kind == harness.Ours && lost.Kind == harness.Ours {
 				// On a busy machine, another member may be the leader by now.
-				eventually(t, "the leader counts and logs it", func() bool {
+				eventually(t, "the leader counts and logs the lost WAL", func() bool {
 					return slices.ContainsFunc(c.Others(lost), func(m *harness.Member) bool {
 						return m.Kind == harness.Ours && scrape(m)["quorate_peer_logs_lost_total"] == 1 &&
 							strings.Contains(m.Log(), "a member's log lacks entries that it has acknowledged")
@@ -109,7 +109,7 @@ func TestForeignDatabase(t *testing.T) {
 	select {
 	case <-m.Exited():
 	case <-time.After(harness.StartTimeout):
-		t.Fatal("it serves the database of another cluster")
+		t.Fatal("the member is running on the database of another cluster")
 	}
 	if !strings.Contains(m.LastLog(), "belongs to another cluster than the log") {
 		t.Errorf("%s\n%s", m.ExitText(), m.LogTail(5))

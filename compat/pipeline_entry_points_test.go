@@ -95,7 +95,7 @@ func (f *fixture) v3Cells(carry carrier, withCertificate bool) (cells []cell) {
 func (f *fixture) overGRPC(address string) carrier {
 	dial := func(address string, security credentials.TransportCredentials) *grpc.ClientConn {
 		conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(security))
-		f.shop.must(err)
+		f.certs.must(err)
 		f.t.Cleanup(func() { conn.Close() })
 		return conn
 	}
@@ -111,13 +111,13 @@ func (f *fixture) overGRPC(address string) carrier {
 	}
 }
 
-func (f *fixture) tls() *tls.Config { return f.shop.config("cn-ann") }
+func (f *fixture) tls() *tls.Config { return f.certs.config("cn-ann") }
 
 // jsonRoutes returns a function for each path of a method.
 func (f *fixture) jsonRoutes(method protoreflect.MethodDescriptor, request proto.Message,
 	send func(path string, body []byte) string) (routes []func() string) {
 	body, err := protojson.Marshal(request)
-	f.shop.must(err)
+	f.certs.must(err)
 	rule, _ := proto.GetExtension(method.Options(), annotations.E_Http).(*annotations.HttpRule)
 	for _, one := range append([]*annotations.HttpRule{rule}, rule.GetAdditionalBindings()...) {
 		if path := one.GetPost(); path != "" {
@@ -142,7 +142,7 @@ func (f *fixture) httpCaller(base string, version int) func(p principal, method,
 			url = local("https", f.secure)
 		}
 		request, err := http.NewRequestWithContext(ctx, method, url+path, bytes.NewReader(body))
-		f.shop.must(err)
+		f.certs.must(err)
 		if version == 2 && !p.byCertificate {
 			// This header marks the required client certificate as a proxy's, so that it does not identify the caller.
 			request.Header.Set("Grpcgateway-Accept", "*/*")
@@ -151,10 +151,10 @@ func (f *fixture) httpCaller(base string, version int) func(p principal, method,
 			request.Header.Set("Authorization", authorization)
 		}
 		response, err := transport.RoundTrip(request)
-		f.shop.must(err)
+		f.certs.must(err)
 		defer response.Body.Close()
 		if response.ProtoMajor != version {
-			f.t.Errorf("%s came by %s", path, response.Proto)
+			f.t.Errorf("%s was served over the wrong protocol, %s", path, response.Proto)
 		}
 		line, _ := bufio.NewReader(io.LimitReader(response.Body, 4096)).ReadString('\n')
 		return response.Status + " " + line
@@ -183,12 +183,12 @@ func (f *fixture) overWebsocket(p principal, method protoreflect.MethodDescripto
 			header.Set("Sec-WebSocket-Protocol", "Bearer, "+token)
 		}
 		conn, _, err := (&websocket.Dialer{TLSClientConfig: f.tls()}).Dial(url+path+"?method=POST", header)
-		f.shop.must(err)
+		f.certs.must(err)
 		defer conn.Close()
-		f.shop.must(conn.SetReadDeadline(time.Now().Add(time.Minute)))
-		f.shop.must(conn.WriteMessage(websocket.TextMessage, body))
+		f.certs.must(conn.SetReadDeadline(time.Now().Add(time.Minute)))
+		f.certs.must(conn.WriteMessage(websocket.TextMessage, body))
 		_, response, err := conn.ReadMessage()
-		f.shop.must(err)
+		f.certs.must(err)
 		return string(response)
 	})
 }

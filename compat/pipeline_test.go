@@ -161,7 +161,7 @@ type fixture struct {
 	t      *testing.T
 	member *harness.Member
 	client *C
-	shop   *certDir
+	certs  *certDir
 	secure int // the port with TLS
 	audit  *bufio.Reader
 	// charges holds the number of requests charged to each account after the previous cell.
@@ -173,7 +173,7 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	dir := t.TempDir()
 	s, flags := withUserCertificates(t)
-	f := &fixture{t: t, shop: s, secure: harness.FreePort()}
+	f := &fixture{t: t, certs: s, secure: harness.FreePort()}
 	f.member = harness.Prepare(t, harness.Ours, append(flags, "--enable-v2", "--audit-log-path="+dir+"/audit",
 		"--limits="+write(t, dir+"/limits", `users: [{users: ["*"], requestsPerSecond: 1M}]`),
 		"--auth-token=jwt,sign-method=HS256,priv-key="+write(t, dir+"/secret", tokenSecret))...)
@@ -209,7 +209,7 @@ func (f *fixture) readAudit(isWanted func(auditRecord) bool) (line auditRecord) 
 			continue
 		}
 		line = auditRecord{}
-		f.shop.must(json.Unmarshal(text, &line))
+		f.certs.must(json.Unmarshal(text, &line))
 		if text = nil; isWanted(line) {
 			return line
 		}
@@ -222,10 +222,10 @@ var chargedSample = regexp.MustCompile(`(?m)^quorate_user_requests_total\{user="
 
 func (f *fixture) charged() map[string]int {
 	response, err := http.Get(f.member.ClientURL() + "/metrics")
-	f.shop.must(err)
+	f.certs.must(err)
 	defer response.Body.Close()
 	page, err := io.ReadAll(response.Body)
-	f.shop.must(err)
+	f.certs.must(err)
 	counts := map[string]int{}
 	for _, match := range chargedSample.FindAllSubmatch(page, -1) {
 		counts[string(match[1])], _ = strconv.Atoi(string(match[2]))
@@ -264,7 +264,8 @@ func (f *fixture) check(c cell) {
 
 const tokenSecret = "the secret of the fixture"
 
-// token returns a JWT that stays valid however the users change.
+// token returns a JWT that no change of the users makes outdated. The token has expired if p.isLate is set, and is
+// empty for an anonymous caller or one with a certificate.
 func (p principal) token() string {
 	if p.byCertificate || p.user == "" && !p.isLate {
 		return ""

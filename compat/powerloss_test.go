@@ -122,7 +122,7 @@ func checkExpectation(t *testing.T, m *harness.Member, want expectation) {
 			want.AcknowledgedRevision)
 	}
 	if want.Revision != 0 && p.Header.Revision != want.Revision {
-		t.Errorf("%s is at revision %d, the log amounts to %d", m.Kind, p.Header.Revision, want.Revision)
+		t.Errorf("%s is at revision %d, but replaying the WAL gives %d", m.Kind, p.Header.Revision, want.Revision)
 	}
 	for at, hash := range want.HashKV {
 		revision, err := strconv.ParseInt(at, 10, 64)

@@ -154,7 +154,8 @@ func (g *generator) compare() *pb.Compare {
 }
 
 // txn returns a random transaction. etcd 3.7.1 does not detect that an open-ended deletion overlaps a put, and crashes
-// if that put keeps the deleted value or lease. A transaction therefore has only one of the two.
+// if that put keeps the deleted value or lease. A transaction therefore never has both open-ended deletions and such
+// puts.
 func (g *generator) txn(depth int) *pb.TxnRequest { return g.nested(depth, g.chance(2)) }
 
 func (g *generator) nested(depth int, fromKey bool) *pb.TxnRequest {

@@ -64,10 +64,10 @@ func (e *example) expectLine(want string) {
 	select {
 	case line, ok := <-e.lines:
 		if !ok || !strings.HasPrefix(line, want) {
-			e.p.Fatalf("%s says %q, not %q", e.name, line, want)
+			e.p.Fatalf("%s printed %q, expected %q", e.name, line, want)
 		}
 	case <-time.After(60 * time.Second):
-		e.p.Fatalf("%s does not say %q", e.name, want)
+		e.p.Fatalf("%s never printed %q", e.name, want)
 	}
 }
 
@@ -75,7 +75,7 @@ func (e *example) isSilent() {
 	e.p.Helper()
 	select {
 	case line := <-e.lines:
-		e.p.Fatalf("%s did not wait, but said %q", e.name, line)
+		e.p.Fatalf("%s should have blocked, but printed %q", e.name, line)
 	default:
 	}
 }
@@ -103,7 +103,7 @@ func (p *recipeFixture) must(err error) {
 	}
 }
 
-// session opens a session, which stands for one Go process.
+// session opens a session, which stands for one Go process in the test.
 func (p *recipeFixture) session() *concurrency.Session {
 	s, err := concurrency.NewSession(p.client, concurrency.WithTTL(60))
 	p.must(err)
@@ -135,7 +135,7 @@ func (p *recipeFixture) later(work func() error) func() {
 		case err := <-done:
 			p.must(err)
 		case <-time.After(60 * time.Second):
-			p.Fatal("Go's side still waits")
+			p.Fatal("the Go call is still blocked")
 		}
 	}
 }
@@ -213,7 +213,7 @@ func sharedLock(p *recipeFixture) {
 	p.must(first.Unlock(p.Context()))
 	rust.expectLine("locked, token ")
 	if err := first.TryLock(p.Context()); err != concurrency.ErrLocked {
-		p.Fatalf("Go takes the lock that Rust has: %v", err)
+		p.Fatalf("the Go client acquired a lock that the Rust process holds: %v", err)
 	}
 	rust.writeLine("")
 	rust.expectLine("unlocked")

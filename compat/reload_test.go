@@ -42,7 +42,7 @@ func newReloader(t *testing.T) *reloader {
 	return r
 }
 
-// waitLogged waits for a new log line that contains all words. Later calls search after that line.
+// waitLogged waits for a line that contains all words, searching the log from the byte offset `from`.
 func (r *reloader) waitLogged(from int, words ...string) {
 	r.t.Helper()
 	until := time.Now().Add(20 * time.Second)
@@ -63,7 +63,7 @@ func (r *reloader) waitLogged(from int, words ...string) {
 	r.t.Fatalf("no line with %q\n%s", words, r.LogTail(15))
 }
 
-// change rewrites the configuration file, and returns the position in the log before the change.
+// change rewrites the configuration file and sends SIGHUP. It returns the length of the log before the change.
 func (r *reloader) change(keys string) int {
 	r.t.Helper()
 	from := len(r.Log())
@@ -81,7 +81,7 @@ func (r *reloader) change(keys string) int {
 func TestReload(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
-		t.Skip("etcd has no such thing")
+		t.Skip("etcd cannot reload its configuration")
 	}
 	t.Run("quota", reloadQuota)
 	t.Run("compaction", reloadCompaction)

@@ -50,15 +50,17 @@ func TestRepair(t *testing.T) {
 			if finder == "reader" {
 				readThrough(t, m, rotten)
 			}
-			eventually(t, "it has found the damage", func() bool { return strings.Contains(m.Log(), damageFound) })
-			eventually(t, "it is repaired", func() bool { return strings.Contains(m.Log(), damageGone) })
+			eventually(t, "the member has detected the damage", func() bool {
+				return strings.Contains(m.Log(), damageFound)
+			})
+			eventually(t, "the member is repaired", func() bool { return strings.Contains(m.Log(), damageGone) })
 			if !m.Running() {
-				t.Fatalf("it has ended: %s", m.ExitText())
+				t.Fatalf("the member has exited: %s", m.ExitText())
 			}
 			progress(t, l, 100)
 			finish(t, c, l, 100)
 			if n := scrape(m)["quorate_database_damages_total"]; n != 1 {
-				t.Errorf("%v damages are counted", n)
+				t.Errorf("the damage counter is %v, expected 1", n)
 			}
 			client := m.Client()
 			defer client.Close()
@@ -94,10 +96,10 @@ func TestRepairAtStart(t *testing.T) {
 		return c
 	}
 	repaired := func(t *testing.T, c *harness.Cluster, m *harness.Member, keys int) {
-		eventually(t, "it is repaired", func() bool { return strings.Contains(m.Log(), damageGone) })
+		eventually(t, "the member is repaired", func() bool { return strings.Contains(m.Log(), damageGone) })
 		found := mustGet(t, c.ClientOf(m), "rot/").Kvs
 		if len(found) != keys {
-			t.Errorf("it has %d of %d keys", len(found), keys)
+			t.Errorf("the member has only %d of %d keys", len(found), keys)
 		}
 		for _, kv := range found {
 			if string(kv.Value) != rotten {

@@ -78,7 +78,8 @@ func (g *growth) read(q *pb.RangeRequest) error {
 	return err
 }
 
-// watchOnce creates a watcher, waits for its confirmation or its first event, and cancels it.
+// watchOnce creates a watcher and cancels it. In between, it waits for the first event if the watcher has a start
+// revision, and otherwise for the confirmation.
 func (g *growth) watchOnce(q *pb.WatchCreateRequest) error {
 	ctx, cancel := context.WithCancel(g.Ctx)
 	defer cancel()

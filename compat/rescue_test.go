@@ -82,7 +82,7 @@ func runRescue(t *testing.T, dirs []string, args ...string) rescued {
 	before := traces(t, dirs)
 	stdout, stderr, code := u.run(slices.Concat([]string{"rescue", "-w", "json"}, args, dirs)...)
 	if after := traces(t, dirs); fmt.Sprint(after) != fmt.Sprint(before) {
-		t.Error("the rescue has changed what it read")
+		t.Error("the rescue modified its input directories")
 	}
 	if code != 0 {
 		t.Fatalf("rescue %v: exit %d\n%s%s", dirs, code, stdout, stderr)

@@ -53,10 +53,10 @@ func TestUtlRestoreCut(t *testing.T) {
 			t.Errorf("the second run: exit %d, %s", code, stderr)
 		}
 		if err := m.Start(); err == nil || !strings.Contains(m.Log(), half+": left by a restore") {
-			t.Errorf("a member on half a snapshot: %v\n%s", err, m.LogTail(5))
+			t.Errorf("a member did not reject the interrupted restore: %v\n%s", err, m.LogTail(5))
 		}
 		if left() != before {
-			t.Error("what was left has changed")
+			t.Error("the files of the interrupted restore were modified")
 		}
 		if err := os.RemoveAll(half); err != nil {
 			t.Fatal(err)

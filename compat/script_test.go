@@ -70,7 +70,8 @@ func parseCorpus(t *testing.T, file string) []command {
 	return list
 }
 
-// splitWords splits a line into words like a shell: 'literal', "with \t \\ \" and newline escapes", or unquoted.
+// splitWords splits a line into words like a shell. Single quotes are literal, and double quotes allow backslash
+// escapes for a newline, a tab, a backslash and a double quote.
 func splitWords(line string) ([]string, error) {
 	var words []string
 	var word strings.Builder

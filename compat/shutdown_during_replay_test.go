@@ -10,7 +10,8 @@ import (
 )
 
 // TestStopAtOnce kills a single member under load, which leaves its WAL ahead of its database. The member is then
-// restarted, and stopped before it has caught up. It must shut down cleanly and lose nothing.
+// restarted, and stopped before it has caught up. It must shut down cleanly, start again, and leave a directory that
+// etcd's tools can read.
 func TestStopAtOnce(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours)

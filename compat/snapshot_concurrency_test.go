@@ -70,7 +70,7 @@ func TestSnapshotTurns(t *testing.T) {
 	}()
 	select {
 	case <-pieces:
-		t.Fatal("one more snapshot is sent than may be at once")
+		t.Fatal("the member streams more snapshots at once than its limit")
 	case err := <-ended:
 		t.Fatalf("one more snapshot is refused: %v", err)
 	case <-time.After(500 * time.Millisecond):
@@ -86,11 +86,11 @@ func TestSnapshotTurns(t *testing.T) {
 			all = append(all, p.Blob...)
 		case err := <-ended:
 			if err != io.EOF {
-				t.Fatalf("the snapshot whose turn it is: %v", err)
+				t.Fatalf("the queued snapshot failed: %v", err)
 			}
 			file, digest := all[:len(all)-sha256.Size], all[len(all)-sha256.Size:]
 			if got := sha256.Sum256(file); !bytes.Equal(got[:], digest) || len(file) < 16<<20 {
-				t.Errorf("%d bytes with another digest", len(file))
+				t.Errorf("the snapshot of %d bytes is too short or has a wrong digest", len(file))
 			}
 			return
 		}

@@ -81,7 +81,7 @@ func TestSnapshotRounds(t *testing.T) {
 	}
 }
 
-// contents removes the IDs and the member list from the output of holdings.
+// contents removes the IDs and the member list from the output of describeData.
 func contents(text string) string {
 	var kept []string
 	for _, line := range splitLines(text) {
@@ -130,12 +130,13 @@ func restoreRound(t *testing.T, tool restorer, m *harness.Member, file, before s
 			one := m.Clone(kind, filepath.Join(t.TempDir(), "one"))
 			harness.CopyDir(t, made, one.Dir)
 			if err := one.Start(); err != nil {
-				t.Fatalf("%s on what %s made of a snapshot of %s: %v", kind, tool.name, m.Kind, err)
+				t.Fatalf("%s on the directory that %s restored from a snapshot of %s: %v", kind, tool.name, m.Kind, err)
 			}
 			if bump {
 				checkBumpedRevision(t, one)
 			} else if after := contents(describeData(t, one, 6)); after != before {
-				t.Errorf("%s on what %s made of a snapshot of %s\n%s", kind, tool.name, m.Kind, differences(before, after))
+				t.Errorf("%s finds other data after %s restored a snapshot of %s\n%s",
+					kind, tool.name, m.Kind, differences(before, after))
 			}
 			identity, _, _ := strings.Cut(describeData(t, one, 1), " revision ")
 			requireSameResult(t, seen, fmt.Sprintf("members, bump %v", bump), tool.name, identity)
@@ -154,7 +155,7 @@ func requireSameResult(t *testing.T, seen map[string]string, what, who, found st
 	seen[what] = found
 }
 
-// harnessIdentity returns the member and cluster IDs from the start of a directory's WAL.
+// harnessIdentity returns harness.Identity of a directory, or fails the test.
 func harnessIdentity(t *testing.T, dir string) string {
 	t.Helper()
 	identity, err := harness.Identity(dir)
@@ -193,7 +194,7 @@ func checkBumpedRevision(t *testing.T, m *harness.Member) {
 				t.Errorf("%s, a watch from %d: %+v", m.Kind, revision, p)
 			}
 		case <-time.After(10 * time.Second):
-			t.Errorf("%s says nothing to a watch from %d", m.Kind, revision)
+			t.Errorf("%s did not respond to a watch from revision %d", m.Kind, revision)
 		}
 	}
 	all, err := client.Get(t.Context(), "", clientv3.WithPrefix(), clientv3.WithCountOnly())

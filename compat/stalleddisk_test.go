@@ -116,7 +116,7 @@ func TestStalledDisk(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatal("the member says that it is well")
+			t.Fatal("the member reports healthy although its disk is stalled")
 		}
 	}
 	for path, want := range map[string]string{

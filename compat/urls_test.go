@@ -96,7 +96,7 @@ func TestURLs(t *testing.T) {
 	ask.Stderr = &complaint
 	out, err := ask.Output()
 	if err != nil {
-		t.Fatalf("asking ours: %v\n%s", err, &complaint)
+		t.Fatalf("running the Rust example: %v\n%s", err, &complaint)
 	}
 	ours := strings.Split(strings.TrimSuffix(string(out), "\n"), "\n")
 	if len(ours) != len(texts) {
@@ -117,7 +117,7 @@ func TestURLs(t *testing.T) {
 		}
 	}
 	if taken < len(texts)/20 || taken > len(texts)*19/20 {
-		t.Errorf("etcd takes %d of %d: these texts say little", taken, len(texts))
+		t.Errorf("etcd accepts %d of %d URLs: the sample needs both valid and invalid ones", taken, len(texts))
 	}
 	t.Logf("evidence: %d texts read alike by etcd and by ours, %d of them taken; %d differ",
 		len(texts)-different, taken, different)
@@ -128,7 +128,7 @@ func TestURLs(t *testing.T) {
 func TestMemberURLs(t *testing.T) {
 	t.Parallel()
 	if realTwice() {
-		t.Skip("real members end here")
+		t.Skip("these requests crash real etcd")
 	}
 	c := harness.LaunchCluster(t, false, mix("QEE").kinds())
 	ours := c.Members[0]
@@ -157,7 +157,7 @@ func TestMemberURLs(t *testing.T) {
 	// etcd validates URLs only when adding a member. It forwards this update, and waits for a result until it times
 	// out.
 	if _, updated := ask(c.Members[1], 5*time.Second, "http://${NODE_IP}:2380"); updated == nil {
-		t.Error("a real member has taken an address that is none")
+		t.Error("an etcd member accepted an invalid peer URL")
 	}
 	if !strings.Contains(ours.Log(), "dropped a change of the members") {
 		t.Error("the leader does not say that it dropped a change")

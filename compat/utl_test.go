@@ -283,8 +283,8 @@ func covered(lines []command, path []string, flag string) bool {
 	})
 }
 
-// sameFiles checks that both tools left the same file names, identical logs, and databases with the same rows. It
-// ignores the files that etcdutl leaves after a failed restore.
+// sameFiles checks that both tools left the same file names, identical WAL files, and databases with the same rows. It
+// ignores the files that etcdutl leaves after a failed restore, and requires that Quorate leaves none.
 func sameFiles(t *testing.T, both []utl) {
 	t.Helper()
 	var listed [2][]string
@@ -471,7 +471,7 @@ func runRestored(t *testing.T, c *harness.Cluster, before *pb.HashKVResponse, bu
 		want += 1000
 		_, err := client.Get(t.Context(), "after", clientv3.WithRev(revision))
 		if err == nil || !strings.Contains(err.Error(), "compacted") {
-			t.Errorf("a revision of before the restore: %v", err)
+			t.Errorf("a read at a revision from before the restore should fail as compacted: %v", err)
 		}
 	}
 	if put.Header.Revision != want {

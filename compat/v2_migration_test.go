@@ -337,7 +337,7 @@ func TestV2ToV3(t *testing.T) {
 				old := digests(t, m.Dir)
 				told := oursUtl(t, false, "v2-to-v3", "--data-dir", m.Dir, "--prefix", "/taken")
 				if !strings.Contains(told, `1 of the keys already exist in v3, such as "/taken/bytes"`) {
-					t.Errorf("names that are taken: %s", told)
+					t.Errorf("the error does not report the existing v3 key: %s", told)
 				}
 				if now := digests(t, m.Dir); now != old {
 					t.Errorf("a refused directory has changed\n%s", differences(old, now))
@@ -364,8 +364,8 @@ func TestV2ToV3(t *testing.T) {
 // exitArgs returns the arguments of a native-exit that discards the v2 keys.
 func exitArgs(dir string) []string { return []string{"native-exit", "--data-dir", dir, "--drop-v2"} }
 
-// TestNativeExit converts a Quorate directory that has served the v2 API back for etcd 3.7. etcd must find all v3 data,
-// even if an earlier run of the command was killed at any moment.
+// TestNativeExit converts a Quorate directory that has served the v2 API back to a form that etcd 3.7 can open. etcd
+// must find all v3 data, even if an earlier run of the command was killed at any moment.
 func TestNativeExit(t *testing.T) {
 	t.Parallel()
 	for _, isKilled := range []bool{false, true} {
@@ -388,7 +388,7 @@ func TestNativeExit(t *testing.T) {
 			old := digests(t, m.Dir)
 			told := oursUtl(t, false, "native-exit", "--data-dir", m.Dir)
 			if !strings.Contains(told, "--drop-v2") || !strings.Contains(told, "v2-to-v3 --data-dir "+m.Dir) {
-				t.Errorf("it is refused with: %s", told)
+				t.Errorf("the error does not suggest --drop-v2 and v2-to-v3: %s", told)
 			}
 			if now := digests(t, m.Dir); now != old {
 				t.Errorf("a refused directory has changed\n%s", differences(old, now))
@@ -445,7 +445,7 @@ func checkConvertedBack(t *testing.T, m *harness.Member, before string) {
 	defer database.Close()
 	err = database.View(func(tx *bbolt.Tx) error {
 		if tx.Bucket([]byte("v2")) != nil {
-			t.Error("there is a bucket of the v2 API still")
+			t.Error("the database still has the v2 bucket")
 		}
 		return nil
 	})
@@ -483,7 +483,7 @@ func TestEtcd2Directory(t *testing.T) {
 			t.Errorf("the keys are not\n%s\nbut\n%s", want, found)
 		}
 		if !strings.Contains(found, `/_h: 404`) || !strings.Contains(found, `"user":"root"`) {
-			t.Errorf("what is left of users and hidden keys is\n%s", found)
+			t.Errorf("the users or hidden keys are wrong:\n%s", found)
 		}
 		m.Kill()
 	}
@@ -560,7 +560,8 @@ func TestOldV2Cluster(t *testing.T) {
 	}
 }
 
-// TestNativeExitCluster converts three members back for etcd 3.7, and checks that they still form a cluster.
+// TestNativeExitCluster converts the directories of three members with native-exit, and checks that they still form a
+// cluster on etcd 3.7.
 func TestNativeExitCluster(t *testing.T) {
 	t.Parallel()
 	ours := harness.Ours

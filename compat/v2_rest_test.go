@@ -19,7 +19,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// v2JSON returns a request with a JSON body, authenticated as user unless that is empty.
+// v2JSON returns a request with a JSON body. Unless user is empty, it is sent as basic auth, in the form
+// "name:password".
 func v2JSON(method, path, body, user string) v2Call {
 	header := http.Header{"Content-Type": {"application/json"}}
 	if user != "" {
@@ -28,7 +29,7 @@ func v2JSON(method, path, body, user string) v2Call {
 	return v2Call{method: method, path: "/v2" + path, form: body, header: header}
 }
 
-// sameAnswers sends each request to both servers, and compares the responses.
+// sameAnswers sends each request to both servers, and compares the responses after masking the patterns in `but`.
 func sameAnswers(t *testing.T, pair [2]*harness.Member, calls []v2Call, but ...string) {
 	t.Helper()
 	mask := func(text string) string {
@@ -176,7 +177,7 @@ func TestV2Watch(t *testing.T) {
 				lines[i] = fmt.Sprintf("%s\n%s\n%v", watch.path, strings.Join(events, "\n"), err)
 			})
 		}
-		eventually(t, "the watchers", func() bool {
+		eventually(t, "all watchers are registered", func() bool {
 			stats := v2Call{method: "GET", path: "/v2/stats/store"}.answer(m.ClientURL())
 			return strings.Contains(stats, fmt.Sprintf(`"watchers":%d`, len(watches)))
 		})
@@ -225,7 +226,7 @@ func TestV2Expiry(t *testing.T) {
 			}
 			told <- events
 		}()
-		eventually(t, "the watcher", func() bool {
+		eventually(t, "the watcher is registered", func() bool {
 			return strings.Contains(v2Call{method: "GET", path: "/v2/stats/store"}.answer(m.ClientURL()), `"watchers":1`)
 		})
 		for _, key := range []string{"/c?ttl=3", "/b?ttl=1", "/dir?dir=true&ttl=2", "/dir/x?prevExist=false"} {
@@ -304,7 +305,7 @@ func TestV2Mixed(t *testing.T) {
 	put := v2Call{method: "PUT", path: "/v2/keys/a", form: "value=1"}
 	refused := put.answer(ours.ClientURL())
 	if !strings.HasPrefix(refused, "500") || !strings.Contains(refused, "is an etcd 3.7") {
-		t.Errorf("with an etcd: %s", refused)
+		t.Errorf("a v2 write must be rejected while an etcd member exists, got: %s", refused)
 	}
 	if log := ours.Log(); !strings.Contains(log, "the v2 API is not served") {
 		t.Errorf("the log does not say why:\n%s", ours.LogTail(20))
@@ -312,7 +313,9 @@ func TestV2Mixed(t *testing.T) {
 	harness.MustStop(t, theirs)
 	theirs.Kind = harness.Ours
 	harness.MustStart(t, theirs)
-	eventually(t, "the v2 API", func() bool { return strings.HasPrefix(put.answer(ours.ClientURL()), "20") })
+	eventually(t, "the v2 API accepts a write", func() bool {
+		return strings.HasPrefix(put.answer(ours.ClientURL()), "20")
+	})
 	// etcd must refuse to start on a WAL that contains Quorate's v2 entries.
 	harness.MustStop(t, theirs)
 	theirs.Kind = harness.Real
@@ -320,7 +323,7 @@ func TestV2Mixed(t *testing.T) {
 		t.Error("etcd has opened a directory with requests that it does not know")
 	} else if !strings.Contains(theirs.Log(), "changing major storage version is not supported") &&
 		!strings.Contains(theirs.Log(), "Changing major storage version is not supported") {
-		t.Errorf("etcd says something else: %s", theirs.LogTail(5))
+		t.Errorf("etcd failed with an unexpected error: %s", theirs.LogTail(5))
 	}
 }
 
@@ -377,9 +380,11 @@ func TestV2MemberReturnsToEtcd(t *testing.T) {
 	stays, leaves := c.Members[0], c.Members[2]
 	c.MoveLeader(stays)
 	put := v2Call{method: "PUT", path: "/v2/keys/a", form: "value=1"}
-	eventually(t, "the first write", func() bool { return strings.HasPrefix(put.answer(stays.ClientURL()), "20") })
+	eventually(t, "the first v2 write succeeds", func() bool {
+		return strings.HasPrefix(put.answer(stays.ClientURL()), "20")
+	})
 	if !strings.Contains(stays.Log(), "native-exit") {
-		t.Errorf("the log does not warn of the mark:\n%s", stays.LogTail(10))
+		t.Errorf("the log does not warn that returning to etcd needs native-exit:\n%s", stays.LogTail(10))
 	}
 	if got := (v2Call{method: "GET", path: "/v2/keys/a?quorum=true"}).answer(leaves.ClientURL()); !strings.HasPrefix(got, "200") {
 		t.Fatalf("a read at the third member: %s", got)
@@ -389,7 +394,7 @@ func TestV2MemberReturnsToEtcd(t *testing.T) {
 	leaves.Kind, leaves.Flags = harness.Real, nil
 	harness.MustStart(t, leaves)
 	if got := put.answer(stays.ClientURL()); !strings.Contains(got, "is an etcd 3.7") {
-		t.Errorf("a write beside etcd: %s", got)
+		t.Errorf("a v2 write must be rejected after a member returned to etcd, got: %s", got)
 	}
 	if _, err := leaves.Etcdctl("put", "k", "v"); err != nil {
 		t.Errorf("etcd does not serve: %v", err)
@@ -398,7 +403,7 @@ func TestV2MemberReturnsToEtcd(t *testing.T) {
 	harness.MustStop(t, leaves)
 	leaves.Kind, leaves.Flags = harness.Ours, []string{"--enable-v2"}
 	harness.MustStart(t, leaves)
-	eventually(t, "a refusal", func() bool {
+	eventually(t, "the member rejects v2 reads", func() bool {
 		return strings.Contains(v2Call{method: "GET", path: "/v2/keys/a"}.answer(leaves.ClientURL()), "only some members")
 	})
 }

@@ -125,7 +125,7 @@ func stuckCrowd(ctx context.Context, t *testing.T, m *harness.Member, stuck int,
 	}
 	t.Logf("evidence: %s: %d watchers that do not read take %d MiB", kind, stuck, peak-before)
 	if kind == harness.Ours && peak-before > crowdGrowthMax {
-		t.Errorf("they take more than %d MiB", crowdGrowthMax)
+		t.Errorf("the watchers that do not read use more than %d MiB", crowdGrowthMax)
 	}
 }
 
@@ -134,7 +134,7 @@ func withHistory(ctx context.Context, t *testing.T, kind harness.Kind, revisions
 	h := &crowdHistory{Member: harness.LaunchMeasured(t, kind, "--quota-backend-bytes=8000000000", "--log-level=error")}
 	client := h.Client()
 	defer client.Close()
-	// write puts every step-th key under a prefix, each in its own revision.
+	// write puts count keys under a prefix, numbered in increments of step, each in its own revision.
 	write := func(prefix string, count, step, size int) backlog {
 		before, err := client.Get(ctx, "none")
 		if err != nil {

@@ -211,7 +211,7 @@ func watchForAWhile(
 		}
 		if p.WatchId == -1 && !p.Created {
 			for _, s := range byID {
-				if s.created { // otherwise the watcher was requested after the progress request
+				if s.created { // an unconfirmed watcher was requested after the progress request
 					s.upTo = p.Header.Revision
 				}
 			}
@@ -219,7 +219,7 @@ func watchForAWhile(
 		}
 		s := byID[p.WatchId]
 		if s == nil {
-			return all, fmt.Errorf("an answer for watcher %d, which is cancelled or never was", p.WatchId)
+			return all, fmt.Errorf("a response for watcher %d, which was cancelled or never created", p.WatchId)
 		}
 		if p.Created {
 			s.created = true

@@ -25,8 +25,8 @@ type Event struct {
 	Version    int64
 }
 
-// hashesMax is the number of revisions at which members compare their hashes, except in full size. The last hash covers
-// the rows of all earlier revisions.
+// hashesMax limits the number of revisions at which members compare their hashes, except in a full-size run. The last
+// hash covers the rows of all earlier revisions.
 const hashesMax = 10
 
 // Agree waits until all running members have applied the same entries, and requires equal HashKV at up to n revisions,

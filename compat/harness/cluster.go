@@ -24,7 +24,7 @@ const CallMax = 2 * time.Second
 // AgreeMax is the timeout for all members to apply the same entries.
 const AgreeMax = time.Minute
 
-// Cluster is a running etcd cluster whose members may be any mix of etcd and Quorate.
+// Cluster is a group of members, which may be any mix of etcd and Quorate.
 type Cluster struct {
 	Members []*Member     // the current members, in the order in which they joined
 	Net     *Network      // the simulated network between the peers, or nil
@@ -386,7 +386,7 @@ func (c *Cluster) Remove(m *Member) {
 	select {
 	case <-m.Exited():
 	case <-time.After(StopTimeout):
-		c.t.Errorf("%s (%s) was removed and runs on\n%s", m.Name, m.Kind, m.LogTail(12))
+		c.t.Errorf("%s (%s) was removed, but is still running\n%s", m.Name, m.Kind, m.LogTail(12))
 		m.Kill()
 	}
 }

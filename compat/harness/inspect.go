@@ -154,7 +154,8 @@ func Installed(data string) (int, error) {
 	return installed, nil
 }
 
-// Identity returns the metadata at the start of a directory's WAL, which identifies the member and its cluster.
+// Identity returns the metadata at the start of a directory's WAL, which identifies the member and its cluster,
+// followed by the number of entries in the WAL.
 func Identity(data string) (string, error) {
 	files, err := LogFiles(data)
 	if err != nil || len(files) == 0 {

@@ -130,7 +130,7 @@ func (l *Load) watch(ctx context.Context) {
 		l.mu.Unlock()
 	}
 	if ctx.Err() == nil {
-		l.problem("the watch ended without a word")
+		l.problem("the watch closed without an error")
 	}
 }
 
@@ -302,7 +302,7 @@ func (l *Load) Stop() []string {
 		}
 		return end, err
 	}); !ok {
-		l.problem("the load cannot end")
+		l.problem("the final write of the load failed")
 	}
 	for ctx.Err() == nil {
 		l.mu.Lock()

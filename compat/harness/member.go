@@ -135,9 +135,9 @@ func (m *Member) Clone(kind Kind, dir string) *Member {
 	}
 }
 
-// verify returns the value for ETCD_VERIFY. All checks together cut etcd's write rate to a sixth, so they run only in
-// full size and on directories that another product has used. Otherwise etcd only verifies its data directory at
-// shutdown.
+// verify returns the value for ETCD_VERIFY. All checks together cut etcd's write rate to a sixth, so they run only in a
+// full-size run, on directories that another product has used, and for etcd 3.5. Otherwise etcd only verifies its data
+// directory at shutdown.
 func (m *Member) verify() string {
 	m.foreign = m.foreign || m.isUsed && m.last != m.Kind
 	m.last, m.isUsed = m.Kind, true

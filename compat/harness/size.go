@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// Full reports whether the tests run in full size, with all combinations instead of a random sample.
+// Full reports whether this is a full-size run (COMPAT_FULL is set), in which tests try all combinations instead of a
+// random sample.
 func Full() bool { return os.Getenv("COMPAT_FULL") != "" }
 
 var newSeed = sync.OnceValue(func() int { return int(time.Now().UnixNano() % 1_000_000) })

@@ -109,8 +109,8 @@ func suspend(remove removal) func(*run, condition) {
 // returnGap is long enough for an election before the second member is back.
 const returnGap = 3500 * time.Millisecond
 
-// loseQuorum removes the leader, and after a pause the new leader, or any other member if there is none. The first
-// member returns alone. If it has missed an election, the member that stayed up must win the next one.
+// loseQuorum takes down the leader, and after a pause the new leader, or any other member if there is none. The first
+// member returns before the second. If it has missed an election, the member that stayed up must win the next one.
 func loseQuorum(remove removal) func(*run, condition) {
 	return func(r *run, c condition) {
 		first := r.byRole()[0]

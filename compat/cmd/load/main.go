@@ -87,7 +87,7 @@ func compare(load *harness.Load, members []string) ([]string, error) {
 		if first == nil {
 			first = history
 		} else if !slices.Equal(first, history) {
-			return nil, fmt.Errorf("%s tells another history than %s", endpoint, members[0])
+			return nil, fmt.Errorf("the history of %s differs from that of %s", endpoint, members[0])
 		}
 	}
 	return load.Check(first), nil

@@ -180,5 +180,5 @@ func (s *server) wait(role string) error {
 		}
 	}
 	out, _ := os.ReadFile(s.log)
-	return fmt.Errorf("server %s is no %s: %s\n%s", s.name, role, last, out[max(0, len(out)-3000):])
+	return fmt.Errorf("server %s did not reach the role %s: %s\n%s", s.name, role, last, out[max(0, len(out)-3000):])
 }
