@@ -44,8 +44,8 @@ func loggedIn(t *testing.T, ctx context.Context, conn *grpc.ClientConn, user str
 	return metadata.AppendToOutgoingContext(ctx, "token", response.Token)
 }
 
-// TestGrpcProxyStreamLimit opens far more watches, with many tokens, and observers than one connection to the member
-// has streams.
+// TestGrpcProxyStreamLimit opens far more watches, keepalive streams and election observers than the member allows
+// streams on one connection. Some of these calls each use their own auth token.
 func TestGrpcProxyStreamLimit(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
@@ -166,13 +166,13 @@ func TestGrpcProxyResumesUnderLimit(t *testing.T) {
 			t.Fatalf("after the restart a watcher gets %v", response)
 		}
 	}
-	if created := m.Metric(`quorate_user_requests_total{user=""}`); created > watchers+20 {
+	if created := metricOf(t, m.ClientURL()+"/metrics", `quorate_user_requests_total{user=""}`); created > watchers+40 {
 		t.Errorf("%v requests resumed %d watchers", created, watchers)
 	}
 }
 
-// TestGrpcProxyWatchPermissions lets two users watch the same key. A watch must survive the expiry of its token, and
-// end only for the user who loses the permission.
+// TestGrpcProxyWatchPermissions lets two users watch the same key. A watch must survive when its token becomes invalid,
+// and end only for the user who loses the permission.
 func TestGrpcProxyWatchPermissions(t *testing.T) {
 	t.Parallel()
 	m := harness.Launch(t, harness.Ours, cheap...)

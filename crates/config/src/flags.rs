@@ -223,15 +223,27 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Member "max-snapshots" "5" set!(u64 max_snapshots), "How many raft snapshot files to keep (0: all). Deprecated since etcd 3.6.";
     Member "max-wals" "5" set!(u64 max_wals), "How many write-ahead log files to keep (0: all).";
     Member "memory-mlock" "false" set!(bool memory_mlock), "Lock the member's memory so that it is never swapped out.";
-    Member "memory-limit" "0" set!(Size memory_limit = |text| value::parse_size(text)), "The memory that the process may use, such as 1GiB or 512MB (0: the cgroup's limit). Large reads wait until memory is available. Not in etcd.";
-    Member "quota-backend-bytes" "0" set!(Size quota_backend_bytes = |text| value::parse_signed_bytes(text)), "The database size at which writes are rejected: bytes, or a size such as 8GiB (0: 2GiB, negative: no limit).";
+    Member "memory-limit" "0"
+        set!(Size memory_limit =
+            |text| value::parse_size(text)),
+        "The memory that the process may use, such as 1GiB or 512MB (0: the cgroup's limit). Large reads wait until memory is available. Not in etcd.";
+    Member "quota-backend-bytes" "0"
+        set!(Size quota_backend_bytes =
+            |text| value::parse_signed_bytes(text)),
+        "The database size at which writes are rejected: bytes, or a size such as 8GiB (0: 2GiB, negative: no limit).";
     Member "auto-disarm-nospace" "true" set!(bool auto_disarm_nospace), "Clear the NOSPACE alarm as soon as there is space again. If false, wait for `alarm disarm` as etcd does. Not in etcd.";
     Member "backend-bbolt-freelist-type" "map" Effect::Value(Form::Text, |_, _| Ok(())), "Has no effect: free pages are always tracked in a map.";
     Member "backend-batch-interval" "" set!(duration backend_batch_interval), "Commit pending changes to the database at least this often (0: 100ms).";
     Member "backend-batch-limit" "0" set!(count backend_batch_limit), "Commit to the database as soon as this many changes are pending (0: 10000).";
     Member "max-txn-ops" "128" set!(u64 max_txn_ops), "Reject transactions that have more operations than this.";
-    Member "max-request-bytes" "1572864" set!(Size max_request_bytes = |text| value::parse_bytes(text, 1)), "Reject write requests that are larger than this: bytes, or a size such as 4MiB.";
-    Member "max-concurrent-streams" "math.MaxUint32" set!(Unsigned32 max_concurrent_streams = |text| base::go::parse_uint32(text, 0).map_err(String::from)), "How many requests and streams may be open on one client connection.";
+    Member "max-request-bytes" "1572864"
+        set!(Size max_request_bytes =
+            |text| value::parse_bytes(text, 1)),
+        "Reject write requests that are larger than this: bytes, or a size such as 4MiB.";
+    Member "max-concurrent-streams" "math.MaxUint32"
+        set!(Unsigned32 max_concurrent_streams =
+            |text| base::go::parse_uint32(text, 0).map_err(String::from)),
+        "How many requests and streams may be open on one client connection.";
     Member "grpc-keepalive-min-time" "5s" set!(duration grpc_keepalive_min_time), "Disconnect clients that ping more often than this (0: 5m). For a connection without an open stream the limit is 2h.";
     Member "grpc-keepalive-interval" "2h" set!(duration grpc_keepalive_interval), "Ping a client after it has been idle for this long (0: 2h, with a timeout of 20s).";
     Member "grpc-keepalive-timeout" "20s" set!(duration grpc_keepalive_timeout), "Disconnect a client that does not answer a ping within this time (0: 20s, with an interval of 2h).";
@@ -249,7 +261,10 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Clustering "initial-cluster-token" "etcd-cluster" set!(text initial_cluster_token), "A unique name for a new cluster, so that clusters with the same URLs get different IDs.";
     Clustering "advertise-client-urls" "http://localhost:2379" set!(urls advertise_client_urls), "The URLs at which clients can reach this member.";
     Clustering "discovery-token" "" set!(text discovery.token), "The name under which the founding members register at the v3 discovery service.";
-    Clustering "discovery-endpoints" "" set!(Text discovery.endpoints = |text| Ok(sorted_unique(text.split(',').map(str::to_owned)))), "The client URLs of the etcd cluster that acts as the v3 discovery service.";
+    Clustering "discovery-endpoints" ""
+        set!(Text discovery.endpoints =
+            |text| Ok(sorted_unique(text.split(',').map(str::to_owned)))),
+        "The client URLs of the etcd cluster that acts as the v3 discovery service.";
     Clustering "discovery-dial-timeout" "2s" set!(duration discovery.dial_timeout), "How long to wait for a connection to the discovery service.";
     Clustering "discovery-request-timeout" "5s" set!(duration discovery.request_timeout), "How long to wait for the discovery service to answer a request.";
     Clustering "discovery-keepalive-time" "2s" set!(duration discovery.keepalive_time), "How often to ping the discovery service on an idle connection.";
@@ -294,7 +309,10 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Security "peer-auto-tls" "false" set!(bool peer_tls.auto_tls), "Generate a self-signed certificate for the peer ports.";
     Security "peer-skip-client-san-verification" "false" set!(bool peer_tls.skip_client_san_verification), "Accept a peer certificate even if it does not list the address that the connection comes from.";
     Security "self-signed-cert-validity" "1" set!(u64 self_signed_cert_validity), "For how many years the certificates of --auto-tls and --peer-auto-tls are valid.";
-    Security "cipher-suites" "" set!(Text cipher_suites = |text| Ok(text.split(',').map(str::to_owned).collect())), "Allow only these TLS 1.2 cipher suites, separated by commas.";
+    Security "cipher-suites" ""
+        set!(Text cipher_suites =
+            |text| Ok(text.split(',').map(str::to_owned).collect())),
+        "Allow only these TLS 1.2 cipher suites, separated by commas.";
     Security "tls-min-version" "TLS1.2" set!(text tls_min_version), "The oldest TLS version to accept: TLS1.2 or TLS1.3.";
     Security "tls-max-version" "" set!(text tls_max_version), "The newest TLS version to accept: TLS1.2 or TLS1.3.";
     Security "cors" "*" Effect::Value(Form::Text, set_cors), "The origins whose web pages may call the HTTP API (* or empty: all).";
@@ -302,7 +320,10 @@ pub(crate) static FLAGS: &[Flag] = flags! {
 
     Auth "auth-token" "simple" set!(text auth_token), "The type of login token: simple, or jwt followed by its options.";
     Auth "bcrypt-cost" "10" set!(u64 bcrypt_cost), "The bcrypt cost for new passwords. Each step doubles the time of a login.";
-    Auth "auth-token-ttl" "300" set!(Seconds auth_token_ttl = |text| value::parse_time(text, Duration::from_secs(1))), "How long an unused simple token stays valid: seconds, or a duration such as 5m.";
+    Auth "auth-token-ttl" "300"
+        set!(Seconds auth_token_ttl =
+            |text| value::parse_time(text, Duration::from_secs(1))),
+        "How long an unused simple token stays valid: seconds, or a duration such as 5m.";
     Auth "audit-log-path" "" set!(text audit_log_path), "Write an audit log with one JSON line per operation to this file (-: standard output). Not in etcd.";
     Auth "audit-policy" "" set!(text audit_policy), "A YAML file that selects the operations to audit and the level of detail. Not in etcd.";
     Auth "audit-strict" "false" set!(bool audit_strict), "Reject requests that cannot be written to the audit log, instead of only counting them. Not in etcd.";
@@ -313,7 +334,10 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Profiling "listen-metrics-urls" "" set!(urls listen_metrics_urls), "Additional URLs that serve only /metrics, /health, /livez and /readyz.";
 
     Logging "logger" "zap" set!(text log.logger), "Accepted for compatibility; the only valid value is zap.";
-    Logging "log-outputs" "default" set!(Text log.outputs = |text| Ok(sorted_unique(words(text)))), "Where to write the log: default (same as stderr), stderr, stdout or file paths, separated by commas.";
+    Logging "log-outputs" "default"
+        set!(Text log.outputs =
+            |text| Ok(sorted_unique(words(text)))),
+        "Where to write the log: default (same as stderr), stderr, stdout or file paths, separated by commas.";
     Logging "log-level" "info" set!(text log.level), "The lowest level to log: debug, info, warn, error, panic or fatal.";
     Logging "log-format" "json" set!(text log.format), "json, or console for lines that are easier to read on a terminal.";
     Logging "enable-log-rotation" "false" set!(bool log.is_rotated), "Rotate the log file as --log-rotation-config-json describes.";
@@ -324,7 +348,10 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Tracing "distributed-tracing-address" "localhost:4317" set!(text tracing.address), "The host and port of the OpenTelemetry collector.";
     Tracing "distributed-tracing-service-name" "etcd" set!(text tracing.service_name), "The service name that traces carry.";
     Tracing "distributed-tracing-instance-id" "" set!(text tracing.instance_id), "The instance ID that identifies this member in traces.";
-    Tracing "distributed-tracing-sampling-rate" "0" set!(Signed tracing.sampling_rate = |text| value::parse_i64(text)), "How many of every million requests to trace.";
+    Tracing "distributed-tracing-sampling-rate" "0"
+        set!(Signed tracing.sampling_rate =
+            |text| value::parse_i64(text)),
+        "How many of every million requests to trace.";
 
     Features "snapshot-catchup-entries" "5000" set!(u64 snapshot_catchup_entries), "How many log entries to keep in memory, so that a slow follower can catch up without a snapshot.";
     Features "corrupt-check-time" "0s" set!(duration corrupt_check_time), "How often the leader compares data hashes with the other members (0: never).";
@@ -334,7 +361,10 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Features "watch-progress-notify-interval" "10m" set!(duration watch_progress_notify_interval), "How often an idle watch gets a progress notification, if it asked for them.";
     Features "warning-apply-duration" "100ms" set!(duration warning_apply_duration), "Log a warning for each request that takes longer than this to apply.";
     Features "downgrade-check-time" "5s" set!(duration downgrade_check_time), "Has no effect: the end of a downgrade is detected when members report their versions.";
-    Features "bootstrap-defrag-threshold-megabytes" "0" set!(Size bootstrap_defrag_threshold_megabytes = |text| value::parse_bytes(text, 1 << 20)), "Has no effect: free pages are reused without defragmentation.";
+    Features "bootstrap-defrag-threshold-megabytes" "0"
+        set!(Size bootstrap_defrag_threshold_megabytes =
+            |text| value::parse_bytes(text, 1 << 20)),
+        "Has no effect: free pages are reused without defragmentation.";
     Features "max-learners" "1" set!(count max_learners), "How many learners (non-voting members) the cluster may have.";
 
     Unsafe "force-new-cluster" "false" set!(bool force_new_cluster), "Remove all other members and continue alone with this data directory. Use this only after the quorum is lost for good.";

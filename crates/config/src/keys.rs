@@ -33,7 +33,7 @@ impl ValueError {
         let found = match value {
             Value::Object(_) => "{...}".to_owned(),
             Value::Array(_) => "[...]".to_owned(),
-            _ if is_secret || key == WHOLE_FILE => "***".to_owned(),
+            _ if is_secret || key == ENTIRE_FILE => "***".to_owned(),
             _ => value.to_string(),
         };
         Self { key: key.to_owned(), found, expected }
@@ -41,7 +41,7 @@ impl ValueError {
 }
 
 /// Stands for the top level of the file in an error message.
-const WHOLE_FILE: &str = "the file";
+const ENTIRE_FILE: &str = "the file";
 
 /// Selects a list in the configuration.
 type ListField = fn(&mut Config) -> &mut Vec<String>;
@@ -182,7 +182,7 @@ impl Flat {
             Value::Null => return Ok(()),
             Value::Object(entries) => entries,
             other => {
-                let key = if path.is_empty() { WHOLE_FILE } else { path };
+                let key = if path.is_empty() { ENTIRE_FILE } else { path };
                 return Err(ValueError::new(key, other, "entries of the form `key: value`"));
             }
         };

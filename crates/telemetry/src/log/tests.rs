@@ -69,7 +69,7 @@ fn a_console_line_has_its_fields_as_one_object() {
 }
 
 #[test]
-fn a_tool_line_has_whole_seconds_and_no_stack_and_ignores_the_level() {
+fn a_tool_line_has_no_fractional_seconds_and_no_stack_and_ignores_the_level() {
     for level in [Level::Debug, Level::Error] {
         let entry = filled(tool(level, "added member")).finish().expect("a line");
         let text = String::from_utf8_lossy(&entry.bytes);
