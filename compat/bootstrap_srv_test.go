@@ -98,7 +98,7 @@ func TestBootstrapSRV(t *testing.T) {
 			if err := m.WaitReady(harness.StartTimeout); err != nil {
 				t.Fatalf("%v\n%s", err, m.LogTail(5))
 			}
-			logged(t, m, "the SRV records do not name the whole cluster; looking again")
+			logged(t, m, "the SRV records do not list all members yet; retrying")
 		}
 		checkCluster(t, c)
 	})

@@ -48,7 +48,7 @@ func slowLeader(t *testing.T, m mix) {
 	if next.Kind != harness.Ours {
 		harness.Timing(t).Errorf("%s leads, which is %s", next.Name, next.Kind)
 	}
-	if !strings.Contains(leader.Log(), "the links of this leader are slow; leadership is handed over") {
+	if !strings.Contains(leader.Log(), "this leader's network links are slow; transferring leadership") {
 		harness.Timing(t).Errorf("the former leader did not log the reason for the transfer\n%s", leader.LogTail(12))
 	}
 	if moved := scrape(leader)["quorate_leader_relocations_total"]; moved != 1 {

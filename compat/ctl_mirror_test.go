@@ -143,7 +143,7 @@ func mirrorAnew(t *testing.T, ours []string, source, dest *harness.Member, a, b 
 		_ = h.cmd.Process.Signal(syscall.SIGCONT)
 	}
 	eventually(t, "the mirror equals the new source", equal("m/"))
-	if code, said := replay.wait(); code != 1 || !strings.HasPrefix(said, "Error: the source was restored or made anew") {
+	if code, said := replay.wait(); code != 1 || !strings.HasPrefix(said, "Error: the source was restored or recreated") {
 		t.Errorf("a replay of a source that is gone: exit %d, %s", code, said)
 	}
 	// The mirror continues to copy new changes.
@@ -153,7 +153,7 @@ func mirrorAnew(t *testing.T, ours []string, source, dest *harness.Member, a, b 
 		return err == nil && len(p.Kvs) == 1 && string(p.Kvs[0].Value) == "newer"
 	})
 	mirror.kill()
-	if !strings.Contains(mirror.stderr.String(), "the source was restored or made anew, copying again") {
+	if !strings.Contains(mirror.stderr.String(), "the source was restored or recreated, copying again") {
 		t.Errorf("the mirror logged no warning: %s", mirror.stderr.String())
 	}
 }

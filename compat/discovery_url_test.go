@@ -413,7 +413,7 @@ func TestDiscoveryURLRetries(t *testing.T) {
 			harness.MustStart(t, service)
 			waitFor(t, first, "found peers from discovery server; waiting for more")
 			service.Kill()
-			waitFor(t, first, "lost the discovery server")
+			waitFor(t, first, "lost the connection to the discovery server")
 			harness.MustStart(t, service)
 			if err := second.Spawn(); err != nil {
 				t.Fatal(err)
@@ -460,7 +460,7 @@ func TestDiscoveryURLLostAnswer(t *testing.T) {
 			if !lost.Load() {
 				t.Error("no answer was lost")
 			}
-			logged(t, c.Members[0], "lost the discovery server")
+			logged(t, c.Members[0], "lost the connection to the discovery server")
 		})
 	}
 }

@@ -204,7 +204,7 @@ func TestGrpcProxyMemberUnderRepair(t *testing.T) {
 	p := startProxy(t, gatewayBins(t)[1], []string{address}, "--endpoints-auto-sync-interval=100ms")
 	p.until(fmt.Sprintf(`"auto-sync added an endpoint","endpoint":%q`, m.ClientURL()))
 	watch := openProxyWatch(t, proxyContext(t), p.dial()).create("k")
-	if log, _ := os.ReadFile(p.log); strings.Contains(string(log), "asking another member") {
+	if log, _ := os.ReadFile(p.log); strings.Contains(string(log), "switching to another member") {
 		t.Fatal("auto-sync has moved the proxy away from a member that is still listed")
 	}
 	repairing.isRepairing.Store(true)

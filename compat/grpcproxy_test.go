@@ -321,7 +321,7 @@ func TestGrpcProxyKilledMembers(t *testing.T) {
 		}
 	}
 	watchers.Wait()
-	p.until("asking another member")
+	p.until("switching to another member")
 }
 
 // hexIDs matches lease and member IDs, which differ between clusters.

@@ -123,7 +123,7 @@ func reloadQuota(t *testing.T) {
 
 	// An invalid file changes nothing, and the member keeps running.
 	for _, bad := range []string{"quota-backend-bytes: x", "quota-backend-bytes: 1\nheartbeat-interval: 0", "a: ["} {
-		r.waitLogged(r.change(bad), "is refused; nothing is changed", r.file)
+		r.waitLogged(r.change(bad), "keeping the previous settings", r.file)
 	}
 	if quota() != 4096 {
 		t.Errorf("the quota is reported as %d after refused files", quota())

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	damageFound = "the database is damaged; another member is asked for its own"
+	damageFound = "the database is damaged; requesting a copy from another member"
 	damageGone  = "replaced the damaged database by that of another member"
 )
 

@@ -120,8 +120,8 @@ func TestStalledDisk(t *testing.T) {
 		}
 	}
 	for path, want := range map[string]string{
-		"/readyz":              "503 [-]disk failed: a write has been under way for ",
-		"/readyz/disk":         "503 [-]disk failed: a write has been under way for ",
+		"/readyz":              "503 [-]disk failed: a disk write has been in progress for ",
+		"/readyz/disk":         "503 [-]disk failed: a disk write has been in progress for ",
 		"/readyz?exclude=disk": "200 ok",
 		"/livez":               "200 ok",
 		// Serializable reads are not affected by the stall.

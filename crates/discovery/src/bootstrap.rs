@@ -202,7 +202,7 @@ fn warn_of_former(cluster: &Cluster, own: MemberId) {
     let Some(own) = own.filter(|own| !own.client_urls.is_empty()) else { return };
     log::warn(
         "this member was started before, and its data directory is empty: if its disk was lost, \
-         remove it from the cluster (member remove), and add it anew (member add)",
+         remove it from the cluster (member remove), and add it again (member add)",
     )
     .text("local-member-id", &own.id)
     .field("name", &own.name)

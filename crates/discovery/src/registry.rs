@@ -237,7 +237,7 @@ impl<'a> Registry<'a> {
             }
             () if known => log::warn("found duplicate peer from discovery service"),
             () if state.members.len() >= MEMBERS_MAX => {
-                log::warn("more peers than a cluster may have in the discovery service")
+                log::warn("the discovery service lists more members than a cluster may have")
             }
             () => {
                 let created = key.create_revision;

@@ -63,7 +63,7 @@ pub(crate) async fn find(
             // forever.
             return lookup.cluster;
         }
-        log::warn("the SRV records do not name the whole cluster; looking again")
+        log::warn("the SRV records do not list all members yet; retrying")
             .field("error", &reason)
             .field("attempt", &attempt)
             .field("attempts-max", &retries.attempts)

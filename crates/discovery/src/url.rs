@@ -337,7 +337,9 @@ impl Directory {
 
     /// Logs a failed request, and sleeps before it is retried.
     async fn retry_after_loss(&mut self, reason: &str, step: &str) {
-        self.line(log::warn("lost the discovery server")).field("error", reason).emit();
+        self.line(log::warn("lost the connection to the discovery server"))
+            .field("error", reason)
+            .emit();
         self.pause(step).await;
     }
 

@@ -121,7 +121,7 @@ pub(crate) fn log_notices(notices: &[Notice]) {
                 .emit(),
             Notice::Loaded { path } => log::info(LOADED).field("path", path).emit(),
             Notice::IgnoredKeys { path, keys } => {
-                log::warn("keys of the configuration file are without effect")
+                log::warn("ignoring keys of the configuration file that have no effect")
                     .field("path", path)
                     .field("keys", keys)
                     .emit();

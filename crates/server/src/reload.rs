@@ -103,10 +103,12 @@ pub(crate) async fn follow(
                 store.set_quota(running.quota());
                 log_changes(&running, &reloaded);
             }
-            Err(reason) => log::warn("the configuration file is refused; nothing is changed")
-                .field("path", &running.config_file)
-                .field("error", &reason)
-                .emit(),
+            Err(reason) => {
+                log::warn("failed to reload the configuration file; keeping the previous settings")
+                    .field("path", &running.config_file)
+                    .field("error", &reason)
+                    .emit()
+            }
         }
     }
 }

@@ -66,7 +66,7 @@ pub(crate) fn is_for_proxy(config: &Config) -> Result<bool, StartError> {
     log::info(msg).field("data-dir", root).field("dir-type", kind).emit();
     let is_asked = config.proxy.mode != ProxyMode::Off;
     if is_asked && has_member_data {
-        log::warn("--proxy is without effect: the data directory belongs to a member")
+        log::warn("--proxy has no effect: the data directory belongs to a member")
             .field("data-dir", root)
             .emit();
     }

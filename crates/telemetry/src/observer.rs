@@ -88,7 +88,7 @@ impl Observer for Reporter {
 
     fn change_dropped(&self, dropped: DroppedChange) {
         log::warn(
-            "dropped a change of the members that another member asked for: members of etcd would \
+            "dropped a membership change that another member proposed: members of etcd would \
              crash when they apply it, and again at every restart",
         )
         .text("asked-by", &dropped.asked_by)
@@ -147,7 +147,7 @@ impl Observer for Reporter {
 
     fn relocated(&self, relocation: &Relocation) {
         self.metrics.relocations.increment();
-        log::warn("the links of this leader are slow; leadership is handed over")
+        log::warn("this leader's network links are slow; transferring leadership")
             .text("to", &relocation.to)
             .duration("quorum-round-trip", relocation.delay)
             .duration("quorum-round-trip-there", relocation.delay_there)
@@ -156,7 +156,7 @@ impl Observer for Reporter {
 
     fn damaged(&self, what: &str) {
         self.metrics.damages.increment();
-        log::error("the database is damaged; another member is asked for its own")
+        log::error("the database is damaged; requesting a copy from another member")
             .field("damage", what)
             .emit();
     }
@@ -168,7 +168,9 @@ impl Observer for Reporter {
     }
 
     fn meta_page_damaged(&self, what: &str) {
-        log::warn("used the other meta page of the database").field("damage", what).emit();
+        log::warn("one meta page of the database is invalid; using the other one")
+            .field("damage", what)
+            .emit();
     }
 
     fn wal_repaired(&self, what: &str) {

@@ -65,7 +65,8 @@ pub(super) fn open_copy(path: &Path, original: &Path) -> Outcome<View> {
 /// Logs a warning if a meta page is damaged, because the last commit may then be missing.
 fn warn_of_meta(view: &View) {
     if let Some(damage) = view.damaged_meta() {
-        let line = log::tool(Level::Warn, "used the other meta page of the database");
+        let line =
+            log::tool(Level::Warn, "one meta page of the database is invalid; using the other one");
         line.field("damage", damage).emit();
     }
 }

@@ -142,7 +142,7 @@ fn detect(database: &Database) -> Outcome<StorageVersion> {
         let version = std::str::from_utf8(&row).ok().and_then(Version::parse);
         return match version.map(|version| version.pair()) {
             Some((major, minor)) => Ok(StorageVersion(major, minor)),
-            None => Err(fail(format!("the storage version {row:?} is not a version"))),
+            None => Err(fail(format!("the storage version {row:?} is not a valid version number"))),
         };
     }
     if meta_number(&view, schema::TERM)? == 0 {

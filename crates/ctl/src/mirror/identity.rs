@@ -56,13 +56,13 @@ pub(super) async fn look(
     }
     if mirror.source_seen.get().is_some_and(|before| !before.leads_to(now)) {
         if !mirror.copies {
-            let reason = "the source was restored or made anew, so its history differs from \
+            let reason = "the source was restored or recreated, so its history differs from \
                           the mirrored one; start again without --rev";
             return Err(Interrupt::End(Failure::new(failure::ERROR, reason)));
         }
         mirror.next.set(0);
         mirror.is_known.set(false);
-        log("the source was restored or made anew, copying again", &[]);
+        log("the source was restored or recreated, copying again", &[]);
     }
     mirror.source_seen.set(Some(now));
     Ok(())

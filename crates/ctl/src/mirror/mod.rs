@@ -113,7 +113,7 @@ async fn run(call: &mut Call) -> Outcome {
     let prunes = values.bool("prune");
     if prunes && (revision > 1 || !map.owns_destination()) {
         return Err(bad_args(
-            "`--prune` needs a complete copy into a range of its own: leave out `--rev` and \
+            "`--prune` needs a full copy into a dedicated prefix: omit `--rev` and \
              `--no-dest-prefix`",
         ));
     }

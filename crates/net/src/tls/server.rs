@@ -120,7 +120,7 @@ impl Server {
         let (stream, server_name) = tokio::select! {
             // Poll the slot first, so that a cancelled handshake computes no more signatures.
             biased;
-            () = slot.lost() => return Err(Refused::new("too many handshakes are under way")),
+            () = slot.lost() => return Err(Refused::new("too many TLS handshakes are in progress")),
             result = handshake => result.unwrap_or_else(|_| Err(Refused::new("i/o timeout")))?,
         };
         // Release the slot: the remaining checks may be slow, and the handshake is complete.

@@ -55,7 +55,9 @@ pub(super) async fn serve(
             match member.fetch("/metrics", METRICS_MAX, METRICS_BYTES_MAX).await {
                 Ok(text) => response::with_type(METRICS, text),
                 Err(reason) => {
-                    log::warn("a member does not tell its metrics").field("error", &reason).emit();
+                    log::warn("failed to fetch the metrics of a member")
+                        .field("error", &reason)
+                        .emit();
                     response::error(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error")
                 }
             }

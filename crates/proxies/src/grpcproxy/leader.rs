@@ -97,7 +97,7 @@ pub(super) async fn end_stranded_calls(proxy: Arc<Proxy>) {
             let Err(status) = open(&proxy, &member).await else { continue };
             let is_current = Arc::ptr_eq(&member, &proxy.upstream.current().member);
             if is_out_of_service(&status) && member.has_calls() && !is_current {
-                log::warn("ending the calls at a member that was left")
+                log::warn("cancelling the calls to the previous member, because the proxy has switched members")
                     .field("endpoint", &member.target.endpoint)
                     .field("reason", &*status.message)
                     .emit();

@@ -146,7 +146,8 @@ async fn start(settings: &Settings, secured: Option<Secured>) -> Result<String, 
 /// Resolves the members' endpoints and builds the shared state of the proxy.
 async fn connect(settings: &Settings, secured: Option<&Secured>) -> Result<Proxy, String> {
     if !settings.leasing_prefix.is_empty() {
-        log::warn("--experimental-leasing-prefix is without effect: members answer reads").emit();
+        log::warn("--experimental-leasing-prefix has no effect: all reads are sent to the members")
+            .emit();
     }
     let found = endpoints(&settings.discovery).await.map_err(|line| line.trim_end().to_owned())?;
     let found = if found.is_empty() { settings.endpoints.clone() } else { found };

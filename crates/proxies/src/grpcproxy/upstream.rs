@@ -177,7 +177,7 @@ impl Upstream {
         // Rate-limit this line: while all members are down, the proxy fails over continuously.
         if members.last_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL_MIN) {
             members.last_logged = Some(Instant::now());
-            log::warn("asking another member")
+            log::warn("switching to another member")
                 .field("from", &from.member.target.endpoint)
                 .field("to", &to.target.endpoint)
                 .field("reason", reason)

@@ -139,7 +139,11 @@ async fn named(config: &mut Config) -> Result<Vec<Url>, String> {
         InitialCluster::parse(&config.initial_cluster).map_err(|error| error.to_string())?
     };
     let peers = cluster.urls_of_others("");
-    if peers.is_empty() { Err(wrap("the flags list no members".to_owned())) } else { Ok(peers) }
+    if peers.is_empty() {
+        Err(wrap("neither --initial-cluster nor discovery names any member".to_owned()))
+    } else {
+        Ok(peers)
+    }
 }
 
 fn read(bytes: &[u8]) -> Result<Vec<Url>, String> {

@@ -120,7 +120,7 @@ async fn serve(settings: &Settings) -> Result<Infallible, Failure> {
     let serve = move |client, _, _| async move { forward(client, &remotes).await };
     loop {
         let error = acceptor.run(&listener, serve.clone()).await;
-        log::warn("cannot take a connection").field("error", &error_text(&error)).emit();
+        log::warn("failed to accept a connection").field("error", &error_text(&error)).emit();
         tokio::time::sleep(ACCEPT_PAUSE).await;
     }
 }

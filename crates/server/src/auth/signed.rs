@@ -147,7 +147,7 @@ impl Signed {
                 self.adopt(keys);
                 log::info("read the keys of tokens again").texts("files", &files).emit();
             }
-            Err(why) => log::warn("the keys of tokens are refused; nothing is changed")
+            Err(why) => log::warn("failed to reload the JWT keys; keeping the previous keys")
                 .texts("files", &files)
                 .field("error", &why)
                 .emit(),

@@ -67,8 +67,9 @@ impl Check {
             }
             Self::LinearizableRead => api.read_index().await.map_err(|error| error.to_string()),
             Self::SerializableRead => read(api).await,
-            Self::Disk => disk(api)
-                .map_err(|took| format!("a write has been under way for {} s", took.as_secs())),
+            Self::Disk => disk(api).map_err(|took| {
+                format!("a disk write has been in progress for {} s", took.as_secs())
+            }),
             Self::Progress => progress(api),
             Self::AuditLog => {
                 api.auditor.as_ref().map_or(Ok(()), |it| it.check_ready().map_err(str::to_owned))

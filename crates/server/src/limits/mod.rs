@@ -154,7 +154,9 @@ impl Limits {
             let Refusal::Full { prefix, limit } = refusal else { return Rejected::Timeout };
             self.refused.increment();
             if self.log_throttle.is_due(&prefix) {
-                log::warn("no space under a prefix").field("prefix", &prefix).emit();
+                log::warn("rejected a write that exceeds a prefix limit")
+                    .field("prefix", &prefix)
+                    .emit();
             }
             let text = format!("{}: prefix {prefix:?} is limited to {limit}", Rejected::NoSpace);
             Rejected::Other(Code::ResourceExhausted, text)
@@ -199,9 +201,9 @@ pub(crate) fn start(limits: &Arc<Limits>, core: &Arc<Core>) {
                 limits.adopt(rules, &core);
                 log::info("read the limits again").field("path", &limits.path).emit();
             }
-            Err(why) => {
-                log::warn("the limits are refused; nothing is changed").field("error", &why).emit()
-            }
+            Err(why) => log::warn("failed to reload the limits; keeping the previous limits")
+                .field("error", &why)
+                .emit(),
         }
     });
 }

@@ -40,7 +40,7 @@ pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
             // Another member with an active alarm has already compacted.
             Err(Rejected::Compacted) => {}
             Err(error) => {
-                log::warn("no space is reclaimed")
+                log::warn("failed to reclaim space")
                     .text("step", &name(step))
                     .text("error", &error)
                     .emit();

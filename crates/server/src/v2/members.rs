@@ -133,7 +133,9 @@ fn refusal(error: Rejected, id: MemberId) -> Option<Refusal> {
         Rejected::MemberExists => (StatusCode::CONFLICT, "membership: ID exists".to_owned()),
         Rejected::MemberNotFound => (StatusCode::NOT_FOUND, format!("No such member: {id}")),
         error => {
-            telemetry::log::warn("members are not changed").text("error", &error).emit();
+            telemetry::log::warn("a membership change through the v2 API failed")
+                .text("error", &error)
+                .emit();
             (StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error".to_owned())
         }
     })

@@ -45,7 +45,7 @@ pub enum Error {
     },
     /// A WAL cannot be created because the directory contains unrelated files.
     #[error(
-        "{}: a log cannot be made here because {} exists; use an empty or new directory",
+        "{}: cannot create a write-ahead log here because {} exists; use an empty or new directory",
         dir.display(),
         path.display()
     )]

@@ -115,7 +115,9 @@ pub(crate) fn storage_version(view: &View, file: &Path) -> Outcome<String> {
         Some(version) => Ok(version.to_string()),
         None => {
             let file = file.display();
-            Err(fail(format!("{file}: bucket meta, row storageVersion: {row:?} is not a version")))
+            Err(fail(format!(
+                "{file}: bucket meta, row storageVersion: {row:?} is not a valid version number"
+            )))
         }
     }
 }

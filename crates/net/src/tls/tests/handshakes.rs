@@ -200,7 +200,7 @@ async fn stalled_handshakes_do_not_keep_clients_out() {
     }
     for _ in 0..HELD - 32 {
         let ended = tasks.join_next().await.expect("a task").expect("no panic");
-        assert_eq!(ended.expect_err("refused").text, "too many handshakes are under way");
+        assert_eq!(ended.expect_err("refused").text, "too many TLS handshakes are in progress");
     }
     assert_eq!(server.handshakes(), 32);
     let client = pki.client(&settings);
@@ -240,6 +240,6 @@ async fn a_displaced_handshake_does_not_continue() {
         // Give the runtime time to wake the first handshake.
         tokio::time::sleep(Duration::from_millis(1)).await;
         let refused = first.await.expect_err("refused");
-        assert_eq!(refused.text, "too many handshakes are under way");
+        assert_eq!(refused.text, "too many TLS handshakes are in progress");
     }
 }
