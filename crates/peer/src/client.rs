@@ -377,12 +377,6 @@ impl Client {
     }
 }
 
-impl fmt::Debug for Client {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").finish_non_exhaustive()
-    }
-}
-
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct HashResponse {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::MemberId;
 use parking_lot::Mutex;
@@ -129,24 +128,6 @@ impl Core {
             return Err(Rejection::Kind);
         }
         Ok(())
-    }
-}
-
-/// One of a bounded number of permits; released when dropped.
-pub(crate) struct Permit(Arc<AtomicUsize>);
-
-impl Permit {
-    /// Takes one of `max` permits, if one is free.
-    pub(crate) fn take(taken: &Arc<AtomicUsize>, max: usize) -> Option<Self> {
-        let before = taken.fetch_add(1, Ordering::AcqRel);
-        let permit = Self(Arc::clone(taken));
-        (before < max).then_some(permit)
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::AcqRel);
     }
 }
 

@@ -3,35 +3,32 @@
 //! *Contract.* `peer.go` and `remote.go` in `server/etcdserver/api/rafthttp` of etcd v3.7.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use base::MemberId;
 use net::{Url, Wakes};
 use proto::raftpb::{Message, MessageType};
+use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::core::{Core, Permit};
+use crate::core::Core;
 use crate::event::Event;
 use crate::handler::SnapshotReader;
 use crate::limits;
 use crate::pipeline::Pipeline;
 use crate::probing::{Prober, Route};
 use crate::reader::Reader;
-use crate::snapshot_sender::{Completion, SnapshotSender};
-use crate::status::{Picker, Status, count};
+use crate::snapshot_sender::SnapshotSender;
+use crate::status::{Link, count};
 use crate::writer::{StreamBody, StreamKind, Writer};
 
 /// A member of the cluster.
 pub(crate) struct Peer {
-    id: MemberId,
-    core: Arc<Core>,
-    pub(crate) status: Arc<Status>,
-    picker: Arc<Picker>,
+    pub(crate) link: Arc<Link>,
     app: Arc<Writer>,
     message: Arc<Writer>,
     pipeline: Arc<Pipeline>,
-    /// The number of snapshots being sent, at most `SNAPSHOTS_TO_MEMBER_MAX`.
-    snapshots: Arc<AtomicUsize>,
+    /// Limits the number of snapshots being sent.
+    snapshots: Arc<Semaphore>,
     /// The stream readers and probers, which are aborted when the peer is dropped.
     _tasks: JoinSet<()>,
     /// The task that sends a snapshot, if there is one.
@@ -41,52 +38,24 @@ pub(crate) struct Peer {
 impl Peer {
     pub(crate) fn start(core: &Arc<Core>, id: MemberId, urls: Vec<Url>) -> Self {
         core.event(Event::info("starting remote peer").text("remote-peer-id", id));
-        let status = Arc::new(Status::new(id, Arc::clone(&core.handler)));
-        let picker = Arc::new(Picker::new(urls));
-        let pipeline =
-            Pipeline::new(id, Arc::clone(core), Arc::clone(&status), Arc::clone(&picker));
-        let writer = |kind| Writer::new(kind, id, Arc::clone(core), Arc::clone(&status));
+        let link = Link::new(core, id, urls);
+        let pipeline = Pipeline::new(Arc::clone(&link));
+        let writer = |kind| Writer::new(kind, Arc::clone(&link));
         let (app, message) = (writer(StreamKind::App), writer(StreamKind::Message));
         let mut tasks = JoinSet::new();
         for kind in [StreamKind::App, StreamKind::Message] {
-            let reader = Reader {
-                kind,
-                id,
-                core: Arc::clone(core),
-                status: Arc::clone(&status),
-                picker: Arc::clone(&picker),
-                writers: [Arc::clone(&app), Arc::clone(&message)],
-            };
+            let writers = [Arc::clone(&app), Arc::clone(&message)];
+            let reader = Reader { kind, link: Arc::clone(&link), writers };
             tasks.spawn_on(reader.run(), &core.runtime);
         }
         for route in [Route::Snapshot, Route::Message] {
-            let prober = Prober {
-                route,
-                id,
-                core: Arc::clone(core),
-                status: Arc::clone(&status),
-                picker: Arc::clone(&picker),
-            };
+            let prober = Prober { route, link: Arc::clone(&link) };
             tasks.spawn_on(prober.run(), &core.runtime);
         }
         core.event(Event::info("started remote peer").text("remote-peer-id", id));
-        Self {
-            id,
-            core: Arc::clone(core),
-            status,
-            picker,
-            app,
-            message,
-            pipeline,
-            snapshots: Arc::default(),
-            _tasks: tasks,
-            snapshot_task: parking_lot::Mutex::default(),
-        }
-    }
-
-    /// Replaces the addresses; returns whether they differ.
-    pub(crate) fn update(&self, urls: Vec<Url>) -> bool {
-        self.picker.update(urls)
+        let snapshots = Arc::new(Semaphore::new(limits::SNAPSHOTS_TO_MEMBER_MAX));
+        let snapshot_task = parking_lot::Mutex::default();
+        Self { link, app, message, pipeline, snapshots, _tasks: tasks, snapshot_task }
     }
 
     /// Sends a message over the first available route: append stream, message stream, or pipeline.
@@ -100,21 +69,16 @@ impl Peer {
 
     /// Sends a snapshot, or reports that it was not sent.
     pub(crate) fn send_snapshot(&self, message: Message, database: Box<dyn SnapshotReader>) {
-        let Some(permit) = Permit::take(&self.snapshots, limits::SNAPSHOTS_TO_MEMBER_MAX) else {
-            count(&self.status.counters.snapshot_send_failures, 1);
+        let Link { id, core, counters, .. } = &*self.link;
+        let Ok(permit) = Arc::clone(&self.snapshots).try_acquire_owned() else {
+            count(&counters.snapshot_send_failures, 1);
             let what = "skipped sending a database snapshot; another is on its way";
-            self.core.event_throttled(self.id, Event::warn(what).text("remote-peer-id", self.id));
-            self.core.handler.snapshot_sent(self.id, false);
+            core.event_throttled(*id, Event::warn(what).text("remote-peer-id", id));
+            core.handler.snapshot_sent(*id, false);
             return;
         };
-        let sender = SnapshotSender {
-            id: self.id,
-            core: Arc::clone(&self.core),
-            status: Arc::clone(&self.status),
-            picker: Arc::clone(&self.picker),
-            completion: Completion::of(self.id, Arc::clone(&self.core.handler)),
-        };
-        let task = self.core.runtime.spawn(async move {
+        let sender = SnapshotSender::new(Arc::clone(&self.link));
+        let task = core.runtime.spawn(async move {
             let _permit = permit;
             sender.run(message, database).await;
         });
@@ -137,14 +101,14 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        self.core.event(Event::info("stopping remote peer").text("remote-peer-id", self.id));
+        self.link.event(Event::info("stopping remote peer").text("remote-peer-id", self.link.id));
         self.app.stop();
         self.message.stop();
         self.pipeline.stop();
         if let Some(task) = self.snapshot_task.lock().take() {
             task.abort();
         }
-        self.core.event(Event::info("stopped remote peer").text("remote-peer-id", self.id));
+        self.link.event(Event::info("stopped remote peer").text("remote-peer-id", self.link.id));
     }
 }
 
@@ -155,9 +119,7 @@ pub(crate) struct Remote {
 
 impl Remote {
     pub(crate) fn start(core: &Arc<Core>, id: MemberId, urls: Vec<Url>) -> Self {
-        let status = Arc::new(Status::new(id, Arc::clone(&core.handler)));
-        let picker = Arc::new(Picker::new(urls));
-        Self { pipeline: Pipeline::new(id, Arc::clone(core), status, picker) }
+        Self { pipeline: Pipeline::new(Link::new(core, id, urls)) }
     }
 
     pub(crate) fn send(&self, message: Message) {

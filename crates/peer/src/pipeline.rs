@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::MemberId;
 use bytes::Bytes;
 use net::Url;
 use parking_lot::Mutex;
@@ -16,19 +15,15 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::call::{Call, CallError, FullResponse, IdleConnection, OutBody};
-use crate::core::{Core, kind_name};
+use crate::core::kind_name;
 use crate::event::{Event, Level};
 use crate::limits;
 use crate::local::{CLUSTER_ID, CLUSTER_MISMATCH, INCOMPATIBLE_VERSION};
-use crate::status::{Picker, Status, count};
-use crate::writer::dropped;
+use crate::status::{Link, count};
 
 /// The queue of messages to be posted to one member, and the tasks that post them.
 pub(crate) struct Pipeline {
-    id: MemberId,
-    core: Arc<Core>,
-    status: Arc<Status>,
-    picker: Arc<Picker>,
+    link: Arc<Link>,
     state: Mutex<State>,
 }
 
@@ -90,16 +85,9 @@ pub(crate) enum PostError {
 }
 
 impl Pipeline {
-    pub(crate) fn new(
-        id: MemberId,
-        core: Arc<Core>,
-        status: Arc<Status>,
-        picker: Arc<Picker>,
-    ) -> Arc<Self> {
-        let event = Event::info("started HTTP pipelining with remote peer");
-        let pipeline = Self { id, core, status, picker, state: Mutex::default() };
-        pipeline.core.event(pipeline.describe(event));
-        Arc::new(pipeline)
+    pub(crate) fn new(link: Arc<Link>) -> Arc<Self> {
+        link.event(link.describe(Event::info("started HTTP pipelining with remote peer")));
+        Arc::new(Self { link, state: Mutex::default() })
     }
 
     /// Queues a message, or drops it if the queue is full.
@@ -110,7 +98,7 @@ impl Pipeline {
         }
         if state.queue.len() >= limits::PIPELINE_MESSAGES_MAX {
             drop(state);
-            dropped(&self.core, &self.status, self.id, kind_name(&message), "pipeline");
+            self.link.dropped(kind_name(&message), "pipeline");
             return;
         }
         state.queue.push_back(message);
@@ -118,7 +106,7 @@ impl Pipeline {
         if state.active < limits::PIPELINE_POSTS_MAX {
             state.active += 1;
             let work = Arc::clone(self).work();
-            state.workers.push(self.core.runtime.spawn(work).abort_handle());
+            state.workers.push(self.link.core.runtime.spawn(work).abort_handle());
         }
     }
 
@@ -134,78 +122,65 @@ impl Pipeline {
             };
             let bytes = Bytes::from(message.encode_to_vec());
             let length = bytes.len() as u64;
-            match self.post(bytes, &mut idle).await {
+            let post = |url| self.post(url, bytes, &mut idle);
+            match self.link.with_url(PostError::NoAddress, post).await {
                 Ok(()) => {
-                    self.status.activate();
-                    count(&self.status.counters.sent_bytes, length);
+                    self.link.activate();
+                    count(&self.link.counters.sent_bytes, length);
                 }
-                Err(error) => {
-                    self.status.deactivate("write", "pipeline", &error.to_string());
-                    count(&self.status.counters.sent_failures, 1);
-                    if matches!(error, PostError::Removed) {
-                        self.core.handler.removed();
-                    }
-                    self.core.handler.unreachable(self.id);
-                }
+                Err(error) => post_failed(&self.link, "write", "pipeline", &error),
             }
         }
     }
 
-    async fn post(&self, message: Bytes, idle: &mut IdleConnection) -> Result<(), PostError> {
-        let url = self.picker.pick().ok_or(PostError::NoAddress)?;
-        let posted = self.post_to(&url, message, idle).await;
-        if posted.is_err() {
-            self.picker.unreachable(&url);
-        }
-        posted
-    }
-
-    async fn post_to(
+    async fn post(
         &self,
-        url: &Url,
+        url: Url,
         message: Bytes,
         idle: &mut IdleConnection,
     ) -> Result<(), PostError> {
         let call = || {
             let body = OutBody::of(message.clone());
-            self.core.local.add_identity(Call::post("/raft", "application/protobuf", body))
+            self.link.core.local.add_identity(Call::post("/raft", "application/protobuf", body))
         };
         // The idle connection may be closed, so retry on a new one. Raft tolerates duplicates.
-        if let Some(mut connection) = idle.take(url) {
+        if let Some(mut connection) = idle.take(&url) {
             let exchange = connection.request(call(), limits::ERROR_BODY_BYTES_MAX);
             if let Ok(Ok(response)) = timeout(limits::POST_TIMEOUT, exchange).await {
-                idle.put(connection, url);
-                return post_result(&self.core, self.id, &response);
+                idle.put(connection, &url);
+                return post_result(&self.link, &response);
             }
         }
-        let mut connection = self.core.caller.connect(url).await?;
+        let mut connection = self.link.core.caller.connect(&url).await?;
         let exchange = connection.request(call(), limits::ERROR_BODY_BYTES_MAX);
         let within = limits::POST_TIMEOUT;
         let response =
             timeout(within, exchange).await.map_err(|_| CallError::Timeout(within))??;
-        idle.put(connection, url);
-        post_result(&self.core, self.id, &response)
+        idle.put(connection, &url);
+        post_result(&self.link, &response)
     }
 
     /// Aborts all requests and drops the queued messages.
     pub(crate) fn stop(&self) {
         self.state.lock().stop();
         let event = Event::info("stopped HTTP pipelining with remote peer");
-        self.core.event(self.describe(event));
-    }
-
-    fn describe(&self, event: Event) -> Event {
-        event.text("local-member-id", self.core.local.id).text("remote-peer-id", self.id)
+        self.link.event(self.link.describe(event));
     }
 }
 
+/// Records a failed post, and tells the handler that the member is unreachable.
+pub(crate) fn post_failed(link: &Link, action: &str, source: &str, error: &PostError) {
+    link.deactivate(action, source, &error.to_string());
+    count(&link.counters.sent_failures, 1);
+    if matches!(error, PostError::Removed) {
+        link.core.handler.removed();
+    }
+    link.core.handler.unreachable(link.id);
+}
+
 /// Converts the response to a post into a result, and logs configuration mismatches.
-pub(crate) fn post_result(
-    core: &Core,
-    id: MemberId,
-    response: &FullResponse,
-) -> Result<(), PostError> {
-    let text = response.text();
+pub(crate) fn post_result(link: &Link, response: &FullResponse) -> Result<(), PostError> {
+    let (core, id, text) = (&link.core, link.id, response.text());
     match (response.status, text.as_str()) {
         (204, _) => Ok(()),
         (412, INCOMPATIBLE_VERSION) => {

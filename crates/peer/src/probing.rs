@@ -7,16 +7,14 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use base::MemberId;
 use base::time::{self, Timestamp};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::call::{Call, CallError, FullResponse, IdleConnection};
-use crate::core::Core;
 use crate::event::Event;
 use crate::limits;
-use crate::status::{Picker, Status};
+use crate::status::Link;
 
 /// The kind of connection that is probed. etcd probes message and snapshot connections separately.
 #[derive(Debug, Clone, Copy)]
@@ -37,10 +35,7 @@ impl Route {
 /// Probes one member.
 pub(crate) struct Prober {
     pub(crate) route: Route,
-    pub(crate) id: MemberId,
-    pub(crate) core: Arc<Core>,
-    pub(crate) status: Arc<Status>,
-    pub(crate) picker: Arc<Picker>,
+    pub(crate) link: Arc<Link>,
 }
 
 /// The results of probing one member.
@@ -92,12 +87,12 @@ impl Prober {
 
     async fn probe(&self, health: &mut Health, idle: &mut IdleConnection) {
         let took = self.exchange(health, idle).await;
-        self.status.counters.newest.lock()[self.route as usize] = took;
+        self.link.counters.newest.lock()[self.route as usize] = took;
     }
 
     /// Sends one probe and updates `health`. Returns the round-trip time if the probe succeeded.
     async fn exchange(&self, health: &mut Health, idle: &mut IdleConnection) -> Option<Duration> {
-        let Some(url) = self.picker.pick() else {
+        let Some(url) = self.link.picker.pick() else {
             health.fail("member has no address that can be dialed".to_owned());
             return None;
         };
@@ -105,7 +100,7 @@ impl Prober {
         let exchange = async {
             let mut connection = match idle.take(&url) {
                 Some(connection) => connection,
-                None => self.core.caller.connect(&url).await?,
+                None => self.link.core.caller.connect(&url).await?,
             };
             let response = connection
                 .request(Call::get("/raft/probing"), limits::ERROR_BODY_BYTES_MAX)
@@ -118,7 +113,7 @@ impl Prober {
             Ok(response) => match read(&response) {
                 Ok(theirs) => {
                     let took = started.elapsed();
-                    self.status.counters.latency.lock().observe(took);
+                    self.link.counters.latency.lock().observe(took);
                     health.record(took, SystemTime::now(), theirs);
                     return Some(took);
                 }
@@ -134,21 +129,21 @@ impl Prober {
         let describe = |what| {
             Event::warn(what)
                 .text("round-tripper-name", self.route.name())
-                .text("remote-peer-id", self.id)
+                .text("remote-peer-id", self.link.id)
         };
         if !health.is_healthy {
             let event = describe("prober detected unhealthy status")
                 .duration("rtt", health.round_trip)
                 .text("error", &health.error);
-            self.core.event(event);
+            self.link.event(event);
         }
         if health.ahead > limits::CLOCK_DIFFERENCE_MAX {
             let event = describe("prober found high clock drift")
                 .duration("clock-drift", health.ahead)
                 .duration("rtt", health.round_trip);
-            self.core.event(event);
+            self.link.event(event);
         }
-        self.status.counters.round_trips.lock().observe(health.round_trip);
+        self.link.counters.round_trips.lock().observe(health.round_trip);
         if health.is_healthy {
             limits::PROBE_REPORT_INTERVAL
         } else {

@@ -13,11 +13,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::call::{Call, CallError, Connection, FullResponse, body_error, collect};
 use crate::codec::{AppDecoder, DecodeError, MessageDecoder, is_link_heartbeat};
-use crate::core::Core;
 use crate::event::{Event, Level};
 use crate::limits;
 use crate::local::{CLUSTER_ID, CLUSTER_MISMATCH, INCOMPATIBLE_VERSION, RAFT_TO, SERVER_VERSION};
-use crate::status::{Picker, Status, count};
+use crate::status::{Link, count};
 use crate::version::Version;
 use crate::writer::{StreamKind, Writer};
 
@@ -29,10 +28,7 @@ const TIMEOUT_SLICES: u32 = 5;
 /// Reads one stream from one member, and redials whenever the connection is lost.
 pub(crate) struct Reader {
     pub(crate) kind: StreamKind,
-    pub(crate) id: MemberId,
-    pub(crate) core: Arc<Core>,
-    pub(crate) status: Arc<Status>,
-    pub(crate) picker: Arc<Picker>,
+    pub(crate) link: Arc<Link>,
     /// The writers of the streams to the same member.
     pub(crate) writers: [Arc<Writer>; 2],
 }
@@ -78,16 +74,16 @@ impl Reader {
     /// Dials and reads until the task is aborted.
     pub(crate) async fn run(self) {
         let event = Event::info("started stream reader with remote peer");
-        self.core.event(self.describe(event));
+        self.link.event(self.describe(event));
         let _stopped = Stopped(&self);
         loop {
             // The interval counts from this attempt, so a long-lived stream is redialed at once.
             let next = Instant::now() + limits::DIAL_INTERVAL;
-            match self.dial().await {
+            match self.link.with_url(DialError::NoAddress, |url| self.dial(url)).await {
                 Ok((connection, body)) => self.read(connection, body).await,
                 Err(DialError::Unsupported) => {}
                 Err(error) => {
-                    self.status.deactivate("dial", self.kind.name(), &error.to_string());
+                    self.link.deactivate("dial", self.kind.name(), &error.to_string());
                     self.report(&error);
                 }
             }
@@ -96,48 +92,39 @@ impl Reader {
     }
 
     fn report(&self, error: &DialError) {
-        let local = &self.core.local;
+        let local = &self.link.core.local;
         let event = match error {
-            DialError::Removed => return self.core.handler.removed(),
+            DialError::Removed => return self.link.core.handler.removed(),
             DialError::Version => Event::warn(
                 "request sent was ignored by remote peer due to server version incompatibility",
             )
             .text("local-member-id", local.id)
-            .text("remote-peer-id", self.id),
+            .text("remote-peer-id", self.link.id),
             DialError::Cluster { theirs } => {
                 Event::warn("request sent was ignored by remote peer due to cluster ID mismatch")
-                    .text("remote-peer-id", self.id)
+                    .text("remote-peer-id", self.link.id)
                     .text("remote-peer-cluster-id", theirs)
                     .text("local-member-id", local.id)
                     .text("local-member-cluster-id", local.cluster)
             }
             _ => return,
         };
-        self.core.event_throttled(self.id, event.text("error", error));
+        self.link.core.event_throttled(self.link.id, event.text("error", error));
     }
 
-    async fn dial(&self) -> Result<(Connection, Incoming), DialError> {
-        let url = self.picker.pick().ok_or(DialError::NoAddress)?;
-        let dialed = self.dial_at(&url).await;
-        if dialed.is_err() {
-            self.picker.unreachable(&url);
-        }
-        dialed
-    }
-
-    async fn dial_at(&self, url: &Url) -> Result<(Connection, Incoming), DialError> {
-        let local = &self.core.local;
-        if self.core.handler.wants(Level::Debug) {
+    async fn dial(&self, url: Url) -> Result<(Connection, Incoming), DialError> {
+        let local = &self.link.core.local;
+        if self.link.core.handler.wants(Level::Debug) {
             let event = Event::new(Level::Debug, "dial stream reader")
                 .text("from", local.id)
-                .text("to", self.id)
+                .text("to", self.link.id)
                 .text("address", format!("{url}{}/{}", self.kind.path(), local.id));
-            self.core.event(event);
+            self.link.event(event);
         }
         let call = Call::get(format!("{}/{}", self.kind.path(), local.id));
-        let call = local.add_identity(call).header(RAFT_TO, &self.id.to_string());
-        let mut connection = self.core.caller.connect(url).await?;
-        let within = self.core.timeouts.read();
+        let call = local.add_identity(call).header(RAFT_TO, &self.link.id.to_string());
+        let mut connection = self.link.core.caller.connect(&url).await?;
+        let within = self.link.core.timeouts.read();
         let response = timeout(within, connection.send(call)).await;
         let (head, body) = response.map_err(|_| CallError::Timeout(within))??.into_parts();
         let version = head.headers.get(SERVER_VERSION).and_then(|text| text.to_str().ok());
@@ -160,7 +147,7 @@ impl Reader {
     fn dial_error(&self, response: &FullResponse) -> DialError {
         match (response.status, response.text().as_str()) {
             (410, _) => DialError::Removed,
-            (404, _) => DialError::Unknown { peer: self.id, local: self.core.local.id },
+            (404, _) => DialError::Unknown { peer: self.link.id, local: self.link.core.local.id },
             (412, INCOMPATIBLE_VERSION) => DialError::Version,
             (412, CLUSTER_MISMATCH) => {
                 let theirs = response.header(CLUSTER_ID.as_str()).unwrap_or_default().to_owned();
@@ -172,32 +159,32 @@ impl Reader {
     }
 
     async fn read(&self, connection: Connection, body: Incoming) {
-        self.status.activate();
+        self.link.activate();
         let event = Event::info("established TCP streaming connection with remote peer");
-        self.core.event(self.describe(event));
+        self.link.event(self.describe(event));
         let error = self.read_all(body).await;
         drop(connection);
         let event = Event::warn("lost TCP streaming connection with remote peer");
-        self.core.event(self.describe(event).text("error", &error));
+        self.link.event(self.describe(event).text("error", &error));
         if matches!(error, ReadError::Timeout) {
             // If the network lost this connection, equally old streams to the member are dead too,
             // so close them. A Quorate member would notice and redial, but etcd would not: it sets
             // its read timeout on a dialer that it does not use.
-            let silent_since = Instant::now() - self.core.timeouts.read();
+            let silent_since = Instant::now() - self.link.core.timeouts.read();
             self.writers.iter().for_each(|writer| writer.close_if_older(silent_since));
         }
         // EOF is a normal close by the other member, so the member stays active.
         if !matches!(error, ReadError::End) {
-            self.status.deactivate("read", self.kind.name(), &error.to_string());
+            self.link.deactivate("read", self.kind.name(), &error.to_string());
         }
     }
 
     async fn read_all(&self, mut body: Incoming) -> ReadError {
         let mut decoder = match self.kind {
             StreamKind::Message => Decoder::Message(MessageDecoder::new()),
-            StreamKind::App => Decoder::App(AppDecoder::new(self.core.local.id, self.id)),
+            StreamKind::App => Decoder::App(AppDecoder::new(self.link.core.local.id, self.link.id)),
         };
-        let (slice, mut silent_slices) = (self.core.timeouts.read() / TIMEOUT_SLICES, 0);
+        let (slice, mut silent_slices) = (self.link.core.timeouts.read() / TIMEOUT_SLICES, 0);
         loop {
             let frame = match timeout(slice, body.frame()).await {
                 Err(_) if silent_slices + 1 == TIMEOUT_SLICES => return ReadError::Timeout,
@@ -211,14 +198,14 @@ impl Reader {
             };
             silent_slices = 0;
             let Ok(data) = frame.into_data() else { continue };
-            count(&self.status.counters.received_bytes, data.len() as u64);
+            count(&self.link.counters.received_bytes, data.len() as u64);
             let mut input = &data[..];
             loop {
                 match decoder.decode(&mut input) {
                     Ok(Some(message)) => self.take(message),
                     Ok(None) => break,
                     Err(error) => {
-                        count(&self.status.counters.received_failures, 1);
+                        count(&self.link.counters.received_failures, 1);
                         return error.into();
                     }
                 }
@@ -230,18 +217,15 @@ impl Reader {
         if is_link_heartbeat(&message) {
             return;
         }
-        if self.core.admit(&message, false).is_ok() {
-            self.core.handler.message(message);
+        if self.link.core.admit(&message, false).is_ok() {
+            self.link.core.handler.message(message);
         } else {
-            count(&self.status.counters.received_failures, 1);
+            count(&self.link.counters.received_failures, 1);
         }
     }
 
     fn describe(&self, event: Event) -> Event {
-        event
-            .text("stream-reader-type", self.kind.name())
-            .text("local-member-id", self.core.local.id)
-            .text("remote-peer-id", self.id)
+        self.link.describe(event.text("stream-reader-type", self.kind.name()))
     }
 }
 
@@ -265,6 +249,6 @@ struct Stopped<'a>(&'a Reader);
 impl Drop for Stopped<'_> {
     fn drop(&mut self) {
         let event = Event::info("stopped stream reader with remote peer");
-        self.0.core.event(self.0.describe(event));
+        self.0.link.event(self.0.describe(event));
     }
 }

@@ -4,32 +4,29 @@
 //! message for another member gets 412 instead of 403, because an etcd member that gets 403
 //! concludes that it was removed, and exits.
 
-use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
 use base::MemberId;
 use base::go::{human_bytes, parse_uint};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body::{Frame, SizeHint};
+use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use prost::Message as _;
 use proto::raftpb::Message;
 use tokio::time::Instant;
 
 use crate::codec::{MessageDecoder, decode};
-use crate::core::{Core, Permit, Rejection, kind_name};
+use crate::core::{Core, Rejection, kind_name};
 use crate::event::Event;
 use crate::handler::ReceiveError;
 use crate::limits;
 use crate::local::{CLUSTER_ID, PEER_URLS, RAFT_TO, SERVER_VERSION, sender, text, value};
 use crate::probing;
 use crate::snapshot::{SnapshotBody, next_data};
-use crate::status::{Inflight, Status, count};
+use crate::status::{Inflight, Link, count};
 use crate::transport::Transport;
 use crate::writer::{StreamBody, StreamKind};
 
@@ -38,54 +35,18 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
 
 /// The body of a response to another member.
-#[derive(Debug)]
-pub struct Body(Content);
+pub type Body = Either<Full<Bytes>, StreamBody>;
 
-#[derive(Debug)]
-enum Content {
-    Full(Option<Bytes>),
-    Stream(Box<StreamBody>),
-}
-
-impl Body {
-    fn of(bytes: impl Into<Bytes>) -> Self {
-        Self(Content::Full(Some(bytes.into()).filter(|bytes| !bytes.is_empty())))
-    }
-}
-
-impl http_body::Body for Body {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        match &mut self.0 {
-            Content::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Content::Stream(stream) => stream.poll(context),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        matches!(self.0, Content::Full(None))
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &self.0 {
-            Content::Full(bytes) => {
-                SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
-            }
-            Content::Stream(_) => SizeHint::default(),
-        }
-    }
+fn respond(status: StatusCode, kind: HeaderValue, text: String) -> Response<Body> {
+    let mut response = Response::new(Either::Left(Full::from(text)));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    response
 }
 
 /// An error response: its text and a newline, as Go's `net/http` writes it.
 fn error(status: StatusCode, what: &str) -> Response<Body> {
-    let mut response = Response::new(Body::of(format!("{what}\n")));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, PLAIN);
+    let mut response = respond(status, PLAIN, format!("{what}\n"));
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
     response
 }
@@ -97,31 +58,20 @@ fn method_not_allowed(allowed: &'static str) -> Response<Body> {
 }
 
 fn no_content() -> Response<Body> {
-    let mut response = Response::new(Body::of(Bytes::new()));
+    let mut response = Response::new(Either::Left(Full::default()));
     *response.status_mut() = StatusCode::NO_CONTENT;
-    response
-}
-
-fn json_message(status: StatusCode, what: &str) -> Response<Body> {
-    let mut response = Response::new(Body::of(format!("{{\"message\":\"{what}\"}}")));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, JSON);
     response
 }
 
 /// The response to a message that is not passed to raft.
 fn rejection(rejection: Rejection) -> Response<Body> {
-    match rejection {
-        Rejection::Removed => {
-            json_message(StatusCode::FORBIDDEN, "cannot process message from removed member")
-        }
-        Rejection::Mismatch => {
-            let what = "cannot process message to mismatch member";
-            json_message(StatusCode::PRECONDITION_FAILED, what)
-        }
+    let (status, what) = match rejection {
+        Rejection::Removed => (StatusCode::FORBIDDEN, "from removed member"),
+        Rejection::Mismatch => (StatusCode::PRECONDITION_FAILED, "to mismatch member"),
         // Respond with success, as etcd does when raft ignores a message.
-        Rejection::Kind => no_content(),
-    }
+        Rejection::Kind => return no_content(),
+    };
+    respond(status, JSON, format!("{{\"message\":\"cannot process message {what}\"}}"))
 }
 
 impl Transport {
@@ -135,10 +85,7 @@ impl Transport {
     pub async fn serve(&self, request: Request<Incoming>) -> Response<Body> {
         let (allowed, headers): (_, &[HeaderName]) = match request.uri().path() {
             "/raft/probing" => {
-                let text = probing::response(SystemTime::now());
-                let mut response = Response::new(Body::of(text));
-                response.headers_mut().insert(header::CONTENT_TYPE, PLAIN);
-                return response;
+                return respond(StatusCode::OK, PLAIN, probing::response(SystemTime::now()));
             }
             "/raft" | "/raft/snapshot" => (Method::POST, &[CLUSTER_ID]),
             path if path.starts_with("/raft/stream/") => {
@@ -227,7 +174,7 @@ impl Transport {
             }
         };
         if let Some(peer) = self.peer(MemberId(message.from())) {
-            count(&peer.status.counters.received_bytes, length);
+            count(&peer.link.counters.received_bytes, length);
         }
         match core.admit(&message, false) {
             Err(why) => rejection(why),
@@ -267,7 +214,7 @@ impl Transport {
             }
             Err(why) => return rejection(why),
         }
-        let Some(permit) = Permit::take(&self.0.receiving, limits::SNAPSHOTS_RECEIVING_MAX) else {
+        let Ok(permit) = Arc::clone(&self.0.receiving).try_acquire_owned() else {
             let what = "failed to save KV snapshot (too many snapshots are being received)";
             return error(StatusCode::INTERNAL_SERVER_ERROR, what);
         };
@@ -275,11 +222,11 @@ impl Transport {
         // handler continues, gets an error from the body, and can clean up.
         let body = SnapshotBody::new(rest, body, core.timeouts.read());
         let receiving = receive(Arc::clone(core), message, body);
-        let status = self.peer(from).map(|peer| Arc::clone(&peer.status));
+        let link = self.peer(from).map(|peer| Arc::clone(&peer.link));
         let received = tokio::spawn(async move {
             let _permit = permit;
-            match status {
-                Some(status) => measure(&status, receiving).await,
+            match link {
+                Some(link) => measure(&link, receiving).await,
                 // A member that is not known yet has no counters.
                 None => receiving.await,
             }
@@ -333,26 +280,7 @@ impl Transport {
             core.event_throttled(from, event);
             return error(StatusCode::PRECONDITION_FAILED, "to field mismatch");
         }
-        Response::new(Body(Content::Stream(Box::new(peer.attach(kind)))))
-    }
-}
-
-/// The bytes of one request body that count against `POSTS_BYTES_MAX`; released on drop.
-struct Reservation<'a> {
-    all: &'a AtomicU64,
-    bytes: u64,
-}
-
-impl Reservation<'_> {
-    fn more(&mut self, bytes: u64) -> bool {
-        self.bytes += bytes;
-        self.all.fetch_add(bytes, Ordering::AcqRel) + bytes <= limits::POSTS_BYTES_MAX
-    }
-}
-
-impl Drop for Reservation<'_> {
-    fn drop(&mut self) {
-        self.all.fetch_sub(self.bytes, Ordering::AcqRel);
+        Response::new(Either::Right(peer.attach(kind)))
     }
 }
 
@@ -362,11 +290,11 @@ async fn read_post(
     all: &AtomicU64,
     timeout: Duration,
 ) -> Result<Bytes, String> {
-    let mut reservation = Reservation { all, bytes: 0 };
+    let mut reservation = Inflight::begin(all, 0);
     let mut bytes = Vec::new();
     while let Some(data) = next_data(&mut body, timeout).await {
         let data = data.map_err(|error| error.to_string())?;
-        if !reservation.more(data.len() as u64) {
+        if reservation.add(data.len() as u64) > limits::POSTS_BYTES_MAX {
             return Err("the messages being read exceed the memory limit".to_owned());
         }
         bytes.extend_from_slice(&data);
@@ -377,11 +305,11 @@ async fn read_post(
 
 /// Updates the sender's metrics while a snapshot is received.
 async fn measure(
-    status: &Status,
+    link: &Link,
     receiving: impl Future<Output = Result<u64, ReceiveError>>,
 ) -> Result<u64, ReceiveError> {
-    let counters = &status.counters;
-    let (begun, _receiving) = (Instant::now(), Inflight::begin(&counters.snapshots_receiving));
+    let counters = &link.counters;
+    let (begun, _receiving) = (Instant::now(), Inflight::begin(&counters.snapshots_receiving, 1));
     let received = receiving.await;
     match &received {
         Ok(size) => {

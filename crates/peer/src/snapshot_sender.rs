@@ -15,50 +15,28 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::MemberId;
 use base::go::human_bytes;
 use bytes::BytesMut;
+use net::Url;
 use proto::raftpb::Message;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use crate::call::{Call, CallError, Connection, FullResponse, OutBody};
 use crate::codec::MessageEncoder;
-use crate::core::Core;
 use crate::event::Event;
-use crate::handler::{Handler, SnapshotReader};
+use crate::handler::SnapshotReader;
 use crate::limits;
-use crate::pipeline::{PostError, post_result};
-use crate::status::{Inflight, Picker, Status, count};
+use crate::pipeline::{PostError, post_failed, post_result};
+use crate::status::{Inflight, Link, count};
 
-/// Sends one snapshot to one member.
+/// Sends one snapshot to one member. Dropping the sender early reports a failure.
 pub(crate) struct SnapshotSender {
-    pub(crate) id: MemberId,
-    pub(crate) core: Arc<Core>,
-    pub(crate) status: Arc<Status>,
-    pub(crate) picker: Arc<Picker>,
-    pub(crate) completion: Completion,
-}
-
-/// Reports the result of a snapshot transfer to the handler. Dropping it early reports a failure.
-pub(crate) struct Completion {
-    id: MemberId,
-    handler: Arc<dyn Handler>,
+    link: Arc<Link>,
     is_reported: bool,
 }
 
-impl Completion {
-    pub(crate) fn of(id: MemberId, handler: Arc<dyn Handler>) -> Self {
-        Self { id, handler, is_reported: false }
-    }
-
-    fn report(&mut self, ok: bool) {
-        self.is_reported = true;
-        self.handler.snapshot_sent(self.id, ok);
-    }
-}
-
-impl Drop for Completion {
+impl Drop for SnapshotSender {
     fn drop(&mut self) {
         if !self.is_reported {
             self.report(false);
@@ -73,66 +51,61 @@ struct Progress {
 }
 
 impl SnapshotSender {
+    pub(crate) fn new(link: Arc<Link>) -> Self {
+        Self { link, is_reported: false }
+    }
+
+    fn report(&mut self, ok: bool) {
+        self.is_reported = true;
+        self.link.core.handler.snapshot_sent(self.link.id, ok);
+    }
+
     /// Sends the snapshot, and reports the result.
     pub(crate) async fn run(mut self, message: Message, database: Box<dyn SnapshotReader>) {
-        let started = Instant::now();
+        let (link, started) = (Arc::clone(&self.link), Instant::now());
         let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
         let index = metadata.map_or(0, |metadata| metadata.index());
         let size = database.size();
         let describe = |event: Event| {
             event
                 .number("snapshot-index", index)
-                .text("remote-peer-id", self.id)
+                .text("remote-peer-id", link.id)
                 .number("bytes", size)
                 .text("size", human_bytes(size))
         };
-        self.core.event(describe(Event::info("sending database snapshot")));
-        let counters = &self.status.counters;
-        let _sending = Inflight::begin(&counters.snapshots_sending);
-        match self.post(message, database).await {
+        link.event(describe(Event::info("sending database snapshot")));
+        let counters = &link.counters;
+        let _sending = Inflight::begin(&counters.snapshots_sending, 1);
+        match link.with_url(PostError::NoAddress, |url| post(&link, url, message, database)).await {
             Ok(()) => {
-                self.status.activate();
-                self.completion.report(true);
-                self.core.event(describe(Event::info("sent database snapshot")));
+                link.activate();
+                self.report(true);
+                link.event(describe(Event::info("sent database snapshot")));
                 count(&counters.sent_bytes, size);
                 counters.snapshot_sends.lock().observe(started.elapsed());
             }
             Err(error) => {
                 let event = describe(Event::warn("failed to send database snapshot"));
-                self.core.event(event.text("error", &error));
-                if matches!(error, PostError::Removed) {
-                    self.core.handler.removed();
-                }
-                self.status.deactivate("post", "sendMsgSnap", &error.to_string());
-                count(&counters.sent_failures, 1);
+                link.event(event.text("error", &error));
+                post_failed(&link, "post", "sendMsgSnap", &error);
                 count(&counters.snapshot_send_failures, 1);
-                self.core.handler.unreachable(self.id);
-                self.completion.report(false);
+                self.report(false);
             }
         }
     }
+}
 
-    async fn post(
-        &self,
-        message: Message,
-        database: Box<dyn SnapshotReader>,
-    ) -> Result<(), PostError> {
-        let url = self.picker.pick().ok_or(PostError::NoAddress)?;
-        let posted = async {
-            let mut connection = self.core.caller.connect(&url).await?;
-            let (body, progress) = open(&message, database);
-            let call = Call::post("/raft/snapshot", "application/octet-stream", body);
-            let response =
-                await_response(&mut connection, self.core.local.add_identity(call), &progress)
-                    .await?;
-            post_result(&self.core, self.id, &response)
-        };
-        let posted = posted.await;
-        if posted.is_err() {
-            self.picker.unreachable(&url);
-        }
-        posted
-    }
+async fn post(
+    link: &Link,
+    url: Url,
+    message: Message,
+    database: Box<dyn SnapshotReader>,
+) -> Result<(), PostError> {
+    let mut connection = link.core.caller.connect(&url).await?;
+    let (body, progress) = open(&message, database);
+    let call = Call::post("/raft/snapshot", "application/octet-stream", body);
+    let call = link.core.local.add_identity(call);
+    post_result(link, &await_response(&mut connection, call, &progress).await?)
 }
 
 /// Starts a thread that reads the database, and returns the request body that it feeds.

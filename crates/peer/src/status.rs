@@ -8,13 +8,15 @@ use base::MemberId;
 use net::Url;
 use parking_lot::Mutex;
 
+use crate::core::Core;
 use crate::event::{Event, Level};
-use crate::handler::Handler;
 
-/// Whether a member responds over any of its connections.
-pub(crate) struct Status {
-    id: MemberId,
-    handler: Arc<dyn Handler>,
+/// The state that all connections to one other member share.
+pub(crate) struct Link {
+    pub(crate) id: MemberId,
+    pub(crate) core: Arc<Core>,
+    pub(crate) picker: Picker,
+    /// Since when the member responds over any of its connections.
     since: Mutex<Option<Instant>>,
     pub(crate) counters: Counters,
 }
@@ -76,19 +78,28 @@ impl Latency {
     }
 }
 
-/// A guard that counts one operation as in progress until it is dropped.
-pub(crate) struct Inflight<'a>(&'a AtomicU64);
+/// Work in progress that is part of a shared total until this value is dropped.
+pub(crate) struct Inflight<'a> {
+    total: &'a AtomicU64,
+    own: u64,
+}
 
 impl<'a> Inflight<'a> {
-    pub(crate) fn begin(all: &'a AtomicU64) -> Self {
-        count(all, 1);
-        Self(all)
+    pub(crate) fn begin(total: &'a AtomicU64, own: u64) -> Self {
+        count(total, own);
+        Self { total, own }
+    }
+
+    /// Adds to this work, and returns the new total.
+    pub(crate) fn add(&mut self, more: u64) -> u64 {
+        self.own += more;
+        self.total.fetch_add(more, Ordering::Relaxed) + more
     }
 }
 
 impl Drop for Inflight<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.total.fetch_sub(self.own, Ordering::Relaxed);
     }
 }
 
@@ -179,9 +190,45 @@ pub struct PeerFigures {
     pub latency: Latency,
 }
 
-impl Status {
-    pub(crate) fn new(id: MemberId, handler: Arc<dyn Handler>) -> Self {
-        Self { id, handler, since: Mutex::new(None), counters: Counters::default() }
+impl Link {
+    pub(crate) fn new(core: &Arc<Core>, id: MemberId, urls: Vec<Url>) -> Arc<Self> {
+        let (since, counters) = Default::default();
+        Arc::new(Self { id, core: Arc::clone(core), picker: Picker::new(urls), since, counters })
+    }
+
+    pub(crate) fn event(&self, event: Event) {
+        self.core.event(event);
+    }
+
+    /// Adds the IDs of both members to an event.
+    pub(crate) fn describe(&self, event: Event) -> Event {
+        event.text("local-member-id", self.core.local.id).text("remote-peer-id", self.id)
+    }
+
+    /// Calls `send` with the member's current URL. After a failure, the next URL becomes current.
+    pub(crate) async fn with_url<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        no_address: E,
+        send: impl FnOnce(Url) -> F,
+    ) -> Result<T, E> {
+        let url = self.picker.pick().ok_or(no_address)?;
+        send(url.clone()).await.inspect_err(|_| self.picker.unreachable(&url))
+    }
+
+    /// Reports a message that was dropped because a queue was full.
+    pub(crate) fn dropped(&self, kind: &'static str, queue: &'static str) {
+        count(&self.counters.sent_failures, 1);
+        self.core.handler.unreachable(self.id);
+        let event = Event::warn("dropped internal Raft message since sending buffer is full");
+        self.core.event_throttled_with(self.id, event, |event| {
+            event
+                .text("message-type", kind)
+                .text("local-member-id", self.core.local.id)
+                .text("from", self.core.local.id)
+                .text("remote-peer-id", self.id)
+                .text("remote-peer-name", queue)
+                .flag("remote-peer-active", self.is_active())
+        });
     }
 
     pub(crate) fn since(&self) -> Option<Instant> {
@@ -198,7 +245,7 @@ impl Status {
         if since.is_none() {
             *since = Some(Instant::now());
             drop(since);
-            self.handler.event(Event::info("peer became active").text("peer-id", self.id));
+            self.event(Event::info("peer became active").text("peer-id", self.id));
         }
     }
 
@@ -211,10 +258,10 @@ impl Status {
         } else {
             (Level::Debug, "peer deactivated again")
         };
-        if self.handler.wants(level) {
+        if self.core.handler.wants(level) {
             let error = format!("failed to {action} {} on {source} ({reason})", self.id);
             let event = Event::new(level, message).text("peer-id", self.id).text("error", error);
-            self.handler.event(event);
+            self.event(event);
         }
     }
 

@@ -1,9 +1,8 @@
 //! All connections with other members.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use base::{ClusterId, MemberId};
@@ -11,6 +10,7 @@ use net::{Url, Wakes};
 use parking_lot::RwLock;
 use proto::raftpb::{Message, MessageType};
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 
 use crate::call::Caller;
 use crate::client::Client;
@@ -56,8 +56,8 @@ pub struct Transport(pub(crate) Arc<Shared>);
 pub(crate) struct Shared {
     pub(crate) core: Arc<Core>,
     table: RwLock<Table>,
-    /// The number of snapshots being received.
-    pub(crate) receiving: Arc<AtomicUsize>,
+    /// Limits the number of snapshots being received.
+    pub(crate) receiving: Arc<Semaphore>,
     /// The total size of the `POST /raft` bodies that are being read.
     pub(crate) posts_bytes: AtomicU64,
 }
@@ -80,7 +80,7 @@ impl Transport {
         Self(Arc::new(Shared {
             core: Arc::new(Core::new(local, handler, caller, config.timeouts, config.runtime)),
             table: RwLock::default(),
-            receiving: Arc::default(),
+            receiving: Arc::new(Semaphore::new(limits::SNAPSHOTS_RECEIVING_MAX)),
             posts_bytes: AtomicU64::new(0),
         }))
     }
@@ -105,7 +105,7 @@ impl Transport {
             remotes.extend(table.remotes.remove(&id));
             let urls = self.read_urls(id, texts);
             if let Some(peer) = table.peers.get(&id) {
-                if peer.update(urls) {
+                if peer.link.picker.update(urls) {
                     let event = Event::info("updated remote peer")
                         .text("local-member-id", local)
                         .text("updated-remote-peer-id", id)
@@ -224,12 +224,12 @@ impl Transport {
 
     /// When the peer last became reachable; `None` while it is unreachable.
     pub fn active_since(&self, id: MemberId) -> Option<Instant> {
-        self.peer(id)?.status.since()
+        self.peer(id)?.link.since()
     }
 
     /// How many peers are active.
     pub fn active_peers(&self) -> usize {
-        self.0.table.read().peers.values().filter(|peer| peer.status.is_active()).count()
+        self.0.table.read().peers.values().filter(|peer| peer.link.is_active()).count()
     }
 
     /// Whether the peer has both outgoing streams attached, so that messages reach it at once.
@@ -240,13 +240,13 @@ impl Transport {
     /// The present round trip times to the peers that respond to probes.
     pub fn round_trips(&self) -> BTreeMap<MemberId, Duration> {
         let table = self.0.table.read();
-        let known = |(id, peer): (&MemberId, &Arc<Peer>)| Some((*id, peer.status.round_trip()?));
+        let known = |(id, peer): (&MemberId, &Arc<Peer>)| Some((*id, peer.link.round_trip()?));
         table.peers.iter().filter_map(known).collect()
     }
 
     /// The metrics of all peers.
     pub fn figures(&self) -> Vec<PeerFigures> {
-        self.0.table.read().peers.values().map(|peer| peer.status.figures()).collect()
+        self.0.table.read().peers.values().map(|peer| peer.link.figures()).collect()
     }
 
     /// A client for the peer API that shares this transport's dialer and connection pool.
@@ -263,11 +263,5 @@ impl Transport {
 
     pub(crate) fn peer(&self, id: MemberId) -> Option<Arc<Peer>> {
         self.0.table.read().peers.get(&id).cloned()
-    }
-}
-
-impl fmt::Debug for Transport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Transport").field("id", &self.0.core.local.id).finish_non_exhaustive()
     }
 }

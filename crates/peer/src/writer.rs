@@ -4,13 +4,11 @@
 //! so a member that does not read stops the body, the queue fills, and later messages are dropped.
 
 use std::convert::Infallible;
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use base::MemberId;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use http_body::Frame;
 use net::{TaskWaker, Wakes};
 use parking_lot::{Mutex, MutexGuard};
@@ -18,10 +16,10 @@ use proto::raftpb::Message;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::codec::{AppEncoder, MessageEncoder, link_heartbeat};
-use crate::core::{Core, kind_name};
+use crate::core::kind_name;
 use crate::event::Event;
 use crate::limits;
-use crate::status::{Status, count};
+use crate::status::{Link, count};
 use crate::stream_queue::{Generation, Lost, Pushed, StreamQueue};
 
 /// The two kinds of stream.
@@ -70,9 +68,7 @@ impl StreamKind {
 /// The writing end of one stream to one member. It outlives the individual connections.
 pub(crate) struct Writer {
     kind: StreamKind,
-    id: MemberId,
-    core: Arc<Core>,
-    status: Arc<Status>,
+    link: Arc<Link>,
     state: Mutex<State>,
 }
 
@@ -86,17 +82,9 @@ struct State {
 }
 
 impl Writer {
-    pub(crate) fn new(
-        kind: StreamKind,
-        id: MemberId,
-        core: Arc<Core>,
-        status: Arc<Status>,
-    ) -> Arc<Self> {
-        let event = Event::info("started stream writer with remote peer")
-            .text("local-member-id", core.local.id)
-            .text("remote-peer-id", id);
-        core.event(event);
-        Arc::new(Self { kind, id, core, status, state: Mutex::default() })
+    pub(crate) fn new(kind: StreamKind, link: Arc<Link>) -> Arc<Self> {
+        link.event(link.describe(Event::info("started stream writer with remote peer")));
+        Arc::new(Self { kind, link, state: Mutex::default() })
     }
 
     /// Queues a message. Gives the message back if no connection is attached.
@@ -113,7 +101,7 @@ impl Writer {
             Pushed::Queued => None,
             Pushed::Detached(message) => Some(message),
             Pushed::Full => {
-                dropped(&self.core, &self.status, self.id, kind, self.kind.queue_name());
+                self.link.dropped(kind, self.kind.queue_name());
                 None
             }
         }
@@ -132,18 +120,18 @@ impl Writer {
         let waker = state.waker.take();
         drop(state);
         let event = Event::info("set message encoder")
-            .text("from", self.core.local.id)
-            .text("to", self.id)
+            .text("from", self.link.core.local.id)
+            .text("to", self.link.id)
             .text("stream-type", self.kind.name());
-        self.core.event(event);
-        self.status.activate();
+        self.link.event(event);
+        self.link.activate();
         if let Some(lost) = lost {
             self.closed(lost);
         }
         if let Some(waker) = waker {
             waker.wake();
         }
-        self.core.event(
+        self.link.event(
             self.describe(Event::info("established TCP streaming connection with remote peer")),
         );
         StreamBody::new(Arc::clone(self), generation)
@@ -161,7 +149,7 @@ impl Writer {
     /// Closes the stream because the peer is stopped.
     pub(crate) fn stop(&self) {
         self.close(self.state.lock());
-        self.core
+        self.link
             .event(self.describe(Event::info("stopped TCP streaming connection with remote peer")));
     }
 
@@ -179,53 +167,28 @@ impl Writer {
 
     fn closed(&self, lost: Lost) {
         if lost.had_messages {
-            self.core.handler.unreachable(self.id);
+            self.link.core.handler.unreachable(self.link.id);
         }
         let event = Event::warn("closed TCP streaming connection with remote peer");
-        self.core.event(self.describe(event));
+        self.link.event(self.describe(event));
     }
 
     /// Handles the loss of a connection, when its response body is dropped.
     fn connection_lost(&self, generation: Generation) {
         let Some(lost) = self.state.lock().stream_queue.detach(generation) else { return };
-        self.status.deactivate("write", self.kind.name(), "connection is closed");
+        self.link.deactivate("write", self.kind.name(), "connection is closed");
         if lost.had_messages {
-            count(&self.status.counters.sent_failures, 1);
+            count(&self.link.counters.sent_failures, 1);
         }
         let event = Event::warn("lost TCP streaming connection with remote peer");
-        self.core.event(self.describe(event));
+        self.link.event(self.describe(event));
         // Messages already handed to hyper may be lost too.
-        self.core.handler.unreachable(self.id);
+        self.link.core.handler.unreachable(self.link.id);
     }
 
     fn describe(&self, event: Event) -> Event {
-        event
-            .text("stream-writer-type", self.kind.name())
-            .text("local-member-id", self.core.local.id)
-            .text("remote-peer-id", self.id)
+        self.link.describe(event.text("stream-writer-type", self.kind.name()))
     }
-}
-
-/// Reports a message that was dropped because a queue was full.
-pub(crate) fn dropped(
-    core: &Core,
-    status: &Status,
-    id: MemberId,
-    kind: &'static str,
-    queue: &'static str,
-) {
-    count(&status.counters.sent_failures, 1);
-    core.handler.unreachable(id);
-    let event = Event::warn("dropped internal Raft message since sending buffer is full");
-    core.event_throttled_with(id, event, |event| {
-        event
-            .text("message-type", kind)
-            .text("local-member-id", core.local.id)
-            .text("from", core.local.id)
-            .text("remote-peer-id", id)
-            .text("remote-peer-name", queue)
-            .flag("remote-peer-active", status.is_active())
-    });
 }
 
 enum Encoder {
@@ -243,7 +206,7 @@ impl Encoder {
 }
 
 /// The endless response to a member that dialed a stream.
-pub(crate) struct StreamBody {
+pub struct StreamBody {
     writer: Arc<Writer>,
     generation: Generation,
     encoder: Encoder,
@@ -262,49 +225,49 @@ impl StreamBody {
         let (batch, buffer) = (Vec::new(), BytesMut::new());
         Self { writer, generation, encoder, heartbeat, batch, buffer }
     }
+}
+
+impl http_body::Body for StreamBody {
+    type Data = Bytes;
+    type Error = Infallible;
 
     /// Polls for the next chunk; `None` once the connection is closed or replaced.
-    pub(crate) fn poll(
-        &mut self,
+    fn poll_frame(
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<bytes::Bytes>, Infallible>>> {
-        let mut state = self.writer.state.lock();
-        if !state.stream_queue.is_current(self.generation) {
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let this = self.get_mut();
+        let mut state = this.writer.state.lock();
+        if !state.stream_queue.is_current(this.generation) {
             return Poll::Ready(None);
         }
-        state.stream_queue.take(self.generation, &mut self.batch);
-        if self.batch.is_empty() {
+        state.stream_queue.take(this.generation, &mut this.batch);
+        if this.batch.is_empty() {
             state.waker = Some(TaskWaker::current(context));
         }
         drop(state);
-        if self.heartbeat.as_mut().poll(context).is_ready() {
+        if this.heartbeat.as_mut().poll(context).is_ready() {
             let next = Instant::now() + limits::LINK_HEARTBEAT_INTERVAL;
-            self.heartbeat.as_mut().reset(next);
-            self.encoder.encode(&link_heartbeat(), &mut self.buffer);
-            if self.batch.is_empty() {
+            this.heartbeat.as_mut().reset(next);
+            this.encoder.encode(&link_heartbeat(), &mut this.buffer);
+            if this.batch.is_empty() {
                 // Poll the timer after resetting it, so that it registers this task's waker.
-                let _armed = self.heartbeat.as_mut().poll(context);
+                let _armed = this.heartbeat.as_mut().poll(context);
             }
         }
-        for message in self.batch.drain(..) {
-            self.encoder.encode(&message, &mut self.buffer);
+        for message in this.batch.drain(..) {
+            this.encoder.encode(&message, &mut this.buffer);
         }
-        if self.buffer.is_empty() {
+        if this.buffer.is_empty() {
             return Poll::Pending;
         }
-        count(&self.writer.status.counters.sent_bytes, self.buffer.len() as u64);
-        Poll::Ready(Some(Ok(Frame::data(self.buffer.split().freeze()))))
+        count(&this.writer.link.counters.sent_bytes, this.buffer.len() as u64);
+        Poll::Ready(Some(Ok(Frame::data(this.buffer.split().freeze()))))
     }
 }
 
 impl Drop for StreamBody {
     fn drop(&mut self) {
         self.writer.connection_lost(self.generation);
-    }
-}
-
-impl fmt::Debug for StreamBody {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StreamBody").field("to", &self.writer.id).finish_non_exhaustive()
     }
 }
