@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use base::MemberId;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -41,7 +40,6 @@ impl Observer for Silent {
     fn applied(&self, _: &store::Applied, _: &proto::raftpb::Entry, _: Duration) {}
     fn snapshot_saved(&self, _: Saved) {}
     fn compaction_finished(&self, _: i64, _: Duration) {}
-    fn leader_changed(&self, _: MemberId, _: u64) {}
     fn wal_repaired(&self, _: &str) {}
     fn meta_page_damaged(&self, _: &str) {}
 }

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Clock, LeaseId, MemberId};
-use node::{CommitPace, DroppedChange, NodeConfig, Relocation};
+use base::{Clock, MemberId};
+use node::{CommitPace, NodeConfig};
 use proto::membershippb::Attributes;
 use proto::raftpb::Entry;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
 use store::v2::Census;
-use store::{Applied, Operation, StoreOptions, Swept};
+use store::{Applied, StoreOptions, Swept};
 use worker::Saved;
 use worker::bootstrap::{self, FileOptions, Forced, Identity, InitialMember, Role, StartError};
+use worker::pump::Report;
 
 use super::threads::restore;
 use super::{Network, SERVER_VERSION};
@@ -191,30 +192,12 @@ pub trait Observer: Send + Sync {
     fn database_received(&self, _took: Duration) {}
     /// A compaction finished one batch of rows.
     fn slice_swept(&self, _swept: Swept, _took: Duration) {}
-    /// A request that this member proposed internally was applied.
-    fn own_request(&self, _operation: Operation, _took: Duration) {}
-    /// This member, as the leader, proposed to revoke an expired lease.
-    fn lease_expired(&self, _lease: LeaseId) {}
-    /// A membership change that another member proposed was dropped.
-    fn change_dropped(&self, _dropped: DroppedChange) {}
+    /// The node has an event for operators.
+    fn report(&self, _report: Report) {}
     /// The leader sent `count` heartbeats late, the latest of them by `exceeded`.
     fn heartbeats_late(&self, _count: u64, _exceeded: Duration) {}
     /// A compaction has removed its rows.
     fn compaction_finished(&self, revision: i64, took: Duration);
-    /// Raft has produced a log message.
-    fn consensus_line(&self, _line: &raft::LogLine) {}
-    /// Another member's log is missing entries that the member had acknowledged.
-    fn log_lost(&self, _lost: &raft::Lost) {}
-    /// The leader has changed. `MemberId::NONE` means that there is no leader.
-    fn leader_changed(&self, leader: MemberId, term: u64);
-    /// This member is transferring leadership because its disk has stalled.
-    fn disk_stalled(&self) {}
-    /// This member is transferring leadership to a member with lower latency to a quorum.
-    fn relocated(&self, _relocation: &Relocation) {}
-    /// The database is corrupt, and a copy is being requested from another member.
-    fn damaged(&self, _what: &str) {}
-    /// Another member's database has replaced the corrupt one. `index` is its last applied entry.
-    fn repaired(&self, _index: u64) {}
     /// A torn write was truncated from the end of the log.
     fn wal_repaired(&self, what: &str);
     /// One of the database's two meta pages is corrupt, and the other was used.

@@ -6,7 +6,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base::{LeaseId, MemberId};
 use member::Observer;
-use node::{DroppedChange, Relocation};
 use peer::{Event, Value};
 use proto::raftpb::Entry;
 use store::auth::AuthAnswer;
@@ -15,6 +14,7 @@ use store::{Applied, Operation, Response, Swept};
 use tokio::sync::watch;
 use worker::Saved;
 use worker::bootstrap::{Forced, Identity};
+use worker::pump::Report;
 
 use crate::log;
 use crate::metrics::Metrics;
@@ -75,25 +75,72 @@ impl Observer for Reporter {
         self.metrics.slice_swept(swept, took);
     }
 
-    fn own_request(&self, operation: Operation, took: Duration) {
-        self.metrics.requested(operation, true, took);
-        if operation == Operation::LeaseRevoke {
-            self.metrics.leases_expired.increment();
+    fn report(&self, report: Report) {
+        match report {
+            Report::LeaderChanged(MemberId::NONE, term) => {
+                log::info("lost leader").field("term", &term.get()).emit();
+            }
+            Report::LeaderChanged(leader, term) => {
+                self.metrics.leader_changes.increment();
+                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+                self.metrics.leader_since_ms.store(now.as_millis() as u64, Ordering::Relaxed);
+                log::info("elected leader")
+                    .text("leader", &leader)
+                    .field("term", &term.get())
+                    .emit();
+            }
+            Report::DiskStalled => {
+                self.metrics.disk_stalls.increment();
+                log::warn("the disk has stalled for an election timeout; transferring leadership")
+                    .emit();
+            }
+            Report::Relocated(relocation) => {
+                self.metrics.relocations.increment();
+                log::warn("the links of this leader are slow; leadership is handed over")
+                    .text("to", &relocation.to)
+                    .duration("quorum-round-trip", relocation.delay)
+                    .duration("quorum-round-trip-there", relocation.delay_there)
+                    .emit();
+            }
+            Report::ChangeDropped(dropped) => log::warn(
+                "dropped a change of the members that another member asked for: members of etcd \
+                 would crash when they apply it, and again at every restart",
+            )
+            .text("asked-by", &dropped.asked_by)
+            .field("error", &dropped.reason)
+            .emit(),
+            Report::Line(line) => {
+                let level = if line.is_warning { log::Level::Warn } else { log::Level::Info };
+                log::named("raft", level, &line.text).emit();
+            }
+            Report::LogLost(lost) => {
+                self.metrics.logs_lost.increment();
+                log::warn("a member's log lacks entries that it has acknowledged")
+                    .text("remote-peer-id", &lost.member)
+                    .field("acknowledged", &lost.acknowledged.get())
+                    .field("last", &lost.last.get())
+                    .text("error", &lost)
+                    .emit();
+            }
+            Report::OwnRequest(operation, took) => {
+                self.metrics.requested(operation, true, took);
+                if operation == Operation::LeaseRevoke {
+                    self.metrics.leases_expired.increment();
+                }
+            }
+            Report::LeaseExpired(lease) => (self.on_lease_expiry)(lease),
+            Report::Damaged(what) => {
+                self.metrics.damages.increment();
+                log::error("the database is damaged; another member is asked for its own")
+                    .field("damage", &what)
+                    .emit();
+            }
+            Report::Repaired(index) => {
+                log::info("replaced the damaged database by that of another member")
+                    .field("consistent-index", &index.get())
+                    .emit();
+            }
         }
-    }
-
-    fn lease_expired(&self, lease: LeaseId) {
-        (self.on_lease_expiry)(lease);
-    }
-
-    fn change_dropped(&self, dropped: DroppedChange) {
-        log::warn(
-            "dropped a change of the members that another member asked for: members of etcd would \
-             crash when they apply it, and again at every restart",
-        )
-        .text("asked-by", &dropped.asked_by)
-        .field("error", &dropped.reason)
-        .emit();
     }
 
     fn heartbeats_late(&self, count: u64, exceeded: Duration) {
@@ -111,59 +158,6 @@ impl Observer for Reporter {
         log::info("finished scheduled compaction")
             .field("compact-revision", &revision)
             .duration("took", took)
-            .emit();
-    }
-
-    fn leader_changed(&self, leader: MemberId, term: u64) {
-        if leader == MemberId::NONE {
-            log::info("lost leader").field("term", &term).emit();
-            return;
-        }
-        self.metrics.leader_changes.increment();
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.metrics.leader_since_ms.store(now.as_millis() as u64, Ordering::Relaxed);
-        log::info("elected leader").text("leader", &leader).field("term", &term).emit();
-    }
-
-    fn consensus_line(&self, consensus_line: &raft::LogLine) {
-        let level = if consensus_line.is_warning { log::Level::Warn } else { log::Level::Info };
-        log::named("raft", level, &consensus_line.text).emit();
-    }
-
-    fn log_lost(&self, lost: &raft::Lost) {
-        self.metrics.logs_lost.increment();
-        log::warn("a member's log lacks entries that it has acknowledged")
-            .text("remote-peer-id", &lost.member)
-            .field("acknowledged", &lost.acknowledged.get())
-            .field("last", &lost.last.get())
-            .text("error", lost)
-            .emit();
-    }
-
-    fn disk_stalled(&self) {
-        self.metrics.disk_stalls.increment();
-        log::warn("the disk has stalled for an election timeout; transferring leadership").emit();
-    }
-
-    fn relocated(&self, relocation: &Relocation) {
-        self.metrics.relocations.increment();
-        log::warn("the links of this leader are slow; leadership is handed over")
-            .text("to", &relocation.to)
-            .duration("quorum-round-trip", relocation.delay)
-            .duration("quorum-round-trip-there", relocation.delay_there)
-            .emit();
-    }
-
-    fn damaged(&self, what: &str) {
-        self.metrics.damages.increment();
-        log::error("the database is damaged; another member is asked for its own")
-            .field("damage", what)
-            .emit();
-    }
-
-    fn repaired(&self, index: u64) {
-        log::info("replaced the damaged database by that of another member")
-            .field("consistent-index", &index)
             .emit();
     }
 

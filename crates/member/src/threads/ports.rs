@@ -97,30 +97,21 @@ impl Outputs for Ports {
 
     fn report(&mut self, report: Report) {
         let Context { links, clock, observer, .. } = &self.context;
-        match report {
-            Report::LeaderChanged(leader, term) => {
-                self.heartbeats.forget();
-                if leader != MemberId::NONE {
-                    self.pre_votes = PreVoteLog::default();
-                }
-                if leader == self.member {
-                    *links.elected.lock() = Some(Instant::now());
-                }
-                observer.leader_changed(leader, term.get());
+        if let Report::LeaderChanged(leader, _) = report {
+            self.heartbeats.forget();
+            if leader != MemberId::NONE {
+                self.pre_votes = PreVoteLog::default();
             }
-            Report::DiskStalled => observer.disk_stalled(),
-            Report::Relocated(relocation) => observer.relocated(&relocation),
-            Report::ChangeDropped(dropped) => observer.change_dropped(dropped),
-            Report::Line(line) => {
-                if let Some(line) = self.pre_votes.filter(line, clock.now()) {
-                    observer.consensus_line(&line);
-                }
+            if leader == self.member {
+                *links.elected.lock() = Some(Instant::now());
             }
-            Report::LogLost(lost) => observer.log_lost(&lost),
-            Report::OwnRequest(operation, took) => observer.own_request(operation, took),
-            Report::LeaseExpired(lease) => observer.lease_expired(lease),
-            Report::Damaged(what) => observer.damaged(&what),
-            Report::Repaired(index) => observer.repaired(index.get()),
+        }
+        let report = match report {
+            Report::Line(line) => self.pre_votes.filter(line, clock.now()).map(Report::Line),
+            report => Some(report),
+        };
+        if let Some(report) = report {
+            observer.report(report);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{MemberId, Revision};
+use base::Revision;
 use node::requests::Rejected;
 use proto::etcdserverpb::{
     AlarmType, CompactionRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest, RangeRequest,
@@ -27,7 +27,6 @@ impl Observer for NoObserver {
     fn applied(&self, _: &store::Applied, _: &proto::raftpb::Entry, _: Duration) {}
     fn snapshot_saved(&self, _: Saved) {}
     fn compaction_finished(&self, _: i64, _: Duration) {}
-    fn leader_changed(&self, _: MemberId, _: u64) {}
     fn wal_repaired(&self, _: &str) {}
     fn meta_page_damaged(&self, _: &str) {}
 }
