@@ -3,6 +3,7 @@
 //!
 //! *Absent.* Serving the ports: see `server` and `proxies`.
 
+mod accept;
 mod access;
 pub mod cgroup;
 pub mod descriptors;
@@ -15,6 +16,7 @@ pub mod tls;
 
 use std::io::Write;
 
+pub use accept::Acceptor;
 pub use access::Access;
 
 /// Writes `text` to a terminal or pipe. Ignores errors, because nobody reads a closed pipe.

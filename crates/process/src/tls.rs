@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use config::Config;
 use net::tls::{
-    Algorithms, Client, HANDSHAKES_MAX, Note, Refused, Report, SelfMade, Server, Settings, Version,
-    check_ciphers,
+    Algorithms, Client, HANDSHAKES_MAX, Note, Refused, Report, SelfMade, Server, Settings,
+    TlsError, Version, check_ciphers,
 };
 use net::{Dialer, Gate, Gates, Listener, Proxies, RemoteAddress, Url};
 use peer::Dial;
@@ -49,11 +49,12 @@ impl Tls {
     /// Loads or generates the certificates. `gates` are the connection limits, which bound the
     /// number of concurrent handshakes.
     pub fn prepare(config: &Config, gates: &Gates) -> Result<Self, String> {
-        let algorithms = algorithms(config)?;
+        let text = |error: TlsError| error.to_string();
+        let (min, max) = (&config.tls_min_version, &config.tls_max_version);
+        let algorithms = algorithms(&config.cipher_suites, min, max).map_err(text)?;
         let report = report();
         let peer = settings(config, Endpoint::Peer, &report)?;
         let client = settings(config, Endpoint::Client, &report)?;
-        let text = |error: net::tls::TlsError| error.to_string();
         let is_asked =
             |urls: &[&Vec<Url>]| urls.iter().copied().flatten().any(|url| url.scheme().is_tls());
         // Reserve half of the connection slots for connections that have finished their handshake.
@@ -139,17 +140,15 @@ fn local_address(config: &Config) -> Option<IpAddr> {
     None
 }
 
-fn algorithms(config: &Config) -> Result<Algorithms, String> {
-    let text = |error: net::tls::TlsError| error.to_string();
-    let missing = check_ciphers(&config.cipher_suites).map_err(text)?;
+/// Converts the flags for cipher suites and TLS versions, and warns of suites without effect.
+pub fn algorithms(suites: &[String], min: &str, max: &str) -> Result<Algorithms, TlsError> {
+    let missing = check_ciphers(suites)?;
     if !missing.is_empty() {
         log::warn("ignoring TLS cipher suites that rustls does not support or cannot restrict")
             .field("cipher-suites", &missing)
             .emit();
     }
-    let version = |name| Version::parse(name).map_err(text);
-    let (min, max) = (version(&config.tls_min_version)?, version(&config.tls_max_version)?);
-    Algorithms::new(&config.cipher_suites, min, max).map_err(text)
+    Algorithms::new(suites, Version::parse(min)?, Version::parse(max)?)
 }
 
 /// Converts TLS flags to settings, and generates a self-signed certificate if auto TLS is on.
@@ -242,7 +241,7 @@ fn log_note(note: Note) {
 }
 
 /// Logs a connection that was rejected during the TLS handshake.
-pub fn log_refused(endpoint: Endpoint, peer: RemoteAddress, refused: &Refused) {
+pub(crate) fn log_refused(endpoint: Endpoint, peer: RemoteAddress, refused: &Refused) {
     // A connection that sent no data is a port scan or a health check, and not worth a warning.
     let level = if refused.is_eof { Level::Debug } else { Level::Warn };
     let kind = if endpoint == Endpoint::Peer { "peer" } else { "client" };

@@ -27,9 +27,9 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use net::{Executor, Gate, Listener, RemoteAddress, Stream};
+use net::{Gate, Listener, RemoteAddress, Stream};
 use peer::{ConnectionTimeouts, Transport, WriteDeadline};
-use process::tls::{self, Endpoint};
+use process::Acceptor;
 use telemetry::log;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -83,32 +83,15 @@ impl PeerPort {
     pub(crate) fn accept(
         self: &Arc<Self>,
         listener: Listener,
-        gate: Gate,
-        executor: Executor,
+        acceptor: Acceptor,
         failed: tokio::sync::mpsc::Sender<String>,
     ) {
         let port = Arc::clone(self);
         tokio::spawn(async move {
-            loop {
-                let permit = gate.enter().await;
-                let (accepted, peer) = match listener.accept().await {
-                    Ok(accepted) => accepted,
-                    Err(error) => {
-                        let address = listener.address();
-                        // The first failure stops the process, so later failures can be dropped.
-                        drop(failed.try_send(format!("accept on {address}: {error}")));
-                        return;
-                    }
-                };
-                let port = Arc::clone(&port);
-                executor.spawn(async move {
-                    match accepted.open().await {
-                        Ok((stream, _)) => port.serve(stream, peer).await,
-                        Err(refused) => tls::log_refused(Endpoint::Peer, peer, &refused),
-                    }
-                    drop(permit);
-                });
-            }
+            let error =
+                acceptor.run(&listener, move |stream, peer, _| port.serve(stream, peer)).await;
+            // The first failure stops the process, so later failures can be dropped.
+            drop(failed.try_send(format!("accept on {}: {error}", listener.address())));
         });
     }
 

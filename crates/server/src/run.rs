@@ -25,7 +25,7 @@ use member::{Member, MemberConfig, Network};
 use net::{Executors, Gate, Gates, Listener};
 use process::directory;
 use process::ports::{self, Bound, Port, PortError};
-use process::tls::Tls;
+use process::tls::{Endpoint, Tls};
 use storage::datadir::DataDir;
 use storage::disk::Real;
 use storage::{bolt, wal};
@@ -143,7 +143,7 @@ struct Prepared {
     peer_port: Arc<PeerPort>,
     peer_addresses: Vec<String>,
     /// The executors that serve connections from other members.
-    peer_executors: Executors,
+    peer_executors: Arc<Executors>,
     network: Network,
     failed: mpsc::Sender<String>,
     failures: mpsc::Receiver<String>,
@@ -175,12 +175,13 @@ impl Prepared {
         startup::log_start(config, &directory, is_initialized);
         let (failed, failures) = mpsc::channel(1);
         let peer_executors =
-            Executors::start_named("peer", 1).map_err(classify(StartError::System))?;
+            Arc::new(Executors::start_named("peer", 1).map_err(classify(StartError::System))?);
         let peer_port = Arc::new(PeerPort::new(gates.questions, startup::peer_timeouts(config)));
         let peer_addresses = peers.iter().map(|peer| peer.address().to_owned()).collect();
+        let executors = Arc::clone(&peer_executors);
+        let acceptor = process::Acceptor { gate: gates.peers, executors, endpoint: Endpoint::Peer };
         for listener in peers {
-            let executor = peer_executors.next().clone();
-            peer_port.accept(listener, gates.peers.clone(), executor, failed.clone());
+            peer_port.accept(listener, acceptor.clone(), failed.clone());
         }
         let dial = tls.dial(config).map_err(StartError::Tls)?;
         let network = startup::network(config, dial, peer_executors.next().handle().clone());
@@ -267,8 +268,9 @@ impl Prepared {
             tokio::spawn(tasks::peers::detect_foreign_cluster(member, config.clone(), failed));
         }
         let (open, all_closed) = mpsc::channel(1);
-        let (gate, failed) = (self.gate, self.failed);
-        let acceptor = Acceptor { service, executors: Arc::new(executors), gate, open, failed };
+        let (gate, executors) = (self.gate, Arc::new(executors));
+        let connections = process::Acceptor { gate, executors, endpoint: Endpoint::Client };
+        let acceptor = Acceptor { service, connections, open, failed: self.failed };
         self.peer_port.open(Arc::clone(&api));
         peer_port::log_serving(&self.peer_addresses);
         Ok(Some(Running {
@@ -280,7 +282,7 @@ impl Prepared {
             all_closed,
             damages,
             peer_addresses: self.peer_addresses,
-            peer_executors: Arc::new(self.peer_executors),
+            peer_executors: self.peer_executors,
         }))
     }
 }
@@ -345,7 +347,7 @@ impl Running {
         let clients = self.clients.iter().map(|(listener, _)| listener.address().to_owned());
         Started {
             member: self.api.member.clone(),
-            executors: [Arc::clone(&self.acceptor.executors), Arc::clone(&self.peer_executors)],
+            executors: [&self.acceptor.connections.executors, &self.peer_executors].map(Arc::clone),
             client_addresses: clients.collect(),
             peer_addresses: self.peer_addresses.clone(),
         }
@@ -379,7 +381,7 @@ impl Running {
         };
         let Self { api, acceptor, phase, mut all_closed, .. } = self;
         // Keep the executors alive, because requests in progress still run on them.
-        let _executors = Arc::clone(&acceptor.executors);
+        let _executors = Arc::clone(&acceptor.connections.executors);
         drop(acceptor);
         if let Ended::Fatal(_) = end {
             return end;

@@ -41,7 +41,7 @@ use parking_lot::Mutex;
 use process::{descriptors, notify};
 use telemetry::log;
 
-use crate::accept::{Acceptor, listen};
+use crate::accept::{acceptor, listen};
 use crate::tcpproxy::discover::endpoints;
 use cache::Cache;
 use cluster::Registered;
@@ -129,11 +129,11 @@ async fn start(settings: &Settings, secured: Option<Secured>) -> Result<String, 
     notify::ready();
     let available = net::descriptors::available().saturating_sub(DESCRIPTORS_RESERVED);
     let for_members = (available / MEMBERS_SHARE_DIVISOR).min(member::CONNECTIONS_MAX);
-    let acceptor = Acceptor::start(available - for_members)?;
+    let acceptor = acceptor(available - for_members)?;
     let failed = |port: &Listener, error| format!("accept on {}: {error}", port.address());
     let shared = Arc::clone(&service);
-    let clients = acceptor.run(&listener, move |stream, _, is_tls| async move {
-        shared.serve(stream, !is_tls).await
+    let clients = acceptor.run(&listener, move |stream, _, identity| async move {
+        shared.serve(stream, identity.is_none()).await
     });
     let Some(metrics) = metrics else { return Ok(failed(&listener, clients.await)) };
     let serve_metrics = move |stream, _, _| async move { service.serve_metrics(stream).await };

@@ -6,15 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base::time::Timestamp;
-use net::tls::{
-    Algorithms, HANDSHAKES_MAX, SelfMade, Server, Settings as Files, TlsError, Version,
-    check_ciphers, common_name,
-};
+use net::tls::{HANDSHAKES_MAX, SelfMade, Server, Settings as Files, TlsError, common_name};
 use process::tls;
 use rpc::TlsOptions;
 use telemetry::log;
 
-use super::settings::{ClientTls, Settings};
+use super::settings::Settings;
 
 /// The protocols that are offered to clients.
 const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
@@ -55,7 +52,8 @@ pub(super) fn prepare(settings: &Settings) -> Result<Option<Secured>, Refused> {
     } else {
         return Ok(None);
     };
-    let algorithms = algorithms(flags).map_err(dated)?;
+    let algorithms = tls::algorithms(&flags.cipher_suites, &flags.min_version, &flags.max_version)
+        .map_err(dated)?;
     log::info("gRPC proxy server TLS").field("tls-info", &tls::shown(&files)).emit();
     if files.is_empty() {
         let text = format!(
@@ -98,17 +96,6 @@ pub(super) fn check_client(flags: &TlsOptions) -> Result<(), String> {
         log::info("gRPC proxy client TLS").field("tls-info", &tls::shown(&files)).emit();
     }
     Ok(())
-}
-
-fn algorithms(flags: &ClientTls) -> Result<Algorithms, TlsError> {
-    let missing = check_ciphers(&flags.cipher_suites)?;
-    if !missing.is_empty() {
-        log::warn("ignoring TLS cipher suites that rustls does not support or cannot restrict")
-            .field("cipher-suites", &missing)
-            .emit();
-    }
-    let (min, max) = (Version::parse(&flags.min_version)?, Version::parse(&flags.max_version)?);
-    Algorithms::new(&flags.cipher_suites, min, max)
 }
 
 impl Refused {

@@ -44,7 +44,7 @@ use telemetry::metrics::ProxyMetrics;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::accept::Acceptor;
+use crate::accept::acceptor;
 use cluster::Cluster;
 use endpoints::{Dialers, Endpoints};
 use forward::{ProxyResponse, is_grpc, own};
@@ -104,7 +104,7 @@ async fn serve(config: &mut Config) -> Result<End, String> {
     };
     // Each connection holds a clone of `open`, so the channel closes when all have ended.
     let (open, mut all_closed) = mpsc::channel::<()>(1);
-    let acceptor = Acceptor::start(gates.clients.places() / DESCRIPTORS_EACH)?;
+    let acceptor = acceptor(gates.clients.places() / DESCRIPTORS_EACH)?;
     let mut accepting = JoinSet::new();
     for (listener, port) in listeners {
         let scheme = if listener.is_tls() { "https" } else { "http" };
@@ -112,8 +112,8 @@ async fn serve(config: &mut Config) -> Result<End, String> {
             .field("host", &format!("{scheme}://{}", listener.address()))
             .emit();
         let (acceptor, proxy, open) = (acceptor.clone(), Arc::clone(&proxy), open.clone());
-        let serve = move |stream, peer, is_tls| async move {
-            proxy.serve(stream, peer, is_tls, port).await;
+        let serve = move |stream, peer, identity: Option<_>| async move {
+            proxy.serve(stream, peer, identity.is_some(), port).await;
             drop(open);
         };
         accepting.spawn(async move {

@@ -34,7 +34,7 @@ use process::{descriptors, notify, tls};
 use telemetry::log;
 use tokio::net::TcpStream;
 
-use crate::accept::{self, Acceptor};
+use crate::accept;
 use remotes::{Remote, Remotes};
 
 pub use discover::Domain;
@@ -111,7 +111,7 @@ async fn serve(settings: &Settings) -> Result<Infallible, Failure> {
     let remotes = find(settings).await?;
     let listener = listen(settings).map_err(fatal)?;
     let limit = net::descriptors::available().saturating_sub(DESCRIPTORS_RESERVED);
-    let acceptor = Acceptor::start(limit / DESCRIPTORS_EACH).map_err(fatal)?;
+    let acceptor = accept::acceptor(limit / DESCRIPTORS_EACH).map_err(fatal)?;
     notify::ready();
     let addresses: Vec<_> = remotes.iter().map(|remote| remote.address.clone()).collect();
     log::info("ready to proxy client requests").texts("endpoints", &addresses).emit();

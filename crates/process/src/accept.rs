@@ -1,0 +1,45 @@
+//! The loop that accepts connections, for the ports of members and proxies.
+
+use std::io;
+use std::sync::Arc;
+
+use net::{Executors, Gate, Listener, RemoteAddress, RemoteIdentity, Stream};
+
+use crate::tls::{Endpoint, log_refused};
+
+/// Limits the number of connections, and distributes them over executors.
+#[derive(Clone)]
+pub struct Acceptor {
+    /// Limits the number of open connections.
+    pub gate: Gate,
+    /// The threads that serve the connections.
+    pub executors: Arc<Executors>,
+    /// The kind of port, for the log line of a failed TLS handshake.
+    pub endpoint: Endpoint,
+}
+
+impl Acceptor {
+    /// Accepts connections until that fails, and returns the error. `serve` gets each connection
+    /// after its TLS handshake, with the remote address and, if it uses TLS, the remote identity.
+    pub async fn run<F: Future<Output = ()> + Send>(
+        &self,
+        listener: &Listener,
+        serve: impl FnOnce(Stream, RemoteAddress, Option<RemoteIdentity>) -> F + Clone + Send + 'static,
+    ) -> io::Error {
+        loop {
+            let permit = self.gate.enter().await;
+            let (accepted, peer) = match listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => return error,
+            };
+            let (serve, endpoint) = (serve.clone(), self.endpoint);
+            self.executors.next().spawn(async move {
+                match accepted.open().await {
+                    Ok((stream, identity)) => serve(stream, peer, identity).await,
+                    Err(refused) => log_refused(endpoint, peer, &refused),
+                }
+                drop(permit);
+            });
+        }
+    }
+}
