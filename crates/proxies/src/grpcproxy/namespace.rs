@@ -65,33 +65,88 @@ impl Namespace {
 
 /// A request whose keys must be moved into the namespace.
 pub(super) trait NamespacedRequest {
-    /// Adds the namespace prefix to all keys of the request.
-    fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected>;
+    /// Adds the namespace prefix to all keys of the request. The default is for a request without
+    /// keys.
+    fn enter(&mut self, _: &Namespace) -> Result<(), Rejected> {
+        Ok(())
+    }
 }
 
 /// A response whose keys must be moved out of the namespace.
 pub(super) trait NamespacedResponse {
-    /// Removes the namespace prefix from all keys of the response.
-    fn leave(&mut self, namespace: &Namespace);
+    /// Removes the namespace prefix from all keys of the response. The default is for a response
+    /// without keys.
+    fn leave(&mut self, _: &Namespace) {}
 }
 
-impl NamespacedRequest for pb::RangeRequest {
-    fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected> {
-        namespace.add_required_prefixes(&mut self.key, &mut self.range_end)
-    }
+/// Implements [`NamespacedRequest`] from a table of request types and the code that adds prefixes.
+macro_rules! enter {
+    (|$request:ident, $namespace:ident| $($($type:ty)|+ => $add:expr,)+) => {
+        $($(impl NamespacedRequest for $type {
+            fn enter(&mut self, $namespace: &Namespace) -> Result<(), Rejected> {
+                let $request = self;
+                $add;
+                Ok(())
+            }
+        })+)+
+    };
 }
 
-impl NamespacedRequest for pb::PutRequest {
-    fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected> {
-        namespace.add_required_prefixes(&mut self.key, &mut Bytes::new())
-    }
+/// Implements [`NamespacedResponse`] from a table of response types and the code that strips
+/// prefixes.
+macro_rules! leave {
+    (|$response:ident, $namespace:ident| $($type:ty => $strip:expr,)+) => {
+        $(impl NamespacedResponse for $type {
+            fn leave(&mut self, $namespace: &Namespace) {
+                let $response = self;
+                $strip;
+            }
+        })+
+    };
 }
 
-impl NamespacedRequest for pb::DeleteRangeRequest {
-    fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected> {
-        namespace.add_required_prefixes(&mut self.key, &mut self.range_end)
-    }
+enter! { |request, namespace|
+    pb::RangeRequest | pb::DeleteRangeRequest =>
+        namespace.add_required_prefixes(&mut request.key, &mut request.range_end)?,
+    pb::PutRequest | lock::UnlockRequest =>
+        namespace.add_required_prefixes(&mut request.key, &mut Bytes::new())?,
+    lock::LockRequest | election::CampaignRequest | election::LeaderRequest =>
+        namespace.add_prefix(&mut request.name),
+    // The member rejects a request without a leader key.
+    election::ProclaimRequest | election::ResignRequest =>
+        if let Some(leader) = &mut request.leader {
+            namespace.add_prefix(&mut leader.name);
+            namespace.add_prefix(&mut leader.key);
+        },
 }
+
+leave! { |response, namespace|
+    pb::RangeResponse => namespace.strip_prefixes(&mut response.kvs),
+    pb::RangeStreamResponse => if let Some(range) = &mut response.range_response {
+        range.leave(namespace);
+    },
+    pb::PutResponse => namespace.strip_prefixes(&mut response.prev_kv),
+    pb::DeleteRangeResponse => namespace.strip_prefixes(&mut response.prev_kvs),
+    pb::WatchResponse => for event in &mut response.events {
+        namespace.strip_prefixes(event.kv.iter_mut().chain(&mut event.prev_kv));
+    },
+    pb::LeaseTimeToLiveResponse => {
+        // Keys outside the namespace are hidden.
+        response.keys.retain(|key| key.starts_with(&namespace.0));
+        response.keys.iter_mut().for_each(|key| namespace.strip_prefix(key));
+    },
+    lock::LockResponse => namespace.strip_prefix(&mut response.key),
+    election::CampaignResponse => if let Some(leader) = &mut response.leader {
+        namespace.strip_prefix(&mut leader.name);
+        namespace.strip_prefix(&mut leader.key);
+    },
+    election::LeaderResponse => namespace.strip_prefixes(&mut response.kv),
+}
+
+impl NamespacedRequest for pb::LeaseTimeToLiveRequest {}
+impl NamespacedResponse for lock::UnlockResponse {}
+impl NamespacedResponse for election::ProclaimResponse {}
+impl NamespacedResponse for election::ResignResponse {}
 
 impl NamespacedRequest for pb::TxnRequest {
     fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected> {
@@ -111,87 +166,6 @@ impl NamespacedRequest for pb::TxnRequest {
     }
 }
 
-impl NamespacedRequest for pb::LeaseTimeToLiveRequest {
-    fn enter(&mut self, _: &Namespace) -> Result<(), Rejected> {
-        Ok(())
-    }
-}
-
-impl NamespacedRequest for lock::LockRequest {
-    fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected> {
-        namespace.add_prefix(&mut self.name);
-        Ok(())
-    }
-}
-
-impl NamespacedRequest for lock::UnlockRequest {
-    fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected> {
-        namespace.add_required_prefixes(&mut self.key, &mut Bytes::new())
-    }
-}
-
-impl NamespacedRequest for election::CampaignRequest {
-    fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected> {
-        namespace.add_prefix(&mut self.name);
-        Ok(())
-    }
-}
-
-impl NamespacedRequest for election::LeaderRequest {
-    fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected> {
-        namespace.add_prefix(&mut self.name);
-        Ok(())
-    }
-}
-
-/// Adds the prefix to the leader key in an election request. The member rejects a missing key.
-fn enter_leader(leader: &mut Option<election::LeaderKey>, namespace: &Namespace) {
-    if let Some(leader) = leader {
-        namespace.add_prefix(&mut leader.name);
-        namespace.add_prefix(&mut leader.key);
-    }
-}
-
-impl NamespacedRequest for election::ProclaimRequest {
-    fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected> {
-        enter_leader(&mut self.leader, namespace);
-        Ok(())
-    }
-}
-
-impl NamespacedRequest for election::ResignRequest {
-    fn enter(&mut self, namespace: &Namespace) -> Result<(), Rejected> {
-        enter_leader(&mut self.leader, namespace);
-        Ok(())
-    }
-}
-
-impl NamespacedResponse for pb::RangeResponse {
-    fn leave(&mut self, namespace: &Namespace) {
-        namespace.strip_prefixes(&mut self.kvs);
-    }
-}
-
-impl NamespacedResponse for pb::RangeStreamResponse {
-    fn leave(&mut self, namespace: &Namespace) {
-        if let Some(response) = &mut self.range_response {
-            response.leave(namespace);
-        }
-    }
-}
-
-impl NamespacedResponse for pb::PutResponse {
-    fn leave(&mut self, namespace: &Namespace) {
-        namespace.strip_prefixes(&mut self.prev_kv);
-    }
-}
-
-impl NamespacedResponse for pb::DeleteRangeResponse {
-    fn leave(&mut self, namespace: &Namespace) {
-        namespace.strip_prefixes(&mut self.prev_kvs);
-    }
-}
-
 impl NamespacedResponse for pb::TxnResponse {
     fn leave(&mut self, namespace: &Namespace) {
         for response in &mut self.responses {
@@ -204,55 +178,6 @@ impl NamespacedResponse for pb::TxnResponse {
             }
         }
     }
-}
-
-impl NamespacedResponse for pb::WatchResponse {
-    fn leave(&mut self, namespace: &Namespace) {
-        for event in &mut self.events {
-            namespace.strip_prefixes(event.kv.iter_mut().chain(&mut event.prev_kv));
-        }
-    }
-}
-
-impl NamespacedResponse for pb::LeaseTimeToLiveResponse {
-    fn leave(&mut self, namespace: &Namespace) {
-        // Keys outside the namespace are hidden.
-        self.keys.retain(|key| key.starts_with(&namespace.0));
-        self.keys.iter_mut().for_each(|key| namespace.strip_prefix(key));
-    }
-}
-
-impl NamespacedResponse for lock::LockResponse {
-    fn leave(&mut self, namespace: &Namespace) {
-        namespace.strip_prefix(&mut self.key);
-    }
-}
-
-impl NamespacedResponse for lock::UnlockResponse {
-    fn leave(&mut self, _: &Namespace) {}
-}
-
-impl NamespacedResponse for election::CampaignResponse {
-    fn leave(&mut self, namespace: &Namespace) {
-        if let Some(leader) = &mut self.leader {
-            namespace.strip_prefix(&mut leader.name);
-            namespace.strip_prefix(&mut leader.key);
-        }
-    }
-}
-
-impl NamespacedResponse for election::LeaderResponse {
-    fn leave(&mut self, namespace: &Namespace) {
-        namespace.strip_prefixes(&mut self.kv);
-    }
-}
-
-impl NamespacedResponse for election::ProclaimResponse {
-    fn leave(&mut self, _: &Namespace) {}
-}
-
-impl NamespacedResponse for election::ResignResponse {
-    fn leave(&mut self, _: &Namespace) {}
 }
 
 #[cfg(test)]
