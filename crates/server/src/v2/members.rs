@@ -3,7 +3,6 @@
 //! *Contract.* `server/etcdserver/api/v2http/client.go` of etcd v3.4.23.
 
 use base::MemberId;
-use base::go::json_string;
 use grpc::Body;
 use grpc::method::Method as Rpc;
 use grpc::plain::response as plain;
@@ -17,7 +16,7 @@ use store::Member;
 
 use super::access::Permission;
 use super::auth::{Refusal, failure, refusal_of};
-use super::response::show_list;
+use super::response::to_json;
 use super::{Call, Demand, MEMBERS, refuse_method};
 use crate::api::Api;
 use crate::cluster::members;
@@ -171,12 +170,7 @@ async fn urls(call: &mut Call<'_>) -> Result<Vec<String>, Option<Refusal>> {
 }
 
 fn show(member: &Member) -> String {
-    let mut out = format!("{{\"id\":\"{}\",\"name\":", member.id);
-    json_string(&mut out, &member.name);
-    for (name, urls) in [("peerURLs", &member.peer_urls), ("clientURLs", &member.client_urls)] {
-        out.push_str(&format!(",\"{name}\":"));
-        show_list(&mut out, Some(urls));
-    }
-    out.push('}');
-    out
+    let (id, name) = (member.id, to_json(&member.name));
+    let (peers, clients) = (to_json(&member.peer_urls), to_json(&member.client_urls));
+    format!(r#"{{"id":"{id}","name":{name},"peerURLs":{peers},"clientURLs":{clients}}}"#)
 }

@@ -212,20 +212,12 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Writes a JSON array of strings, or `null` for `None`, as Go does for a nil slice.
-pub(super) fn show_list(out: &mut String, list: Option<&[String]>) {
-    let Some(list) = list else {
-        out.push_str("null");
-        return;
-    };
-    out.push('[');
-    for (at, text) in list.iter().enumerate() {
-        if at > 0 {
-            out.push(',');
-        }
-        json_string(out, text);
-    }
-    out.push(']');
+/// Formats a value as JSON. Like Go, it escapes the characters that are special in HTML.
+pub(super) fn to_json(value: &impl serde::Serialize) -> String {
+    let json = serde_json::to_string(value).unwrap_or_default();
+    // In JSON, these characters occur only inside strings.
+    let escape = |json: String, c: char| json.replace(c, &format!("\\u{:04x}", u32::from(c)));
+    ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(json, escape)
 }
 
 /// Writes a time in Go's RFC 3339 format, without trailing zeros in the fraction.
@@ -237,6 +229,14 @@ fn show_time(out: &mut String, nanos: i64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn json_is_escaped_like_go() {
+        let ascii: String = ('\0'..='\u{80}').collect();
+        let (text, mut expected) = (ascii + "\u{2028}\u{2029}", String::new());
+        json_string(&mut expected, &text);
+        assert_eq!(to_json(&text), expected);
+    }
 
     #[test]
     fn times_have_no_trailing_zeros() {

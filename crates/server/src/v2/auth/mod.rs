@@ -23,7 +23,7 @@ use telemetry::log;
 
 use super::access::{self, Permission};
 use super::keys::change;
-use super::response::Failure;
+use super::response::{Failure, to_json};
 use super::{AUTH, Call, Demand, refuse_method};
 use crate::http::with_cluster_id;
 use crate::pipeline::Permit;
@@ -61,10 +61,7 @@ pub(super) fn refusal_of(reason: &Rejected) -> Refusal {
 
 /// Builds an error response in the JSON format of the auth and members endpoints.
 pub(super) fn failure((code, text): Refusal) -> Response<Body> {
-    let mut body = "{\"message\":".to_owned();
-    base::go::json_string(&mut body, &text);
-    body.push('}');
-    plain::json(code, body)
+    plain::json(code, format!("{{\"message\":{}}}", to_json(&text)))
 }
 
 /// Serves a request under `/v2/auth`.
@@ -130,7 +127,7 @@ async fn enable(api: &Permit, method: &Method) -> Result<(StatusCode, String), R
             }
             if access::role(api, GUEST).is_none() {
                 let guest = Role::everything(GUEST);
-                write(api, "/roles/guest", guest.show(), false).await?;
+                write(api, "/roles/guest", to_json(&guest), false).await?;
             }
             write(api, "/enabled", "true".to_owned(), true).await?;
             log::info("enabled auth").field("api", "v2").emit();

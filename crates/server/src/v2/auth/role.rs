@@ -1,23 +1,23 @@
 //! Serves `/v2/auth/roles`.
 
 use http::{Method, StatusCode};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use store::v2::Code;
 
 use super::{ROOT, Refusal, WriteError, body_about, delete, names, refused, write};
 use crate::pipeline::Permit;
-use crate::v2::response::show_list;
+use crate::v2::response::to_json;
 use crate::v2::{Call, access};
 
 /// The key patterns that a role may read and write. A pattern that ends with `*` matches a prefix.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Patterns {
     read: Option<Vec<String>>,
     write: Option<Vec<String>>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Permissions {
     kv: Patterns,
@@ -27,23 +27,17 @@ impl Permissions {
     fn is_empty(&self) -> bool {
         [&self.kv.read, &self.kv.write].iter().all(|list| list.as_ref().is_none_or(Vec::is_empty))
     }
-
-    fn show(&self, out: &mut String) {
-        out.push_str("{\"kv\":{\"read\":");
-        show_list(out, self.kv.read.as_deref());
-        out.push_str(",\"write\":");
-        show_list(out, self.kv.write.as_deref());
-        out.push_str("}}");
-    }
 }
 
 /// A v2 role, in the JSON format of both storage and requests.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::v2) struct Role {
     role: String,
     permissions: Permissions,
+    #[serde(skip_serializing)]
     grant: Option<Permissions>,
+    #[serde(skip_serializing)]
     revoke: Option<Permissions>,
 }
 
@@ -66,23 +60,14 @@ impl Role {
                 None => !is_recursive && key == pattern.as_bytes(),
             })
     }
-
-    pub(super) fn show(&self) -> String {
-        let mut out = "{\"role\":".to_owned();
-        base::go::json_string(&mut out, &self.role);
-        out.push_str(",\"permissions\":");
-        self.permissions.show(&mut out);
-        out.push('}');
-        out
-    }
 }
 
 pub(super) fn list(api: &Permit) -> String {
     let mut names = names(api, "/2/roles");
     names.push(ROOT.to_owned());
     names.sort();
-    let roles = names.iter().filter_map(|name| access::role(api, name)).map(|role| role.show());
-    format!("{{\"roles\":[{}]}}\n", roles.collect::<Vec<_>>().join(","))
+    let roles: Vec<_> = names.iter().filter_map(|name| access::role(api, name)).collect();
+    format!("{{\"roles\":{}}}\n", to_json(&roles))
 }
 
 pub(super) async fn serve(
@@ -94,14 +79,14 @@ pub(super) async fn serve(
         Method::PUT => {
             let requested = body_about(call, ("Role", name), |role: &Role| &role.role).await?;
             let (code, role) = change(api, requested).await?;
-            Ok((code, role.show() + "\n"))
+            Ok((code, to_json(&role) + "\n"))
         }
         Method::DELETE => {
             remove(api, name).await?;
             Ok((StatusCode::OK, String::new()))
         }
         _ => match access::role(api, name) {
-            Some(role) => Ok((StatusCode::OK, role.show() + "\n")),
+            Some(role) => Ok((StatusCode::OK, to_json(&role) + "\n")),
             None => refused(StatusCode::NOT_FOUND, format!("auth: Role {name} does not exist.")),
         },
     }
@@ -121,9 +106,8 @@ async fn change(api: &Permit, requested: Role) -> Result<(StatusCode, Role), Ref
     let is_empty = |given: &Option<Permissions>| given.as_ref().is_none_or(Permissions::is_empty);
     if is_empty(&requested.grant) && is_empty(&requested.revoke) {
         check_root(&requested.role)?;
-        return match write(api, &format!("/roles/{}", requested.role), requested.show(), false)
-            .await
-        {
+        let path = format!("/roles/{}", requested.role);
+        return match write(api, &path, to_json(&requested), false).await {
             Err(WriteError::Refused(Code::NodeExists)) => refused(
                 StatusCode::CONFLICT,
                 format!("auth: Role {} already exists.", requested.role),
@@ -163,7 +147,7 @@ async fn change(api: &Permit, requested: Role) -> Result<(StatusCode, Role), Ref
         let text = "auth: Role not updated. Use grant/revoke to update the role.";
         return refused(StatusCode::BAD_REQUEST, text);
     }
-    write(api, &format!("/roles/{}", role.role), role.show(), true).await?;
+    write(api, &format!("/roles/{}", role.role), to_json(&role), true).await?;
     Ok((StatusCode::OK, role))
 }
 

@@ -3,22 +3,25 @@
 use std::collections::BTreeSet;
 
 use http::{Method, StatusCode};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use store::v2::Code;
 
 use super::{ROOT, Refusal, Role, WriteError, body_about, delete, names, refused, write};
 use crate::pipeline::Permit;
-use crate::v2::response::show_list;
+use crate::v2::response::to_json;
 use crate::v2::{Call, access};
 
 /// A v2 user, in the JSON format of both storage and requests.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::v2) struct User {
     pub(in crate::v2) user: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub(in crate::v2) password: String,
     pub(in crate::v2) roles: Option<Vec<String>>,
+    #[serde(skip_serializing)]
     grant: Option<Vec<String>>,
+    #[serde(skip_serializing)]
     revoke: Option<Vec<String>>,
 }
 
@@ -31,44 +34,26 @@ impl User {
     pub(in crate::v2) fn has(&self, role: &str) -> bool {
         list_of(&self.roles).iter().any(|has| has == role)
     }
-
-    /// Formats the user as JSON. The password hash is included for storage, but not for clients.
-    fn show(&self, with_password: bool) -> String {
-        let mut out = "{\"user\":".to_owned();
-        base::go::json_string(&mut out, &self.user);
-        if with_password && !self.password.is_empty() {
-            out.push_str(",\"password\":");
-            base::go::json_string(&mut out, &self.password);
-        }
-        out.push_str(",\"roles\":");
-        show_list(&mut out, self.roles.as_deref());
-        out.push('}');
-        out
-    }
 }
 
-/// Formats a user as JSON, with the permissions of each of its roles.
-fn show_with_roles(user: &User, roles: &[Role]) -> String {
-    let mut out = "{\"user\":".to_owned();
-    base::go::json_string(&mut out, &user.user);
-    if !roles.is_empty() {
-        let roles: Vec<_> = roles.iter().map(Role::show).collect();
-        out.push_str(&format!(",\"roles\":[{}]", roles.join(",")));
-    }
-    out + "}"
+/// A user as clients see it: with the permissions of each of its roles.
+#[derive(Serialize)]
+struct WithRoles {
+    user: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    roles: Vec<Role>,
 }
 
 pub(super) fn list(api: &Permit) -> String {
-    let users: Vec<_> =
-        names(api, "/2/users").iter().filter_map(|name| access::user(api, name)).collect();
-    if users.is_empty() {
-        return "{\"users\":null}\n".to_owned();
-    }
-    let users = users.iter().map(|user| {
+    let with_roles = |user: User| {
         let roles = list_of(&user.roles).iter().filter_map(|name| access::role(api, name));
-        show_with_roles(user, &roles.collect::<Vec<_>>())
-    });
-    format!("{{\"users\":[{}]}}\n", users.collect::<Vec<_>>().join(","))
+        WithRoles { roles: roles.collect(), user: user.user }
+    };
+    let names = names(api, "/2/users");
+    let users: Vec<_> =
+        names.iter().filter_map(|name| access::user(api, name)).map(with_roles).collect();
+    // Go writes an empty list as `null`.
+    format!("{{\"users\":{}}}\n", to_json(&(!users.is_empty()).then_some(users)))
 }
 
 pub(super) async fn serve(
@@ -80,7 +65,8 @@ pub(super) async fn serve(
         Method::PUT => {
             let requested = body_about(call, ("User", name), |user: &User| &user.user).await?;
             let (code, user) = change(api, requested).await?;
-            Ok((code, user.show(false) + "\n"))
+            // The password hash is stored, but never sent to clients.
+            Ok((code, to_json(&User { password: String::new(), ..user }) + "\n"))
         }
         Method::DELETE => {
             remove(api, name).await?;
@@ -97,7 +83,7 @@ fn show_one(api: &Permit, name: &str) -> Result<(StatusCode, String), Refusal> {
     let user = access::user(api, name).ok_or_else(|| missing("User", name))?;
     let found = |name: &String| access::role(api, name).ok_or_else(|| missing("Role", name));
     let roles = list_of(&user.roles).iter().map(found).collect::<Result<Vec<_>, _>>()?;
-    Ok((StatusCode::OK, show_with_roles(&user, &roles) + "\n"))
+    Ok((StatusCode::OK, to_json(&WithRoles { user: user.user, roles }) + "\n"))
 }
 
 /// Creates or updates a user, depending on which fields the request sets.
@@ -132,7 +118,7 @@ async fn create(api: &Permit, mut user: User) -> Result<User, Refusal> {
     }
     user.password = hash(api, user.password).await?;
     let path = format!("/users/{}", user.user);
-    match write(api, &path, user.show(true), false).await {
+    match write(api, &path, to_json(&user), false).await {
         Err(WriteError::Refused(Code::NodeExists)) => {
             refused(StatusCode::CONFLICT, format!("auth: User {} already exists.", user.user))
         }
@@ -172,7 +158,7 @@ async fn update(api: &Permit, requested: User) -> Result<User, Refusal> {
         false => hash(api, requested.password).await?,
     };
     let user = User { user: old.user, password, roles: Some(roles), ..User::default() };
-    write(api, &format!("/users/{}", user.user), user.show(true), true).await?;
+    write(api, &format!("/users/{}", user.user), to_json(&user), true).await?;
     Ok(user)
 }
 
