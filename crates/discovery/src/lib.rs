@@ -63,7 +63,7 @@ pub async fn join(config: &Config, own: InitialCluster) -> Result<Joined, NotJoi
     if config.discovery_url.is_empty() {
         return Ok(Joined { cluster: registry::join(config, own).await?, is_late: false });
     }
-    let url::Found { cluster, is_late } = url::join(config, &own).await.map_err(|error| {
+    let Joined { cluster, is_late } = url::join(config, &own).await.map_err(|error| {
         let advice = error.advice(&config.discovery_url);
         let reason = format!("{}: {advice}", url::wrapped(&error));
         match error {

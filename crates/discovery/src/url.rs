@@ -26,6 +26,7 @@ use process::tls;
 use telemetry::log;
 use thiserror::Error;
 
+use super::Joined;
 use super::keys::{CLEARED, EXISTS, Failure, Keys, NOT_FOUND, Node};
 use super::registry::{MEMBERS_MAX, pause_after};
 
@@ -103,16 +104,8 @@ impl UrlError {
     }
 }
 
-/// The cluster that was found at a discovery URL.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found {
-    pub cluster: InitialCluster,
-    /// Whether this member had registered before, so that the others may already be running.
-    pub is_late: bool,
-}
-
 /// Registers this member (`own`) at the discovery URL, and waits for the full cluster.
-pub(crate) async fn join(config: &Config, own: &InitialCluster) -> Result<Found, UrlError> {
+pub(crate) async fn join(config: &Config, own: &InitialCluster) -> Result<Joined, UrlError> {
     let id = crate::own_id(config).to_string();
     let joined = async { Directory::new(config, id)?.join(&own.to_string()).await };
     joined.await.inspect_err(|error| log_refused(config, error))
@@ -214,7 +207,7 @@ impl Directory {
         Ok(Self { keys, own, retries: 0 })
     }
 
-    async fn join(&mut self, urls: &str) -> Result<Found, UrlError> {
+    async fn join(&mut self, urls: &str) -> Result<Joined, UrlError> {
         // Whether an unanswered request of this process may have registered the member.
         let mut has_tried = false;
         let is_late = loop {
@@ -236,7 +229,7 @@ impl Directory {
             has_tried = true;
         };
         let state = self.check().await?;
-        Ok(Found { cluster: self.complete(state).await?, is_late })
+        Ok(Joined { cluster: self.complete(state).await?, is_late })
     }
 
     /// Reads the directory. Fails if the cluster is full without this member.

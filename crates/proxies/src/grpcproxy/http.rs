@@ -51,8 +51,8 @@ pub(super) async fn serve(
             line.field("status-code", &StatusCode::METHOD_NOT_ALLOWED.as_u16()).emit();
             response::method_not_allowed("GET")
         }
-        "/health" => show_health(&proxy, read(&proxy, &proxy.upstream).await),
-        "/proxy/health" => show_health(&proxy, probe(&proxy).await),
+        "/health" => proxy.counts.calls.health(read(&proxy, &proxy.upstream).await),
+        "/proxy/health" => proxy.counts.calls.health(probe(&proxy).await),
         "/metrics" => {
             let member = proxy.upstream.current().member;
             match member.fetch("/metrics", METRICS_MAX, METRICS_BYTES_MAX).await {
@@ -69,17 +69,6 @@ pub(super) async fn serve(
         path if offers_profiles && profiles::is_profile(path) => profiles::serve(&request).await,
         _ => response::not_found(),
     }
-}
-
-fn show_health(proxy: &Proxy, probed: Result<(), String>) -> Response<grpc::Body> {
-    let Err(reason) = probed else {
-        proxy.counts.calls.health_success.increment();
-        return response::with_type(response::PLAIN, response::health(true, ""));
-    };
-    proxy.counts.calls.health_failures.increment();
-    let output = response::health(false, &reason);
-    log::warn("/health error").field("output", &output).field("status-code", &503).emit();
-    response::error(StatusCode::SERVICE_UNAVAILABLE, &output)
 }
 
 /// Checks health with a read. A rejection of the caller counts as healthy if there is a leader.

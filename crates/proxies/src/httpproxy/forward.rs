@@ -10,7 +10,6 @@ use std::time::Instant;
 
 use discovery::upstream::{self, Protocol};
 use grpc::plain::response;
-use grpc::plain::response::JSON;
 use grpc::{Source, Status};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
@@ -79,10 +78,7 @@ fn failure(protocol: Protocol, code: StatusCode, what: &str) -> ProxyResponse {
     if protocol == Protocol::Http2 {
         return status(&Status::new(Code::Unavailable, message));
     }
-    let text = serde_json::json!({ "message": message }).to_string();
-    let mut response = response::with_type(JSON, text);
-    *response.status_mut() = code;
-    own(response)
+    own(response::json(code, serde_json::json!({ "message": message }).to_string()))
 }
 
 /// Forwards a request, trying the available endpoints in order.

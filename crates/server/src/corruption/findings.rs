@@ -5,20 +5,6 @@ use node::requests::corrupt::{Finding, PeerHash};
 use store::HashKv;
 use telemetry::log::{self, Line};
 
-/// Adds the hashes of this member and of a peer to a log line.
-fn with_both_hashes(
-    line: Line,
-    own: MemberId,
-    hash: HashKv,
-    peer: MemberId,
-    peer_hash: &PeerHash,
-) -> Line {
-    with_own_hash(line, own, hash, peer)
-        .field("remote-peer-revision", &peer_hash.revision.get())
-        .field("remote-peer-compact-revision", &peer_hash.compact_revision.get())
-        .field("remote-peer-hash", &peer_hash.hash)
-}
-
 fn with_own_hash(line: Line, own: MemberId, hash: HashKv, peer: MemberId) -> Line {
     line.text("local-member-id", &own)
         .field("local-member-revision", &hash.hash_revision.get())
@@ -36,17 +22,20 @@ pub(super) fn log_all(own: MemberId, hash: HashKv, findings: &[Finding]) {
 
 fn line(own: MemberId, hash: HashKv, finding: &Finding) -> Line {
     let (warn, info) = (log::warn, log::info);
+    // Adds the hashes of this member and of a peer to a log line.
+    let with_both = |line, peer, peer_hash: &PeerHash| {
+        with_own_hash(line, own, hash, peer)
+            .field("remote-peer-revision", &peer_hash.revision.get())
+            .field("remote-peer-compact-revision", &peer_hash.compact_revision.get())
+            .field("remote-peer-hash", &peer_hash.hash)
+    };
     match finding {
-        Finding::Different(peer, peer_hash) => with_both_hashes(
-            warn("found different hash values from remote peer"),
-            own,
-            hash,
-            *peer,
-            peer_hash,
-        ),
+        Finding::Different(peer, peer_hash) => {
+            with_both(warn("found different hash values from remote peer"), *peer, peer_hash)
+        }
         Finding::DifferentCompaction(peer, peer_hash) => {
             let msg = "found different compact revision values from remote peer";
-            with_both_hashes(warn(msg), own, hash, *peer, peer_hash)
+            with_both(warn(msg), *peer, peer_hash)
         }
         Finding::Silent(peer, silence) => {
             with_own_hash(warn("cannot fetch hash from remote peer"), own, hash, *peer)
@@ -59,27 +48,17 @@ fn line(own: MemberId, hash: HashKv, finding: &Finding) -> Line {
             .field("revision-2", &after.hash_revision.get())
             .field("compact-revision-2", &after.compact_revision.get())
             .field("hash-2", &after.hash),
-        Finding::RevisionAhead(peer, peer_hash) => with_both_hashes(
-            warn("revision from follower must be less than or equal to leader's"),
-            own,
-            hash,
-            *peer,
-            peer_hash,
-        ),
-        Finding::CompactionAhead(peer, peer_hash) => with_both_hashes(
-            warn("compact revision from follower must be less than or equal to leader's"),
-            own,
-            hash,
-            *peer,
-            peer_hash,
-        ),
-        Finding::Mismatch(peer, peer_hash) => with_both_hashes(
-            warn("same compact revision then hashes must match"),
-            own,
-            hash,
-            *peer,
-            peer_hash,
-        ),
+        Finding::RevisionAhead(peer, peer_hash) => {
+            let msg = "revision from follower must be less than or equal to leader's";
+            with_both(warn(msg), *peer, peer_hash)
+        }
+        Finding::CompactionAhead(peer, peer_hash) => {
+            let msg = "compact revision from follower must be less than or equal to leader's";
+            with_both(warn(msg), *peer, peer_hash)
+        }
+        Finding::Mismatch(peer, peer_hash) => {
+            with_both(warn("same compact revision then hashes must match"), *peer, peer_hash)
+        }
         Finding::Skipped(peer, reason) => warn("Skipped peer's hash")
             .text("leader-id", &own)
             .text("peer-id", peer)

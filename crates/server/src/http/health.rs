@@ -198,14 +198,7 @@ pub(super) async fn check(api: &Arc<Api>, path: &str, query: &Query) -> Response
 /// Serves `/health`, the older endpoint that reports a single result.
 pub(super) async fn health(api: &Arc<Api>, query: &Query) -> Response<Body> {
     let is_serializable = query.first("serializable") == Some("true");
-    let Err(reason) = probe(api, query, is_serializable).await else {
-        api.metrics.health_success.increment();
-        return response::with_type(response::PLAIN, response::health(true, ""));
-    };
-    api.metrics.health_failures.increment();
-    let body = response::health(false, &reason);
-    log::warn("/health error").field("output", &body).field("status-code", &503).emit();
-    response::error(StatusCode::SERVICE_UNAVAILABLE, &body)
+    api.metrics.health(probe(api, query, is_serializable).await)
 }
 
 async fn probe(api: &Arc<Api>, query: &Query, is_serializable: bool) -> Result<(), String> {

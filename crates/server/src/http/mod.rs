@@ -59,21 +59,14 @@ pub(crate) async fn serve(
     {
         return refusal;
     }
+    let headers = request.headers().clone();
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Empty)
     } else if let Some(target) = gateway::target(pipeline, request.uri()) {
-        let headers = request.headers().clone();
         // Boxed, so that this large future does not enlarge the future of every request.
-        let mut response = Box::pin(gateway::serve(pipeline, target, &origin, request)).await;
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            access.allow(&headers, response.headers_mut());
-        }
-        return response;
+        Box::pin(gateway::serve(pipeline, target, &origin, request)).await
     } else if pipeline.options().enable_v2 && v2::serves(request.uri().path()) {
-        let headers = request.headers().clone();
-        let mut response = Box::pin(v2::serve(pipeline, origin, request)).await;
-        access.allow(&headers, response.headers_mut());
-        return response;
+        Box::pin(v2::serve(pipeline, origin, request)).await
     } else if v2::is_own_path(request.uri().path()) {
         if request.version() == Version::HTTP_2 {
             request.body_mut().drain().await;
@@ -82,7 +75,9 @@ pub(crate) async fn serve(
     } else {
         probes.serve(offer, &mut request).await
     };
-    access.allow(request.headers(), response.headers_mut());
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        access.allow(&headers, response.headers_mut());
+    }
     response
 }
 

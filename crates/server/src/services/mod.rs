@@ -118,12 +118,7 @@ async fn unary(
     if call.operation.record().is_some() {
         stats::audit_unary(&mut call, &result);
     }
-    let took = call.began.elapsed();
-    stats::report_unary(
-        &call,
-        sampled,
-        &stats::Finished { message: &message, result: &result, took, timing },
-    );
+    stats::report_unary(&call, sampled, &message, &result, timing);
     match result {
         Ok(response) => {
             call.sent(response.message_bytes());

@@ -108,14 +108,6 @@ impl ResponseCounts {
     }
 }
 
-/// A finished unary request.
-pub(super) struct Finished<'a> {
-    pub(super) message: &'a Bytes,
-    pub(super) result: &'a Result<EncodedResponse, Status>,
-    pub(super) took: Duration,
-    pub(super) timing: Timing,
-}
-
 /// Records the result of a unary request in the audit log.
 pub(super) fn audit_unary(call: &mut Call, result: &Result<EncodedResponse, Status>) {
     let mut outcome = Outcome::of(result);
@@ -130,9 +122,11 @@ pub(super) fn audit_unary(call: &mut Call, result: &Result<EncodedResponse, Stat
 pub(super) fn report_unary(
     call: &Call,
     sampled: Option<Box<SampledCall>>,
-    finished: &Finished<'_>,
+    message: &Bytes,
+    result: &Result<EncodedResponse, Status>,
+    timing: Timing,
 ) {
-    let Finished { message, result, took, timing } = *finished;
+    let took = call.began.elapsed();
     if call.pipeline().options().live.thresholds.is_slow(took) {
         let result = result
             .as_ref()

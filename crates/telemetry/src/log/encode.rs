@@ -3,7 +3,7 @@
 use std::io;
 
 use serde::Serialize;
-use serde_json::ser::{CharEscape, Formatter, Serializer};
+use serde_json::ser::{CharEscape, CompactFormatter, Formatter, Serializer};
 
 /// A `serde_json` formatter that uses zap's separators and escapes.
 struct Zap {
@@ -47,15 +47,9 @@ impl Formatter for Zap {
         escape: CharEscape,
     ) -> io::Result<()> {
         match escape {
-            CharEscape::Quote => to.write_all(b"\\\""),
-            CharEscape::ReverseSolidus => to.write_all(b"\\\\"),
-            CharEscape::Solidus => to.write_all(b"/"),
-            CharEscape::LineFeed => to.write_all(b"\\n"),
-            CharEscape::CarriageReturn => to.write_all(b"\\r"),
-            CharEscape::Tab => to.write_all(b"\\t"),
             CharEscape::Backspace => to.write_all(b"\\u0008"),
             CharEscape::FormFeed => to.write_all(b"\\u000c"),
-            CharEscape::AsciiControl(byte) => write!(to, "\\u{byte:04x}"),
+            _ => CompactFormatter.write_char_escape(to, escape),
         }
     }
 }

@@ -33,6 +33,8 @@ use std::time::Duration;
 use base::MemberId;
 use base::grpc::Code;
 use grpc::method::{METHODS, Method};
+use grpc::plain::response;
+use http::StatusCode;
 use member::Member;
 use parking_lot::Mutex;
 use proto::etcdserverpb::AlarmType;
@@ -426,6 +428,18 @@ impl Metrics {
         if all.len() < REASONS_MAX || all.contains_key(&reason) {
             *all.entry(reason).or_default() += 1;
         }
+    }
+
+    /// Counts the result of a `/health` request, logs a failure, and returns the response.
+    pub fn health(&self, probed: Result<(), String>) -> http::Response<grpc::Body> {
+        let Err(reason) = probed else {
+            self.health_success.increment();
+            return response::with_type(response::PLAIN, response::health(true, ""));
+        };
+        self.health_failures.increment();
+        let body = response::health(false, &reason);
+        crate::log::warn("/health error").field("output", &body).field("status-code", &503).emit();
+        response::error(StatusCode::SERVICE_UNAVAILABLE, &body)
     }
 
     /// Records the result of a health check, identified by its type and name. A quiet check is not

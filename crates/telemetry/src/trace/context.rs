@@ -54,12 +54,8 @@ fn digits<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     }
     for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
         for digit in pair {
-            let value = match digit {
-                b'0'..=b'9' => digit - b'0',
-                b'a'..=b'f' => digit - b'a' + 10,
-                _ => return None,
-            };
-            *byte = *byte << 4 | value;
+            let value = b"0123456789abcdef".iter().position(|known| known == digit)?;
+            *byte = *byte << 4 | value as u8;
         }
     }
     Some(bytes)

@@ -132,11 +132,7 @@ impl Tracer {
     }
 
     fn trace_id(&self) -> [u8; 16] {
-        let (high, low) = (self.random_id().to_be_bytes(), self.random_id().to_be_bytes());
-        let mut id = [0; 16];
-        id[..8].copy_from_slice(&high);
-        id[8..].copy_from_slice(&low);
-        id
+        (u128::from(self.random_id()) << 64 | u128::from(self.random_id())).to_be_bytes()
     }
 
     fn span_id(&self) -> [u8; 8] {
