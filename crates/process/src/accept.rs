@@ -21,11 +21,11 @@ pub struct Acceptor {
 impl Acceptor {
     /// Accepts connections until that fails, and returns the error. `serve` gets each connection
     /// after its TLS handshake, with the remote address and, if it uses TLS, the remote identity.
-    pub async fn run<F: Future<Output = ()> + Send>(
-        &self,
-        listener: &Listener,
-        serve: impl FnOnce(Stream, RemoteAddress, Option<RemoteIdentity>) -> F + Clone + Send + 'static,
-    ) -> io::Error {
+    pub async fn run<S, F>(&self, listener: &Listener, serve: S) -> io::Error
+    where
+        S: FnOnce(Stream, RemoteAddress, Option<RemoteIdentity>) -> F + Clone + Send + 'static,
+        F: Future<Output = ()> + Send,
+    {
         loop {
             let permit = self.gate.enter().await;
             let (accepted, peer) = match listener.accept().await {
