@@ -12,6 +12,7 @@
 //!
 //! *Contract.* cobra v1.10.2 `command.go`.
 
+use std::fmt::Display;
 use std::future::Future;
 use std::pin::Pin;
 
@@ -154,6 +155,14 @@ impl Command {
         commands: &[],
         run: None,
     };
+
+    /// The subcommands that are not hidden, sorted by name.
+    pub(crate) fn listed(&self) -> Vec<&'static Command> {
+        let mut commands = self.commands.to_vec();
+        commands.retain(|command| !command.hidden);
+        commands.sort_by_key(|command| command.name);
+        commands
+    }
 }
 
 /// A command together with its parsed flags and arguments.
@@ -170,6 +179,14 @@ pub struct Call {
     pub line: Vec<Arg>,
     /// The flags inherited from parent commands. Environment variables may set these.
     pub inherited: Vec<&'static Flag>,
+}
+
+impl Call {
+    /// The positional arguments, of which there must be `N`. `reason` is the error for any other
+    /// number.
+    pub fn exactly<const N: usize>(&self, reason: impl Display) -> Outcome<&[Arg; N]> {
+        self.args.as_slice().try_into().map_err(|_| failure::bad_args(reason))
+    }
 }
 
 /// The flags that the last command of `path` inherits from its parents.

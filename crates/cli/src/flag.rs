@@ -138,6 +138,12 @@ impl Flag {
         Flag::new(name, Kind::Text, default, usage)
     }
 
+    /// Replaces the default value.
+    pub const fn or(mut self, default: &'static str) -> Flag {
+        self.default = default;
+        self
+    }
+
     /// Adds a one-letter name.
     pub const fn short(mut self, short: char) -> Flag {
         self.short = Some(short);

@@ -90,9 +90,7 @@ pub fn usage_with(path: &[&'static Command], help: bool) -> String {
 }
 
 fn commands(out: &mut String, command: &Command, grouped: bool) {
-    let mut sorted = command.commands.to_vec();
-    sorted.retain(|command| !command.hidden);
-    sorted.sort_by_key(|command| command.name);
+    let sorted = command.listed();
     let width = sorted.iter().map(|c| c.name.len()).max().unwrap_or(0).max(NAME_WIDTH_MIN);
     let mut list = |title: &str, group: Option<Group>| {
         let _ = write!(out, "\n\n{title}");

@@ -45,6 +45,11 @@ pub fn print(bytes: &[u8]) -> Outcome {
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| not_written(&error))
 }
 
+/// Writes `line` and a newline to stdout.
+pub fn print_line(line: impl std::fmt::Display) -> Outcome {
+    print(format!("{line}\n").as_bytes())
+}
+
 /// Writes `line` and a newline to stderr. A write error is ignored, because it cannot be reported.
 pub fn report(line: impl std::fmt::Display) {
     let _ = io::stderr().write_all(format!("{line}\n").as_bytes());

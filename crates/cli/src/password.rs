@@ -8,7 +8,7 @@
 //! is read from stdin, and surrounding whitespace is removed. A signal has the same effect as
 //! Ctrl-C. Without a terminal etcdctl also prints an error from `stty`; this module does not.
 
-use std::io::{self, Read, Write as _};
+use std::io::{self, Read};
 use std::os::fd::AsFd as _;
 
 use base::go;
@@ -89,11 +89,7 @@ pub fn read(prompt: &str) -> Outcome<Vec<u8>> {
 }
 
 fn show(text: &str) -> Outcome {
-    let mut stdout = io::stdout().lock();
-    stdout
-        .write_all(text.as_bytes())
-        .and_then(|()| stdout.flush())
-        .map_err(|_| Failure::silent(failure::ERROR))
+    crate::output::print(text.as_bytes()).map_err(|_| Failure::silent(failure::ERROR))
 }
 
 /// Turns off echo, line buffering and the keys that send signals.

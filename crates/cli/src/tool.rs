@@ -95,55 +95,39 @@ pub fn usage_error(root: &Command, reason: &str, advice: &str) -> Failure {
     Failure { code: failure::ERROR, text }
 }
 
-/// The function that runs a command.
-type Run = for<'a> fn(&'a mut Call) -> Running<'a>;
-
-/// Parses a command line that one tool passes to another, and returns the function to run and its
-/// arguments. A request for help is an error here.
-pub fn resolve(root: &'static Command, line: Vec<Arg>) -> Outcome<(Run, Call)> {
-    match interpret(root, line)? {
-        Meaning::Call(run, call) => Ok((run, call)),
-        Meaning::Help(text) => Err(Failure { code: failure::ERROR, text }),
-    }
+/// Parses a command line that one tool passes to another. A request for help is an error here.
+pub fn resolve(root: &'static Command, line: Vec<Arg>) -> Outcome<Call> {
+    interpret(root, line)?.map_err(|text| Failure { code: failure::ERROR, text })
 }
 
 /// Parses a command line for a caller that runs the command itself. If the line asks for help,
 /// prints the help and returns `None`.
 pub fn read(root: &'static Command, line: Vec<Arg>) -> Outcome<Option<Call>> {
-    match interpret(root, line)? {
-        Meaning::Call(_, call) => Ok(Some(call)),
-        Meaning::Help(text) => print(text.as_bytes()).map(|()| None),
-    }
+    interpret(root, line)?.map(Some).or_else(|help| print(help.as_bytes()).map(|()| None))
 }
 
-enum Meaning {
-    Call(Run, Call),
-    Help(String),
-}
-
-fn interpret(root: &'static Command, line: Vec<Arg>) -> Outcome<Meaning> {
+/// Parses a command line. The inner error is the help to show instead of running a command.
+fn interpret(root: &'static Command, line: Vec<Arg>) -> Outcome<Result<Call, String>> {
     let (path, args) = command::find(root, line.clone()).map_err(|word| {
         let advice = format!("Run '{} --help' for usage.", name(root));
         usage_error(root, &help::unknown_command(root, &word), &advice)
     })?;
-    let command = path[path.len() - 1];
-    let call = match command::parse(&path, line, args) {
-        Ok(Parsed::Call(call)) => call,
-        Ok(Parsed::Help) => return Ok(Meaning::Help(help::help(&path))),
-        Err(reason) => return Err(usage_error(root, &reason, &help::usage(&path))),
-    };
-    Ok(match command.run {
-        Some(run) => Meaning::Call(run, call),
-        None => Meaning::Help(help::help(&path)),
-    })
+    match command::parse(&path, line, args) {
+        Ok(Parsed::Call(call)) if call.command.run.is_some() => Ok(Ok(call)),
+        Ok(_) => Ok(Err(help::help(&path))),
+        Err(reason) => Err(usage_error(root, &reason, &help::usage(&path))),
+    }
 }
 
 /// Parses a command line and runs the command to completion.
 pub fn dispatch(root: &'static Command, line: Vec<Arg>) -> Outcome {
-    match interpret(root, line)? {
-        Meaning::Call(run, mut call) => perform(run(&mut call)),
-        Meaning::Help(text) => print(text.as_bytes()),
-    }
+    read(root, line)?.map_or(Ok(()), |call| perform(run(call)))
+}
+
+/// Runs a command that [`read`] or [`resolve`] has parsed.
+pub async fn run(mut call: Call) -> Outcome {
+    let run = call.command.run.expect("a group of commands only shows its help");
+    run(&mut call).await
 }
 
 /// Runs a command's future to completion on a single-threaded runtime.

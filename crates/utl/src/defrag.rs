@@ -12,7 +12,6 @@ use std::time::Instant;
 use base::go;
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
-use cli::flag::Flag;
 use storage::bolt::View;
 use storage::datadir::DataDir;
 use storage::disk::{Disk as _, Real};
@@ -30,9 +29,7 @@ Shrink the database of a stopped member by removing its free pages.
 The database is copied and then replaced, so the disk needs room for a second copy of the data
 in use. Compact the history first: only compaction frees the pages of old revisions.",
     example: "{tool} defrag --data-dir default.etcd",
-    flags: &[
-        Flag::text("data-dir", "", "Data directory of the stopped member (required)").required()
-    ],
+    flags: &[crate::v2::DATA_DIR],
     run: Some(|call| {
         Box::pin(async {
             let dir = call.values.text("data-dir");

@@ -30,6 +30,11 @@ pub(super) fn path(word: &Arg) -> PathBuf {
     PathBuf::from(std::ffi::OsString::from_vec(word.clone()))
 }
 
+/// The directory that contains `file`.
+pub(super) fn parent(file: &Path) -> &Path {
+    file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 /// The data directory at `root`. Its log is in `wal`, unless that is empty.
 pub(super) fn data_dir(root: impl Into<PathBuf>, wal: &str) -> DataDir {
     let dir = DataDir::new(root);

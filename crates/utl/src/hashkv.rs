@@ -6,7 +6,7 @@
 //! *Contract.* `etcdutl/etcdutl/hashkv_command.go` of etcd v3.7.
 
 use base::Revision;
-use cli::command::{Args, Call, Command, Running};
+use cli::command::{Args, Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
 use cli::output::{Format, print, unsupported};
@@ -31,24 +31,22 @@ with the same data have the same hash if both of these revisions are equal.",
 {tool} hashkv default.etcd/member/snap/db --rev 1000 -w json",
     args: Args::Exactly(1),
     flags: &[Flag::int("rev", "Hash the history up to this revision; 0 means the newest")],
-    run: Some(run),
+    run: Some(|call| Box::pin(async { run(call) })),
     ..Command::EMPTY
 };
 
-fn run(call: &mut Call) -> Running<'_> {
-    Box::pin(async {
-        let format = Format::of(&call.values)?;
-        let file = path(&call.args[0]);
-        check_exists(&file)?;
-        let view = open_to_read(call, &file).map_err(damage)?;
-        let keys = spinner("Indexing the keys", || history(view)).map_err(fail)?;
-        let hash = spinner("Hashing the keys", || keys.hash_kv(Revision(call.values.int("rev"))));
-        let hash = hash.map_err(|error| match error {
-            ReadError::Compacted | ReadError::FutureRevision => fail(format!("mvcc: {error}")),
-            other => fail(other),
-        })?;
-        print(render(format, &hash)?.as_bytes())
-    })
+fn run(call: &Call) -> Outcome {
+    let format = Format::of(&call.values)?;
+    let file = path(&call.args[0]);
+    check_exists(&file)?;
+    let view = open_to_read(call, &file).map_err(damage)?;
+    let keys = spinner("Indexing the keys", || history(view)).map_err(fail)?;
+    let hash = spinner("Hashing the keys", || keys.hash_kv(Revision(call.values.int("rev"))));
+    let hash = hash.map_err(|error| match error {
+        ReadError::Compacted | ReadError::FutureRevision => fail(format!("mvcc: {error}")),
+        other => fail(other),
+    })?;
+    print(render(format, &hash)?.as_bytes())
 }
 
 fn render(format: Format, found: &HashKv) -> Outcome<String> {

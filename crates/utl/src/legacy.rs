@@ -25,12 +25,10 @@ pub static RESTORE_FLAGS: [Flag; 7] = [
 /// Runs a `snapshot status` command line and returns its output in the format of etcdctl 3.5: the
 /// key count includes the rows of all buckets, and there is no version column.
 pub fn status(line: Vec<Arg>) -> Outcome<String> {
-    let (_, call) = tool::resolve(&ROOT, line)?;
-    describe(&call, true)
+    describe(&tool::resolve(&ROOT, line)?, true)
 }
 
 /// Runs an etcdutl command line, given without the program name.
 pub async fn perform(line: Vec<Arg>) -> Outcome {
-    let (run, mut call) = tool::resolve(&ROOT, line)?;
-    run(&mut call).await
+    tool::run(tool::resolve(&ROOT, line)?).await
 }

@@ -33,16 +33,12 @@ pub(super) static MIGRATE: Command = Command {
 # Prepare a stopped member for a downgrade to etcd 3.6
 {tool} migrate --data-dir default.etcd --target-version 3.6",
     flags: &[
-        Flag::text("data-dir", "", "Data directory of the stopped member (required)").required(),
+        crate::v2::DATA_DIR,
         Flag::text("target-version", "", "Version to convert to, as X.Y; 3.5 or newer (required)")
             .required(),
         Flag::bool("force", "Set the version even if the checks fail; the member may not start"),
     ],
-    run: Some(|call| {
-        Box::pin(async {
-            migrate(call, target(call.values.text("target-version")).map_err(bad_args)?)
-        })
-    }),
+    run: Some(|call| Box::pin(async { migrate(call) })),
     ..Command::EMPTY
 };
 
@@ -74,11 +70,11 @@ impl StorageVersion {
 
 /// Parses `--target-version`.
 fn target(text: &str) -> Result<StorageVersion, String> {
-    if text.matches('.').count() != 1 {
+    let Some((major, minor)) = text.split_once('.').filter(|(_, minor)| !minor.contains('.'))
+    else {
         let text = go::quote(text.as_bytes());
         return Err(format!("wrong target version format, expected \"X.Y\", got {text}"));
-    }
-    let (major, minor) = text.split_once('.').unwrap_or((text, ""));
+    };
     let number = |part: &str| go::parse_int(part, 10);
     let read = number(major).and_then(|major| Ok((major, number(minor)?)));
     let (major, minor) = read.map_err(|why| format!("failed to parse target version: {why}"))?;
@@ -92,7 +88,8 @@ fn target(text: &str) -> Result<StorageVersion, String> {
     Ok(layout)
 }
 
-fn migrate(call: &Call, target: StorageVersion) -> Outcome {
+fn migrate(call: &Call) -> Outcome {
+    let target = target(call.values.text("target-version")).map_err(bad_args)?;
     let dir = DataDir::new(call.values.text("data-dir"));
     check_exists(&dir.database())?;
     let mut database = open_to_write(call, &dir).map_err(damage)?;

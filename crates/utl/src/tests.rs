@@ -33,7 +33,7 @@ pub(super) fn call(words: &[&str]) -> Outcome {
 /// Parses a command line without running it.
 pub(super) fn parsed(words: &[impl AsRef<str>]) -> Call {
     let line = words.iter().map(|word| word.as_ref().as_bytes().to_vec()).collect();
-    tool::resolve(&ROOT, line).unwrap().1
+    tool::resolve(&ROOT, line).unwrap()
 }
 
 /// Runs a command line that must fail, and returns the error text.

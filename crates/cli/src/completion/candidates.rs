@@ -1,11 +1,9 @@
 //! Computes the completions of the last word of a partial command line.
 
-use std::io::Write as _;
-
 use crate::command::{self, Arg, Args, Call, Command, Style, inherited, local};
 use crate::failure::{Failure, Outcome};
 use crate::flag::{Flag, HELP, Kind, parse_flags};
-use crate::output::print;
+use crate::output::{print, report};
 use crate::{help, tool};
 
 /// Prints completions with descriptions. It is hidden because only completion scripts call it.
@@ -69,11 +67,10 @@ fn run(call: &mut Call, described: bool) -> Outcome {
     if call.args.is_empty() {
         return Err(no_line(call.root));
     }
-    let mut diagnostics = Vec::new();
     let (words, directive) = match complete(call.root, &call.args) {
         Ok(found) => found,
         Err(reason) => {
-            diagnostics.extend(format!("[Debug] [Error] {reason}\n").into_bytes());
+            report(format!("[Debug] [Error] {reason}"));
             (Vec::new(), Directive::Default)
         }
     };
@@ -83,9 +80,8 @@ fn run(call: &mut Call, described: bool) -> Outcome {
     };
     let mut out: String = words.iter().map(|word| word.line(described) + "\n").collect();
     out.push_str(&format!(":{number}\n"));
-    diagnostics.extend(format!("Completion ended with directive: {name}\n").into_bytes());
     print(out.as_bytes())?;
-    let _ = std::io::stderr().write_all(&diagnostics);
+    report(format!("Completion ended with directive: {name}"));
     Ok(())
 }
 
@@ -154,7 +150,7 @@ pub(super) fn complete(
     let mut directive = Directive::Default;
     let mut words = Vec::new();
     if positional.is_empty() && !local_given {
-        let commands = sorted(position.command());
+        let commands = position.command().listed();
         if !commands.is_empty() {
             directive = Directive::NoFiles;
         }
@@ -170,7 +166,7 @@ pub(super) fn complete(
     if tool::is_help(position.command()) {
         directive = Directive::NoFiles;
         if let Ok((path, _)) = command::find(root, positional) {
-            let commands = sorted(path[path.len() - 1]);
+            let commands = path[path.len() - 1].listed();
             words.extend(commands.into_iter().filter(|c| starts(c.name, last)).map(Word::command));
         }
     }
@@ -179,14 +175,6 @@ pub(super) fn complete(
 
 fn starts(word: &str, with: &[u8]) -> bool {
     word.as_bytes().starts_with(with)
-}
-
-/// The subcommands that are not hidden, sorted by name.
-fn sorted(command: &Command) -> Vec<&'static Command> {
-    let mut commands: Vec<_> =
-        command.commands.iter().copied().filter(|command| !command.hidden).collect();
-    commands.sort_by_key(|command| command.name);
-    commands
 }
 
 /// The command that a partial command line has reached, and the flags that it accepts.

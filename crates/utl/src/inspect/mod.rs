@@ -16,13 +16,13 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cli::command::{Args, Call, Command, Running};
+use cli::command::{Args, Call, Command};
 use cli::failure::{self, Failure, Outcome};
 use storage::datadir::DataDir;
 use storage::disk::{self, Disk as _, Lock, Open, Real};
 use storage::wal::{self, ReadLocks};
 
-use crate::files::{check_exists, data_dir, path, retry_while_locked};
+use crate::files::{check_exists, data_dir, parent, path, retry_while_locked};
 use crate::{fail, print_report, wants_json};
 use report::Report;
 
@@ -42,7 +42,7 @@ json. The exit code is 1 if anything is damaged. etcdutl does not have this comm
 {tool} inspect default.etcd/member/wal -w json",
     args: Args::Exactly(1),
     flags: &[crate::v2::WAL_DIR],
-    run: Some(run),
+    run: Some(|call| Box::pin(async { run(call) })),
     ..Command::EMPTY
 };
 
@@ -56,15 +56,13 @@ enum PathKind {
     Database(PathBuf),
 }
 
-fn run(call: &mut Call) -> Running<'_> {
-    Box::pin(async {
-        let is_json = wants_json(call)?;
-        let at = path(&call.args[0]);
-        check_exists(&at)?;
-        let report = inspect(call, &at)?;
-        print_report(&report, is_json)?;
-        if report.damage.is_empty() { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
-    })
+fn run(call: &Call) -> Outcome {
+    let is_json = wants_json(call)?;
+    let at = path(&call.args[0]);
+    check_exists(&at)?;
+    let report = inspect(call, &at)?;
+    print_report(&report, is_json)?;
+    if report.damage.is_empty() { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
 }
 
 /// Inspects the file or directory at `at`.
@@ -127,11 +125,6 @@ fn lock_or_refuse(call: &Call, kind: &PathKind, at: &Path) -> Outcome<Locks> {
         Ok((log.and_then(Result::ok), file))
     };
     retry_while_locked(call, |_| call.values.changed("timeout"), lock)
-}
-
-/// The directory that contains `file`.
-fn parent(file: &Path) -> &Path {
-    file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Classifies a directory by its contents, and a file by its extension.

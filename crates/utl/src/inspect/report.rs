@@ -16,7 +16,6 @@ use crate::{fail, spinner};
 
 /// Everything that was found in the inspected file or directory.
 #[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub(crate) struct Report {
     pub(super) path: PathBuf,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,7 +47,6 @@ pub(super) struct Log {
 
 /// One file of the write-ahead log.
 #[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub(super) struct Segment {
     pub(super) file: String,
     pub(super) bytes: u64,
@@ -113,7 +111,6 @@ pub(super) struct Member {
 
 /// A bucket of the database.
 #[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub(super) struct Bucket {
     pub(super) name: String,
     pub(super) rows: u64,

@@ -29,7 +29,7 @@ use std::time::SystemTime;
 
 use base::go;
 use bytes::Bytes;
-use cli::command::{Call, Command, Running};
+use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::flag::{Flag, Kind};
 use proto::etcdserverpb::AlarmMember;
@@ -98,17 +98,15 @@ pub(super) static RESCUE: Command = Command {
         MARK_COMPACTED,
         Flag::bool("dry-run", "Print the report without writing anything"),
     ],
-    run: Some(run),
+    run: Some(|call| Box::pin(async { run(call) })),
     ..Command::EMPTY
 };
 
-fn run(call: &mut Call) -> Running<'_> {
-    Box::pin(async {
-        let is_json = wants_json(call)?;
-        let (report, outcome) = rescue(call)?;
-        print_report(&report, is_json)?;
-        outcome
-    })
+fn run(call: &Call) -> Outcome {
+    let is_json = wants_json(call)?;
+    let (report, outcome) = rescue(call)?;
+    print_report(&report, is_json)?;
+    outcome
 }
 
 /// Runs the rescue. The inner result is an error if nothing could be rescued; the report then still
@@ -146,12 +144,12 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
                       history (the log of a restored cluster never does)";
         return Ok((report, Err(fail(reason))));
     };
-    let work = Work { choice: &choice, cluster: &cluster, bump };
+    let work = Work { choice: &choice, sources: &sources, cluster: &cluster, bump };
     let mut chosen = Chosen::of(&choice, &sources);
     if dry {
-        report_end(&mut chosen, &work.simulate(&sources)?, &choice, &sources);
+        report_end(&mut chosen, &work.simulate()?, &choice, &sources);
     } else {
-        let (end, revision) = work.make(&output, &sources)?;
+        let (end, revision) = work.make(&output)?;
         report_end(&mut chosen, &end, &choice, &sources);
         let own = &cluster.members[0];
         report.made = Some(Made {
@@ -264,13 +262,14 @@ fn new_cluster(call: &Call, sources: &[Source]) -> Outcome<Cluster> {
 /// The inputs for building the new directory.
 struct Work<'a> {
     choice: &'a Choice<'a>,
+    sources: &'a [Source],
     cluster: &'a Cluster,
     bump: u64,
 }
 
 impl Work<'_> {
     /// Applies the entries in memory only, for a dry run.
-    fn simulate(&self, sources: &[Source]) -> Outcome<End> {
+    fn simulate(&self) -> Outcome<End> {
         let view = match self.choice.base {
             Some((_, base)) => base.view.clone(),
             None => {
@@ -279,16 +278,11 @@ impl Work<'_> {
                 Database::open(&disk, path, bolt::Options::default()).map_err(damage)?.view()
             }
         };
-        self.replay(view, None, sources)
+        self.replay(view, None)
     }
 
     /// Applies the chosen log entries to `view`, and commits them to `database` if one is given.
-    fn replay(
-        &self,
-        view: View,
-        database: Option<&mut Database>,
-        sources: &[Source],
-    ) -> Outcome<End> {
+    fn replay(&self, view: View, database: Option<&mut Database>) -> Outcome<End> {
         let Choice { base, log, tail, .. } = *self.choice;
         if let (Some((_, base)), None) = (base, log) {
             // Every entry in a database was committed, so its revision is certain.
@@ -296,14 +290,14 @@ impl Work<'_> {
             let (members, alarms) = (members.clone(), alarms.clone());
             return Ok(End { revision: *revision, certain: *revision, members, alarms });
         }
-        apply(view, database, tail, choose::certain(self.choice, sources)).map_err(|failure| {
+        apply(view, database, tail, choose::certain(self.choice, self.sources)).map_err(|failure| {
             let Some(source) = log else { return failure };
             fail(format!("{}: {}", source.dir.wal().display(), failure.reason()))
         })
     }
 
     /// Writes the new directory. Returns its state, and its revision after the bump.
-    fn make(&self, output: &DataDir, sources: &[Source]) -> Outcome<(End, i64)> {
+    fn make(&self, output: &DataDir) -> Outcome<(End, i64)> {
         let directory = Directory::begin(output.root(), output.wal())?;
         let file = directory.snap().join("db");
         if let Some((_, base)) = self.choice.base {
@@ -311,7 +305,7 @@ impl Work<'_> {
         }
         let mut database =
             Database::open(&Real, &file, bolt::Options::default()).map_err(damage)?;
-        let end = self.replay(database.view(), Some(&mut database), sources)?;
+        let end = self.replay(database.view(), Some(&mut database))?;
         let mut batch = self.cluster.batch(&database.view(), &file, self.bump)?;
         let voters = vec![self.cluster.own.get()];
         let row = ConfStateRow { voters, ..ConfStateRow::default() };

@@ -10,7 +10,6 @@ use super::source::Source;
 
 /// The contents of the old directories, the chosen history, and the new cluster.
 #[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub(crate) struct Report {
     pub(super) directories: Vec<Found>,
     /// The chosen history; `None` if no database or log is usable.
@@ -21,7 +20,6 @@ pub(crate) struct Report {
 
 /// The contents of one old data directory.
 #[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub(super) struct Found {
     pub(super) path: PathBuf,
     /// The member ID in hexadecimal, as etcd prints IDs.
@@ -40,7 +38,6 @@ pub(super) struct Found {
 
 /// An intact database.
 #[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub(super) struct Database {
     pub(super) path: PathBuf,
     pub(super) entry: u64,
@@ -78,7 +75,6 @@ pub(super) struct Chosen {
 
 /// The new cluster.
 #[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub(super) struct Made {
     pub(super) path: PathBuf,
     pub(super) member: String,

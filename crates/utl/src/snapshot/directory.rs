@@ -23,7 +23,7 @@ use storage::disk::{Disk as _, Real};
 use storage::wal;
 
 use crate::fail;
-use crate::files::io_failure;
+use crate::files::{io_failure, parent};
 
 /// A data directory under construction. Dropping it without [`Directory::publish`] removes
 /// everything that was created.
@@ -218,8 +218,7 @@ impl Drop for Directory {
 
 /// Syncs the parent directory, which makes the name of `path` durable.
 fn sync_parent(path: &Path) -> Outcome {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let parent = parent.unwrap_or(Path::new("."));
+    let parent = parent(path);
     Real.sync_dir(parent).map_err(io_failure("cannot sync", parent))
 }
 

@@ -25,7 +25,7 @@ use base::go;
 use base::{LogIndex, Revision};
 use bytes::Bytes;
 use cli::bar::{Bar, Unit};
-use cli::command::{Call, Command, Running};
+use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::flag::{Flag, Kind};
 use prost::Message as _;
@@ -128,7 +128,7 @@ pub(super) static RESTORE: Command = Command {
         BUMP_REVISION,
         MARK_COMPACTED,
     ],
-    run: Some(run),
+    run: Some(|call| Box::pin(async { run(call) })),
     ..Command::EMPTY
 };
 
@@ -140,32 +140,28 @@ const SECTOR_BYTES: u64 = 512;
 /// The size of the copy buffer.
 const COPY_BYTES: usize = 1 << 20;
 
-fn run(call: &mut Call) -> Running<'_> {
-    Box::pin(async {
-        let [file] = call.args.as_slice() else {
-            return Err(bad_args("snapshot restore requires exactly one argument"));
-        };
-        let values = &call.values;
-        let bump = values.uint("bump-revision");
-        if (bump > 0) != values.bool("mark-compacted") {
-            return Err(bad_args("--mark-compacted required if --revision-bump > 0"));
-        }
-        let name = values.text("name");
-        let cluster = Cluster::read(
-            name,
-            values.text("initial-cluster"),
-            values.text("initial-cluster-token"),
-            values.text("initial-advertise-peer-urls"),
-        )
-        .map_err(fail)?;
-        let root = match values.text("data-dir") {
-            "" => &format!("{name}.etcd"),
-            given => given,
-        };
-        let dir = data_dir(root, values.text("wal-dir"));
-        check_free("data-dir", &dir)?;
-        Restore { call, file: path(file), dir, cluster }.run(bump)
-    })
+fn run(call: &Call) -> Outcome {
+    let [file] = call.exactly("snapshot restore requires exactly one argument")?;
+    let values = &call.values;
+    let bump = values.uint("bump-revision");
+    if (bump > 0) != values.bool("mark-compacted") {
+        return Err(bad_args("--mark-compacted required if --revision-bump > 0"));
+    }
+    let name = values.text("name");
+    let cluster = Cluster::read(
+        name,
+        values.text("initial-cluster"),
+        values.text("initial-cluster-token"),
+        values.text("initial-advertise-peer-urls"),
+    )
+    .map_err(fail)?;
+    let root = match values.text("data-dir") {
+        "" => &format!("{name}.etcd"),
+        given => given,
+    };
+    let dir = data_dir(root, values.text("wal-dir"));
+    check_free("data-dir", &dir)?;
+    Restore { call, file: path(file), dir, cluster }.run(bump)
 }
 
 struct Restore<'a> {

@@ -17,8 +17,8 @@ use storage::bolt::View;
 use store::mvcc::Parts;
 use store::{RevKey, Version, schema};
 
+use crate::fail;
 use crate::files::{check_exists, damage, open_to_read, path};
-use crate::{bad_args, fail};
 
 pub(super) static STATUS: Command = Command {
     name: "status",
@@ -32,9 +32,7 @@ pub(super) static STATUS: Command = Command {
 /// Reads the file named by the only argument, and formats its status. `is_legacy` selects the
 /// output of etcdctl 3.5: the key count includes the rows of all buckets, and there is no version.
 pub(crate) fn describe(call: &Call, is_legacy: bool) -> Outcome<String> {
-    let [file] = call.args.as_slice() else {
-        return Err(bad_args("snapshot status requires exactly one argument"));
-    };
+    let [file] = call.exactly("snapshot status requires exactly one argument")?;
     let file = path(file);
     check_exists(&file)?;
     let format = Format::of(&call.values)?;

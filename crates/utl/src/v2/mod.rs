@@ -36,7 +36,7 @@ use overlay::Overlay;
 pub(super) use exit::NATIVE_EXIT;
 pub(super) use export::V2_TO_V3;
 
-const DATA_DIR: Flag =
+pub(super) const DATA_DIR: Flag =
     Flag::text("data-dir", "", "Data directory of the stopped member (required)").required();
 pub(super) const WAL_DIR: Flag =
     Flag::text("wal-dir", "", "WAL directory of the member, if it is outside the data directory");
