@@ -1,7 +1,7 @@
 //! `alarm`: lists and disarms alarms.
 
 use cli::command::{Call, Command, Group};
-use cli::failure::{Outcome, bad_args};
+use cli::failure::Outcome;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 
@@ -38,21 +38,16 @@ static DISARM: Command = Command {
 
 async fn run_list(call: &mut Call) -> Outcome {
     let client = connect(call, "list").await?;
-    let response = list(&client).await?;
-    global::printer(call).print(&Output::Alarms(response))
+    global::printer(call).print(&Output::Alarms(list(&client).await?))
 }
 
 async fn run_disarm(call: &mut Call) -> Outcome {
     let client = connect(call, "disarm").await?;
-    let response = disarm(&client).await?;
-    global::printer(call).print(&Output::Alarms(response))
+    global::printer(call).print(&Output::Alarms(disarm(&client).await?))
 }
 
 async fn connect(call: &mut Call, name: &str) -> Outcome<Client> {
-    if !call.args.is_empty() {
-        let reason = format!("alarm {name} command accepts no arguments");
-        return Err(bad_args(reason));
-    }
+    let [] = call.exactly(format!("alarm {name} command accepts no arguments"))?;
     global::connect(call).await
 }
 

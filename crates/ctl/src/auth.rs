@@ -1,12 +1,12 @@
 //! `auth`: enables, disables and shows authentication.
 
-use cli::command::{Call, Command, Group};
-use cli::failure::{Outcome, bad_args};
+use cli::command::{Arg, Call, Command, Group};
+use cli::failure::Outcome;
 use proto::etcdserverpb as pb;
 
-use super::client::{Client, RequestError};
+use super::client::Client;
 use super::global;
-use super::print::{AuthOutput, print};
+use super::print::{AuthOutput, Output, print};
 use super::why::WHY;
 
 pub(crate) static AUTH: Command = Command {
@@ -49,10 +49,7 @@ const ROOT: &str = "root";
 const ROOT_HAS_NO_ROLE: &str = "etcdserver: root user does not have root role";
 
 async fn connect(call: &mut Call, name: &str) -> Outcome<Client> {
-    if !call.args.is_empty() {
-        let reason = format!("auth {name} command does not accept any arguments");
-        return Err(bad_args(reason));
-    }
+    let [] = call.exactly(format!("auth {name} command does not accept any arguments"))?;
     global::connect(call).await
 }
 
@@ -63,7 +60,7 @@ async fn enable(call: &mut Call) -> Outcome {
         client.send(&rpc::auth::AUTH_ENABLE, &request).await
     };
     match enable().await {
-        Err(RequestError::Status(status)) if status.message() == ROOT_HAS_NO_ROLE => {
+        Err(error) if error.message() == ROOT_HAS_NO_ROLE => {
             // As etcdctl does, create the root role, grant it to the root user and try again.
             let request = pb::AuthRoleAddRequest { name: ROOT.to_owned() };
             client.send(&rpc::auth::ROLE_ADD, &request).await?;
@@ -88,5 +85,14 @@ async fn status(call: &mut Call) -> Outcome {
     let request = pb::AuthStatusRequest {};
     // etcd's client does not retry this request, although it is read-only.
     let response = client.send(&rpc::auth::AUTH_STATUS, &request).await?;
-    global::printer(call).print_auth(&AuthOutput::Status(response))
+    global::printer(call).print(&Output::Auth(AuthOutput::Status(response)))
+}
+
+/// Prints the confirmation of a changed user or role. The response consists only of `header`.
+pub(super) fn confirm(
+    call: &Call,
+    line: impl Into<Arg>,
+    header: Option<pb::ResponseHeader>,
+) -> Outcome {
+    global::printer(call).print(&Output::Auth(AuthOutput::Done { line: line.into(), header }))
 }

@@ -101,9 +101,15 @@ impl RequestError {
         }
     }
 
-    /// Converts the error into the failure that ends the command.
-    pub(crate) fn fail(self) -> Failure {
-        Failure::new(failure::ERROR, self)
+    /// The text of the gRPC status; empty after a timeout.
+    pub(crate) fn message(&self) -> &str {
+        if let RequestError::Status(status) = self { status.message() } else { "" }
+    }
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Failure {
+        failure::fail(error)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use base::go;
 use cli::command::{Call, Command, Group};
-use cli::failure::{self, Outcome, bad_args};
+use cli::failure::{self, Outcome};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 
@@ -24,9 +24,7 @@ pub(crate) static COMPACTION: Command = Command {
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    let [revision] = call.args.as_slice() else {
-        return Err(bad_args("compaction command needs 1 argument"));
-    };
+    let [revision] = call.exactly("compaction command needs 1 argument")?;
     let revision = go::parse_int(&String::from_utf8_lossy(revision), 10).map_err(failure::fail)?;
     let request = pb::CompactionRequest { revision, physical: call.values.bool("physical") };
     let client = global::connect(call).await?;

@@ -11,7 +11,7 @@ use proto::etcdserverpb as pb;
 
 use super::global;
 use super::print::Output;
-use super::range::widen;
+use super::range::{select, widening};
 
 /// How long the user has to interrupt the deletion of a range without `--range`.
 const WARNING_TIME: Duration = Duration::from_secs(2);
@@ -46,42 +46,19 @@ async fn run(call: &mut Call) -> Outcome {
 /// Builds the request from the flags and arguments of `del`. For a range given as two keys without
 /// `--range`, prints a warning and waits so that the user can interrupt.
 pub(crate) async fn request(values: &Values, args: &[Arg]) -> Outcome<pb::DeleteRangeRequest> {
-    let [key, rest @ ..] = args else { return Err(bad_args(USAGE)) };
-    if rest.len() > 1 {
-        return Err(bad_args(USAGE));
-    }
-    let (prefix, from_key) = (values.bool("prefix"), values.bool("from-key"));
-    if prefix && from_key {
-        return Err(bad_args(
-            "`--prefix` and `--from-key` cannot be set at the same time, choose one",
+    let ([key] | [key, _]) = args else { return Err(bad_args(USAGE)) };
+    let (key, range_end) = select(key, args.get(1), widening(values)?)?;
+    if args.len() > 1 && !values.bool("range") {
+        report(format!(
+            "Warning: Keys between {} and {} will be deleted. Please interrupt the command within \
+             next {} seconds to cancel. You can provide `--range` flag to avoid the delay.",
+            go::quote(&key),
+            go::quote(&range_end),
+            WARNING_TIME.as_secs()
         ));
+        tokio::time::sleep(WARNING_TIME).await;
     }
-    let (first, mut range_end) = widen(key.clone(), prefix, from_key);
-    if let Some(end) = rest.first() {
-        if prefix || from_key {
-            return Err(bad_args(
-                "too many arguments, only accept one argument when `--prefix` or `--from-key` \
-                 is set",
-            ));
-        }
-        range_end.clone_from(end);
-        if !values.bool("range") {
-            report(format!(
-                "Warning: Keys between {} and {} will be deleted. Please interrupt the command \
-                 within next {} seconds to cancel. You can provide `--range` flag to avoid the \
-                 delay.",
-                go::quote(key),
-                go::quote(end),
-                WARNING_TIME.as_secs()
-            ));
-            tokio::time::sleep(WARNING_TIME).await;
-        }
-    }
-    Ok(pb::DeleteRangeRequest {
-        key: first.into(),
-        range_end: range_end.into(),
-        prev_kv: values.bool("prev-kv"),
-    })
+    Ok(pb::DeleteRangeRequest { key, range_end, prev_kv: values.bool("prev-kv") })
 }
 
 const USAGE: &str = "del command needs one argument as key and an optional argument as range_end";

@@ -22,7 +22,7 @@ static VALIDATE: Command = Command {
     usage: "<TARGET_VERSION>",
     short: "Check whether a downgrade is possible, without starting it",
     example: "{tool} downgrade validate 3.6",
-    run: Some(|call| Box::pin(validate(call))),
+    run: Some(|call| Box::pin(run(call, DowngradeAction::Validate))),
     ..Command::EMPTY
 };
 
@@ -31,7 +31,7 @@ static ENABLE: Command = Command {
     usage: "<TARGET_VERSION>",
     short: "Lower the cluster version, so that older binaries can replace members",
     example: "{tool} downgrade enable 3.6",
-    run: Some(|call| Box::pin(enable(call))),
+    run: Some(|call| Box::pin(run(call, DowngradeAction::Enable))),
     ..Command::EMPTY
 };
 
@@ -39,43 +39,20 @@ static CANCEL: Command = Command {
     name: "cancel",
     short: "Stop a downgrade that is in progress",
     example: "{tool} downgrade cancel",
-    run: Some(|call| Box::pin(cancel(call))),
+    run: Some(|call| Box::pin(run(call, DowngradeAction::Cancel))),
     ..Command::EMPTY
 };
 
-async fn validate(call: &mut Call) -> Outcome {
-    let version = target(call)?;
-    change(call, DowngradeAction::Validate, "validate", version).await
-}
-
-async fn enable(call: &mut Call) -> Outcome {
-    let version = target(call)?;
-    change(call, DowngradeAction::Enable, "enable", version).await
-}
-
-async fn cancel(call: &mut Call) -> Outcome {
-    change(call, DowngradeAction::Cancel, "cancel", String::new()).await
-}
-
-/// The target version, which must be the only argument.
-fn target(call: &Call) -> Outcome<String> {
-    let reason = match call.args.as_slice() {
-        [] => "TARGET_VERSION not provided",
-        [version] if version.is_empty() => "target version not provided",
-        [version] => return Ok(String::from_utf8_lossy(version).into_owned()),
-        _ => "too many arguments",
+async fn run(call: &mut Call, action: DowngradeAction) -> Outcome {
+    let version = match call.args.as_slice() {
+        _ if action == DowngradeAction::Cancel => String::new(),
+        [] => return Err(bad_args("TARGET_VERSION not provided")),
+        [version] if version.is_empty() => return Err(bad_args("target version not provided")),
+        [version] => String::from_utf8_lossy(version).into_owned(),
+        _ => return Err(bad_args("too many arguments")),
     };
-    Err(bad_args(reason))
-}
-
-async fn change(
-    call: &mut Call,
-    action: DowngradeAction,
-    step: &'static str,
-    version: String,
-) -> Outcome {
     let request = pb::DowngradeRequest { action: action.into(), version };
     let client = global::connect(call).await?;
     let response = client.send(&rpc::maintenance::DOWNGRADE, &request).await?;
-    global::printer(call).print(&Output::Downgrade { step, response })
+    global::printer(call).print(&Output::Downgrade { step: call.command.name, response })
 }

@@ -7,7 +7,6 @@
 //!
 //! *Contract.* `command/elect_command.go` and `client/v3/concurrency/election.go` of etcd v3.7.
 
-use std::cell::Cell;
 use std::rc::Rc;
 
 use base::key::prefix_end;
@@ -17,16 +16,14 @@ use cli::failure::{Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::response_op::Response;
 use proto::mvccpb::KeyValue;
 
-use super::client::{Client, RequestError};
+use super::client::Client;
 use super::events::{Ended, Follower};
 use super::global::{self, Settings};
 use super::print::{Output, Printer};
 use super::session::{
-    Interrupts, Session, TTL_DEFAULT, created_at, fail, first_created, is_deletion, one_key,
-    operation,
+    Interrupts, Session, TTL_DEFAULT, create_revision, fail, first_created, is_deletion, operation,
 };
 
 /// The error when the lease of a candidate or a leader expires.
@@ -59,7 +56,6 @@ async fn run(call: &mut Call) -> Outcome {
         }
     };
     let settings = global::settings(call)?;
-    let prefix = [name.as_slice(), b"/"].concat();
     match proposal {
         None if !listen => Err(bad_args("no proposal argument but -l not set")),
         Some(_) if listen => Err(bad_args("proposal given but -l is set")),
@@ -67,107 +63,60 @@ async fn run(call: &mut Call) -> Outcome {
             let mut interrupts = Interrupts::new()?;
             let printer = global::printer(call);
             tokio::select! {
-                observed = observe(settings, &prefix, &printer) => observed,
+                observed = observe(settings, &name, &printer) => observed,
                 () = interrupts.next() => Ok(()),
             }
         }
-        Some(proposal) => campaign(settings, &prefix, proposal, &global::printer(call)).await,
+        Some(proposal) => campaign(settings, &name, proposal, &global::printer(call)).await,
     }
 }
 
 /// Campaigns until elected, prints the leader key, and stays leader until a signal arrives.
-async fn campaign(settings: Settings, prefix: &[u8], proposal: Arg, printer: &Printer) -> Outcome {
-    let session = Session::open(settings, TTL_DEFAULT).await?;
+async fn campaign(settings: Settings, name: &[u8], proposal: Arg, printer: &Printer) -> Outcome {
+    let session = Session::open(settings, name, TTL_DEFAULT).await?;
     let mut interrupts = Interrupts::new()?;
-    let candidate = Candidate { key: session.key(prefix), session, revision: Cell::new(None) };
-    let ended = candidate.lead(prefix, &proposal, printer, &mut interrupts).await;
-    let left = candidate.session.give_up(&mut interrupts, EXPIRED, candidate.resign()).await;
-    ended.and(left)
-}
-
-/// This process's entry in the queue of an election.
-struct Candidate {
-    session: Session,
-    key: Arg,
-    /// The create revision of `key`, which is the position in the queue; `None` until it is known.
-    revision: Cell<Option<i64>>,
-}
-
-impl Candidate {
-    /// Waits to be elected, prints the leader key, and stays leader until a signal arrives. The
-    /// caller must resign, even after an error.
-    async fn lead(
-        &self,
-        prefix: &[u8],
-        proposal: &Arg,
-        printer: &Printer,
-        interrupts: &mut Interrupts,
-    ) -> Outcome {
-        let won = async {
-            let revision = self.enter(proposal).await?;
-            self.session.wait_for_turn(prefix, revision).await.map_err(fail)?;
-            self.session.range(&one_key(&self.key)).await.map_err(fail)
-        };
-        let response = self.session.unless_stopped(interrupts, EXPIRED, won).await?;
+    let mut position = None;
+    let lead = async {
+        let won = win(&session, &proposal, &mut position);
+        let response = session.unless_stopped(&mut interrupts, EXPIRED, won).await?;
         printer.print(&Output::Get(response))?;
-        self.session.hold(interrupts, EXPIRED).await
-    }
+        session.hold(&mut interrupts, EXPIRED).await
+    };
+    let ended = lead.await;
+    // Resign even after an error: delete the key, unless another client has recreated it. If the
+    // position is not known yet, delete the key unconditionally.
+    let delete = pb::DeleteRangeRequest { key: session.key.clone(), ..Default::default() };
+    let resign = pb::TxnRequest {
+        compare: position.map(|at| session.created_at(at)).into_iter().collect(),
+        success: vec![operation(Request::RequestDeleteRange(delete))],
+        failure: Vec::new(),
+    };
+    ended.and(session.give_up(&mut interrupts, EXPIRED, session.txn(&resign)).await)
+}
 
-    /// Joins the queue with `proposal` as the value, and returns the create revision of the key.
-    async fn enter(&self, proposal: &Arg) -> Outcome<i64> {
-        let put = || {
-            operation(Request::RequestPut(pb::PutRequest {
-                key: self.key.clone().into(),
-                value: proposal.clone().into(),
-                lease: self.session.lease,
-                ..Default::default()
-            }))
-        };
-        let request = pb::TxnRequest {
-            compare: vec![created_at(&self.key, 0)],
-            success: vec![put()],
-            failure: vec![operation(Request::RequestRange(one_key(&self.key)))],
-        };
-        let response = self.session.txn(&request).await.map_err(fail)?;
-        let now = response.header.map_or(0, |header| header.revision);
-        if response.succeeded {
-            self.revision.set(Some(now));
-            return Ok(now);
-        }
-        // The key already exists, so another client uses this new lease's ID. Keep the key's
-        // position in the queue and replace its value.
-        let held = response.responses.into_iter().next().and_then(|response| response.response);
-        let Some(Response::ResponseRange(held)) = held else {
-            return Err(fail("election: not leader"));
-        };
-        let revision = held.kvs.first().map_or(now, |pair| pair.create_revision);
-        self.revision.set(Some(revision));
-        let request = pb::TxnRequest {
-            compare: vec![created_at(&self.key, revision)],
-            success: vec![put()],
-            failure: Vec::new(),
-        };
-        let response = self.session.txn(&request).await.map_err(fail)?;
-        if response.succeeded { Ok(revision) } else { Err(fail("election: not leader")) }
+/// Joins the queue with `proposal` as the value, waits to be elected, and reads the leader key.
+/// `position` receives the key's create revision as soon as that is known.
+async fn win(
+    session: &Session,
+    proposal: &Arg,
+    position: &mut Option<i64>,
+) -> Outcome<pb::RangeResponse> {
+    let response = session.txn(&session.put_if_created_at(0, proposal)).await?;
+    let now = response.header.map_or(0, |header| header.revision);
+    let revision = *position.insert(create_revision(&response, 0).unwrap_or(now));
+    // If the key already exists, another client uses this new lease's ID. Keep the key's position
+    // in the queue and replace its value.
+    if !response.succeeded
+        && !session.txn(&session.put_if_created_at(revision, proposal)).await?.succeeded
+    {
+        return Err(fail("election: not leader"));
     }
-
-    /// Deletes the candidate's key, unless another client has recreated it. If the create revision
-    /// is not known yet, deletes the key unconditionally.
-    async fn resign(&self) -> Result<(), RequestError> {
-        let delete = pb::DeleteRangeRequest { key: self.key.clone().into(), ..Default::default() };
-        let request = pb::TxnRequest {
-            compare: self.revision.get().map(|at| created_at(&self.key, at)).into_iter().collect(),
-            success: vec![operation(Request::RequestDeleteRange(delete))],
-            failure: Vec::new(),
-        };
-        self.session.txn(&request).await?;
-        Ok(())
-    }
+    session.wait_for_turn(revision).await
 }
 
 /// Prints every new leader, and every change of the leader's proposal.
-async fn observe(settings: Settings, prefix: &[u8], printer: &Printer) -> Outcome {
-    let settings = Rc::new(settings);
+async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome {
+    let (settings, prefix) = (Rc::new(settings), &[name, b"/"].concat());
     let client = Client::connect_unbounded(&settings).await?;
     let lost = |_| fail("elect: observer lost");
     loop {

@@ -82,15 +82,10 @@ async fn check(settings: Rc<Settings>, endpoint: String) -> Outcome<Health> {
     let request = pb::RangeRequest { key: "health".into(), ..Default::default() };
     let response = client.send_repeatable(&rpc::kv::RANGE, &request).await;
     let took = Some(start.elapsed());
+    // "Permission denied" also shows that the member can reach consensus.
     let error = match response {
-        // "Permission denied" also shows that the member can reach consensus.
-        Err(RequestError::Status(status)) if status.message() == PERMISSION_DENIED => None,
-        Err(error) => Some(error.to_string()),
-        Ok(_) => None,
-    };
-    let error = match error {
-        Some(error) => error,
-        None => match alarm::list(&client).await {
+        Err(error) if error.message() != PERMISSION_DENIED => error.to_string(),
+        _ => match alarm::list(&client).await {
             Ok(response) if response.alarms.is_empty() => String::new(),
             Ok(response) => {
                 let names = response.alarms.iter().map(|alarm| alarm_name(alarm.alarm));
@@ -150,7 +145,7 @@ async fn hash_kv(call: &mut Call) -> Outcome {
         }
     }
     global::printer(call).print(&Output::HashKv(list))?;
-    last.map_or(Ok(()), |error| Err(error.fail()))
+    last.map_or(Ok(()), |error| Err(error.into()))
 }
 
 /// Connects to one endpoint and runs `request`. The errors are nested as for [`connect`].
@@ -188,8 +183,7 @@ pub(super) async fn endpoints(call: &Call, settings: &Settings) -> Outcome<Vec<S
         .map_err(|failure| Failure { code: failure::ERROR, ..failure })?;
     let response = client.send_repeatable(&rpc::cluster::MEMBER_LIST, &request).await;
     let response = response.map_err(|error| {
-        let reason = format!("failed to fetch endpoints from etcd cluster member list: {error}");
-        Failure::new(failure::ERROR, reason)
+        failure::fail(format!("failed to fetch endpoints from etcd cluster member list: {error}"))
     })?;
     Ok(response.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }

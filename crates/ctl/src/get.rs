@@ -9,7 +9,7 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use super::client::{Client, RequestError};
 use super::global;
 use super::print::{Format, Output};
-use super::range::widen;
+use super::range::{select, widening};
 
 pub(crate) static GET: Command = Command {
     name: "get",
@@ -60,13 +60,11 @@ async fn run(call: &mut Call) -> Outcome {
     }?;
     let mut printer = global::printer(call);
     if call.values.bool("count-only") && printer.format != Format::Fields {
-        let reason = "--count-only is only for `--write-out=fields`";
-        return Err(bad_args(reason));
+        return Err(bad_args("--count-only is only for `--write-out=fields`"));
     }
     if call.values.bool("print-value-only") {
         if printer.format != Format::Simple {
-            let reason = "print-value-only is only for `--write-out=simple`";
-            return Err(bad_args(reason));
+            return Err(bad_args("print-value-only is only for `--write-out=simple`"));
         }
         printer.value_only = true;
     }
@@ -114,34 +112,21 @@ pub(crate) fn request(values: &Values, args: &[Arg]) -> Outcome<pb::RangeRequest
             "get command needs one argument as key and an optional argument as range_end",
         ));
     };
-    let (prefix, from_key) = (values.bool("prefix"), values.bool("from-key"));
+    let widening = widening(values)?;
     let (keys_only, count_only) = (values.bool("keys-only"), values.bool("count-only"));
-    if prefix && from_key {
-        return Err(bad_args(
-            "`--prefix` and `--from-key` cannot be set at the same time, choose one",
-        ));
-    }
     if keys_only && count_only {
         return Err(bad_args(
             "`--keys-only` and `--count-only` cannot be set at the same time, choose one",
         ));
     }
     let serializable = is_serializable(values, values.text("consistency"))?;
-    if args.len() > 1 && (prefix || from_key) {
-        return Err(bad_args(
-            "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
-        ));
-    }
+    let (key, range_end) = select(key, args.get(1), widening)?;
     let (target, order) = sorting(values)?;
-    let (key, mut range_end) = widen(key.clone(), prefix, from_key);
-    if let Some(end) = args.get(1) {
-        range_end.clone_from(end);
-    }
     let (min_create_revision, max_create_revision) = revisions(values, "create", "Create")?;
     let (min_mod_revision, max_mod_revision) = revisions(values, "mod", "Mod")?;
     Ok(pb::RangeRequest {
-        key: key.into(),
-        range_end: range_end.into(),
+        key,
+        range_end,
         limit: values.int("limit"),
         revision: values.int("rev").max(0),
         sort_order: order as i32,

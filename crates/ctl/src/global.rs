@@ -14,7 +14,7 @@ use cli::flag::{Flag, Kind};
 use cli::output::report;
 use cli::{discover, password};
 
-use super::client::{Client, RequestError};
+use super::client::Client;
 use super::print::{Format, Printer};
 pub(crate) use rpc::Credentials;
 use rpc::TlsOptions;
@@ -37,12 +37,8 @@ pub(crate) static FLAGS: [Flag; 21] = [
     Flag::text("discovery-srv-name", "", "Suffix of the service name for --discovery-srv"),
     Flag::new("endpoints", Kind::Words, "127.0.0.1:2379", "Client addresses of the members"),
     Flag::bool("hex", "Print keys and values in hexadecimal"),
-    Flag::new(
-        "insecure-discovery",
-        Kind::Bool,
-        "true",
-        "Also use endpoints without TLS that --discovery-srv finds",
-    ),
+    Flag::bool("insecure-discovery", "Also use endpoints without TLS that --discovery-srv finds")
+        .or("true"),
     Flag::bool(
         "insecure-skip-tls-verify",
         "Accept any server certificate; this is unsafe outside of tests",
@@ -130,12 +126,6 @@ pub(crate) async fn connect_unbounded(call: &mut Call) -> Outcome<Client> {
     Client::connect_unbounded(&settings(call)?).await
 }
 
-impl From<RequestError> for Failure {
-    fn from(error: RequestError) -> Failure {
-        error.fail()
-    }
-}
-
 fn is_watch(call: &Call) -> bool {
     call.command.name == "watch"
 }
@@ -189,13 +179,12 @@ pub(crate) fn printer(call: &Call) -> Printer {
 
 /// Sets flags that are missing from the command line from their `ETCDCTL_*` variables.
 pub(super) fn take_environment(call: &mut Call) -> Outcome {
-    let mut used = Vec::new();
+    let (mut used, mut shadowed) = (Vec::new(), Vec::new());
     for flag in &call.inherited {
         let variable = variable(flag.name);
         if call.values.changed(flag.name) {
-            continue;
-        }
-        if let Ok(value) = std::env::var(&variable)
+            shadowed.push(variable);
+        } else if let Ok(value) = std::env::var(&variable)
             && !value.is_empty()
         {
             // As in etcdctl, an invalid value is ignored and the default stays.
@@ -203,13 +192,6 @@ pub(super) fn take_environment(call: &mut Call) -> Outcome {
             used.push(variable);
         }
     }
-    let shadowed: Vec<String> = call
-        .inherited
-        .iter()
-        .filter(|flag| call.values.changed(flag.name))
-        .map(|flag| variable(flag.name))
-        .filter(|variable| !used.contains(variable))
-        .collect();
     for (name, value) in std::env::vars_os() {
         let name = name.to_string_lossy();
         let is_watched = is_watch(call) && WATCH_VARIABLES.contains(&&*name);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::go;
-use cli::command::{Arg, Call, Command, Group};
+use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
@@ -72,20 +72,12 @@ static KEEP_ALIVE: Command = Command {
     ..Command::EMPTY
 };
 
-/// The command's only argument. `usage` is the error for any other number of arguments.
-fn argument<'a>(call: &'a Call, usage: &str) -> Outcome<&'a Arg> {
-    match call.args.as_slice() {
-        [only] => Ok(only),
-        _ => Err(bad_args(usage)),
-    }
-}
-
-/// Parses a hexadecimal lease ID.
-fn lease_id(arg: &Arg) -> Outcome<i64> {
-    go::parse_int(&String::from_utf8_lossy(arg), 16).map_err(|error| {
-        let reason = format!("bad lease ID arg ({error}), expecting ID in Hex");
-        bad_args(reason)
-    })
+/// Parses the only argument as a hexadecimal lease ID. `usage` is the error if the command does not
+/// have exactly one argument.
+fn lease_id(call: &Call, usage: &str) -> Outcome<i64> {
+    let [id] = call.exactly(usage)?;
+    go::parse_int(&String::from_utf8_lossy(id), 16)
+        .map_err(|error| bad_args(format!("bad lease ID arg ({error}), expecting ID in Hex")))
 }
 
 /// Converts the error of a lease command other than `grant` and `revoke`, with etcdctl's exit code
@@ -95,31 +87,29 @@ fn fail(error: RequestError) -> Failure {
 }
 
 async fn grant(call: &mut Call) -> Outcome {
-    let ttl = argument(call, "lease grant command needs TTL argument")?;
+    let [ttl] = call.exactly("lease grant command needs TTL argument")?;
     let ttl = go::parse_int(&String::from_utf8_lossy(ttl), 10)
         .map_err(|error| bad_args(format!("bad TTL ({error})")))?;
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
     let client = global::connect(call).await?;
     let response = client.send_repeatable(&rpc::lease::LEASE_GRANT, &request).await;
-    let response = response.map_err(|error| {
-        Failure::new(failure::ERROR, format!("failed to grant lease ({error})"))
-    })?;
+    let response =
+        response.map_err(|why| failure::fail(format!("failed to grant lease ({why})")))?;
     global::printer(call).print(&Output::Grant(response))
 }
 
 async fn revoke(call: &mut Call) -> Outcome {
-    let id = lease_id(argument(call, "lease revoke command needs 1 argument")?)?;
+    let id = lease_id(call, "lease revoke command needs 1 argument")?;
     let request = pb::LeaseRevokeRequest { id };
     let client = global::connect(call).await?;
     let response = client.send_repeatable(&rpc::lease::LEASE_REVOKE, &request).await;
-    let response = response.map_err(|error| {
-        Failure::new(failure::ERROR, format!("failed to revoke lease ({error})"))
-    })?;
+    let response =
+        response.map_err(|why| failure::fail(format!("failed to revoke lease ({why})")))?;
     global::printer(call).print(&Output::Revoke { id, response })
 }
 
 async fn time_to_live(call: &mut Call) -> Outcome {
-    let id = lease_id(argument(call, "lease timetolive command needs lease ID as argument")?)?;
+    let id = lease_id(call, "lease timetolive command needs lease ID as argument")?;
     let keys = call.values.bool("keys");
     let request = pb::LeaseTimeToLiveRequest { id, keys };
     let client = global::connect_unbounded(call).await?;
@@ -137,7 +127,7 @@ async fn list(call: &mut Call) -> Outcome {
 }
 
 async fn keep_alive(call: &mut Call) -> Outcome {
-    let id = lease_id(argument(call, "lease keep-alive command needs lease ID as argument")?)?;
+    let id = lease_id(call, "lease keep-alive command needs lease ID as argument")?;
     let settings = global::settings(call)?;
     let printer = global::printer(call);
     // The lease's TTL is unknown until the first response, so wait a little longer than the dial
@@ -146,7 +136,7 @@ async fn keep_alive(call: &mut Call) -> Outcome {
     let client = Client::connect_unbounded(&settings).await?;
     if call.values.bool("once") {
         let mut stream = Stream::open(&client, id).await.map_err(fail)?;
-        let response = stream.renew(&client, id).await.map_err(fail)?;
+        let response = stream.renew(&client).await.map_err(fail)?;
         if response.ttl <= 0 {
             let reason = "etcdserver: requested lease not found";
             return Err(Failure::new(failure::BAD_CONNECTION, reason));
@@ -169,23 +159,16 @@ async fn keep_alive(call: &mut Call) -> Outcome {
 /// Renews the lease over one stream until that stream fails, and advances `until` to the lease's
 /// expiry time. Returns whether a new stream should be tried.
 async fn renew(client: &Client, id: i64, printer: &Printer, until: &mut Instant) -> Outcome<bool> {
-    let opened = timeout_at(*until, Stream::open(client, id)).await;
-    let Ok(opened) = opened else { return Ok(false) };
-    let mut stream = match opened {
-        Ok(stream) => stream,
-        Err(error) => return Ok(error.is_transient()),
+    let mut stream = match timeout_at(*until, Stream::open(client, id)).await {
+        Ok(Ok(stream)) => stream,
+        failed => return Ok(matches!(failed, Ok(Err(error)) if error.is_transient())),
     };
     loop {
-        let Ok(response) = timeout_at(*until, stream.renew(client, id)).await else {
-            return Ok(false);
+        let response = match timeout_at(*until, stream.renew(client)).await {
+            Ok(Ok(response)) if response.ttl > 0 => response,
+            failed => return Ok(matches!(failed, Ok(Err(error)) if error.is_transient())),
         };
-        let response = match response {
-            Ok(response) => response,
-            Err(error) => return Ok(error.is_transient()),
-        };
-        let Some(ttl) = u64::try_from(response.ttl).ok().filter(|ttl| *ttl > 0) else {
-            return Ok(false);
-        };
+        let ttl = response.ttl.cast_unsigned();
         printer.print(&Output::KeepAlive(response))?;
         *until = Instant::now() + Duration::from_secs(ttl);
         sleep(Duration::from_secs(ttl) / 3).await;
@@ -194,6 +177,7 @@ async fn renew(client: &Client, id: i64, printer: &Printer, until: &mut Instant)
 
 /// A keepalive stream for one lease.
 pub(super) struct Stream {
+    id: i64,
     requests: mpsc::Sender<pb::LeaseKeepAliveRequest>,
     responses: rpc::Responses<pb::LeaseKeepAliveResponse>,
     /// Whether the response to the initial request is still unread.
@@ -209,17 +193,16 @@ impl Stream {
         requests.try_send(first).expect("a new channel has room for one");
         let method = &rpc::lease::LEASE_KEEP_ALIVE;
         let responses = client.open(method, ReceiverStream::new(queue)).await?;
-        Ok(Stream { requests, responses, is_first_pending: true })
+        Ok(Stream { id, requests, responses, is_first_pending: true })
     }
 
     pub(super) async fn renew(
         &mut self,
         client: &Client,
-        id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, RequestError> {
         let broken = || tonic::Status::unavailable("the member closed the keepalive stream");
         if !std::mem::take(&mut self.is_first_pending) {
-            let request = pb::LeaseKeepAliveRequest { id };
+            let request = pb::LeaseKeepAliveRequest { id: self.id };
             self.requests.send(request).await.map_err(|_| broken())?;
         }
         Ok(client.next(&mut self.responses).await?.ok_or_else(broken)?)

@@ -13,16 +13,14 @@ use std::process::{ExitStatus, Stdio};
 use cli::child::{self, exit_reason, start_reason};
 use cli::command::{Arg, Call, Command, Group};
 use cli::failure::{Failure, Outcome, bad_args};
-use cli::flag::{Flag, Kind};
+use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::response_op::Response;
 
-use super::client::RequestError;
 use super::global;
 use super::print::Output;
 use super::session::{
-    Interrupts, Session, TTL_DEFAULT, created_at, fail, first_created, one_key, operation,
+    Interrupts, Session, TTL_DEFAULT, create_revision, fail, first_created, operation,
 };
 
 /// The exit code when a signal killed the program that ran under the lock.
@@ -42,29 +40,22 @@ pub(crate) static LOCK: Command = Command {
            interrupted.",
     example: "{tool} lock migration -- ./migrate.sh --all",
     group: Group::Concurrency,
-    flags: &[Flag::new(
-        "ttl",
-        Kind::Int,
-        "10",
-        "Seconds until the lock is freed if this process dies",
-    )],
+    flags: &[Flag::int("ttl", "Seconds until the lock is freed if this process dies").or("10")],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    if call.args.is_empty() {
-        let reason = "lock takes a lock name argument and an optional command to execute";
-        return Err(bad_args(reason));
-    }
+    let Some(name) = call.args.first().cloned() else {
+        return Err(bad_args("lock takes a lock name argument and an optional command to execute"));
+    };
     let settings = global::settings(call)?;
-    let session = Session::open(settings, time_to_live(call.values.int("ttl"))).await?;
+    let session = Session::open(settings, &name, time_to_live(call.values.int("ttl"))).await?;
     let mut interrupts = Interrupts::new()?;
-    let prefix = [call.args[0].as_slice(), b"/"].concat();
-    let lock = Lock { key: session.key(&prefix), session };
-    let ended = lock.hold(call, &prefix, &mut interrupts).await;
-    let released = lock.session.give_up(&mut interrupts, EXPIRED, lock.release()).await;
-    ended.and(released)
+    let ended = hold(call, &session, &mut interrupts).await;
+    let delete = pb::DeleteRangeRequest { key: session.key.clone(), ..Default::default() };
+    let release = session.client.send(&rpc::kv::DELETE_RANGE, &delete);
+    ended.and(session.give_up(&mut interrupts, EXPIRED, release).await)
 }
 
 /// Returns `given` if it is positive. Otherwise logs etcd's warning and returns the default TTL.
@@ -80,71 +71,41 @@ fn time_to_live(given: i64) -> i64 {
     TTL_DEFAULT
 }
 
-/// This process's entry in the queue for a lock.
-struct Lock {
-    session: Session,
-    key: Arg,
+/// Acquires the lock, and holds it while the program runs or until a signal arrives. The caller
+/// must release the lock, even after an error.
+async fn hold(call: &Call, session: &Session, interrupts: &mut Interrupts) -> Outcome {
+    let revision = session.unless_stopped(interrupts, EXPIRED_IN_QUEUE, acquire(session)).await?;
+    if call.args.len() > 1 {
+        let command = execute(call.args[1..].to_vec(), session.key.to_vec(), revision);
+        return interrupts.ignored_during(command).await;
+    }
+    let mut response = session.unless_stopped(interrupts, EXPIRED, session.read()).await?;
+    response.kvs.truncate(1);
+    if response.kvs.is_empty() {
+        return Err(fail("lock lost on init"));
+    }
+    global::printer(call).print(&Output::Get(response))?;
+    session.hold(interrupts, EXPIRED).await
 }
 
-impl Lock {
-    /// Acquires the lock, and holds it while the program runs or until a signal arrives. The caller
-    /// must release the lock, even after an error.
-    async fn hold(&self, call: &Call, prefix: &[u8], interrupts: &mut Interrupts) -> Outcome {
-        let session = &self.session;
-        let taken = session.unless_stopped(interrupts, EXPIRED_IN_QUEUE, self.acquire(prefix));
-        let revision = taken.await?;
-        if call.args.len() > 1 {
-            let command = execute(call.args[1..].to_vec(), self.key.clone(), revision);
-            return interrupts.ignored_during(command).await;
-        }
-        let read = async { session.range(&one_key(&self.key)).await.map_err(fail) };
-        let mut response = session.unless_stopped(interrupts, EXPIRED, read).await?;
-        response.kvs.truncate(1);
-        if response.kvs.is_empty() {
-            return Err(fail("lock lost on init"));
-        }
-        global::printer(call).print(&Output::Get(response))?;
-        session.hold(interrupts, EXPIRED).await
+/// Joins the queue and waits until this process holds the lock. Returns the revision at which
+/// ownership was confirmed.
+async fn acquire(session: &Session) -> Outcome<i64> {
+    let mut request = session.put_if_created_at(0, b"");
+    let read_owner = operation(Request::RequestRange(first_created(&session.prefix)));
+    request.success.push(read_owner.clone());
+    request.failure.push(read_owner);
+    let response = session.txn(&request).await?;
+    let now = response.header.map_or(0, |header| header.revision);
+    let own = create_revision(&response, 0).unwrap_or(now);
+    if create_revision(&response, 1).is_none_or(|owner| owner == own) {
+        return Ok(now);
     }
-
-    /// Joins the queue and waits until this process holds the lock. Returns the revision at which
-    /// ownership was confirmed.
-    async fn acquire(&self, prefix: &[u8]) -> Outcome<i64> {
-        let put = pb::PutRequest {
-            key: self.key.clone().into(),
-            lease: self.session.lease,
-            ..Default::default()
-        };
-        let first = || operation(Request::RequestRange(first_created(prefix)));
-        let request = pb::TxnRequest {
-            compare: vec![created_at(&self.key, 0)],
-            success: vec![operation(Request::RequestPut(put)), first()],
-            failure: vec![operation(Request::RequestRange(one_key(&self.key))), first()],
-        };
-        let response = self.session.txn(&request).await.map_err(fail)?;
-        let now = response.header.map_or(0, |header| header.revision);
-        let found = |index: usize| match response.responses.get(index)?.response.as_ref()? {
-            Response::ResponseRange(range) => Some(range.kvs.first()?.create_revision),
-            _ => None,
-        };
-        let own = if response.succeeded { now } else { found(0).unwrap_or(now) };
-        if found(1).is_none_or(|owner| owner == own) {
-            return Ok(now);
-        }
-        self.session.wait_for_turn(prefix, own).await.map_err(fail)?;
-        let response = self.session.range(&one_key(&self.key)).await.map_err(fail)?;
-        if response.kvs.is_empty() {
-            return Err(fail(EXPIRED_IN_QUEUE));
-        }
-        Ok(response.header.map_or(0, |header| header.revision))
+    let response = session.wait_for_turn(own).await?;
+    if response.kvs.is_empty() {
+        return Err(fail(EXPIRED_IN_QUEUE));
     }
-
-    async fn release(&self) -> Result<(), RequestError> {
-        let request = pb::DeleteRangeRequest { key: self.key.clone().into(), ..Default::default() };
-        let client = &self.session.client;
-        client.send(&rpc::kv::DELETE_RANGE, &request).await?;
-        Ok(())
-    }
+    Ok(response.header.map_or(0, |header| header.revision))
 }
 
 /// Runs the program under the lock. Signals are not forwarded, because a terminal sends them to

@@ -2,10 +2,9 @@
 
 use base::go;
 use cli::command::{Call, Command, Group};
-use cli::failure::{self, Outcome, bad_args};
+use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::Flag;
 use net::Url;
-use net::url::UrlError;
 use proto::etcdserverpb as pb;
 
 use super::get::is_serializable;
@@ -86,7 +85,7 @@ static PROMOTE: Command = Command {
 
 /// Parses the only argument as a hexadecimal member ID.
 fn member_id(call: &Call) -> Outcome<u64> {
-    let [id] = call.args.as_slice() else { return Err(bad_args("member ID is not provided")) };
+    let [id] = call.exactly("member ID is not provided")?;
     go::parse_uint(&String::from_utf8_lossy(id), 16)
         .map_err(|error| bad_args(format!("bad member ID arg ({error}), expecting ID in Hex")))
 }
@@ -97,13 +96,8 @@ fn peer_urls(call: &Call) -> Outcome<Vec<String>> {
     if urls.is_empty() {
         return Err(bad_args("member peer urls not provided"));
     }
-    Ok(urls.split(',').map(str::to_owned).collect())
-}
-
-/// Validates the URLs before they are sent, as the Go client does.
-fn check(urls: &[String]) -> Outcome {
-    let checked: Result<Vec<_>, UrlError> = urls.iter().map(|url| Url::parse(url)).collect();
-    checked.map(drop).map_err(failure::fail)
+    // Validate the URLs before they are sent, as the Go client does.
+    urls.split(',').map(|url| Url::parse(url).map(|_| url.to_owned()).map_err(fail)).collect()
 }
 
 async fn add(call: &mut Call) -> Outcome {
@@ -122,7 +116,6 @@ async fn add(call: &mut Call) -> Outcome {
     };
     let peer_ur_ls = peer_urls(call)?;
     let urls = call.values.text("peer-urls").to_owned();
-    check(&peer_ur_ls)?;
     let client = global::connect(call).await?;
     let request = pb::MemberAddRequest { peer_ur_ls, is_learner: call.values.bool("learner") };
     let response = client.send(&rpc::cluster::MEMBER_ADD, &request).await?;
@@ -140,7 +133,6 @@ async fn remove(call: &mut Call) -> Outcome {
 async fn update(call: &mut Call) -> Outcome {
     let id = member_id(call)?;
     let peer_ur_ls = peer_urls(call)?;
-    check(&peer_ur_ls)?;
     let client = global::connect(call).await?;
     let request = pb::MemberUpdateRequest { id, peer_ur_ls };
     let response = client.send(&rpc::cluster::MEMBER_UPDATE, &request).await?;

@@ -22,9 +22,7 @@ pub(crate) static MOVE_LEADER: Command = Command {
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    let [target] = call.args.as_slice() else {
-        return Err(bad_args("move-leader command needs 1 argument"));
-    };
+    let [target] = call.exactly("move-leader command needs 1 argument")?;
     let to = go::parse_uint(&String::from_utf8_lossy(target), 16).map_err(bad_args)?;
     let settings = global::settings(call)?;
     let deadline = Instant::now() + settings.command_timeout;

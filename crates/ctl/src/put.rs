@@ -56,13 +56,7 @@ pub(crate) fn request(
         }
         Some(value) => value.clone(),
         None if ignore_value => Vec::new(),
-        None => {
-            let value = stdin();
-            if value.is_empty() {
-                return Err(bad_args(USAGE));
-            }
-            value
-        }
+        None => Some(stdin()).filter(|value| !value.is_empty()).ok_or_else(|| bad_args(USAGE))?,
     };
     let lease = go::parse_int(values.text("lease"), 16)
         .map_err(|error| bad_args(format!("bad lease ID ({error}), expecting ID in Hex")))?;

@@ -3,6 +3,11 @@
 use base::key::prefix_end;
 use bytes::Bytes;
 use cli::command::Arg;
+use cli::failure::{Outcome, bad_args};
+use cli::flag::Values;
+
+const TOO_MANY: &str =
+    "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
 
 /// The key and the range end to request for `key`, given `--prefix` and `--from-key`.
 pub(crate) fn widen(key: Arg, prefix: bool, from_key: bool) -> (Arg, Arg) {
@@ -16,6 +21,25 @@ pub(crate) fn widen(key: Arg, prefix: bool, from_key: bool) -> (Arg, Arg) {
         // means "no upper bound".
         _ => (if key.is_empty() { vec![0] } else { key }, vec![0]),
     }
+}
+
+/// Reads `--prefix` and `--from-key` of `get` and `del`, which exclude each other.
+pub(crate) fn widening(values: &Values) -> Outcome<(bool, bool)> {
+    let reason = "`--prefix` and `--from-key` cannot be set at the same time, choose one";
+    match (values.bool("prefix"), values.bool("from-key")) {
+        (true, true) => Err(bad_args(reason)),
+        flags => Ok(flags),
+    }
+}
+
+/// The key and the range end of `get` and `del`. `end` is their second argument.
+pub(crate) fn select(key: &Arg, end: Option<&Arg>, flags: (bool, bool)) -> Outcome<(Bytes, Bytes)> {
+    let (key, range_end) = match (end, flags) {
+        (None, (prefix, from_key)) => widen(key.clone(), prefix, from_key),
+        (Some(end), (false, false)) => (key.clone(), end.clone()),
+        _ => return Err(bad_args(TOO_MANY)),
+    };
+    Ok((key.into(), range_end.into()))
 }
 
 /// The key and the range end that select all keys with `prefix`.

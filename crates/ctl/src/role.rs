@@ -9,8 +9,9 @@ use cli::flag::{Flag, Values};
 use proto::authpb::{Permission, permission};
 use proto::etcdserverpb as pb;
 
+use super::auth::confirm;
 use super::global;
-use super::print::AuthOutput;
+use super::print::{AuthOutput, Output};
 
 pub(crate) static ROLE: Command = Command {
     name: "role",
@@ -83,12 +84,10 @@ static REVOKE_PERMISSION: Command = Command {
 };
 
 /// The role name, which must be the only argument.
-fn name(call: &Call, command: &str) -> Outcome<String> {
-    let [name] = call.args.as_slice() else {
-        return Err(bad_args(format_args!(
-            "role {command} command requires role name as its argument"
-        )));
-    };
+fn name(call: &Call) -> Outcome<String> {
+    let command = call.command.name;
+    let [name] =
+        call.exactly(format!("role {command} command requires role name as its argument"))?;
     utf8(name)
 }
 
@@ -116,39 +115,35 @@ fn range(values: &Values, key: &Arg, ends: &[Arg]) -> Outcome<(Arg, Arg)> {
 }
 
 async fn add(call: &mut Call) -> Outcome {
-    let name = name(call, "add")?;
+    let name = name(call)?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleAddRequest { name };
     let header = client.send(&rpc::auth::ROLE_ADD, &request).await?.header;
-    let line = format!("Role {} created", request.name);
-    global::printer(call).print_auth(&AuthOutput::done(line, header))
+    confirm(call, format!("Role {} created", request.name), header)
 }
 
 async fn delete(call: &mut Call) -> Outcome {
-    let role = name(call, "delete")?;
+    let role = name(call)?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleDeleteRequest { role };
     let header = client.send(&rpc::auth::ROLE_DELETE, &request).await?.header;
-    let line = format!("Role {} deleted", request.role);
-    global::printer(call).print_auth(&AuthOutput::done(line, header))
+    confirm(call, format!("Role {} deleted", request.role), header)
 }
 
 async fn get(call: &mut Call) -> Outcome {
-    let role = name(call, "get")?;
+    let role = name(call)?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleGetRequest { role };
     let response = client.send_repeatable(&rpc::auth::ROLE_GET, &request).await?;
-    global::printer(call).print_auth(&AuthOutput::Role { name: request.role, response })
+    global::printer(call).print(&Output::Auth(AuthOutput::Role { name: request.role, response }))
 }
 
 async fn list(call: &mut Call) -> Outcome {
-    if !call.args.is_empty() {
-        return Err(bad_args("role list command requires no arguments"));
-    }
+    let [] = call.exactly("role list command requires no arguments")?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleListRequest {};
     let response = client.send_repeatable(&rpc::auth::ROLE_LIST, &request).await?;
-    global::printer(call).print_auth(&AuthOutput::Roles(response))
+    global::printer(call).print(&Output::Auth(AuthOutput::Roles(response)))
 }
 
 async fn grant_permission(call: &mut Call) -> Outcome {
@@ -167,8 +162,7 @@ async fn grant_permission(call: &mut Call) -> Outcome {
     let perm = Permission { perm_type: perm_type.into(), key: key.into(), range_end: end.into() };
     let request = pb::AuthRoleGrantPermissionRequest { name, perm: Some(perm) };
     let header = client.send(&rpc::auth::ROLE_GRANT_PERMISSION, &request).await?.header;
-    let line = format!("Role {} updated", request.name);
-    global::printer(call).print_auth(&AuthOutput::done(line, header))
+    confirm(call, format!("Role {} updated", request.name), header)
 }
 
 async fn revoke_permission(call: &mut Call) -> Outcome {
@@ -185,8 +179,7 @@ async fn revoke_permission(call: &mut Call) -> Outcome {
     let request =
         pb::AuthRoleRevokePermissionRequest { role, key: key.into(), range_end: end.into() };
     let header = client.send(&rpc::auth::ROLE_REVOKE_PERMISSION, &request).await?.header;
-    global::printer(call)
-        .print_auth(&AuthOutput::done(revoked(&request.role, &shown, &request.range_end), header))
+    confirm(call, revoked(&request.role, &shown, &request.range_end), header)
 }
 
 /// The message for a revoked permission. It is bytes, because keys need not be UTF-8.

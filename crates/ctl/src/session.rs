@@ -46,29 +46,34 @@ const DUPLICATE_SIGNAL_MAX: Duration = Duration::from_millis(500);
 /// Go's error text for a command that a signal interrupted.
 const CANCELED: &str = "context canceled";
 
-/// A lease that is kept alive.
+/// A lease that is kept alive, and its place in the queue of a lock or an election.
 pub(super) struct Session {
     pub(super) client: Client,
-    pub(super) settings: Rc<Settings>,
-    pub(super) lease: i64,
+    settings: Rc<Settings>,
+    lease: i64,
+    /// The prefix of all keys in the queue.
+    pub(super) prefix: Arg,
+    /// The key of this session in the queue.
+    pub(super) key: Bytes,
     lost: watch::Receiver<bool>,
 }
 
 impl Session {
-    /// Grants a lease and keeps it alive in the background.
-    pub(super) async fn open(settings: Settings, ttl: i64) -> Outcome<Session> {
+    /// Grants a lease for the queue `name`, and keeps the lease alive in the background.
+    pub(super) async fn open(settings: Settings, name: &[u8], ttl: i64) -> Outcome<Session> {
         let settings = Rc::new(settings);
         let client = Client::connect_unbounded(&settings).await?;
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
-        let granted = client.send_repeatable(&rpc::lease::LEASE_GRANT, &request).await;
-        let granted = granted.map_err(fail)?;
+        let granted = client.send_repeatable(&rpc::lease::LEASE_GRANT, &request).await?;
         let (sender, lost) = watch::channel(false);
         let (lease, shared) = (granted.id, Rc::clone(&settings));
         tokio::task::spawn_local(async move {
             renew(&shared, lease, granted.ttl).await;
             let _ = sender.send(true);
         });
-        Ok(Session { client, settings, lease, lost })
+        let prefix = [name, b"/"].concat();
+        let key = [&prefix, format!("{lease:x}").as_bytes()].concat().into();
+        Ok(Session { client, settings, lease, prefix, key, lost })
     }
 
     /// Waits until the lease is lost.
@@ -108,7 +113,7 @@ impl Session {
         &self,
         interrupts: &mut Interrupts,
         expired: &str,
-        release: impl Future<Output = Result<(), RequestError>>,
+        release: impl Future<Output = Result<impl Sized, RequestError>>,
     ) -> Outcome {
         let begun = Instant::now();
         let second_signal = async {
@@ -122,55 +127,70 @@ impl Session {
             sleep(self.settings.command_timeout).await;
         };
         tokio::select! {
-            released = release => released.map_err(fail),
+            released = release => released.map(drop).map_err(fail),
             () = timed_out => Err(fail(expired)),
             () = second_signal => Err(fail(CANCELED)),
         }
     }
 
-    /// The key of this session in the queue under `prefix`.
-    pub(super) fn key(&self, prefix: &[u8]) -> Arg {
-        [prefix, format!("{:x}", self.lease).as_bytes()].concat()
+    /// Builds the transaction that puts `value` at the session's key if that was created at
+    /// `revision`, and otherwise reads the key.
+    pub(super) fn put_if_created_at(&self, revision: i64, value: &[u8]) -> pb::TxnRequest {
+        let (key, value) = (self.key.clone(), Bytes::copy_from_slice(value));
+        let put = pb::PutRequest { key, value, lease: self.lease, ..Default::default() };
+        pb::TxnRequest {
+            compare: vec![self.created_at(revision)],
+            success: vec![operation(Request::RequestPut(put))],
+            failure: vec![operation(Request::RequestRange(self.own_key()))],
+        }
+    }
+
+    /// Builds the comparison "the session's key was created at `revision`". Revision 0 means that
+    /// the key does not exist.
+    pub(super) fn created_at(&self, revision: i64) -> pb::Compare {
+        pb::Compare {
+            result: pb::compare::CompareResult::Equal as i32,
+            target: pb::compare::CompareTarget::Create as i32,
+            key: self.key.clone(),
+            target_union: Some(pb::compare::TargetUnion::CreateRevision(revision)),
+            ..Default::default()
+        }
+    }
+
+    fn own_key(&self) -> pb::RangeRequest {
+        pb::RangeRequest { key: self.key.clone(), ..Default::default() }
     }
 
     pub(super) async fn txn(&self, txn: &pb::TxnRequest) -> Result<pb::TxnResponse, RequestError> {
         self.client.send(&rpc::kv::TXN, txn).await
     }
 
-    /// Reads a range without a timeout, as etcdctl does in `lock` and `elect`.
-    pub(super) async fn range(
-        &self,
-        request: &pb::RangeRequest,
-    ) -> Result<pb::RangeResponse, RequestError> {
-        self.client.send_repeatable(&rpc::kv::RANGE, request).await
+    /// Reads the session's key without a timeout, as etcdctl does in `lock` and `elect`.
+    pub(super) async fn read(&self) -> Outcome<pb::RangeResponse> {
+        Ok(self.client.send_repeatable(&rpc::kv::RANGE, &self.own_key()).await?)
     }
 
-    /// Waits until no key in the queue under `prefix` is older than `revision`.
-    pub(super) async fn wait_for_turn(&self, prefix: &[u8], revision: i64) -> Result<(), Ended> {
+    /// Waits until no key in the queue is older than `revision`, and reads the session's key.
+    pub(super) async fn wait_for_turn(&self, revision: i64) -> Outcome<pb::RangeResponse> {
+        let mut newest = first_created(&self.prefix);
+        newest.sort_order = SortOrder::Descend as i32;
+        newest.max_create_revision = revision - 1;
         loop {
-            let mut newest = first_created(prefix);
-            newest.sort_order = SortOrder::Descend as i32;
-            newest.max_create_revision = revision - 1;
-            let response = self.range(&newest).await.map_err(Ended::Broken)?;
-            let Some(before) = response.kvs.into_iter().next() else { return Ok(()) };
+            let response = self.client.send_repeatable(&rpc::kv::RANGE, &newest).await?;
+            let Some(before) = response.kvs.into_iter().next() else { return self.read().await };
             let start = response.header.map_or(0, |header| header.revision);
-            match wait_for_deletion(&self.settings, before.key, start).await {
-                // After a deletion or a compaction, look for the preceding key again.
-                Ok(()) | Err(Ended::Compacted) => {}
-                Err(ended) => return Err(ended),
+            let mut follower =
+                Follower::new(Rc::clone(&self.settings), (before.key, Bytes::new()), start);
+            // After a deletion or a compaction, look for the preceding key again.
+            loop {
+                match follower.next().await {
+                    Ok(response) if !response.events.iter().any(is_deletion) => {}
+                    Ok(_) | Err(Ended::Compacted) => break,
+                    Err(ended) => return Err(fail(ended)),
+                }
             }
         }
     }
-}
-
-async fn wait_for_deletion(
-    settings: &Rc<Settings>,
-    key: Bytes,
-    start_revision: i64,
-) -> Result<(), Ended> {
-    let mut follower = Follower::new(Rc::clone(settings), (key, Bytes::new()), start_revision);
-    while !follower.next().await?.events.iter().any(is_deletion) {}
-    Ok(())
 }
 
 /// Whether an event deleted its key.
@@ -190,20 +210,11 @@ pub(super) fn first_created(prefix: &[u8]) -> pb::RangeRequest {
     }
 }
 
-/// Builds the request that reads a single key.
-pub(super) fn one_key(key: &[u8]) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.to_vec().into(), ..Default::default() }
-}
-
-/// Builds the comparison "`key` was created at `revision`". Revision 0 means that the key does not
-/// exist.
-pub(super) fn created_at(key: &[u8], revision: i64) -> pb::Compare {
-    pb::Compare {
-        result: pb::compare::CompareResult::Equal as i32,
-        target: pb::compare::CompareTarget::Create as i32,
-        key: key.to_vec().into(),
-        target_union: Some(pb::compare::TargetUnion::CreateRevision(revision)),
-        ..Default::default()
+/// The create revision of the first key that the operation at `index` of a transaction has read.
+pub(super) fn create_revision(response: &pb::TxnResponse, index: usize) -> Option<i64> {
+    match response.responses.get(index)?.response.as_ref()? {
+        pb::response_op::Response::ResponseRange(range) => Some(range.kvs.first()?.create_revision),
+        _ => None,
     }
 }
 
@@ -224,7 +235,7 @@ async fn renew(settings: &Settings, lease: i64, ttl: i64) {
         };
         let Ok(opened) = timeout_at(until, opened).await else { return };
         if let Ok((client, mut stream)) = opened {
-            while let Ok(Ok(response)) = timeout_at(until, stream.renew(&client, lease)).await {
+            while let Ok(Ok(response)) = timeout_at(until, stream.renew(&client)).await {
                 if response.ttl <= 0 {
                     return;
                 }

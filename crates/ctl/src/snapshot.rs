@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use base::go;
 use cli::command::{Call, Command, Group};
-use cli::failure::{self, Failure, Outcome, bad_args};
+use cli::failure::{self, Failure, Outcome};
 use proto::etcdserverpb as pb;
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
@@ -64,10 +64,7 @@ static SAVE: Command = Command {
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    let [name] = call.args.as_slice() else {
-        let reason = "snapshot save expects one argument <filename>";
-        return Err(bad_args(reason));
-    };
+    let [name] = call.exactly("snapshot save expects one argument <filename>")?;
     let path = PathBuf::from(std::ffi::OsString::from_vec(name.clone()));
     let settings = global::settings(call)?;
     // A download has no timeout unless `--command-timeout` is set explicitly.

@@ -13,7 +13,7 @@ use std::io::BufRead;
 
 use base::go;
 use cli::command::{Arg, Call, Command, Group, Parsed, find, parse};
-use cli::failure::{self, Failure, Outcome, bad_args};
+use cli::failure::{self, Failure, Outcome};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -52,9 +52,7 @@ static OPERATIONS: Command =
     Command { commands: &[&put::PUT, &get::GET, &del::DEL], ..Command::EMPTY };
 
 async fn run(call: &mut Call) -> Outcome {
-    if !call.args.is_empty() {
-        return Err(bad_args("txn command does not accept argument"));
-    }
+    let [] = call.exactly("txn command does not accept argument")?;
     let settings = global::settings(call)?;
     let prompts = call.values.bool("interactive");
     let request = read(&mut std::io::stdin().lock(), prompts).await?;

@@ -4,12 +4,13 @@
 
 use cli::command::{Call, Command, Group, utf8};
 use cli::failure::{Outcome, bad_args};
-use cli::flag::{Flag, Kind};
+use cli::flag::Flag;
 use proto::authpb::UserAddOptions;
 use proto::etcdserverpb as pb;
 
+use super::auth::confirm;
 use super::global;
-use super::print::{AuthOutput, print};
+use super::print::{AuthOutput, Output, print};
 use super::{common_passwords, secret};
 
 pub(crate) static USER: Command = Command {
@@ -26,12 +27,7 @@ static ADD: Command = Command {
     short: "Create a user",
     example: "{tool} user add alice\n{tool} user add alice --interactive=false < password.txt",
     flags: &[
-        Flag::new(
-            "interactive",
-            Kind::Bool,
-            "true",
-            "Prompt for the password; false reads it from stdin",
-        ),
+        Flag::bool("interactive", "Prompt for the password; false reads it from stdin").or("true"),
         Flag::text(
             "new-user-password",
             "",
@@ -74,12 +70,9 @@ static PASSWD: Command = Command {
     usage: "<user name> [options]",
     short: "Change a user's password",
     example: "{tool} user passwd alice",
-    flags: &[Flag::new(
-        "interactive",
-        Kind::Bool,
-        "true",
-        "Prompt for the password; false reads it from stdin",
-    )],
+    flags: &[
+        Flag::bool("interactive", "Prompt for the password; false reads it from stdin").or("true")
+    ],
     run: Some(|call| Box::pin(passwd(call))),
     ..Command::EMPTY
 };
@@ -103,17 +96,16 @@ static REVOKE_ROLE: Command = Command {
 };
 
 /// The user name, which must be the only argument.
-fn name(call: &Call, command: &str) -> Outcome<String> {
-    let [name] = call.args.as_slice() else {
-        let reason = format!("user {command} command requires user name as its argument");
-        return Err(bad_args(reason));
-    };
+fn name(call: &Call) -> Outcome<String> {
+    let command = call.command.name;
+    let [name] =
+        call.exactly(format!("user {command} command requires user name as its argument"))?;
     utf8(name)
 }
 
 /// The two arguments: a user name and a role name. `reason` is the error for any other number.
 fn pair(call: &Call, reason: &str) -> Outcome<(String, String)> {
-    let [user, role] = call.args.as_slice() else { return Err(bad_args(reason)) };
+    let [user, role] = call.exactly(reason)?;
     Ok((utf8(user)?, utf8(role)?))
 }
 
@@ -131,7 +123,7 @@ fn warn(user: &str, password: &str) {
 
 /// Builds the request of `user add`. The password flags take precedence over `name:password`.
 fn new_user(call: &Call) -> Outcome<pb::AuthUserAddRequest> {
-    let name = name(call, "add")?;
+    let name = name(call)?;
     let given = call.values.text("new-user-password");
     let no_password = call.values.bool("no-password");
     let (name, password) = if no_password {
@@ -157,26 +149,25 @@ async fn add(call: &mut Call) -> Outcome {
     let header = client.send(&rpc::auth::USER_ADD, &request).await?.header;
     let line = format!("User {} created", request.name);
     warn(&request.name, &request.password);
-    global::printer(call).print_auth(&AuthOutput::done(line, header))
+    confirm(call, line, header)
 }
 
 async fn delete(call: &mut Call) -> Outcome {
-    let name = name(call, "delete")?;
+    let name = name(call)?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserDeleteRequest { name };
     let header = client.send(&rpc::auth::USER_DELETE, &request).await?.header;
-    let line = format!("User {} deleted", request.name);
-    global::printer(call).print_auth(&AuthOutput::done(line, header))
+    confirm(call, format!("User {} deleted", request.name), header)
 }
 
 async fn get(call: &mut Call) -> Outcome {
-    let name = name(call, "get")?;
+    let name = name(call)?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserGetRequest { name };
     let response = client.send_repeatable(&rpc::auth::USER_GET, &request).await?;
     let name = request.name;
     if !call.values.bool("detail") {
-        return global::printer(call).print_auth(&AuthOutput::User { name, response });
+        return global::printer(call).print(&Output::Auth(AuthOutput::User { name, response }));
     }
     // As in etcdctl, only the roles use `--write-out`; the lines between them are plain text.
     print(format!("User: {name}\n").as_bytes())?;
@@ -184,29 +175,28 @@ async fn get(call: &mut Call) -> Outcome {
         print(b"\n")?;
         let request = pb::AuthRoleGetRequest { role: name };
         let response = client.send_repeatable(&rpc::auth::ROLE_GET, &request).await?;
-        global::printer(call).print_auth(&AuthOutput::Role { name: request.role, response })?;
+        global::printer(call)
+            .print(&Output::Auth(AuthOutput::Role { name: request.role, response }))?;
     }
     Ok(())
 }
 
 async fn list(call: &mut Call) -> Outcome {
-    if !call.args.is_empty() {
-        return Err(bad_args("user list command requires no arguments"));
-    }
+    let [] = call.exactly("user list command requires no arguments")?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserListRequest {};
     let response = client.send_repeatable(&rpc::auth::USER_LIST, &request).await?;
-    global::printer(call).print_auth(&AuthOutput::Users(response))
+    global::printer(call).print(&Output::Auth(AuthOutput::Users(response)))
 }
 
 async fn passwd(call: &mut Call) -> Outcome {
-    let name = name(call, "passwd")?;
+    let name = name(call)?;
     let password = new_password(call, &name)?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
     let header = client.send(&rpc::auth::USER_CHANGE_PASSWORD, &request).await?.header;
     warn(&request.name, &request.password);
-    global::printer(call).print_auth(&AuthOutput::done("Password updated", header))
+    confirm(call, "Password updated", header)
 }
 
 async fn grant_role(call: &mut Call) -> Outcome {
@@ -216,7 +206,7 @@ async fn grant_role(call: &mut Call) -> Outcome {
     let request = pb::AuthUserGrantRoleRequest { user, role };
     let header = client.send(&rpc::auth::USER_GRANT_ROLE, &request).await?.header;
     let line = format!("Role {} is granted to user {}", request.role, request.user);
-    global::printer(call).print_auth(&AuthOutput::done(line, header))
+    confirm(call, line, header)
 }
 
 async fn revoke_role(call: &mut Call) -> Outcome {
@@ -226,5 +216,5 @@ async fn revoke_role(call: &mut Call) -> Outcome {
     let request = pb::AuthUserRevokeRoleRequest { name, role };
     let header = client.send(&rpc::auth::USER_REVOKE_ROLE, &request).await?.header;
     let line = format!("Role {} is revoked from user {}", request.role, request.name);
-    global::printer(call).print_auth(&AuthOutput::done(line, header))
+    confirm(call, line, header)
 }

@@ -82,7 +82,7 @@ async fn run(call: &mut Call) -> Outcome {
     let mut session = Session::new(&settings, global::printer(call)).await?;
     let request = plan.request(&call.values).map_err(bad_args)?;
     session.add(request, plan.command).await;
-    while !session.is_empty() {
+    while !session.watchers.is_empty() {
         let response = session.next().await;
         session.handle(response).await?;
     }
@@ -107,29 +107,25 @@ async fn interact(mut session: Session, environment: &Environment) -> Outcome {
         let words =
             split_words(&line).map_err(|error| Failure::new(failure::INVALID_INPUT, error))?;
         let line = String::from_utf8_lossy(&line);
-        let message = match words.first().map(Vec::as_slice) {
-            None => Some(format!("Invalid command: {line} (watch and progress supported)")),
+        let invalid = |why: &str| hint::report(&format!("Invalid command {line} ({why})"));
+        match words.first().map(Vec::as_slice) {
+            None => {
+                hint::report(&format!("Invalid command: {line} (watch and progress supported)"));
+            }
             Some(b"watch") if words.len() < 2 && environment.key.is_empty() => {
-                Some(format!("Invalid command {line} (command type or key is not provided)"))
+                invalid("command type or key is not provided");
             }
             Some(b"watch") => {
                 let (plan, values) = from_line(&words[1..], environment).map_err(bad_args)?;
                 match plan.request(&values) {
-                    Ok(request) => {
-                        session.add(request, plan.command).await;
-                        None
-                    }
-                    Err(error) => Some(format!("Invalid command {line} ({error})")),
+                    Ok(request) => session.add(request, plan.command).await,
+                    Err(error) => invalid(error),
                 }
             }
             Some(b"progress") => {
-                session.request_progress().await;
-                None
+                session.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
             }
-            Some(_) => Some(format!("Invalid command {line} (only support watch)")),
-        };
-        if let Some(message) = message {
-            hint::report(&message);
+            Some(_) => invalid("only support watch"),
         }
     }
 }
@@ -180,18 +176,14 @@ struct Session {
 
 impl Session {
     async fn new(settings: &Settings, printer: Printer) -> Outcome<Session> {
-        let client = Client::connect_unbounded(settings).await?;
+        let client = Rc::new(Client::connect_unbounded(settings).await?);
         Ok(Session {
-            client: Rc::new(client),
+            client,
             printer,
             watchers: VecDeque::new(),
             stream: None,
             is_reconnect: false,
         })
-    }
-
-    fn is_empty(&self) -> bool {
-        self.watchers.is_empty()
     }
 
     /// Adds a watch, and sends its create request now unless another create request is pending.
@@ -201,10 +193,6 @@ impl Session {
         if free {
             self.create_next().await;
         }
-    }
-
-    async fn request_progress(&mut self) {
-        self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
     }
 
     /// Sends the create request of the first watch that has no ID yet.
@@ -237,7 +225,7 @@ impl Session {
     async fn handle(&mut self, response: Result<pb::WatchResponse, RequestError>) -> Outcome {
         let response = match response {
             Ok(response) => response,
-            Err(error) if error.is_transient() && !is_no_leader(&error) => {
+            Err(error) if error.is_transient() && error.message() != "etcdserver: no leader" => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 self.stream = None;
                 self.is_reconnect = true;
@@ -315,8 +303,9 @@ impl Session {
 
     /// Prints a response for the watch at `index`, and runs that watch's program for each event.
     fn show(&self, index: usize, response: &pb::WatchResponse) -> Outcome {
+        // `handle` has dealt with every cancellation whose cause is not a compaction.
         if response.canceled {
-            hint::report(&format!("watch was canceled ({})", cancel_reason(response)));
+            hint::report(&format!("watch was canceled ({COMPACTED})"));
         }
         let revision = response.header.map_or(0, |header| header.revision);
         let quiet =
@@ -335,50 +324,26 @@ impl Session {
     }
 }
 
-/// The reason why the server canceled a watch.
-fn cancel_reason(response: &pb::WatchResponse) -> String {
-    if response.compact_revision != 0 {
-        COMPACTED.to_owned()
-    } else if !response.cancel_reason.is_empty() {
-        response.cancel_reason.clone()
-    } else {
-        "etcdserver: mvcc: required revision is a future revision".to_owned()
-    }
-}
-
-fn is_no_leader(error: &RequestError) -> bool {
-    matches!(error, RequestError::Status(status) if status.message() == "etcdserver: no leader")
-}
-
 /// Opens a watch stream in a background task. Errors are delivered through the response queue.
 fn open(client: Rc<Client>, is_reconnect: bool) -> Stream {
     let (requests, queue) = mpsc::channel(QUEUE_MAX);
     let (sender, responses) = mpsc::channel(QUEUE_MAX);
     tokio::task::spawn_local(async move {
-        let result = read(&client, is_reconnect, queue, &sender).await;
-        if let Err(error) = result {
+        let forward = async {
+            if is_reconnect {
+                client.log_in().await?;
+            }
+            let mut stream = client.open(&rpc::watch::WATCH, ReceiverStream::new(queue)).await?;
+            while let Some(response) = client.next(&mut stream).await?
+                && sender.send(Ok(response)).await.is_ok()
+            {}
+            Ok::<(), RequestError>(())
+        };
+        if let Err(error) = forward.await {
             let _ = sender.send(Err(error)).await;
         }
     });
     Stream { requests, responses }
-}
-
-async fn read(
-    client: &Client,
-    is_reconnect: bool,
-    queue: mpsc::Receiver<pb::WatchRequest>,
-    responses: &mpsc::Sender<Result<pb::WatchResponse, RequestError>>,
-) -> Result<(), RequestError> {
-    if is_reconnect {
-        client.log_in().await?;
-    }
-    let mut stream = client.open(&rpc::watch::WATCH, ReceiverStream::new(queue)).await?;
-    while let Some(response) = client.next(&mut stream).await? {
-        if responses.send(Ok(response)).await.is_err() {
-            return Ok(());
-        }
-    }
-    Ok(())
 }
 
 /// Runs a watch's program for one event, and waits for it to exit.

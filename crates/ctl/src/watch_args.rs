@@ -50,15 +50,10 @@ pub(crate) fn from_arguments(
     environment: &Environment,
 ) -> Result<Plan, &'static str> {
     let after_name = line.iter().position(|word| word == b"watch").map(|at| &line[at + 1..]);
-    let separator = after_name.unwrap_or(line).iter().position(|word| word == b"--");
-    let words = after_name.unwrap_or(line);
-    let bare = after_name.is_some_and(<[Arg]>::is_empty);
-    let command = match separator {
-        Some(at) if at + 1 == words.len() => return Err(SEPARATOR),
-        Some(at) => words[at + 1..].to_vec(),
-        None if bare && environment.key.is_empty() => return Err(NUMBER),
-        None => Vec::new(),
-    };
+    if after_name.is_some_and(<[Arg]>::is_empty) && environment.key.is_empty() {
+        return Err(NUMBER);
+    }
+    let (_, command) = split_command(after_name.unwrap_or(line))?;
     let keys = positional[..positional.len() - command.len()].to_vec();
     plan(keys, command, environment)
 }
@@ -68,18 +63,22 @@ pub(crate) fn from_line(
     words: &[Arg],
     environment: &Environment,
 ) -> Result<(Plan, Values), String> {
-    let separator = words.iter().position(|word| word == b"--");
-    let (words, command) = match separator {
-        Some(at) if at + 1 == words.len() => return Err(SEPARATOR.to_owned()),
-        Some(at) => (&words[..at], words[at + 1..].to_vec()),
-        None => (words, Vec::new()),
-    };
+    let (words, command) = split_command(words)?;
     let flags: Vec<&'static Flag> = FLAGS.iter().collect();
     let (values, keys) = parse_flags(&flags, words.to_vec())?;
     if command.is_empty() && keys.is_empty() && environment.key.is_empty() {
         return Err(NUMBER.to_owned());
     }
     Ok((plan(keys, command, environment)?, values))
+}
+
+/// Splits `words` at the first `--`, into the words before it and the program after it.
+fn split_command(words: &[Arg]) -> Result<(&[Arg], Vec<Arg>), &'static str> {
+    match words.iter().position(|word| word == b"--") {
+        Some(at) if at + 1 == words.len() => Err(SEPARATOR),
+        Some(at) => Ok((&words[..at], words[at + 1..].to_vec())),
+        None => Ok((words, Vec::new())),
+    }
 }
 
 fn plan(

@@ -74,7 +74,7 @@ async fn run(call: &mut Call) -> Outcome {
     let endpoint = settings.endpoints.first().cloned().unwrap_or_default();
     let before = resident_bytes(&endpoint, &settings.tls, "before").await?;
     let connected = connect_all(&settings, clients, None).await?;
-    print_line(&format!(
+    print_line(format!(
         "Start data scale check for work load [{keys} key-value pairs, {} bytes per key-value, \
          {clients} concurrent clients].",
         KEY_BYTES + VALUE_BYTES
@@ -117,7 +117,7 @@ fn judge(report: &super::Report, bytes: f64) -> Outcome {
         return Err(failed());
     }
     let megabytes = bytes / f64::from(1 << 20);
-    print_line(&format!("PASS: Approximate system memory used : {megabytes:.2} MB."))
+    print_line(format!("PASS: Approximate system memory used : {megabytes:.2} MB."))
 }
 
 /// Reads the member's resident memory from its metrics, and fails the check if that is not
@@ -127,9 +127,9 @@ async fn resident_bytes(endpoint: &str, tls: &TlsOptions, when: &str) -> Outcome
     match found {
         Ok(bytes) if bytes != 0.0 => return Ok(bytes),
         Ok(_) => {}
-        Err(error) => print_line(&error)?,
+        Err(error) => print_line(error)?,
     }
-    print_line(&format!("FAIL: Could not read {RESIDENT} {when} the put operations."))?;
+    print_line(format!("FAIL: Could not read {RESIDENT} {when} the put operations."))?;
     Err(failed())
 }
 

@@ -24,6 +24,7 @@ use bytes::Bytes;
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome};
 use cli::flag::Flag;
+use cli::output::print_line;
 use proto::etcdserverpb as pb;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Mutex, mpsc};
@@ -32,7 +33,6 @@ use tokio::time::Instant;
 
 use super::client::{Client, RequestError, bounded};
 use super::global::Settings;
-use super::print::print;
 use super::range::every_key;
 use super::session::{Interrupts, fail};
 use cli::bar::Bar;
@@ -84,10 +84,6 @@ impl Load {
 /// The failure of a check whose FAIL lines have already been printed.
 fn failed() -> Failure {
     Failure::silent(failure::ERROR)
-}
-
-fn print_line(line: &str) -> Outcome {
-    print(format!("{line}\n").as_bytes())
 }
 
 /// Connects the client for setup and cleanup, and fails if `prefix` already has keys. `quotes`
@@ -242,32 +238,21 @@ async fn compact_and_defragment(
     if let Some(revision) = revision
         && call.values.bool("auto-compact")
     {
-        compact(client, revision).await?;
+        print_line(format!("Compacting with revision {revision}"))?;
+        let request = pb::CompactionRequest { revision, physical: true };
+        bounded(CLEANUP_TIME_MAX, client.send(&rpc::kv::COMPACT, &request)).await?;
+        print_line(format!("Compacted with revision {revision}"))?;
     }
     if call.values.bool("auto-defrag") {
-        defragment(settings).await?;
-    }
-    Ok(())
-}
-
-async fn compact(client: &Client, revision: i64) -> Outcome {
-    print_line(&format!("Compacting with revision {revision}"))?;
-    let request = pb::CompactionRequest { revision, physical: true };
-    bounded(CLEANUP_TIME_MAX, client.send(&rpc::kv::COMPACT, &request)).await.map_err(fail)?;
-    print_line(&format!("Compacted with revision {revision}"))
-}
-
-/// Defragments each endpoint in turn.
-async fn defragment(settings: &Settings) -> Outcome {
-    for endpoint in &settings.endpoints {
-        let quoted = go::quote(endpoint.as_bytes());
-        print_line(&format!("Defragmenting {quoted}"))?;
-        let deadline = Some(Instant::now() + CLEANUP_TIME_MAX);
-        let one = std::slice::from_ref(endpoint);
-        let client = Client::connect_to(settings, one, deadline).await?;
-        let request = pb::DefragmentRequest {};
-        client.send(&rpc::maintenance::DEFRAGMENT, &request).await.map_err(fail)?;
-        print_line(&format!("Defragmented {quoted}"))?;
+        for endpoint in &settings.endpoints {
+            let quoted = go::quote(endpoint.as_bytes());
+            print_line(format!("Defragmenting {quoted}"))?;
+            let deadline = Some(Instant::now() + CLEANUP_TIME_MAX);
+            let client =
+                Client::connect_to(settings, std::slice::from_ref(endpoint), deadline).await?;
+            client.send(&rpc::maintenance::DEFRAGMENT, &pb::DefragmentRequest {}).await?;
+            print_line(format!("Defragmented {quoted}"))?;
+        }
     }
     Ok(())
 }
@@ -279,7 +264,7 @@ fn report_errors(report: &Report) -> Outcome<bool> {
     }
     print_line("FAIL: too many errors")?;
     for (error, count) in &report.errors {
-        print_line(&format!("FAIL: ERROR({error}) -> {count}"))?;
+        print_line(format!("FAIL: ERROR({error}) -> {count}"))?;
     }
     Ok(true)
 }

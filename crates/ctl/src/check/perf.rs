@@ -111,13 +111,13 @@ async fn conclude(
 ) -> Outcome {
     let removed = bounded(CLEANUP_TIME_MAX, remove(client, prefix)).await;
     if let Err(error) = &removed {
-        print_line(&format!("FAIL: Cleanup failed during key deletion: ERROR({error})"))?;
+        print_line(format!("FAIL: Cleanup failed during key deletion: ERROR({error})"))?;
     }
     compact_and_defragment(call, settings, client, removed.ok()).await?;
     let has_errors = report_errors(report)?;
     let (lines, passed) = report.judge(rate);
     for line in lines {
-        print_line(&line)?;
+        print_line(line)?;
     }
     if has_errors || !passed {
         print_line("FAIL")?;

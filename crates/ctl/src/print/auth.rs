@@ -2,14 +2,12 @@
 
 use base::go;
 use base::key::prefix_end;
-use cli::failure::Outcome;
 use prost::Message;
 use proto::authpb::{Permission, permission::Type};
 use proto::etcdserverpb as pb;
 
 use super::fields::Fields;
 use super::json::{Object, texts, with_header};
-use super::{Format, Printer, print, unsupported};
 
 /// A response that an `auth`, `user` or `role` command prints.
 pub(crate) enum AuthOutput {
@@ -32,12 +30,7 @@ pub(crate) enum AuthOutput {
 }
 
 impl AuthOutput {
-    /// The output for a change that the server confirms with only a header.
-    pub(crate) fn done(line: impl Into<Vec<u8>>, header: Option<pb::ResponseHeader>) -> AuthOutput {
-        AuthOutput::Done { line: line.into(), header }
-    }
-
-    fn protobuf(&self) -> Vec<u8> {
+    pub(super) fn protobuf(&self) -> Vec<u8> {
         match self {
             AuthOutput::Status(response) => response.encode_to_vec(),
             // All header-only responses have the same encoding.
@@ -51,8 +44,8 @@ impl AuthOutput {
         }
     }
 
-    fn json(&self) -> String {
-        let object = match self {
+    pub(super) fn json(&self) -> Object {
+        match self {
             AuthOutput::Status(response) => with_header(response.header.as_ref())
                 .when("enabled", response.enabled)
                 .nonzero("authRevision", response.auth_revision),
@@ -68,14 +61,11 @@ impl AuthOutput {
             AuthOutput::Roles(response) => {
                 with_header(response.header.as_ref()).list("roles", texts(&response.roles))
             }
-        };
-        object.end() + "\n"
+        }
     }
 
-    /// Renders the fields format, or returns `None` if etcdctl does not support it for this
-    /// response.
-    fn fields(&self, hex: bool) -> Option<String> {
-        let mut fields = Fields::new(hex);
+    /// Adds the fields, or returns `None` if etcdctl has no fields format for this response.
+    pub(super) fn fields(&self, fields: &mut Fields) -> Option<()> {
         match self {
             AuthOutput::Status(_) | AuthOutput::User { .. } | AuthOutput::Users(_) => return None,
             AuthOutput::Done { header, .. } => fields.header(header.as_ref()),
@@ -98,10 +88,10 @@ impl AuthOutput {
                 fields.line(&format!("\"Roles\" :{roles}"));
             }
         }
-        Some(fields.end())
+        Some(())
     }
 
-    fn simple(&self) -> Vec<u8> {
+    pub(super) fn simple(&self) -> Vec<u8> {
         let lines = |names: &[String]| {
             names.iter().map(|name| format!("{name}\n")).collect::<String>().into_bytes()
         };
@@ -119,27 +109,6 @@ impl AuthOutput {
             AuthOutput::Users(response) => lines(&response.users),
             AuthOutput::Roles(response) => lines(&response.roles),
             AuthOutput::Role { name, response } => role(name, &response.perm),
-        }
-    }
-}
-
-impl Printer {
-    /// Prints the output of an `auth`, `user` or `role` command.
-    pub(crate) fn print_auth(&self, output: &AuthOutput) -> Outcome {
-        print(&self.render_auth(output)?)
-    }
-
-    /// Renders the output of an `auth`, `user` or `role` command without printing it.
-    pub(crate) fn render_auth(&self, output: &AuthOutput) -> Outcome<Vec<u8>> {
-        match self.format {
-            Format::Simple => Ok(output.simple()),
-            Format::Json => Ok(output.json().into_bytes()),
-            Format::Protobuf => Ok(output.protobuf()),
-            Format::Fields => match output.fields(self.hex) {
-                Some(text) => Ok(text.into_bytes()),
-                None => Err(unsupported("fields")),
-            },
-            Format::Table => Err(unsupported("table")),
         }
     }
 }
@@ -192,16 +161,17 @@ fn range(key: &[u8], end: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::print::{Format, Output, Printer};
     use cli::failure::Failure;
 
     fn header() -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader { cluster_id: 7, member_id: 8, revision: 9, raft_term: 2 })
     }
 
-    fn seen(output: &AuthOutput, format: Format) -> String {
+    fn seen(output: &Output, format: Format) -> String {
         let printer = Printer { format, hex: false, value_only: false };
-        match printer.render_auth(output) {
-            Ok(out) => String::from_utf8_lossy(&out).into_owned(),
+        match printer.render(output) {
+            Ok(text) => String::from_utf8_lossy(&text.out).into_owned(),
             Err(Failure { code, text }) => format!("{text}exit {code}\n"),
         }
     }
@@ -220,7 +190,7 @@ mod tests {
             perm(Type::Readwrite, "b", "\0"),
         ];
         let response = pb::AuthRoleGetResponse { header: header(), perm };
-        let role = AuthOutput::Role { name: "r".to_owned(), response };
+        let role = Output::Auth(AuthOutput::Role { name: "r".to_owned(), response });
         assert_eq!(
             seen(&role, Format::Simple),
             "Role r\nKV Read:\n\tfoo\n\t[/p/, /p0) (prefix /p/)\n\t[b, <open ended>\n\
@@ -239,14 +209,15 @@ mod tests {
 
     #[test]
     fn what_etcdctl_has_no_form_for_is_refused() {
-        let status = AuthOutput::Status(pb::AuthStatusResponse {
+        let status = Output::Auth(AuthOutput::Status(pb::AuthStatusResponse {
             header: header(),
             enabled: true,
             auth_revision: 3,
-        });
+        }));
         let refused = "Error: fields not supported as output format\nexit 4\n";
         assert_eq!(seen(&status, Format::Fields), refused);
-        let done = AuthOutput::done("Role r created", header());
+        let done =
+            Output::Auth(AuthOutput::Done { line: "Role r created".into(), header: header() });
         assert_eq!(
             seen(&done, Format::Table),
             "Error: table not supported as output format\nexit 4\n"

@@ -9,10 +9,11 @@ use proto::mvccpb::KeyValue;
 
 use super::{Output, alarm_type, event_type};
 
-pub(super) fn render(output: &Output, hex: bool) -> Vec<u8> {
-    let mut fields = Fields::new(hex);
-    fields.output(output);
-    fields.end().into_bytes()
+/// Renders `output`, or returns `None` if etcdctl has no fields format for it.
+pub(super) fn render(output: &Output, hex: bool) -> Option<Vec<u8>> {
+    let mut fields = Fields { hex, out: String::new() };
+    fields.output(output)?;
+    Some(fields.out.into_bytes())
 }
 
 pub(super) struct Fields {
@@ -21,14 +22,6 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    pub(super) fn new(hex: bool) -> Fields {
-        Fields { hex, out: String::new() }
-    }
-
-    pub(super) fn end(self) -> String {
-        self.out
-    }
-
     pub(super) fn line(&mut self, line: &str) {
         self.out.push_str(line);
         self.out.push('\n');
@@ -70,7 +63,7 @@ impl Fields {
         self.lease(&format!("{prefix}Lease"), pair.lease);
     }
 
-    fn output(&mut self, output: &Output) {
+    fn output(&mut self, output: &Output) -> Option<()> {
         match output {
             Output::Del(response) => self.del(response),
             Output::Get(response) => self.get(response),
@@ -109,11 +102,11 @@ impl Fields {
                 }
             }
             Output::Members(response) => self.members(response),
-            // `Printer::render` has already rejected these outputs.
+            Output::Auth(output) => output.fields(self)?,
             Output::MemberAdded { .. }
             | Output::MemberChanged { .. }
             | Output::LeaderMoved { .. }
-            | Output::Downgrade { .. } => {}
+            | Output::Downgrade { .. } => return None,
             Output::Alarms(response) => {
                 self.header(response.header.as_ref());
                 for alarm in &response.alarms {
@@ -146,6 +139,7 @@ impl Fields {
                 }
             }
         }
+        Some(())
     }
 
     fn del(&mut self, response: &pb::DeleteRangeResponse) {

@@ -20,28 +20,26 @@ pub(super) fn render(output: &Output, hex: bool) -> Vec<u8> {
         Output::Put(response) => put(response),
         Output::Txn(response) => txn(response),
         Output::Watch(response) => watch(response),
-        Output::Grant(response) => header_fields(Object::new(), response.header.as_ref())
-            .number("ID", response.id)
-            .number("TTL", response.ttl)
+        Output::Grant(response) => header_fields(response.header.as_ref())
+            .plain("ID", response.id)
+            .plain("TTL", response.ttl)
             .text("Error", &response.error)
             .end(),
         Output::Revoke { response, .. } => with_header(response.header.as_ref()).end(),
-        Output::KeepAlive(response) => header_fields(Object::new(), response.header.as_ref())
-            .number("ID", response.id)
-            .number("TTL", response.ttl)
+        Output::KeepAlive(response) => header_fields(response.header.as_ref())
+            .plain("ID", response.id)
+            .plain("TTL", response.ttl)
             .end(),
-        Output::TimeToLive { response, .. } => {
-            header_fields(Object::new(), response.header.as_ref())
-                .number("id", response.id)
-                .number("ttl", response.ttl)
-                .number("granted-ttl", response.granted_ttl)
-                .raw("keys", &array_or_null(response.keys.iter().map(|key| bytes(key))))
-                .end()
-        }
-        Output::Leases(response) => header_fields(Object::new(), response.header.as_ref())
+        Output::TimeToLive { response, .. } => header_fields(response.header.as_ref())
+            .plain("id", response.id)
+            .plain("ttl", response.ttl)
+            .plain("granted-ttl", response.granted_ttl)
+            .raw("keys", &array_or_null(response.keys.iter().map(|key| bytes(key))))
+            .end(),
+        Output::Leases(response) => header_fields(response.header.as_ref())
             .raw(
                 "leases",
-                &array(response.leases.iter().map(|l| Object::new().number("id", l.id).end())),
+                &array(response.leases.iter().map(|l| Object::new().plain("id", l.id).end())),
             )
             .end(),
         Output::Members(response) => members(response.header, None, &response.members, hex),
@@ -58,6 +56,7 @@ pub(super) fn render(output: &Output, hex: bool) -> Vec<u8> {
         Output::Alarms(response) => with_header(response.header.as_ref())
             .list("alarms", response.alarms.iter().map(alarm))
             .end(),
+        Output::Auth(output) => output.json().end(),
         Output::Health(list) => array_or_null(list.iter().map(health)),
         Output::Status(list) => array_or_null(list.iter().map(|(endpoint, response)| {
             Object::new().text("Endpoint", endpoint).raw("Status", &status(response)).end()
@@ -78,42 +77,30 @@ impl Object {
         Object(String::from("{"))
     }
 
-    fn name(&mut self, name: &str) {
-        if self.0.len() > 1 {
-            self.0.push(',');
-        }
-        let _ = write!(self.0, "\"{name}\":");
-    }
-
     fn raw(mut self, name: &str, value: &str) -> Object {
-        self.name(name);
-        self.0.push_str(value);
+        let comma = if self.0.len() > 1 { "," } else { "" };
+        let _ = write!(self.0, "{comma}\"{name}\":{value}");
         self
     }
 
-    fn text(mut self, name: &str, value: &str) -> Object {
-        self.name(name);
-        base::go::json_string(&mut self.0, value);
-        self
+    fn text(self, name: &str, value: &str) -> Object {
+        self.raw(name, &string(value))
     }
 
-    fn number(self, name: &str, value: impl ToString) -> Object {
+    /// Adds a number or a boolean.
+    fn plain(self, name: &str, value: impl ToString) -> Object {
         self.raw(name, &value.to_string())
-    }
-
-    fn bool(self, name: &str, value: bool) -> Object {
-        self.raw(name, if value { "true" } else { "false" })
     }
 
     // The following methods omit a field whose value is zero or empty, like Go's `omitempty`.
 
     pub(super) fn nonzero(self, name: &str, value: impl Into<i128>) -> Object {
         let value = value.into();
-        if value == 0 { self } else { self.number(name, value) }
+        if value == 0 { self } else { self.plain(name, value) }
     }
 
     pub(super) fn when(self, name: &str, value: bool) -> Object {
-        if value { self.bool(name, value) } else { self }
+        if value { self.plain(name, value) } else { self }
     }
 
     fn nonempty(self, name: &str, value: &str) -> Object {
@@ -154,31 +141,28 @@ fn bytes(value: &[u8]) -> String {
     format!("\"{}\"", STANDARD.encode(value))
 }
 
+fn string(value: &str) -> String {
+    let mut out = String::new();
+    base::go::json_string(&mut out, value);
+    out
+}
+
 pub(super) fn texts(values: &[String]) -> impl ExactSizeIterator<Item = String> {
-    values.iter().map(|value| {
-        let mut out = String::new();
-        base::go::json_string(&mut out, value);
-        out
-    })
+    values.iter().map(|value| string(value))
 }
 
-fn header_fields(object: Object, header: Option<&pb::ResponseHeader>) -> Object {
-    match header {
-        Some(header) => object
-            .nonzero("cluster_id", header.cluster_id)
-            .nonzero("member_id", header.member_id)
-            .nonzero("revision", header.revision)
-            .nonzero("raft_term", header.raft_term),
-        None => object,
-    }
-}
-
-fn header(header: &pb::ResponseHeader) -> String {
-    header_fields(Object::new(), Some(header)).end()
+/// An object that starts with the fields of `header`, without nesting them.
+fn header_fields(header: Option<&pb::ResponseHeader>) -> Object {
+    let header = header.copied().unwrap_or_default();
+    Object::new()
+        .nonzero("cluster_id", header.cluster_id)
+        .nonzero("member_id", header.member_id)
+        .nonzero("revision", header.revision)
+        .nonzero("raft_term", header.raft_term)
 }
 
 pub(super) fn with_header(from: Option<&pb::ResponseHeader>) -> Object {
-    Object::new().some("header", from.map(header))
+    Object::new().some("header", from.map(|_| header_fields(from).end()))
 }
 
 fn pair(pair: &mvccpb::KeyValue) -> String {
@@ -242,11 +226,11 @@ fn watch(response: &pb::WatchResponse) -> String {
             .end()
     };
     Object::new()
-        .raw("Header", &header(&response.header.unwrap_or_default()))
+        .raw("Header", &header_fields(response.header.as_ref()).end())
         .raw("Events", &array_or_null(response.events.iter().map(event)))
-        .number("CompactRevision", response.compact_revision)
-        .bool("Canceled", response.canceled)
-        .bool("Created", response.created)
+        .plain("CompactRevision", response.compact_revision)
+        .plain("Canceled", response.canceled)
+        .plain("Created", response.created)
         .text("CancelReason", &response.cancel_reason)
         .end()
 }
@@ -295,7 +279,7 @@ fn alarm(alarm: &pb::AlarmMember) -> String {
 fn health(health: &Health) -> String {
     Object::new()
         .text("endpoint", &health.endpoint)
-        .bool("health", health.error.is_empty())
+        .plain("health", health.error.is_empty())
         .text("took", &health.took())
         .nonempty("error", &health.error)
         .end()

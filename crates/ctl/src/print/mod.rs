@@ -68,6 +68,7 @@ pub(crate) enum Output {
         step: &'static str,
         response: pb::DowngradeResponse,
     },
+    Auth(AuthOutput),
     Alarms(pb::AlarmResponse),
     Health(Vec<Health>),
     Status(Vec<(String, pb::StatusResponse)>),
@@ -117,30 +118,22 @@ impl Printer {
 
     /// Renders the output of a command without printing it.
     pub(crate) fn render(&self, output: &Output) -> Outcome<Text> {
-        match self.format {
-            Format::Simple => Ok(simple::render(output, self.hex, self.value_only)),
-            Format::Json => Ok(Text { out: json::render(output, self.hex), err: Vec::new() }),
-            Format::Fields if is_without_fields(output) => Err(unsupported("fields")),
-            Format::Fields => Ok(Text { out: fields::render(output, self.hex), err: Vec::new() }),
-            Format::Table => Ok(Text { out: table::render(output)?, err: Vec::new() }),
-            Format::Protobuf => Ok(Text { out: protobuf(output)?, err: Vec::new() }),
-        }
+        let out = match self.format {
+            Format::Simple => return Ok(simple::render(output, self.hex, self.value_only)),
+            Format::Json => json::render(output, self.hex),
+            Format::Fields => {
+                fields::render(output, self.hex).ok_or_else(|| unsupported("fields"))?
+            }
+            Format::Table => table::render(output)?,
+            Format::Protobuf => protobuf(output)?,
+        };
+        Ok(Text { out, err: Vec::new() })
     }
-}
-
-/// Whether the fields format is unsupported for `output`.
-fn is_without_fields(output: &Output) -> bool {
-    use Output::{Downgrade, LeaderMoved, MemberAdded, MemberChanged};
-    matches!(
-        output,
-        MemberAdded { .. } | MemberChanged { .. } | LeaderMoved { .. } | Downgrade { .. }
-    )
 }
 
 /// Encodes the response as protobuf. For most lease responses only the header is printed, because
 /// the Go client keeps only the header as a message.
 fn protobuf(output: &Output) -> Outcome<Vec<u8>> {
-    let header = |header: &Option<pb::ResponseHeader>| header.as_ref().map(Message::encode_to_vec);
     Ok(match output {
         Output::Del(response) => response.encode_to_vec(),
         Output::Get(response) => response.encode_to_vec(),
@@ -148,17 +141,10 @@ fn protobuf(output: &Output) -> Outcome<Vec<u8>> {
         Output::Txn(response) => response.encode_to_vec(),
         Output::Watch(response) => {
             // The Go client does not expose the watch ID, the cancel reason or the fragment flag.
-            let pb::WatchResponse { header, events, compact_revision, canceled, created, .. } =
-                response.clone();
-            pb::WatchResponse {
-                header,
-                events,
-                compact_revision,
-                canceled,
-                created,
-                ..Default::default()
-            }
-            .encode_to_vec()
+            let mut response = response.clone();
+            (response.watch_id, response.fragment) = (0, false);
+            response.cancel_reason.clear();
+            response.encode_to_vec()
         }
         Output::Members(response) => response.encode_to_vec(),
         Output::MemberAdded { response, .. } => response.encode_to_vec(),
@@ -166,10 +152,13 @@ fn protobuf(output: &Output) -> Outcome<Vec<u8>> {
         Output::LeaderMoved { .. } => Vec::new(),
         Output::Downgrade { response, .. } => response.encode_to_vec(),
         Output::Alarms(response) => response.encode_to_vec(),
-        Output::Grant(response) => header(&response.header).unwrap_or_default(),
-        Output::KeepAlive(response) => header(&response.header).unwrap_or_default(),
-        Output::TimeToLive { response, .. } => header(&response.header).unwrap_or_default(),
-        Output::Leases(response) => header(&response.header).unwrap_or_default(),
+        Output::Auth(output) => output.protobuf(),
+        Output::Grant(pb::LeaseGrantResponse { header, .. })
+        | Output::KeepAlive(pb::LeaseKeepAliveResponse { header, .. })
+        | Output::TimeToLive { response: pb::LeaseTimeToLiveResponse { header, .. }, .. }
+        | Output::Leases(pb::LeaseLeasesResponse { header, .. }) => {
+            header.unwrap_or_default().encode_to_vec()
+        }
         Output::Revoke { .. } => {
             let reason = "marshal unsupported for type *clientv3.LeaseRevokeResponse";
             return Err(Failure::new(failure::BAD_FEATURE, reason));

@@ -39,16 +39,12 @@ impl Simple {
             Output::Put(response) => self.put(response),
             Output::Txn(response) => self.txn(response),
             Output::Watch(response) => self.watch(response),
-            Output::Grant(response) => {
-                let line =
-                    format!("lease {:016x} granted with TTL({}s)", response.id, response.ttl);
-                self.line(&line);
+            Output::Grant(pb::LeaseGrantResponse { id, ttl, .. }) => {
+                self.line(&format!("lease {id:016x} granted with TTL({ttl}s)"));
             }
             Output::Revoke { id, .. } => self.line(&format!("lease {id:016x} revoked")),
-            Output::KeepAlive(response) => {
-                let line =
-                    format!("lease {:016x} keepalived with TTL({})", response.id, response.ttl);
-                self.line(&line);
+            Output::KeepAlive(pb::LeaseKeepAliveResponse { id, ttl, .. }) => {
+                self.line(&format!("lease {id:016x} keepalived with TTL({ttl})"));
             }
             Output::TimeToLive { response, keys } => self.time_to_live(response, *keys),
             Output::Leases(response) => {
@@ -75,6 +71,7 @@ impl Simple {
                     self.alarm(alarm);
                 }
             }
+            Output::Auth(output) => self.text.out = output.simple(),
             Output::Health(list) => self.health(list),
             Output::Status(list) => self.rows(status_rows(list)),
             Output::HashKv(list) => self.rows(hash_rows(list)),
