@@ -7,7 +7,7 @@ use cli::command::Arg;
 use cli::failure::{self, Failure, Outcome};
 use cli::output::print;
 
-use super::command::{self, Action, Call, Command, Flag, HELP, Parsed, Run, Values};
+use super::command::{self, Action, Call, Command, Flag, HELP, Run, Values};
 use super::{COMMANDS, FLAGS, VERSION, help};
 
 /// etcd's name of the tool, which `--version` always prints.
@@ -93,17 +93,27 @@ fn usage_error(before: &str, help: &str, reason: &str) -> Failure {
     }
 }
 
+/// Parses the flags in front of a command's name. `gap` follows the message about a conflict.
+fn leading_flags(
+    flags: &[&'static Flag],
+    line: Vec<Arg>,
+    help: &str,
+    gap: &str,
+) -> Outcome<(Values, Vec<Arg>)> {
+    let mut values = Values::default();
+    match (command::parse(flags, line, &mut values), values.conflict(flags)) {
+        (_, Some(reason)) => Err(usage_error(&format!("{reason}{gap}"), help, &reason)),
+        (Err(why), None) => Err(usage_error(&format!("Incorrect Usage. {why}\n\n"), help, &why)),
+        (Ok(args), None) => Ok((values, args)),
+    }
+}
+
 /// Parses the command line that follows the tool's name.
 pub(super) fn interpret(line: Vec<Arg>) -> Outcome<Meaning> {
     let flags: Vec<&'static Flag> = FLAGS.iter().chain([&HELP, &VERSION_FLAG]).collect();
     let listed: Vec<&Command> = COMMANDS.iter().copied().chain([&HELP_COMMAND]).collect();
     let help = help::app(tool_name(), USAGE, &listed, &flags);
-    let Parsed { values, args } = command::parse(&flags, line);
-    if let Some(reason) = values.conflict(&flags) {
-        return Err(usage_error(&format!("{reason}\n"), &help, &reason));
-    }
-    let args = args
-        .map_err(|reason| usage_error(&format!("Incorrect Usage. {reason}\n\n"), &help, &reason))?;
+    let (values, args) = leading_flags(&flags, line, &help, "\n")?;
     if values.bool("help") {
         return Ok(Meaning::Shown(help));
     }
@@ -111,27 +121,20 @@ pub(super) fn interpret(line: Vec<Arg>) -> Outcome<Meaning> {
         return Ok(Meaning::Shown(format!("{TOOL} version: {VERSION}\nAPI version: 2\n")));
     }
     let level = Level { name: tool_name().to_owned(), commands: COMMANDS, help };
-    let mut words = args.into_iter();
-    let Some(word) = words.next() else { return Ok(Meaning::Shown(level.help)) };
-    match level.find(&word) {
-        Some(command) => enter(&level, command, words.collect(), values),
-        None => Ok(Meaning::Unknown(word)),
-    }
+    if args.is_empty() { Ok(Meaning::Shown(level.help)) } else { enter(&level, args, values) }
 }
 
-/// Parses the words that follow `command`.
-fn enter(
-    level: &Level<'_>,
-    command: &'static Command,
-    line: Vec<Arg>,
-    global: Values,
-) -> Outcome<Meaning> {
+/// Finds the command that the first word of `line` names, and parses the words that follow.
+fn enter(level: &Level<'_>, mut line: Vec<Arg>, global: Values) -> Outcome<Meaning> {
+    let word = line.remove(0);
+    let Some(command) = level.find(&word) else { return Ok(Meaning::Unknown(word)) };
     if let Action::Group(commands) = command.action {
         return group(&level.name_of(command), command, commands, line, global);
     }
     let flags: Vec<&'static Flag> = command.flags.iter().chain([&HELP]).collect();
     let (line, separated) = command::reorder(&flags, line);
-    let Parsed { values, args } = command::parse(&flags, line);
+    let mut values = Values::default();
+    let args = command::parse(&flags, line, &mut values);
     let help = help::command(&level.name_of(command), command);
     let args = args.and_then(|args| values.conflict(&flags).map_or(Ok(args), Err));
     let args = args
@@ -160,20 +163,10 @@ fn group(
 ) -> Outcome<Meaning> {
     let flags = [&HELP];
     let help = help::group(name, command.summary, commands, &flags);
-    let Parsed { values, args } = command::parse(&flags, line);
-    if let Some(reason) = values.conflict(&flags) {
-        return Err(usage_error(&format!("{reason}\n\n"), &help, &reason));
-    }
-    let args = args
-        .map_err(|reason| usage_error(&format!("Incorrect Usage. {reason}\n\n"), &help, &reason))?;
-    let mut words = args.into_iter();
-    let Some(word) = words.next().filter(|_| !values.bool("help")) else {
+    let (values, args) = leading_flags(&flags, line, &help, "\n\n")?;
+    if args.is_empty() || values.bool("help") {
         return Ok(Meaning::Shown(help));
-    };
-    let help = help::app(name, command.summary, commands, &flags);
-    let level = Level { name: name.to_owned(), commands, help };
-    match level.find(&word) {
-        Some(command) => enter(&level, command, words.collect(), global),
-        None => Ok(Meaning::Unknown(word)),
     }
+    let help = help::app(name, command.summary, commands, &flags);
+    enter(&Level { name: name.to_owned(), commands, help }, args, global)
 }

@@ -224,27 +224,15 @@ fn omitted(entry: &raftpb::Entry, with_v3: bool) -> Result<Option<String>, Strin
         return Ok(Some("EntryConfChange raft entry".to_owned()));
     }
     let data = entry.data.clone().unwrap_or_default();
-    let (request, is_v3) = match InternalRaftRequest::decode(data.clone()) {
-        Ok(request) => (None, request.header.is_some()),
-        // A v2 request never decodes as a v3 request, because its path starts with a slash.
-        Err(_) => {
-            let request = Request::decode(data);
-            let index = entry.index();
-            (
-                Some(request.map_err(|error| format!("cannot decode log entry {index}: {error}"))?),
-                false,
-            )
-        }
-    };
-    let path = request.as_ref().map_or(&[][..], |request| request.path());
-    let path = String::from_utf8_lossy(path);
-    Ok(match &request {
-        Some(request) if request.method() == "PUT" && is_attributes(&path) => {
-            Some(format!("member attribute update on {path}"))
-        }
-        None if is_v3 && !with_v3 => Some("v3 raft entry".to_owned()),
-        _ => None,
-    })
+    if let Ok(request) = InternalRaftRequest::decode(data.clone()) {
+        return Ok((request.header.is_some() && !with_v3).then(|| "v3 raft entry".to_owned()));
+    }
+    // A v2 request never decodes as a v3 request, because its path starts with a slash.
+    let request = Request::decode(data)
+        .map_err(|error| format!("cannot decode log entry {}: {error}", entry.index()))?;
+    let path = String::from_utf8_lossy(request.path());
+    let is_update = request.method() == "PUT" && is_attributes(&path);
+    Ok(is_update.then(|| format!("member attribute update on {path}")))
 }
 
 /// Whether `path` is the v2 key that holds a member's name and client URLs.

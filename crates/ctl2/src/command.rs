@@ -18,7 +18,7 @@ use base::go;
 use cli::command::{Arg, Running};
 use cli::failure::Outcome;
 
-use super::error::bad_args;
+use super::error::{bad_args, plain};
 
 /// The function that runs a command.
 pub(super) type Run = for<'a> fn(&'a Call) -> Running<'a>;
@@ -177,22 +177,13 @@ impl Values {
     }
 }
 
-/// The result of parsing a command line.
-pub(super) struct Parsed {
-    /// The flags that were parsed before the first error.
-    pub(super) values: Values,
-    /// The arguments after the flags, or the error message for an invalid flag.
-    pub(super) args: Result<Vec<Arg>, String>,
-}
-
-/// Parses the flags up to the first positional argument.
-pub(super) fn parse(flags: &[&'static Flag], line: Vec<Arg>) -> Parsed {
-    let mut values = Values::default();
-    let args = read(flags, line, &mut values);
-    Parsed { values, args }
-}
-
-fn read(flags: &[&'static Flag], line: Vec<Arg>, values: &mut Values) -> Result<Vec<Arg>, String> {
+/// Parses the flags up to the first positional argument into `values`, and returns the remaining
+/// words. After an error, `values` has the flags that precede the invalid one.
+pub(super) fn parse(
+    flags: &[&Flag],
+    line: Vec<Arg>,
+    values: &mut Values,
+) -> Result<Vec<Arg>, String> {
     let mut words = line.into_iter().peekable();
     while let Some(word) = words.next_if(|word| word.len() > 1 && word[0] == b'-') {
         if word == b"--" {
@@ -274,9 +265,11 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// The argument at index `at` as a string; empty if it is missing.
-    pub(super) fn arg(&self, at: usize) -> String {
-        self.args.get(at).map_or(String::new(), |arg| String::from_utf8_lossy(arg).into_owned())
+    /// The arguments as strings, of which there must be `N`. `reason` is the error for any other
+    /// number.
+    pub(super) fn exactly<const N: usize>(&self, reason: &str) -> Outcome<[String; N]> {
+        let args: &[Arg; N] = self.args.as_slice().try_into().map_err(|_| plain(reason))?;
+        Ok(args.each_ref().map(|arg| String::from_utf8_lossy(arg).into_owned()))
     }
 
     /// The key, which is the required first argument.
@@ -320,7 +313,8 @@ mod tests {
     fn read(line: &str) -> String {
         let flags: Vec<&'static Flag> = FLAGS.iter().collect();
         let (line, separated) = reorder(&flags, words(line));
-        let Parsed { values, args } = parse(&flags, line);
+        let mut values = Values::default();
+        let args = parse(&flags, line, &mut values);
         if let Some(reason) = values.conflict(&flags) {
             return reason;
         }

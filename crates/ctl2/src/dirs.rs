@@ -4,7 +4,6 @@ use cli::failure::Outcome;
 
 use super::client::Client;
 use super::command::{Call, Command};
-use super::error::SERVER_ERROR;
 use super::keys::Write;
 use super::write::TTL;
 
@@ -31,7 +30,7 @@ async fn write(call: &Call, prev_exist: Option<bool>) -> Outcome {
     let mut client = Client::connect(call).await?;
     let key = call.key()?;
     let write = Write { ttl: call.values.int("ttl"), prev_exist, ..Write::default() };
-    let response = client.set(key, &write).await.map_err(|error| error.fail(SERVER_ERROR))?;
+    let response = client.set(key, &write).await?;
     match call.output().as_str() {
         "simple" => Ok(()),
         format => response.print(format),

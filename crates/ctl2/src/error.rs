@@ -41,15 +41,13 @@ pub(super) enum Error {
 }
 
 /// The body of an error response from the keys API.
-#[derive(Debug, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
 pub(super) struct Refusal {
-    #[serde(default, rename = "errorCode")]
+    #[serde(rename = "errorCode")]
     code: i64,
-    #[serde(default)]
     message: String,
-    #[serde(default)]
     cause: String,
-    #[serde(default)]
     index: u64,
 }
 
@@ -103,6 +101,13 @@ impl Error {
             text.push('\n');
         }
         Failure { code, text }
+    }
+}
+
+/// The failure of a key command whose request failed.
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        error.fail(SERVER_ERROR)
     }
 }
 

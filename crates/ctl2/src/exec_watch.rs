@@ -6,11 +6,11 @@ use std::process::Stdio;
 
 use cli::child::{self, start_reason};
 use cli::command::Arg;
-use cli::failure::{Failure, Outcome};
+use cli::failure::Outcome;
 
 use super::client::Client;
 use super::command::{Call, Command};
-use super::error::{BAD_ARGS, SERVER_ERROR, bad_args};
+use super::error::{bad_args, plain};
 use super::keys::Watcher;
 use super::node::Response;
 use super::watch::{AFTER_INDEX, RECURSIVE, until_interrupted};
@@ -47,8 +47,7 @@ async fn run(call: &Call) -> Outcome {
     let mut watcher = Watcher::new(key, call.values.bool("recursive"), after);
     until_interrupted(async {
         loop {
-            let next = watcher.next(&mut client).await;
-            let change = next.map_err(|error| error.fail(SERVER_ERROR))?;
+            let change = watcher.next(&mut client).await?;
             if change.node.dir {
                 super::report(format!("Ignored dir {} change", change.node.key));
                 continue;
@@ -70,17 +69,11 @@ fn start(program: &[Arg], change: &Response) -> Outcome {
         .env("ETCD_WATCH_VALUE", value)
         .stdin(Stdio::null())
         .spawn();
-    match started {
-        Ok(mut child) => {
-            std::thread::spawn(move || child.wait());
-            Ok(())
-        }
-        Err(error) => {
-            let reason = start_reason(&program[0], &error);
-            let text = format!("{reason}; write exec-watch KEY -- COMMAND\n");
-            Err(Failure { code: BAD_ARGS, text })
-        }
-    }
+    let mut child = started.map_err(|error| {
+        plain(format!("{}; write exec-watch KEY -- COMMAND", start_reason(&program[0], &error)))
+    })?;
+    std::thread::spawn(move || child.wait());
+    Ok(())
 }
 
 #[cfg(test)]

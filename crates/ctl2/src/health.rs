@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cli::failure::{Failure, Outcome};
-use cli::output::print;
+use cli::output::{print, print_line};
 use serde::Deserialize;
 
 use super::client::Client;
@@ -74,7 +74,6 @@ async fn check(call: &Call) -> Outcome {
 /// Tries a member's client URLs until one reports its health, and prints each result.
 async fn is_healthy(client: &Client, member: &Member) -> Outcome<bool> {
     let Member { id, client_urls, .. } = member;
-    let print_line = |line: String| print(format!("{line}\n").as_bytes());
     if client_urls.is_empty() {
         print_line(format!("member {id} is unreachable: no available published client urls"))?;
         return Ok(false);
@@ -86,13 +85,10 @@ async fn is_healthy(client: &Client, member: &Member) -> Outcome<bool> {
                     "failed to check the health of member {id} on {url}: {reason}"
                 ))?;
             }
-            Ok(true) => {
-                print_line(format!("member {id} is healthy: got healthy result from {url}"))?;
-                return Ok(true);
-            }
-            Ok(false) => {
-                print_line(format!("member {id} is unhealthy: got unhealthy result from {url}"))?;
-                return Ok(false);
+            Ok(is_healthy) => {
+                let state = if is_healthy { "healthy" } else { "unhealthy" };
+                print_line(format!("member {id} is {state}: got {state} result from {url}"))?;
+                return Ok(is_healthy);
             }
         }
     }

@@ -6,6 +6,7 @@ use cli::command::Arg;
 use hyper::Method;
 
 use super::client::Client;
+use super::command::Values;
 use super::error::Error;
 use super::http::{self, Request};
 use super::node::Response;
@@ -74,16 +75,7 @@ fn conditions(index: u64, value: &[u8]) -> Vec<(&'static str, Arg)> {
     query
 }
 
-/// The options of a read.
-#[derive(Clone, Copy)]
-pub(super) struct Read {
-    pub(super) is_recursive: bool,
-    pub(super) is_sorted: bool,
-    pub(super) is_quorum: bool,
-}
-
 /// The options and the preconditions of a deletion.
-#[derive(Default)]
 pub(super) struct Delete {
     pub(super) is_dir: bool,
     pub(super) is_recursive: bool,
@@ -120,12 +112,12 @@ impl Client {
         read(self.send(&request).await?)
     }
 
-    pub(super) async fn get(&mut self, key: &[u8], options: Read) -> Result<Response, Error> {
-        let Read { is_recursive, is_sorted, is_quorum } = options;
+    /// Reads a key or a directory, with the options of `get` and `ls` in `flags`.
+    pub(super) async fn get(&mut self, key: &[u8], flags: &Values) -> Result<Response, Error> {
         let query = vec![
-            ("quorum", boolean(is_quorum)),
-            ("recursive", boolean(is_recursive)),
-            ("sorted", boolean(is_sorted)),
+            ("quorum", boolean(flags.bool("quorum"))),
+            ("recursive", boolean(flags.bool("recursive"))),
+            ("sorted", boolean(flags.bool("sort"))),
         ];
         read(self.send(&Request { query, ..Request::new(Method::GET, path(key)) }).await?)
     }

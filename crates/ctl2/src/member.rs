@@ -2,7 +2,7 @@
 
 use base::go;
 use cli::failure::{Failure, Outcome};
-use cli::output::print;
+use cli::output::{print, print_line};
 
 use super::client::Client;
 use super::command::{Call, Command};
@@ -46,9 +46,7 @@ fn line(member: &Member, leader: &Member) -> String {
 }
 
 async fn list(call: &Call) -> Outcome {
-    if !call.args.is_empty() {
-        return Err(plain("No arguments accepted"));
-    }
+    let [] = call.exactly("No arguments accepted")?;
     let mut client = Client::connect(call).await?;
     let found = members::list(&mut client).await.map_err(plain)?;
     let leader = members::leader(&mut client).await;
@@ -58,10 +56,7 @@ async fn list(call: &Call) -> Outcome {
 }
 
 async fn add(call: &Call) -> Outcome {
-    if call.args.len() != 2 {
-        return Err(plain("Provide a name and a single member peerURL"));
-    }
-    let (name, url) = (call.arg(0), call.arg(1));
+    let [name, url] = call.exactly("Provide a name and a single member peerURL")?;
     let mut client = Client::connect(call).await?;
     let added = members::add(&mut client, &url).await.map_err(plain)?;
     print(format!("Added member named {name} with ID {} to cluster\n", added.id).as_bytes())?;
@@ -74,20 +69,12 @@ async fn add(call: &Call) -> Outcome {
         })
         .collect();
     let (name, all) = (go::quote(name.as_bytes()), go::quote(all.join(",").as_bytes()));
-    print(
-        format!(
-            "\nETCD_NAME={name}\nETCD_INITIAL_CLUSTER={all}\n\
-             ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n"
-        )
-        .as_bytes(),
-    )
+    print_line(format!("\nETCD_NAME={name}\nETCD_INITIAL_CLUSTER={all}"))?;
+    print_line("ETCD_INITIAL_CLUSTER_STATE=\"existing\"")
 }
 
 async fn remove(call: &Call) -> Outcome {
-    if call.args.len() != 1 {
-        return Err(plain("Provide a single member ID"));
-    }
-    let id = call.arg(0);
+    let [id] = call.exactly("Provide a single member ID")?;
     let mut client = Client::connect(call).await?;
     let found = members::list(&mut client).await.map_err(|error| {
         plain(format!("Error while verifying ID against known members: {error}"))
@@ -111,13 +98,10 @@ async fn remove(call: &Call) -> Outcome {
 }
 
 async fn update(call: &Call) -> Outcome {
-    if call.args.len() != 2 {
-        return Err(plain(
-            "Provide an ID and a list of comma separated peerURL (0xabcd \
-             http://example.com,http://example1.com)",
-        ));
-    }
-    let (id, urls) = (call.arg(0), call.arg(1));
+    let [id, urls] = call.exactly(
+        "Provide an ID and a list of comma separated peerURL (0xabcd \
+         http://example.com,http://example1.com)",
+    )?;
     let mut client = Client::connect(call).await?;
     members::update(&mut client, &id, &urls).await.map_err(plain)?;
     print(format!("Updated member with ID {id} in cluster\n").as_bytes())

@@ -5,7 +5,7 @@
 use base::go;
 use hyper::Method;
 use net::Url;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::client::{Client, get};
 use super::error::{Error, advice};
@@ -30,12 +30,6 @@ pub(super) struct Member {
 struct Members {
     #[serde(default)]
     members: Vec<Member>,
-}
-
-#[derive(Serialize)]
-struct PeerUrls {
-    #[serde(rename = "peerURLs")]
-    peer_urls: Vec<String>,
 }
 
 /// The body of an error response from the members API or the auth API.
@@ -75,9 +69,10 @@ pub(super) fn json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Err
     })
 }
 
-fn expect(response: &Response, expected: &[u16]) -> Result<(), Error> {
+/// Fails unless the response has one of the `expected` statuses.
+pub(super) fn expect(response: Response, expected: &[u16]) -> Result<Response, Error> {
     if expected.contains(&response.status) {
-        return Ok(());
+        return Ok(response);
     }
     Err(Error::status(response.status, &response.body))
 }
@@ -88,42 +83,38 @@ fn peer_urls(urls: &str) -> Result<String, Error> {
     let mut peer_urls =
         read.collect::<Result<Vec<_>, _>>().map_err(|error| Error::Other(error.to_string()))?;
     peer_urls.sort();
-    serde_json::to_string(&PeerUrls { peer_urls }).map_err(|error| Error::Other(error.to_string()))
+    Ok(serde_json::json!({ "peerURLs": peer_urls }).to_string())
 }
 
 /// Fetches all members.
 pub(super) async fn list(client: &mut Client) -> Result<Vec<Member>, Error> {
-    let response = client.send(&get(PATH)).await?;
-    expect(&response, &[200])?;
+    let response = expect(client.send(&get(PATH)).await?, &[200])?;
     json::<Members>(&response.body).map(|found| found.members)
 }
 
 /// Fetches the current leader.
 pub(super) async fn leader(client: &mut Client) -> Result<Member, Error> {
-    let response = client.send(&get("/v2/members/leader")).await?;
-    expect(&response, &[200])?;
+    let response = expect(client.send(&get("/v2/members/leader")).await?, &[200])?;
     json(&response.body)
 }
 
 /// Adds a member with the peer URL `url`.
 pub(super) async fn add(client: &mut Client, url: &str) -> Result<Member, Error> {
     let request = Request::new(Method::POST, PATH).json(peer_urls(url)?);
-    let response = client.send(&request).await?;
-    expect(&response, &[201, 409])?;
+    let response = expect(client.send(&request).await?, &[201, 409])?;
     if response.status == 409 { Err(refusal(&response)) } else { json(&response.body) }
 }
 
 /// Removes a member. Succeeds if the member has already been removed.
 pub(super) async fn remove(client: &mut Client, id: &str) -> Result<(), Error> {
     let request = Request::new(Method::DELETE, format!("{PATH}/{id}"));
-    expect(&client.send(&request).await?, &[204, 410])
+    expect(client.send(&request).await?, &[204, 410]).map(drop)
 }
 
 /// Replaces a member's peer URLs.
 pub(super) async fn update(client: &mut Client, id: &str, urls: &str) -> Result<(), Error> {
     let request = Request::new(Method::PUT, format!("{PATH}/{id}")).json(peer_urls(urls)?);
-    let response = client.send(&request).await?;
-    expect(&response, &[204, 404, 409])?;
+    let response = expect(client.send(&request).await?, &[204, 404, 409])?;
     if response.status == 204 { Ok(()) } else { Err(refusal(&response)) }
 }
 

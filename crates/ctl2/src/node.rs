@@ -25,23 +25,19 @@ pub(super) struct Response {
 }
 
 /// A key or a directory.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
 pub(super) struct Node {
-    #[serde(default)]
     pub(super) key: String,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub(super) dir: bool,
-    #[serde(default)]
     pub(super) value: String,
-    #[serde(default)]
     pub(super) nodes: Option<Vec<Node>>,
-    #[serde(default, rename = "createdIndex")]
     created_index: u64,
-    #[serde(default, rename = "modifiedIndex")]
     pub(super) modified_index: u64,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     expiration: Option<String>,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     ttl: i64,
 }
 

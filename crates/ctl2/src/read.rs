@@ -1,12 +1,11 @@
 //! `get` and `ls`: read a key, or the names in a directory.
 
-use cli::failure::{Failure, Outcome};
+use cli::failure::Outcome;
 use cli::output::print;
 
 use super::client::Client;
 use super::command::{Call, Command, Flag};
-use super::error::{BAD_ARGS, SERVER_ERROR};
-use super::keys::Read;
+use super::error::plain;
 use super::node::Node;
 
 const SORT: Flag = Flag::bool(&["sort"], "Sort the keys by name");
@@ -28,22 +27,11 @@ pub(super) static LS: Command =
         ])
         .with_example("{tool} ls /config --recursive -p");
 
-fn options(call: &Call) -> Read {
-    Read {
-        is_recursive: call.values.bool("recursive"),
-        is_sorted: call.values.bool("sort"),
-        is_quorum: call.values.bool("quorum"),
-    }
-}
-
 async fn get(call: &Call) -> Outcome {
     let mut client = Client::connect(call).await?;
-    let key = call.key()?;
-    let response =
-        client.get(key, options(call)).await.map_err(|error| error.fail(SERVER_ERROR))?;
+    let response = client.get(call.key()?, &call.values).await?;
     if response.node.dir {
-        let text = format!("{}: is a directory\n", response.node.key);
-        return Err(Failure { code: BAD_ARGS, text });
+        return Err(plain(format!("{}: is a directory", response.node.key)));
     }
     response.print(&call.output())
 }
@@ -51,8 +39,7 @@ async fn get(call: &Call) -> Outcome {
 async fn ls(call: &Call) -> Outcome {
     let mut client = Client::connect(call).await?;
     let key = call.args.first().map_or(&b"/"[..], Vec::as_slice);
-    let response =
-        client.get(key, options(call)).await.map_err(|error| error.fail(SERVER_ERROR))?;
+    let response = client.get(key, &call.values).await?;
     let format = call.output();
     if format != "simple" {
         return response.print(&format);

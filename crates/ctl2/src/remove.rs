@@ -4,7 +4,6 @@ use cli::failure::Outcome;
 
 use super::client::Client;
 use super::command::{Call, Command, Flag};
-use super::error::SERVER_ERROR;
 use super::keys::Delete;
 
 pub(super) static RM: Command =
@@ -33,7 +32,7 @@ async fn remove(call: &Call, is_dir: bool) -> Outcome {
         prev_value: call.values.bytes("with-value").to_vec(),
         prev_index: call.values.int("with-index").cast_unsigned(),
     };
-    let response = client.delete(key, &delete).await.map_err(|error| error.fail(SERVER_ERROR))?;
+    let response = client.delete(key, &delete).await?;
     match call.output().as_str() {
         "simple" if response.node.dir => Ok(()),
         format => response.print(format),

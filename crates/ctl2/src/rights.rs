@@ -9,29 +9,21 @@ use serde::{Deserialize, Serialize};
 
 use super::client::Client;
 use super::command::Call;
-use super::error::{Error, plain};
+use super::error::Error;
 use super::http::{Request, Response};
-use super::members::{json, refusal};
+use super::members::{expect, json, refusal};
 
 /// Connects for a command that takes exactly one name, and returns that name. `missing` is the
 /// error for any other number of arguments.
 pub(super) async fn connect_for_name(call: &Call, missing: &str) -> Outcome<(Client, String)> {
-    if call.args.len() != 1 {
-        return Err(plain(missing));
-    }
-    let client = Client::connect(call).await?;
-    client.show_endpoints();
-    Ok((client, call.arg(0)))
+    let [name] = call.exactly(missing)?;
+    Ok((Client::connect(call).await.inspect(Client::show_endpoints)?, name))
 }
 
 /// Connects for a command that takes no arguments.
 pub(super) async fn connect(call: &Call) -> Outcome<Client> {
-    if !call.args.is_empty() {
-        return Err(plain("No arguments accepted"));
-    }
-    let client = Client::connect(call).await?;
-    client.show_endpoints();
-    Ok(client)
+    let [] = call.exactly("No arguments accepted")?;
+    Client::connect(call).await.inspect(Client::show_endpoints)
 }
 
 /// Prints one name per line.
@@ -136,22 +128,19 @@ pub(super) async fn users(client: &mut Client) -> Result<Vec<String>, Error> {
 
 /// Fetches the names of all roles.
 pub(super) async fn roles(client: &mut Client) -> Result<Vec<String>, Error> {
-    let response = client.send(&request_for(Method::GET, "roles", "")).await?;
-    if response.status != 200 {
-        return Err(Error::status(response.status, &response.body));
-    }
+    let response = expect(client.send(&request_for(Method::GET, "roles", "")).await?, &[200])?;
     let found = json::<Roles>(&response.body)?.roles.unwrap_or_default();
     Ok(found.into_iter().map(|role| role.role).collect())
-}
-
-/// Fetches one user.
-pub(super) async fn user(client: &mut Client, name: &str) -> Result<User, Error> {
-    json(&accepted(client, &request_for(Method::GET, "users", name)).await?.body)
 }
 
 /// Fetches one role.
 pub(super) async fn role(client: &mut Client, name: &str) -> Result<Role, Error> {
     json(&accepted(client, &request_for(Method::GET, "roles", name)).await?.body)
+}
+
+/// Fetches one user.
+pub(super) async fn user(client: &mut Client, name: &str) -> Result<User, Error> {
+    json(&accepted(client, &request_for(Method::GET, "users", name)).await?.body)
 }
 
 /// Creates or changes a user, and returns whether the user was created.

@@ -5,7 +5,6 @@ use cli::output::print;
 
 use super::client::Client;
 use super::command::{Call, Command, Flag};
-use super::error::SERVER_ERROR;
 use super::keys::Watcher;
 
 pub(super) const AFTER_INDEX: Flag =
@@ -32,8 +31,7 @@ async fn run(call: &Call) -> Outcome {
     let mut watcher = Watcher::new(key, is_recursive, after);
     until_interrupted(async {
         loop {
-            let next = watcher.next(&mut client).await;
-            let change = next.map_err(|error| error.fail(SERVER_ERROR))?;
+            let change = watcher.next(&mut client).await?;
             if change.node.dir {
                 continue;
             }

@@ -1,11 +1,10 @@
 //! `set`, `mk` and `update`: write the value of a key.
 
-use cli::command::Arg;
 use cli::failure::Outcome;
 
 use super::client::Client;
 use super::command::{Call, Command, Flag};
-use super::error::{SERVER_ERROR, bad_args};
+use super::error::bad_args;
 use super::keys::Write;
 
 /// The `--ttl` flag of all commands that create or update a key.
@@ -15,7 +14,7 @@ pub(super) static SET: Command = Command::new(
     "set",
     "Store a value, from an argument or from stdin, under a key",
     "<key> [value]",
-    |call| Box::pin(set(call)),
+    |call| Box::pin(write(call, None)),
 )
 .with_flags(&[
     TTL,
@@ -30,7 +29,7 @@ pub(super) static SET: Command = Command::new(
 
 pub(super) static MK: Command =
     Command::new("mk", "Create a key, and fail if it exists", "<key> [value]", |call| {
-        Box::pin(mk(call))
+        Box::pin(write(call, Some(false)))
     })
     .with_flags(&[
         Flag::bool(&["in-order"], "Treat <key> as a directory, and append a numbered key to it"),
@@ -42,47 +41,27 @@ pub(super) static UPDATE: Command = Command::new(
     "update",
     "Change the value of a key, and fail if it does not exist",
     "<key> [value]",
-    |call| Box::pin(update(call)),
+    |call| Box::pin(write(call, Some(true))),
 )
 .with_flags(&[TTL])
 .with_example("{tool} update /config/mode slow");
 
-/// The key and the write to send. The value is the second argument, or else stdin.
-fn key_and_write(call: &Call) -> Outcome<(&Arg, Write)> {
+/// Writes the second argument, or else stdin. A flag that the command lacks reads as not given.
+async fn write(call: &Call, prev_exist: Option<bool>) -> Outcome {
+    let mut client = Client::connect(call).await?;
     let key = call.key()?;
     let value = call.args.get(1).cloned().or_else(cli::output::read_stdin);
-    let value = value.ok_or_else(|| bad_args("value required"))?;
-    let ttl = call.values.int("ttl");
-    Ok((key, Write { value: Some(value), ttl, ..Write::default() }))
-}
-
-async fn set(call: &Call) -> Outcome {
-    let mut client = Client::connect(call).await?;
-    let (key, write) = key_and_write(call)?;
     let write = Write {
+        value: Some(value.ok_or_else(|| bad_args("value required"))?),
+        ttl: call.values.int("ttl"),
         prev_value: call.values.bytes("swap-with-value").to_vec(),
         prev_index: call.values.int("swap-with-index").cast_unsigned(),
-        ..write
+        prev_exist,
     };
-    let response = client.set(key, &write).await.map_err(|error| error.fail(SERVER_ERROR))?;
-    response.print(&call.output())
-}
-
-async fn mk(call: &Call) -> Outcome {
-    let mut client = Client::connect(call).await?;
-    let (key, write) = key_and_write(call)?;
     let response = if call.values.bool("in-order") {
-        client.create_in_order(key, &write).await
+        client.create_in_order(key, &write).await?
     } else {
-        client.set(key, &Write { prev_exist: Some(false), ..write }).await
+        client.set(key, &write).await?
     };
-    response.map_err(|error| error.fail(SERVER_ERROR))?.print(&call.output())
-}
-
-async fn update(call: &Call) -> Outcome {
-    let mut client = Client::connect(call).await?;
-    let (key, write) = key_and_write(call)?;
-    let write = Write { prev_exist: Some(true), ..write };
-    let response = client.set(key, &write).await.map_err(|error| error.fail(SERVER_ERROR))?;
     response.print(&call.output())
 }
