@@ -50,10 +50,13 @@ impl Call {
     pub(crate) const READ: Call = Call { reads: true, ..Call::SEND };
 }
 
-/// Decodes a response message. The error is error_text as the Go client would word it.
+/// Decodes a response message. The error has the text of the Go client.
 pub(crate) fn decode<M: Message + Default>(response: &[u8]) -> Result<M, String> {
     M::decode(response).map_err(|error| error_text(Code::Internal, &error.to_string()))
 }
+
+/// The next request of a turn, or `None` if the turn is over. The error is the text to count.
+pub(crate) type Next = Result<Option<Call>, String>;
 
 /// Generates the requests of the clients on one connection.
 pub(crate) trait Work: Send {
@@ -62,13 +65,22 @@ pub(crate) trait Work: Send {
 
     /// Examines a response. If the turn continues, appends its next request to `message` and
     /// returns that call. An error is counted like an error from the server.
-    fn proceed(
-        &mut self,
-        _client: usize,
-        _response: &[u8],
-        _message: &mut Vec<u8>,
-    ) -> Result<Option<Call>, String> {
+    fn proceed(&mut self, _client: usize, _response: &[u8], _message: &mut Vec<u8>) -> Next {
         Ok(None)
+    }
+}
+
+/// The work of turns that consist of one request. `begin` gets the number of the turn, and appends
+/// the request to the buffer.
+pub(crate) fn single(
+    begin: impl FnMut(u64, &mut Vec<u8>) -> Call + Send + 'static,
+) -> Box<dyn Work> {
+    Box::new(begin)
+}
+
+impl<F: FnMut(u64, &mut Vec<u8>) -> Call + Send> Work for F {
+    fn begin(&mut self, _: usize, turn: u64, message: &mut Vec<u8>) -> Call {
+        self(turn, message)
     }
 }
 

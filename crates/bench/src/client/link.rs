@@ -31,7 +31,7 @@ const FREE: u32 = u32::MAX;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Done {
     pub(crate) slot: usize,
-    /// The outcome. An error is error_text as the Go client would word it.
+    /// The outcome. An error has the text of the Go client.
     pub(crate) result: Result<(), String>,
 }
 

@@ -73,12 +73,7 @@ impl client::Work for Renewals {
     }
 
     /// A member reports an expired lease as a TTL of 0, not as a gRPC error.
-    fn proceed(
-        &mut self,
-        _: usize,
-        response: &[u8],
-        _: &mut Vec<u8>,
-    ) -> Result<Option<client::Call>, String> {
+    fn proceed(&mut self, _: usize, response: &[u8], _: &mut Vec<u8>) -> client::Next {
         let response: pb::LeaseKeepAliveResponse = client::decode(response)?;
         if response.ttl <= 0 {
             return Err("etcdserver: requested lease not found".to_owned());

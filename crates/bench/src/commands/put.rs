@@ -57,8 +57,11 @@ async fn put(call: &mut Call) -> Outcome {
         tokio::task::spawn_local(async move { compact(&endpoint, interval, delta).await })
     });
     let measured = run(&settings, load, |_| {
-        let rng = Rng::new(rng.next_u64());
-        Box::new(Puts { template: template.clone(), space, rng, is_sequential })
+        let (template, mut rng) = (template.clone(), Rng::new(rng.next_u64()));
+        client::single(move |turn, message| {
+            template.write([if is_sequential { turn % space } else { rng.below(space) }], message);
+            client::Call::SEND
+        })
     })
     .await?;
     if let Some(compaction) = compaction {
@@ -70,22 +73,6 @@ async fn put(call: &mut Call) -> Outcome {
         note(call, &summary)?;
     }
     Ok(())
-}
-
-/// Generates the puts of one connection.
-struct Puts {
-    template: Template,
-    space: u64,
-    rng: Rng,
-    is_sequential: bool,
-}
-
-impl client::Work for Puts {
-    fn begin(&mut self, _: usize, turn: u64, message: &mut Vec<u8>) -> client::Call {
-        let key = if self.is_sequential { turn % self.space } else { self.rng.below(self.space) };
-        self.template.write([key], message);
-        client::Call::SEND
-    }
 }
 
 /// Compacts the history every `interval`, and prints failures to stderr.

@@ -78,7 +78,11 @@ async fn range(call: &mut Call) -> Outcome {
             let pages = vec![request.clone(); share.clients.len()];
             return Box::new(Pages { request: request.clone(), pages });
         }
-        Box::new(Ranges { message: request.encode_to_vec() })
+        let encoded = request.encode_to_vec();
+        client::single(move |_, message| {
+            message.extend_from_slice(&encoded);
+            client::Call::SEND
+        })
     })
     .await?;
     show(call, &[Section::only("range", measured)])
@@ -118,18 +122,6 @@ pub(crate) fn next_page(request: &mut pb::RangeRequest, response: &pb::RangeResp
     true
 }
 
-/// Repeats one encoded request.
-struct Ranges {
-    message: Vec<u8>,
-}
-
-impl client::Work for Ranges {
-    fn begin(&mut self, _: usize, _: u64, message: &mut Vec<u8>) -> client::Call {
-        message.extend_from_slice(&self.message);
-        client::Call::SEND
-    }
-}
-
 /// Reads a range page by page. All pages use the revision of the first.
 struct Pages {
     request: pb::RangeRequest,
@@ -144,12 +136,7 @@ impl client::Work for Pages {
         client::Call::READ
     }
 
-    fn proceed(
-        &mut self,
-        client: usize,
-        response: &[u8],
-        message: &mut Vec<u8>,
-    ) -> Result<Option<client::Call>, String> {
+    fn proceed(&mut self, client: usize, response: &[u8], message: &mut Vec<u8>) -> client::Next {
         let response: pb::RangeResponse = client::decode(response)?;
         let page = &mut self.pages[client];
         if !response.more || !next_page(page, &response) {

@@ -12,7 +12,7 @@ use super::range::{CONSISTENCY, consistency};
 use super::{KEY_SIZE, KEY_SPACE, RATE, TOTAL, VALUE_SIZE, int, limits, rng};
 use crate::client;
 use crate::global::Settings;
-use crate::load::{Load, Measured, run};
+use crate::load::{Load, run};
 use crate::report::{Section, show};
 use crate::template::{Template, key_space, value};
 
@@ -58,43 +58,24 @@ async fn txn_mixed(call: &mut Call) -> Outcome {
 
     let settings = Settings::of(call).await?;
     let load = Load { methods: [rpc::kv::TXN.path()].into(), kinds: 2, limits };
-    let Measured { tallies, began, total } = run(&settings, load, |_| {
-        let rng = Rng::new(rng.next_u64());
-        Box::new(Mixed { read: read.clone(), write: write.clone(), space, reads, rng })
+    let measured = run(&settings, load, |_| {
+        let (read, write, mut rng) = (read.clone(), write.clone(), Rng::new(rng.next_u64()));
+        client::single(move |turn, message| {
+            if rng.below(MILLION) < reads {
+                message.extend_from_slice(&read);
+                return client::Call::SEND;
+            }
+            write.write([turn % space], message);
+            client::Call { kind: 1, ..client::Call::SEND }
+        })
     })
     .await?;
-    let kinds = [("Read", "txn-mixed-read"), ("Write", "txn-mixed-write")];
-    let sections: Vec<Section> = kinds
-        .iter()
-        .zip(tallies)
-        .map(|((kind, name), tally)| {
-            let count = tally.latencies.count() + tally.failed();
-            let before = format!("Total {kind} Ops: {count}\nDetails:");
-            Section::new(name, tally, began, total).headed(before).spaced()
-        })
-        .collect();
+    let mut sections = Section::each(&["txn-mixed-read", "txn-mixed-write"], measured);
+    for (section, kind) in sections.iter_mut().zip(["Read", "Write"]) {
+        let count = section.tally.latencies.count() + section.tally.failed();
+        (section.before, section.after) = (format!("Total {kind} Ops: {count}\nDetails:"), "\n");
+    }
     show(call, &sections)
 }
 
 const MILLION: u64 = 1_000_000;
-
-/// Chooses at random between a read and a write.
-struct Mixed {
-    read: Vec<u8>,
-    write: Template,
-    space: u64,
-    /// The number of reads per million requests.
-    reads: u64,
-    rng: Rng,
-}
-
-impl client::Work for Mixed {
-    fn begin(&mut self, _: usize, turn: u64, message: &mut Vec<u8>) -> client::Call {
-        if self.rng.below(MILLION) < self.reads {
-            message.extend_from_slice(&self.read);
-            return client::Call::SEND;
-        }
-        self.write.write([turn % self.space], message);
-        client::Call { kind: 1, ..client::Call::SEND }
-    }
-}

@@ -40,24 +40,15 @@ async fn txn_put(call: &mut Call) -> Outcome {
     let template = Template::txn(key_size, &value, operations as usize);
     let load = Load::of(rpc::kv::TXN.path(), limits(values)?);
     let settings = Settings::of(call).await?;
-    let measured =
-        run(&settings, load, |_| Box::new(Txns { template: template.clone(), operations, space }))
-            .await?;
+    let measured = run(&settings, load, |_| {
+        let template = template.clone();
+        client::single(move |turn, message| {
+            // Cycle through the key space in order.
+            let first = turn.wrapping_mul(operations);
+            template.write((0..operations).map(|index| first.wrapping_add(index) % space), message);
+            client::Call::SEND
+        })
+    })
+    .await?;
     show(call, &[Section::only("txn-put", measured).spaced()])
-}
-
-/// Generates transactions that cycle through the key space in order.
-struct Txns {
-    template: Template,
-    operations: u64,
-    space: u64,
-}
-
-impl client::Work for Txns {
-    fn begin(&mut self, _: usize, turn: u64, message: &mut Vec<u8>) -> client::Call {
-        let first = turn.wrapping_mul(self.operations);
-        let keys = (0..self.operations).map(|index| first.wrapping_add(index) % self.space);
-        self.template.write(keys, message);
-        client::Call::SEND
-    }
 }

@@ -58,8 +58,7 @@ async fn watch(call: &mut Call) -> Outcome {
 
     let (put_began, put_epoch) = (SystemTime::now(), Instant::now());
     let load = Load::of(rpc::kv::PUT.path(), Limits::of(plan.puts, rate));
-    let measured =
-        run(&settings, load, |_| Box::new(TimedPuts { keys: plan.keys.clone(), epoch })).await?;
+    let measured = run(&settings, load, |_| timed_puts(plan.keys.clone(), epoch)).await?;
     measured.check("put")?;
     let events = tasks.all().await?;
     let put = Section::new("watch-put", events, put_began, put_epoch.elapsed());
@@ -143,27 +142,22 @@ async fn watch_keys(context: Context, plan: Arc<Plan>, epoch: Instant) -> Result
     Ok(())
 }
 
-/// Generates puts whose value is the time at which they are sent.
-struct TimedPuts {
-    keys: Arc<[Bytes]>,
-    epoch: Instant,
-}
-
-/// Decodes a value of [`TimedPuts`]: its send time, relative to the epoch of the run.
+/// Decodes a value of [`timed_puts`]: its send time, relative to the epoch of the run.
 fn sent_at(value: &[u8]) -> Option<Duration> {
     Some(Duration::from_nanos(u64::from_be_bytes(*value.first_chunk()?)))
 }
 
-impl client::Work for TimedPuts {
-    fn begin(&mut self, _: usize, turn: u64, message: &mut Vec<u8>) -> client::Call {
-        let nanos = self.epoch.elapsed().as_nanos() as u64;
-        let key = self.keys[turn as usize % self.keys.len()].clone();
+/// Generates puts whose value is the time at which they are sent.
+fn timed_puts(keys: Arc<[Bytes]>, epoch: Instant) -> Box<dyn client::Work> {
+    client::single(move |turn, message| {
+        let nanos = epoch.elapsed().as_nanos() as u64;
+        let key = keys[turn as usize % keys.len()].clone();
         let value = Bytes::copy_from_slice(&nanos.to_be_bytes());
         let put = pb::PutRequest { key, value, ..Default::default() };
         // Encoding into a `Vec` cannot fail.
         let _ = prost::Message::encode(&put, message);
         client::Call::SEND
-    }
+    })
 }
 
 #[cfg(test)]

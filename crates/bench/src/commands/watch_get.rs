@@ -67,10 +67,16 @@ async fn watch_get(call: &mut Call) -> Outcome {
     let load = Load::of(rpc::kv::RANGE.path(), limits);
     let range = pb::RangeRequest { key: "abc".into(), serializable: true, ..Default::default() };
     let answered = Arc::new(Notify::new());
-    let message = range.encode_to_vec();
     let gets = run(&settings, load, |_| {
-        let (message, answered) = (message.clone(), Arc::clone(&answered));
-        Box::new(Gets { message, has_begun: false, answered })
+        let (encoded, answered) = (range.encode_to_vec(), Arc::clone(&answered));
+        client::single(move |turn, message| {
+            // The only client starts its second turn when the first response has arrived.
+            if turn > 0 {
+                answered.notify_one();
+            }
+            message.extend_from_slice(&encoded);
+            client::Call::SEND
+        })
     });
     let watched = async {
         let watched = tasks.all().await;
@@ -98,21 +104,4 @@ async fn write_events(endpoint: &Endpoint, count: u64) -> Result<i64, Status> {
         }
     }
     Ok(first)
-}
-
-struct Gets {
-    message: Vec<u8>,
-    has_begun: bool,
-    /// Notified once the first response has arrived.
-    answered: Arc<Notify>,
-}
-
-impl client::Work for Gets {
-    fn begin(&mut self, _: usize, _: u64, message: &mut Vec<u8>) -> client::Call {
-        if std::mem::replace(&mut self.has_begun, true) {
-            self.answered.notify_one();
-        }
-        message.extend_from_slice(&self.message);
-        client::Call::SEND
-    }
 }

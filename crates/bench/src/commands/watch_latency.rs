@@ -135,12 +135,7 @@ impl client::Work for Puts {
         client::Call::READ
     }
 
-    fn proceed(
-        &mut self,
-        _: usize,
-        _: &[u8],
-        _: &mut Vec<u8>,
-    ) -> Result<Option<client::Call>, String> {
+    fn proceed(&mut self, _: usize, _: &[u8], _: &mut Vec<u8>) -> client::Next {
         let nanos = self.ends.epoch.elapsed().as_nanos() as u64;
         self.ends.nanos[self.turn as usize].store(nanos, Ordering::Release);
         Ok(None)

@@ -30,7 +30,7 @@ use tonic::Status;
 use crate::commands::{count, int};
 use crate::endpoint::Endpoint;
 use crate::global::{Settings, rpc_failure};
-use crate::load::{Load, Measured, run};
+use crate::load::{Load, run};
 use crate::pace::Limits;
 use crate::report::{Section, show};
 use objects::{Objects, PREFIX};
@@ -112,7 +112,7 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     })
     .await?;
     watchers::end(&endpoint).await.map_err(rpc_failure)?;
-    let mut sections = sections(measured);
+    let mut sections = Section::each(&work::KINDS, measured);
     let events = watchers.all().await?;
     let (start, total) = (sections[0].began, began.elapsed());
     sections.push(Section::new("watch event", events, start, total));
@@ -131,21 +131,16 @@ const POD_BYTES_MAX: u64 = 1 << 20;
 /// Creates all leases and pods.
 async fn fill(settings: &Settings, objects: &Arc<Objects>) -> Outcome {
     let load = Load::of(rpc::kv::TXN.path(), Limits::of(objects.count() as u64, 0));
-    run(settings, load, |share| Box::new(Fill::new(Arc::clone(objects), share.clients.len())))
-        .await?
-        .check("create an object")
+    let measured = run(settings, load, |share| {
+        Box::new(Fill { objects: Arc::clone(objects), current: vec![0; share.clients.len()] })
+    });
+    measured.await?.check("create an object")
 }
 
 async fn delete_all(endpoint: &Endpoint) -> Result<(), Status> {
     let (key, range_end) = (PREFIX.into(), prefix_end(PREFIX.as_bytes()).into());
     let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
     endpoint.client()?.unary(&rpc::kv::DELETE_RANGE, &request).await.map(drop)
-}
-
-fn sections(measured: Measured) -> Vec<Section> {
-    let Measured { tallies, began, total } = measured;
-    let kinds = work::KINDS.iter().zip(tallies);
-    kinds.map(|(name, tally)| Section::new(name, tally, began, total)).collect()
 }
 
 /// Formats the results as a table with one row for each kind of request.

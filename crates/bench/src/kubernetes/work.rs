@@ -8,7 +8,7 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 
 use super::objects::{Change, Objects, namespace_of};
-use crate::client::{Call, Work, decode};
+use crate::client::{Call, Next, Work, decode};
 use crate::commands::next_page;
 
 /// The names of the request kinds, as shown in the table.
@@ -51,15 +51,9 @@ const PAGE: i64 = 50;
 
 /// Creates all objects, one in each turn.
 pub(super) struct Fill {
-    objects: Arc<Objects>,
+    pub(super) objects: Arc<Objects>,
     /// The object that each client is creating.
-    current: Vec<usize>,
-}
-
-impl Fill {
-    pub(super) fn new(objects: Arc<Objects>, clients: usize) -> Fill {
-        Fill { objects, current: vec![0; clients] }
-    }
+    pub(super) current: Vec<usize>,
 }
 
 impl Work for Fill {
@@ -70,12 +64,7 @@ impl Work for Fill {
         Call { method: TXN, kind: 0, reads: true }
     }
 
-    fn proceed(
-        &mut self,
-        client: usize,
-        response: &[u8],
-        _: &mut Vec<u8>,
-    ) -> Result<Option<Call>, String> {
+    fn proceed(&mut self, client: usize, response: &[u8], _: &mut Vec<u8>) -> Next {
         self.objects.note(self.current[client], Change::Write, &decode(response)?);
         Ok(None)
     }
@@ -179,12 +168,7 @@ impl Work for Mix {
         call
     }
 
-    fn proceed(
-        &mut self,
-        client: usize,
-        response: &[u8],
-        message: &mut Vec<u8>,
-    ) -> Result<Option<Call>, String> {
+    fn proceed(&mut self, client: usize, response: &[u8], message: &mut Vec<u8>) -> Next {
         match &mut self.clients[client].current {
             Current::Get => Ok(None),
             Current::Change(object, change, call) => {

@@ -38,8 +38,14 @@ impl Section {
 
     /// The section of a load that has only one kind of request.
     pub(crate) fn only(name: &str, measured: Measured) -> Section {
+        Section::each(&[name], measured).remove(0)
+    }
+
+    /// One section for each kind of request of a load.
+    pub(crate) fn each(names: &[&str], measured: Measured) -> Vec<Section> {
         let Measured { tallies, began, total } = measured;
-        Section::new(name, tallies.into_iter().next().unwrap_or_default(), began, total)
+        let kinds = names.iter().zip(tallies);
+        kinds.map(|(name, tally)| Section::new(name, tally, began, total)).collect()
     }
 
     /// Sets the text before the summary.
