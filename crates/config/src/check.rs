@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::go::format_duration;
 use net::Url;
 
-use super::{Config, ProxyMode};
+use super::{Config, Gate, ProxyMode};
 
 /// The longest election timeout, in milliseconds.
 const ELECTION_MS_MAX: u64 = 50_000;
@@ -59,7 +59,11 @@ impl Config {
             mode => return Err(format!("unknown auto-compaction-mode {mode:?}")),
         }
         telemetry::trace::check(&self.tracing)?;
-        self.check_gates()?;
+        if self.gate(Gate::LeaseCheckpointPersist) && !self.gate(Gate::LeaseCheckpoint) {
+            return Err("enabling feature gate LeaseCheckpointPersist requires enabling feature \
+                        gate LeaseCheckpoint"
+                .to_owned());
+        }
         if self.compact_hash_check_time == Duration::ZERO {
             let given = format_duration(self.compact_hash_check_time);
             return Err(format!("--compact-hash-check-time must be >0 (set to {given})"));
@@ -87,17 +91,6 @@ impl Config {
                 "--election-timeout[{election}ms] is too long, and should be set less than \
                  {ELECTION_MS_MAX}ms"
             ));
-        }
-        Ok(())
-    }
-
-    fn check_gates(&self) -> Result<(), String> {
-        if self.gate(crate::Gate::LeaseCheckpointPersist)
-            && !self.gate(crate::Gate::LeaseCheckpoint)
-        {
-            return Err("enabling feature gate LeaseCheckpointPersist requires enabling feature \
-                        gate LeaseCheckpoint"
-                .to_owned());
         }
         Ok(())
     }

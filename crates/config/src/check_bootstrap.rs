@@ -40,16 +40,12 @@ impl Config {
             has_url,
             has_endpoints,
         ];
-        let is_ambiguous = ways.into_iter().filter(|is_set| *is_set).count() > 1;
-        if is_ambiguous && has_url {
-            return Err("multiple discovery or bootstrap flags are set. Choose one of \
-                        \"initial-cluster\", \"discovery\" or \"discovery-srv\""
-                .to_owned());
-        }
-        if is_ambiguous {
-            return Err("multiple discovery or bootstrap flags are set. Choose one of \
-                        \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\""
-                .to_owned());
+        if ways.into_iter().filter(|is_set| *is_set).count() > 1 {
+            let flag = if has_url { "discovery" } else { "discovery-endpoints" };
+            return Err(format!(
+                "multiple discovery or bootstrap flags are set. Choose one of \
+                 \"initial-cluster\", \"{flag}\" or \"discovery-srv\""
+            ));
         }
         let discovery = &self.discovery;
         if discovery.token.is_empty() == has_endpoints {

@@ -111,13 +111,11 @@ impl InitialCluster {
 
 impl fmt::Display for InitialCluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let each = |(name, urls): (&String, &Vec<Url>)| join(urls.iter(), &format!("{name}="));
-        f.write_str(&self.0.iter().map(each).collect::<Vec<_>>().join(","))
+        let each = self
+            .members()
+            .flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
+        f.write_str(&each.collect::<Vec<_>>().join(","))
     }
-}
-
-fn join<'a>(urls: impl Iterator<Item = &'a Url>, prefix: &str) -> String {
-    urls.map(|url| format!("{prefix}{url}")).collect::<Vec<_>>().join(",")
 }
 
 /// Logs the address that a URL was resolved to.

@@ -58,12 +58,6 @@ gates! {
     TxnModeWriteWithSharedBuffer BETA true;
 }
 
-impl Gate {
-    fn find(name: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|gate| gate.name() == name)
-    }
-}
-
 /// Gate settings that have no effect in Quorate: the gate, the value, and the reason.
 const WITHOUT_EFFECT: [(Gate, bool, &str); 3] = [
     (Gate::StopGRPCServiceOnDefrag, true, "defragmentation does not block requests"),
@@ -87,14 +81,12 @@ pub(crate) fn set_feature_gates(config: &mut Config, text: &str) -> Result<(), S
             .map_err(|error| format!("invalid value of {gate}={value}, err: {error}"))?;
         named.push((gate, on));
     }
-    let known = |(name, on)| {
-        let gate = Gate::find(name).ok_or_else(|| format!("unrecognized feature gate: {name}"));
-        gate.map(|gate| (gate, on))
+    let known = |(name, on)| match Gate::ALL.iter().find(|gate| gate.name() == name) {
+        Some(gate) => Ok((*gate, on)),
+        None => Err(format!("unrecognized feature gate: {name}")),
     };
     let named: Vec<(Gate, bool)> = named.into_iter().map(known).collect::<Result<_, _>>()?;
-    for (gate, on) in &named {
-        config.feature_gates.insert(gate.name().to_owned(), *on);
-    }
+    config.feature_gates.extend(named.iter().map(|(gate, on)| (gate.name().to_owned(), *on)));
     for (class, on) in named {
         if !matches!(class, Gate::AllAlpha | Gate::AllBeta) {
             continue;

@@ -89,14 +89,10 @@ pub fn from_command_line(
 ) -> Result<Outcome, (Refusal, Vec<Notice>)> {
     let mut config = Config::default();
     let mut notices = Vec::new();
-    let stray = match read_arguments(&mut config, arguments, &mut notices) {
-        Ok(Request::Serve { stray }) => stray,
-        Ok(Request::Help) => return Ok(Outcome::Help),
-        Ok(Request::Version) => return Ok(Outcome::Version),
-        Err(reason) => return Err((Refusal::Syntax(reason), notices)),
-    };
-    if let Some(word) = stray {
-        return Err((Refusal::Config(format!("{word:?} is not a valid flag")), notices));
+    match read_arguments(&mut config, arguments, &mut notices) {
+        Ok(None) => {}
+        Ok(Some(outcome)) => return Ok(outcome),
+        Err(refusal) => return Err((refusal, notices)),
     }
     if config.config_file.is_empty()
         && let Some((_, path)) = environment.iter().find(|(name, _)| name == "ETCD_CONFIG_FILE")
@@ -192,34 +188,29 @@ pub(crate) fn check(config: &Config) -> Result<(), Refusal> {
     config.check().map_err(Refusal::Config)
 }
 
-enum Request {
-    Serve { stray: Option<String> },
-    Help,
-    Version,
-}
-
+/// Applies the flags to `config`. Returns an outcome only if they ask for the help or the version.
 fn read_arguments(
     config: &mut Config,
     arguments: &[String],
     notices: &mut Vec<Notice>,
-) -> Result<Request, String> {
+) -> Result<Option<Outcome>, Refusal> {
+    use Refusal::Syntax;
     let mut rest = arguments.iter();
     let mut version = false;
+    let stray = |word: &String| Refusal::Config(format!("{word:?} is not a valid flag"));
     while let Some(argument) = rest.next() {
         if argument == "--" {
-            let stray = rest.next().cloned();
-            return Ok(if version && stray.is_none() {
-                Request::Version
-            } else {
-                Request::Serve { stray }
-            });
+            match rest.next() {
+                Some(word) => return Err(stray(word)),
+                None => break,
+            }
         }
         let Some(body) = argument.strip_prefix('-').filter(|body| !body.is_empty()) else {
-            return Ok(Request::Serve { stray: Some(argument.clone()) });
+            return Err(stray(argument));
         };
         let body = body.strip_prefix('-').unwrap_or(body);
         if body.is_empty() || body.starts_with(['-', '=']) {
-            return Err(format!("bad flag syntax: {argument}"));
+            return Err(Syntax(format!("bad flag syntax: {argument}")));
         }
         let (name, value) = match body.split_once('=') {
             Some((name, value)) => (name, Some(value)),
@@ -228,25 +219,23 @@ fn read_arguments(
         let (current, removed) = (find(name), find_removed(name));
         let Some(form) = current.map(Flag::form).or(removed.map(RemovedFlag::form)) else {
             if matches!(name, "h" | "help") {
-                return Ok(Request::Help);
+                return Ok(Some(Outcome::Help));
             }
             let hint = similar(name).map(|flag| format!("\nDid you mean --{flag}?"));
             let hint = hint.unwrap_or_default();
-            return Err(format!("flag provided but not defined: -{name}{hint}"));
+            return Err(Syntax(format!("flag provided but not defined: -{name}{hint}")));
         };
         let value = match value {
             Some(value) => value,
             None if form == Form::Bool => "true",
-            None => rest.next().ok_or_else(|| format!("flag needs an argument: -{name}"))?,
+            None => {
+                rest.next().ok_or_else(|| Syntax(format!("flag needs an argument: -{name}")))?
+            }
         };
         let invalid = |reason: String| {
             let hint = expectation("\nExpected", form);
-            match form {
-                Form::Bool => {
-                    format!("invalid boolean value {value:?} for -{name}: {reason}{hint}")
-                }
-                _ => format!("invalid value {value:?} for flag -{name}: {reason}{hint}"),
-            }
+            let (kind, noun) = if form == Form::Bool { ("boolean ", "") } else { ("", "flag ") };
+            Syntax(format!("invalid {kind}value {value:?} for {noun}-{name}: {reason}{hint}"))
         };
         if let Some(flag) = current {
             flag.set(config, value).map_err(invalid)?;
@@ -264,7 +253,7 @@ fn read_arguments(
             }
         }
     }
-    Ok(if version { Request::Version } else { Request::Serve { stray: None } })
+    Ok(version.then_some(Outcome::Version))
 }
 
 /// Describes the valid values of `form` after `prefix`. Empty for free text, such as URLs, whose
