@@ -159,12 +159,16 @@ func TestTokensOfOtherIssuers(t *testing.T) {
 			{sign(`"exp":0`, usual), true}, {sign(`"exp":null`, usual), false}, {sign(`"exp":-1`, usual), false},
 			{sign(fmt.Sprintf(`"nbf":%d.999`, time.Now().Unix()), usual), true}, {sign(`"nbf":"1"`, usual), false},
 			{sign(`"iat":99999999999,"aud":7`, usual), true}, {sign(`"a":"`+strings.Repeat("g", 50_000)+`"`, usual), true},
-			{sign(`"\ud83d":"\ude00"`, usual), true}, {sign(`"a":1e999`, usual), false}, {sign(`"revision":-1`, usual), true},
+			{sign(`"\ud83d":"\ude00"`, usual), true}, {sign(`"a":1e999`, usual), false},
 			{sign(`"a":`+strings.Repeat("[", 200)+strings.Repeat("]", 200), usual), true},
 		} {
 			if _, err := c.KV.Range(withToken(c.Ctx, test.token), &pb.RangeRequest{Key: b("a")}); (err == nil) != test.isValid {
 				t.Errorf("%s, token %d: %v", kind, i, err)
 			}
+		}
+		// A negative revision wraps around to a future one.
+		if _, err := c.KV.Put(withToken(c.Ctx, sign(`"revision":-1`, usual)), &pb.PutRequest{Key: b("a")}); err != nil {
+			t.Errorf("%s, a negative revision: %v", kind, err)
 		}
 	}
 }

@@ -166,7 +166,8 @@ func TestGrpcProxyResumesUnderLimit(t *testing.T) {
 			t.Fatalf("after the restart a watcher gets %v", response)
 		}
 	}
-	if created := metricOf(t, m.ClientURL()+"/metrics", `quorate_user_requests_total{user=""}`); created > watchers+40 {
+	// Each put of the transaction counts as a request too.
+	if created := metricOf(t, m.ClientURL()+"/metrics", `quorate_user_requests_total{user=""}`); created > 2*watchers+40 {
 		t.Errorf("%v requests resumed %d watchers", created, watchers)
 	}
 }

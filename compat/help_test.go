@@ -70,9 +70,9 @@ var (
 	flagHead      = regexp.MustCompile(`^ +(-\S+( \S+)*)(  |$)`)
 )
 
-// quorateOnly lists the commands that only Quorate's help has.
+// quorateOnly lists the commands and flags that only Quorate's help has.
 var quorateOnly = []string{
-	"etcdctl auth why", "etcdctl snapshot restore", "etcdctl snapshot status",
+	"etcdctl auth why", "etcdctl snapshot restore", "etcdctl snapshot status", "etcdctl make-mirror --prune",
 	"etcdutl inspect", "etcdutl native-exit", "etcdutl rescue", "etcdutl v2-to-v3",
 }
 
@@ -119,7 +119,9 @@ func withoutProse(text string) string {
 				kept = append(kept, section+": "+name)
 			}
 		case strings.HasSuffix(section, "flags") && flagHead.MatchString(line):
-			kept = append(kept, section+": "+flagHead.FindStringSubmatch(line)[1]+pflagDefault.FindString(line))
+			if head := flagHead.FindStringSubmatch(line)[1]; !slices.Contains(quorateOnly, command+" "+head) {
+				kept = append(kept, section+": "+head+pflagDefault.FindString(line))
+			}
 		case strings.HasSuffix(section, "options") && flagHead.MatchString(line):
 			// etcdctl 3.4 shows "simple" as the placeholder for the value of --output.
 			head := strings.ReplaceAll(flagHead.FindStringSubmatch(line)[1], " simple", " value")

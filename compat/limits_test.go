@@ -149,7 +149,7 @@ prefixes:
 				if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 					t.Fatal(err)
 				}
-				word := map[bool]string{true: "limits are refused", false: "read the limits again"}[strings.Contains(text, "x}")]
+				word := map[bool]string{true: "failed to reload the limits", false: "read the limits again"}[strings.Contains(text, "x}")]
 				for deadline := time.Now().Add(30 * time.Second); !strings.Contains(m.Log(), word); time.Sleep(50 * time.Millisecond) {
 					if time.Now().After(deadline) {
 						t.Fatalf("the member logged nothing about the changed limits file\n%s", m.LogTail(5))

@@ -96,14 +96,14 @@ impl Observer for Reporter {
             }
             Report::Relocated(relocation) => {
                 self.metrics.relocations.increment();
-                log::warn("the links of this leader are slow; leadership is handed over")
+                log::warn("this leader's network links are slow; transferring leadership")
                     .text("to", &relocation.to)
                     .duration("quorum-round-trip", relocation.delay)
                     .duration("quorum-round-trip-there", relocation.delay_there)
                     .emit();
             }
             Report::ChangeDropped(dropped) => log::warn(
-                "dropped a change of the members that another member asked for: members of etcd \
+                "dropped a membership change that another member proposed: members of etcd \
                  would crash when they apply it, and again at every restart",
             )
             .text("asked-by", &dropped.asked_by)
@@ -131,7 +131,7 @@ impl Observer for Reporter {
             Report::LeaseExpired(lease) => (self.on_lease_expiry)(lease),
             Report::Damaged(what) => {
                 self.metrics.damages.increment();
-                log::error("the database is damaged; another member is asked for its own")
+                log::error("the database is damaged; requesting a copy from another member")
                     .field("damage", &what)
                     .emit();
             }
@@ -162,7 +162,9 @@ impl Observer for Reporter {
     }
 
     fn meta_page_damaged(&self, what: &str) {
-        log::warn("used the other meta page of the database").field("damage", what).emit();
+        log::warn("one meta page of the database is invalid; using the other one")
+            .field("damage", what)
+            .emit();
     }
 
     fn wal_repaired(&self, what: &str) {
