@@ -148,7 +148,8 @@ async fn deletions_from_before_the_alarm_and_small_ones_remove_no_history() {
     let full = member.fill().await;
     full.delete("k00", "").await;
     full.stays_full().await;
-    // A file left by an earlier alarm must not make the old deletions count either.
+    // Deletions from before the alarm must not clear it, even if a stale alarm file names an older
+    // revision.
     std::fs::write(full.directory.path().join("m.etcd/member/quota-alarm"), "1\n").unwrap();
     full.restart().await.stays_full().await;
 }

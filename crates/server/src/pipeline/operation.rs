@@ -19,8 +19,7 @@ pub(crate) struct Operation {
     permit: Permit,
     name: Name,
     record: Option<Box<Record>>,
-    /// The user that authorization identified. `None` if no check was needed.
-    user: Option<Arc<str>>,
+    authority_user: Option<Arc<str>>,
     /// The account that the response is charged to, if the user has a rate limit.
     meter: Option<Meter>,
 }
@@ -28,7 +27,7 @@ pub(crate) struct Operation {
 impl Operation {
     pub(crate) fn new(pipeline: Pipeline, caller: Caller, name: Name) -> Self {
         let permit = Permit { pipeline, caller, auth_info: None, checked_at: 0 };
-        Self { permit, name, record: None, user: None, meter: None }
+        Self { permit, name, record: None, authority_user: None, meter: None }
     }
 
     /// Creates another operation for the same caller, for one request within a stream.
@@ -44,8 +43,10 @@ impl Operation {
         &self.permit.caller
     }
 
-    pub(crate) fn user(&self) -> Option<&Arc<str>> {
-        self.user.as_ref()
+    /// The user that the [`Authority`] identified, such as a v2 user. A v3 user of the same request
+    /// is a different account, even if it has the same name.
+    pub(crate) fn authority_user(&self) -> Option<&Arc<str>> {
+        self.authority_user.as_ref()
     }
 
     pub(crate) fn method(&self) -> Method {
@@ -88,7 +89,6 @@ impl Operation {
         if let Some(record) = &mut self.record {
             record.user = Arc::clone(&user);
         }
-        self.user = Some(Arc::clone(&user));
         let permit = &self.permit;
         if let Some(limits) = &permit.limits {
             let payer = self.payer(user, request, result.is_ok());
@@ -149,7 +149,11 @@ impl Operation {
     ) -> Verdict {
         let (api, caller) = (&self.permit.pipeline.0, &self.permit.caller);
         let first = match authority {
-            Some(authority) => authority.authorize(api, caller).await,
+            Some(authority) => {
+                let verdict = authority.authorize(api, caller).await;
+                self.authority_user = Some(Arc::clone(&verdict.user));
+                verdict
+            }
             None if request.ignores_credentials() => {
                 Verdict { user: self.presented_user(), result: Ok(()) }
             }

@@ -212,8 +212,8 @@ impl Permit {
             };
             let entry = InternalRaftRequest { header: Some(header), ..request.entry() };
             match self.propose(entry).await {
-                // The entry had no effect. Retry, unless the stale revision is fixed in a signed
-                // token.
+                // The entry had no effect, so retry. A JWT contains its auth revision and would
+                // fail again.
                 Err(Rejected::AuthOldRevision) if !auth_info.is_signed => {}
                 result => return result,
             }

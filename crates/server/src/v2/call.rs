@@ -130,9 +130,9 @@ impl<'a> Call<'a> {
         matches!(*self.request.method(), Method::GET | Method::HEAD)
     }
 
-    /// The user of the admitted request, or `None` for a guest.
+    /// The v2 user of the admitted request, or `None` for a guest.
     pub(super) fn user(&self) -> Option<Arc<str>> {
-        self.operation.as_ref()?.user().filter(|user| !user.is_empty()).cloned()
+        self.operation.as_ref()?.authority_user().filter(|user| !user.is_empty()).cloned()
     }
 
     /// Runs all checks of the pipeline on the request.

@@ -152,8 +152,9 @@ impl View {
         Ok(hasher.finish())
     }
 
-    /// Returns the rows at or below the compaction revision that hold a key's value at `at`, and
-    /// whether no key exists at `at`.
+    /// Returns two values. The first lists the rows that are a key's current value at revision `at`
+    /// and are not newer than the last compaction. The second is true if the store is empty at
+    /// `at`.
     fn live_rows(&self, at: Revision) -> Result<(Vec<RevKey>, bool), ReadError> {
         let (mut rows, mut empty, compacted) = (Vec::new(), true, self.compact_revision());
         index::visit_retained(&self.core.index, at, |keep| {
