@@ -153,3 +153,33 @@ func watchWhilePermissionsChange(t *testing.T, c *C, endpoint string) {
 		t.Errorf("the last watcher lost its permission: %+v, %v", response, response.Err())
 	}
 }
+
+// TestGoWatchersSurviveSetupWithJWT enables authentication and goes on adding roles, as a setup script does.
+// Each new role invalidates all JWTs, but the watchers of a permitted user must go on.
+func TestGoWatchersSurviveSetupWithJWT(t *testing.T) {
+	t.Parallel()
+	options, _, _ := writeSigningKeys(t, "HS256")
+	c := caller(t, harness.Launch(t, harness.Ours, "--bcrypt-cost=4", "--auth-token="+options))
+	ann, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{c.M.Endpoint()}, Username: "ann", Password: "ann!", Logger: zap.NewNop()})
+	c.Must(err)
+	defer ann.Close()
+	var channels []clientv3.WatchChan
+	for range 200 {
+		channels = append(channels, ann.Watch(c.Ctx, "a"))
+	}
+	c.Guarded("role grant r rw a")
+	for _, role := range []string{"x", "y", "z"} {
+		c.As("root", func() { c.Prepare("role add " + role) })
+	}
+	c.As("root", func() { c.Put("a=1") })
+	for _, channel := range channels {
+		response := <-channel
+		for response.IsProgressNotify() {
+			response = <-channel
+		}
+		if len(response.Events) != 1 {
+			t.Fatalf("a watcher gets %+v, %v", response, response.Err())
+		}
+	}
+}

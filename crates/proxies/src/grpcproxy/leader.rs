@@ -52,6 +52,9 @@ const FORMER_INTERVAL: Duration = Duration::from_secs(1);
 /// The logged reason for a failover from a member that does not respond.
 const UNRESPONSIVE: &str = "the member does not answer";
 
+/// How the error of a member begins that rejects all requests because of `--audit-strict`.
+const AUDIT_OUTAGE: &str = "etcdserver: the audit log takes no more lines";
+
 /// Monitors the current member forever, fails over when necessary, and updates `has_leader`.
 pub(super) async fn follow(proxy: Arc<Proxy>) {
     let mut refusals = 0;
@@ -97,7 +100,7 @@ pub(super) async fn end_stranded_calls(proxy: Arc<Proxy>) {
             let Err(status) = open(&proxy, &member).await else { continue };
             let is_current = Arc::ptr_eq(&member, &proxy.upstream.current().member);
             if is_out_of_service(&status) && member.has_calls() && !is_current {
-                log::warn("cancelling the calls to the previous member, because the proxy has switched members")
+                log::warn("cancelling the calls to a member that is out of service")
                     .field("endpoint", &member.target.endpoint)
                     .field("reason", &*status.message)
                     .emit();
@@ -155,8 +158,8 @@ async fn open(proxy: &Proxy, member: &Member) -> Result<(mpsc::Sender<Bytes>, Re
     timeout(PROBE_TIMEOUT, opened).await.unwrap_or_else(|_| Err(unresponsive()))
 }
 
-/// Sends an empty transaction, and fails on a timeout or a learner's rejection. The watch alone
-/// would miss a member under repair, which keeps streams open but applies nothing.
+/// Sends an empty transaction, and fails if the member is silent or rejects all requests. The watch
+/// alone would miss a member under repair, which keeps streams open but applies nothing.
 async fn probe(proxy: &Proxy, member: &Member) -> Result<(), Status> {
     let body = request_body::unary(wire::frame(&TxnRequest::default()));
     let headers = upstream::headers();
@@ -164,6 +167,7 @@ async fn probe(proxy: &Proxy, member: &Member) -> Result<(), Status> {
         async { proxy.upstream.call_at(member, Method::Txn, &headers, body).await?.only().await };
     match timeout(PROBE_TIMEOUT, asked).await {
         Ok(Err(status)) if upstream::is_learner(&status) => Err(status),
+        Ok(Err(status)) if status.message.starts_with(AUDIT_OUTAGE) => Err(status),
         Ok(_) => Ok(()),
         Err(_) => Err(unresponsive()),
     }

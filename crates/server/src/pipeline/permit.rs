@@ -100,6 +100,11 @@ impl Permit {
         self.checked_at
     }
 
+    /// Whether the permit was issued without a user, as it is while authentication is disabled.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.auth_info.is_none()
+    }
+
     /// Whether users and roles are unchanged since the admission.
     fn is_current(&self) -> bool {
         self.store.auth().changes() == self.checked_at

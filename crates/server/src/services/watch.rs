@@ -27,7 +27,7 @@ use peer::BoxFuture;
 use proto::etcdserverpb::WatchRequest;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use telemetry::metrics::{Broken, Metrics, WatchLoop};
-use tokio::time::{MissedTickBehavior, interval_at};
+use tokio::time::{MissedTickBehavior, interval_at, timeout};
 
 use super::call::Call;
 use super::output::Output;
@@ -43,6 +43,14 @@ const SLICES_PER_JOB_MAX: usize = 16;
 /// A stream whose client is not reading keeps handling requests until this many responses are
 /// queued.
 const WAITING_RESPONSES_MAX: usize = 128;
+
+/// After `auth enable`, clients are told to log in only when users and roles have not changed for
+/// this long, or after [`SETUP_WAIT_MAX`]. Each further change would invalidate their new JWTs.
+const SETUP_PAUSE: Duration = Duration::from_secs(2);
+const SETUP_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// A client that resumes its watchers sends each request within this time of the last answer.
+const RESUME_GAP_MAX: Duration = Duration::from_secs(1);
 
 /// Counts a stream and its watchers in the metrics until the stream is dropped.
 struct Gauge {
@@ -108,6 +116,8 @@ struct Requests {
     owner: Permit,
     /// The count of user and role changes up to which the permissions of all watchers are checked.
     checked_at: u64,
+    /// When the last watcher was created. `None` once the client is no longer resuming watchers.
+    resumed_at: Option<Instant>,
     gauge: Gauge,
 }
 
@@ -132,10 +142,7 @@ impl Requests {
     ) -> Result<(), Status> {
         let received = match incoming {
             Incoming::Message(received) => received,
-            Incoming::Decided(decided) => {
-                self.create(session, *decided);
-                return Ok(());
-            }
+            Incoming::Decided(decided) => return self.create(call, session, *decided),
         };
         let received = received.inspect_err(|status| call.stream_failed(Broken::Watch, status));
         let Some(message) = received.map_err(canceled)? else {
@@ -156,6 +163,8 @@ impl Requests {
                 return Ok(());
             }
         };
+        let is_resumed = |at: &Instant| create.start_revision > 0 && at.elapsed() < RESUME_GAP_MAX;
+        self.resumed_at = self.resumed_at.filter(is_resumed);
         let mut operation = call.operation.sibling();
         // As in etcd, a negative revision is refused before any check of the caller.
         if create.start_revision < 0 {
@@ -170,7 +179,7 @@ impl Requests {
         // Admission usually needs no waiting, so poll it once here. A no-op waker is enough: if the
         // future is pending, `next` polls it again and registers the task's real waker.
         match admission.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(decided) => self.create(session, decided),
+            Poll::Ready(decided) => self.create(call, session, decided)?,
             Poll::Pending => self.admission = Some(admission),
         }
         Ok(())
@@ -179,9 +188,9 @@ impl Requests {
     /// Cancels the watchers whose keys the client may no longer read, and drops their pending
     /// events. Permitted watchers are not affected.
     ///
-    /// The Go client reports no error for a plain cancellation. If none of its watchers is
-    /// permitted, its stream is closed instead: it then logs in again, resumes the watchers, and
-    /// reports those that are rejected. Otherwise the watchers are cancelled as if compacted.
+    /// The Go client reports no error for a plain cancellation. If it has not logged in, or none of
+    /// its watchers is permitted, its stream is closed instead: it then logs in again, resumes the
+    /// watchers, and reports the rejected ones. Otherwise they are cancelled as if compacted.
     async fn recheck_permissions(
         &mut self,
         stream: &mut Stream,
@@ -200,10 +209,17 @@ impl Requests {
         }
         let Some(first) = rejected.values().next() else { return Ok(()) };
         let is_go_client = stream.call.is_go_client();
-        let closes_stream = is_go_client && rejected.len() == session.watchers();
-        // After `auth enable`, any client may log in and resume its watchers.
-        let may_resume = closes_stream || *first != Rejected::PermissionDenied;
-        session.withhold_events(&rejected.keys().copied().collect(), responses, may_resume);
+        let needs_login = self.owner.is_anonymous();
+        let closes_stream = is_go_client && (needs_login || rejected.len() == session.watchers());
+        let ids = session.watched().map(|(id, _)| id);
+        let ending = ids.filter(|id| closes_stream || rejected.contains_key(id)).collect();
+        session.withhold_events(&ending, responses, closes_stream || needs_login);
+        if needs_login {
+            tokio::select! {
+                status = stream.output.interrupted() => return Err(canceled(status)),
+                () = wait_for_end_of_setup(&self.owner) => {}
+            }
+        }
         if closes_stream {
             responses.append(&mut session.take_responses());
             send_and_handle_requests(stream, std::mem::take(responses), self, session).await?;
@@ -218,7 +234,15 @@ impl Requests {
         Ok(())
     }
 
-    fn create(&mut self, session: &mut WatchStream, (request, admitted): Admission) {
+    fn create(
+        &mut self,
+        call: &Call,
+        session: &mut WatchStream,
+        (request, admitted): Admission,
+    ) -> Result<(), Status> {
+        let is_resuming =
+            call.is_go_client() && self.resumed_at.is_some() && session.watchers() > 0;
+        self.resumed_at = self.resumed_at.map(|_| Instant::now());
         match admitted {
             Ok(permit) => {
                 // If users or roles changed during the admission, the next response triggers a
@@ -228,9 +252,25 @@ impl Requests {
                 session.handle(request);
                 self.gauge.set(session.watchers());
             }
+            // The token was valid for the previous watchers. A rejection would end the remaining
+            // ones for good, whereas the client logs in again for a new stream.
+            Err(reason @ (Rejected::AuthOldRevision | Rejected::InvalidAuthToken))
+                if is_resuming =>
+            {
+                return Err(Status::new(Code::Unavailable, format!("{reason}: watch again")));
+            }
             Err(reason) => session.refuse(&refusal(&reason)),
         }
+        Ok(())
     }
+}
+
+/// Waits until users and roles have stopped changing.
+async fn wait_for_end_of_setup(api: &Api) {
+    let mut rights = api.rights.clone();
+    rights.mark_unchanged();
+    let pause = async { while let Ok(Ok(())) = timeout(SETUP_PAUSE, rights.changed()).await {} };
+    let _has_timed_out = timeout(SETUP_WAIT_MAX, pause).await;
 }
 
 /// The next event for the stream's main loop.
@@ -256,9 +296,9 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
     let mut ticks = interval_at(tokio::time::Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let gauge = Gauge::new(&api.metrics);
-    let checked_at = api.store.auth().changes();
+    let (checked_at, resumed_at) = (api.store.auth().changes(), Some(Instant::now()));
     let mut requests =
-        Requests { messages, is_open: true, admission: None, checked_at, owner, gauge };
+        Requests { messages, is_open: true, admission: None, checked_at, resumed_at, owner, gauge };
     let sender = stream.output.sender();
     let mut rights = api.rights.clone();
     loop {

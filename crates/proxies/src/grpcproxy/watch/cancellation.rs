@@ -3,7 +3,7 @@
 //! The Go client closes the channel of a cancelled watcher without an error. For a rejection of its
 //! credentials or permissions, the proxy therefore acts as a member does:
 //!
-//! - If the client must log in, or has no other watcher, its stream is closed. The client logs in,
+//! - If the client must log in, or all its watchers are rejected, its stream is closed. It logs in,
 //!   resumes its watchers, and reports those that are rejected.
 //! - Otherwise the watcher is cancelled as if compacted, and the other watchers go on.
 
@@ -18,9 +18,8 @@ use proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use super::position::Position;
 use super::watcher::{Shared, Watcher};
 
-/// How long a stream stays open before its client must log in, so that the client's other watchers
-/// can report their positions too.
-const LOGIN_DELAY: Duration = Duration::from_secs(1);
+/// How long a rejection is held back, so that those of the client's other watchers arrive too.
+const REJECTION_DELAY: Duration = Duration::from_secs(1);
 
 /// Forwards the member's cancellation to a watcher that has received all events before `position`.
 pub(super) async fn forward(
@@ -32,17 +31,18 @@ pub(super) async fn forward(
     if watcher.client.is_go_client
         && let Some((_code, reason)) = response.cancel_reason.split_once(" desc = ")
     {
-        let needs_login = reason != Rejected::PermissionDenied.status().1;
-        if needs_login || watcher.client.watchers.load(Ordering::Relaxed) == 1 {
-            // Without this notification, an idle watcher could resume at a compacted revision.
-            if position.next <= header.revision + 1 {
-                let header = Some(ResponseHeader { revision: position.next - 1, ..header });
-                let _gone =
-                    watcher.send(Shared::of(WatchResponse { header, ..Default::default() })).await;
-            }
-            if needs_login {
-                tokio::time::sleep(LOGIN_DELAY).await;
-            }
+        let client = &watcher.client;
+        client.rejected.fetch_add(1, Ordering::Relaxed);
+        // Without this notification, an idle watcher could resume at a compacted revision.
+        if position.next <= header.revision + 1 {
+            let header = Some(ResponseHeader { revision: position.next - 1, ..header });
+            let progress = WatchResponse { header, ..WatchResponse::default() };
+            let _gone = watcher.send(Shared::of(progress)).await;
+        }
+        tokio::time::sleep(REJECTION_DELAY).await;
+        let needs_login = client.is_anonymous || reason != Rejected::PermissionDenied.status().1;
+        let watchers = client.watchers.load(Ordering::Relaxed);
+        if client.rejected.fetch_sub(1, Ordering::Relaxed) >= watchers || needs_login {
             let text = format!("{reason}: watch again");
             return watcher.end_stream(Status::new(Code::Unavailable, text));
         }

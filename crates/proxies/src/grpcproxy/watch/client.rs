@@ -48,13 +48,14 @@ pub(crate) async fn serve(
     let lost = leader::lost(proxy, &headers)?;
     let (sender, queue) = sender::queue();
     let is_go_client = headers.contains_key(grpc::CLIENT_API_VERSION);
+    let is_anonymous = !Caller::of(&headers).has_credentials();
     let client = Client {
         proxy: Arc::clone(proxy),
         caller: Caller::of(&headers),
         sender: sender.clone(),
         watchers: Mutex::default(),
         header: Mutex::default(),
-        state: Arc::new(ClientState { is_go_client, ..ClientState::default() }),
+        state: Arc::new(ClientState { is_go_client, is_anonymous, ..ClientState::default() }),
         progress: Notify::new(),
     };
     net::contain::spawn(async move {

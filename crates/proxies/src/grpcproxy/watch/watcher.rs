@@ -79,10 +79,14 @@ fn head(id: i64, fields: &[u8], spare: usize) -> BytesMut {
 pub(super) struct ClientState {
     /// Whether the client is etcd's Go library, or identifies itself like that library.
     pub is_go_client: bool,
+    /// Whether the stream was opened without a token.
+    pub is_anonymous: bool,
     /// The newest revision in a response to any of the watchers.
     pub newest_sent: Mutex<i64>,
     /// The number of watchers that have not ended.
     pub watchers: AtomicUsize,
+    /// How many of those the member has rejected, without the client knowing yet.
+    pub rejected: AtomicUsize,
 }
 
 /// One watcher of a client. It keeps its identity when it joins or leaves a group.
