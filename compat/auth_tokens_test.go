@@ -246,7 +246,7 @@ func TestTokenKeys(t *testing.T) {
 		if err := os.WriteFile(private, []byte(key), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		word := map[bool]string{true: "refused", false: "again"}[key == ""]
+		word := map[bool]string{true: "keeping the previous keys", false: "again"}[key == ""]
 		for deadline := time.Now().Add(30 * time.Second); !strings.Contains(m.Log(), word); time.Sleep(50 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("the member logged nothing about the changed signing key\n%s", m.LogTail(5))

@@ -70,7 +70,7 @@ func TestBootstrapDiscovery(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%v by %s, password %v", one.members, one.service, one.auth), func(t *testing.T) {
 			t.Parallel()
-			service := harness.Launch(t, one.service)
+			service := harness.Launch(t, one.service, cheap...)
 			client := service.Client()
 			defer client.Close()
 			mustPut(t, client, registry+"some-token/_config/size", "3")
@@ -79,7 +79,8 @@ func TestBootstrapDiscovery(t *testing.T) {
 				"--discovery-endpoints=127.0.0.1:1," + service.Endpoint()}
 			if one.auth {
 				protect(t, client)
-				flags = append(flags, "--discovery-user=root", "--discovery-password=secret")
+				// etcd exits if its login takes longer than the dial timeout, which is 2 s by default.
+				flags = append(flags, "--discovery-user=root", "--discovery-password=secret", "--discovery-dial-timeout=20s")
 			}
 			c := harness.NewCluster(t, false, one.members)
 			foundBy(c, flags...)

@@ -159,7 +159,7 @@ func TestMemberURLs(t *testing.T) {
 	if _, updated := ask(c.Members[1], 5*time.Second, "http://${NODE_IP}:2380"); updated == nil {
 		t.Error("an etcd member accepted an invalid peer URL")
 	}
-	if !strings.Contains(ours.Log(), "dropped a change of the members") {
+	if !strings.Contains(ours.Log(), "dropped a membership change") {
 		t.Error("the leader does not say that it dropped a change")
 	}
 	restartAll(t, c)
