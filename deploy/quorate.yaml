@@ -36,7 +36,7 @@ log-level: info
 #heartbeat-interval: 100ms
 #election-timeout: 1s
 
-## Without this key, the member uses the memory limit of its cgroup.
+## Without this key, the member uses 90 % of the memory limit of its cgroup.
 #memory-limit: 4GiB
 
 ## Compare the data of all members regularly.

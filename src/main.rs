@@ -37,6 +37,10 @@ const PROGRAMS: [(Product, &str, Option<&str>); 5] = [
 const UTL_COMMANDS: [&str; 6] =
     ["hashkv", "inspect", "migrate", "native-exit", "rescue", "v2-to-v3"];
 
+/// Common flags of `ctl` that the server does not have.
+const CTL_FLAGS: [&str; 7] =
+    ["--endpoints", "--user", "--cacert", "--cert", "--key", "--write-out", "-w"];
+
 fn main() -> ExitCode {
     let mut words = std::env::args_os();
     let path = words.next().unwrap_or_default();
@@ -52,14 +56,32 @@ fn main() -> ExitCode {
         Product::Utl => utl::main(words.into_iter()),
         Product::Bench => bench::main(words.into_iter()),
         Product::Gateway => match gateway::read(words.into_iter()) {
-            Ok(settings) => proxies::tcpproxy::run(&settings),
+            Ok(settings) => {
+                let code = proxies::tcpproxy::run(&settings);
+                proxy::report_busy_port("listen-addr", &settings.listen_addr);
+                code
+            }
             Err(code) => code,
         },
         Product::GrpcProxy => match grpc_proxy::read(words.into_iter()) {
-            Ok(settings) => proxies::grpcproxy::run(&settings),
+            Ok(settings) => {
+                let code = proxies::grpcproxy::run(&settings);
+                proxy::report_busy_port("listen-addr", &settings.listen_addr);
+                proxy::report_busy_port("metrics-addr", &settings.metrics_addr);
+                code
+            }
             Err(code) => code,
         },
         Product::Server => {
+            if let [first, topic, ..] = &words[..]
+                && first == "help"
+            {
+                let topic = topic.to_string_lossy();
+                let all = || format!("Hint: \"{name} help\" lists all commands.");
+                let hint = hint(&name, &topic).unwrap_or_else(all);
+                cli::output::report(format!("Error: unknown help topic {topic:?}\n{hint}"));
+                return ExitCode::FAILURE;
+            }
             let hint = words.first().and_then(|word| hint(&name, word.to_str()?));
             let code = server::main(words);
             if let Some(hint) = hint {
@@ -88,10 +110,15 @@ fn choose(name: &str, mut words: Vec<OsString>) -> (Product, String, Vec<OsStrin
     }
     match words.first().and_then(|first| first.to_str()) {
         Some("version") => words[0] = "--version".into(),
-        // `help ctl put` means `ctl put --help`.
         Some("help") => {
-            words.remove(0);
-            words.push("--help".into());
+            let topic = words.get(1).map_or("help".into(), |topic| topic.to_string_lossy());
+            if PROGRAMS.iter().any(|(_, word, _)| *word == topic) {
+                // `help ctl put` means `ctl put --help`.
+                words.remove(0);
+                words.push("--help".into());
+            } else if matches!(&*topic, "help" | "version") || topic.starts_with('-') {
+                words = vec!["--help".into()];
+            }
         }
         _ => {}
     }
@@ -107,7 +134,10 @@ fn choose(name: &str, mut words: Vec<OsString>) -> (Product, String, Vec<OsStrin
 fn hint(name: &str, word: &str) -> Option<String> {
     let is_similar = |known: &str| cli::help::distance(word.as_bytes(), known.as_bytes()) <= 1;
     let form = if word.starts_with('-') {
-        return None;
+        let flag = CTL_FLAGS.iter().find(|flag| word.split('=').next() == Some(**flag))?;
+        format!("ctl {flag} ...")
+    } else if matches!(word, "start" | "serve" | "server" | "run") {
+        return Some(format!("Hint: to start a member, run \"{name}\" without \"{word}\"."));
     } else if UTL_COMMANDS.contains(&word) {
         format!("utl {word}")
     } else if ctl::has_command(word) {
@@ -123,6 +153,14 @@ fn hint(name: &str, word: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_flag_and_a_start_command_get_a_hint() {
+        let hint = |word| hint("quorate", word);
+        assert!(hint("--user=a:secret").unwrap().contains("\"quorate ctl --user ...\""));
+        assert!(hint("serve").unwrap().contains("without \"serve\""));
+        assert_eq!(hint("--cert-file"), None);
+    }
 
     #[test]
     fn name_and_first_word_choose_the_product() {
@@ -142,6 +180,9 @@ mod tests {
             ("quorate", "--name=ctl", Product::Server, "quorate | --name=ctl"),
             ("quorate", "version", Product::Server, "quorate | --version"),
             ("quorate", "help", Product::Server, "quorate | --help"),
+            ("quorate", "help version", Product::Server, "quorate | --help"),
+            ("quorate", "help --name", Product::Server, "quorate | --help"),
+            ("quorate", "help nope", Product::Server, "quorate | help nope"),
             ("quorate", "help ctl put", Product::Ctl, "quorate ctl | put --help"),
             ("quorate", "help gateway", Product::Gateway, "quorate | gateway --help"),
         ] {

@@ -1,7 +1,8 @@
 //! The flags and the command-line parsing that `gateway` and `grpc-proxy` share.
 
 use std::ffi::OsString;
-use std::io::Write as _;
+use std::io::{ErrorKind, IsTerminal as _, Write as _};
+use std::net::TcpListener;
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
 
@@ -40,6 +41,21 @@ pub(crate) fn domain(call: &Call) -> Domain {
     }
 }
 
+/// After a proxy has failed, prints a hint on a terminal if the address in `flag` is in use.
+pub(crate) fn report_busy_port(flag: &str, address: &str) {
+    if std::io::stderr().is_terminal() && is_in_use(address) {
+        cli::output::report(format!(
+            "Hint: choose a free port with --{flag}, or stop the process that uses {address}."
+        ));
+    }
+}
+
+/// Whether another socket listens on `address`, which is `host:port` or a URL.
+fn is_in_use(address: &str) -> bool {
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+    TcpListener::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+}
+
 /// Parses the arguments. After printing help or a usage error, returns the exit code instead.
 pub(crate) fn call(args: impl Iterator<Item = OsString>) -> Result<Call, ExitCode> {
     match tool::read(&ROOT, args.map(OsString::into_vec).collect()) {
@@ -52,5 +68,18 @@ pub(crate) fn call(args: impl Iterator<Item = OsString>) -> Result<Call, ExitCod
             let _ = write!(std::io::stderr(), "{}{reason}", failure.text);
             Err(ExitCode::from(failure::ERROR))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_bound_address_is_in_use() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        assert!(is_in_use(&address) && is_in_use(&format!("http://{address}")));
+        assert!(!is_in_use("127.0.0.1:0") && !is_in_use(""));
     }
 }

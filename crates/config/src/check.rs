@@ -53,10 +53,11 @@ impl Config {
         if self.advertise_client_urls.is_empty() && !self.may_be_proxy() {
             return Err(super::ADVERTISE_MISSING.to_owned());
         }
+        let modes = "expected periodic or revision";
         match self.auto_compaction_mode.as_str() {
             "periodic" | "revision" => {}
-            "" => return Err("undefined auto-compaction-mode".to_owned()),
-            mode => return Err(format!("unknown auto-compaction-mode {mode:?}")),
+            "" => return Err(format!("undefined auto-compaction-mode; {modes}")),
+            mode => return Err(format!("unknown auto-compaction-mode {mode:?}; {modes}")),
         }
         telemetry::trace::check(&self.tracing)?;
         if self.gate(Gate::LeaseCheckpointPersist) && !self.gate(Gate::LeaseCheckpoint) {

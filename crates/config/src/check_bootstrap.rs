@@ -30,7 +30,7 @@ impl Config {
     /// Fails if several ways to find the members are configured, or if one is incomplete.
     pub fn check_bootstrap(&self) -> Result<(), String> {
         if let Some(state) = &self.unknown_state {
-            return Err(format!("unexpected clusterState {state:?}"));
+            return Err(format!("unexpected clusterState {state:?}; expected new or existing"));
         }
         let has_url = !self.discovery_url.is_empty();
         let has_endpoints = !self.discovery.endpoints.is_empty();

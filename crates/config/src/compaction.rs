@@ -20,8 +20,14 @@ impl Config {
                 )));
             }
             Ok(hours) => Duration::from_secs(hours.saturating_mul(3_600)),
-            Err(_) => base::go::parse_duration(text)
-                .map_err(|reason| format!("error parsing CompactionRetention: {reason}"))?,
+            Err(_) => base::go::parse_duration(text).map_err(|reason| {
+                let form = match is_periodic {
+                    true => "a number of hours, or a duration such as 30m or 24h",
+                    false => "a number of revisions",
+                };
+                let error = format!("error parsing CompactionRetention: {reason}; expected {form}");
+                self.locate("auto-compaction-retention", &error)
+            })?,
         };
         Ok(match amount {
             Duration::ZERO => None,

@@ -16,11 +16,11 @@ use std::fs;
 use std::io::Read;
 
 use base::go::error_text;
-use net::Url;
+use net::tls::Version;
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
 
-use super::flags::{DROP_V2_DATA, FLAGS, find, set_cors, similar};
+use super::flags::{DROP_V2_DATA, FLAGS, find, parse_urls, set_cors, similar};
 use super::gates::set_feature_gates;
 use super::keys::{self, Deferred, Flat, ValueError};
 use super::parse::{Notice, Refusal, check, review_v2_settings};
@@ -96,6 +96,8 @@ impl Config {
         let (deferred, mut ignored) = keys::apply(&flat.values, &mut config).map_err(invalid)?;
         let is_set = |flag| keys::key_of(flag).is_some_and(|key| flat.values.contains_key(key));
         config.given = FLAGS.iter().filter(|flag| is_set(flag)).map(|flag| flag.name).collect();
+        let line = |key: &String| Some((key.clone(), source.line_of(key)?));
+        config.file_lines = flat.values.keys().filter_map(line).collect();
         config.file_values = flat.values;
         config.parse_deferred(&deferred, &file, &source)?;
         config.fill_file_defaults();
@@ -130,10 +132,29 @@ impl Config {
         }
     }
 
-    /// The first key of the file that an error message mentions; empty if there is none.
+    /// Puts the file and the line of `key` in front of `reason`, if the file sets `key`.
+    pub fn locate(&self, key: &str, reason: &str) -> String {
+        match self.file_lines.get(key) {
+            Some(line) => format!("{}:{line}: {reason}", self.config_file),
+            None => reason.to_owned(),
+        }
+    }
+
+    /// The key that an error message is about; empty if the message mentions no key of the file.
     fn key_named_in<'a>(&self, message: &'a str) -> &'a str {
-        if self.unknown_state.is_some() && message.starts_with("unexpected clusterState") {
-            return "initial-cluster-state";
+        let is_min_valid = Version::parse(&self.tls_min_version).is_ok();
+        let version = if is_min_valid { "tls-max-version" } else { "tls-min-version" };
+        // These errors of etcd do not contain the name of their key.
+        let unnamed = [
+            ("unexpected clusterState", "initial-cluster-state"),
+            ("unexpected TLS version", version),
+            ("min version", "tls-min-version"),
+            ("cipher suites", "cipher-suites"),
+            ("unknown log format", "log-format"),
+            ("unknown logger", "logger"),
+        ];
+        if let Some(&(_, key)) = unnamed.iter().find(|(start, _)| message.starts_with(start)) {
+            return key;
         }
         let words = message.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
         // Keys without a hyphen, such as `name`, are also ordinary words.
@@ -167,7 +188,7 @@ impl Config {
             // etcd's error message uses the wrong name for one key.
             let name = if key == "advertise-client-urls" { "advertise-peer-urls" } else { key };
             if !text(key).is_empty() {
-                *urls = Url::parse_list(text(key)).map_err(|error| {
+                *urls = parse_urls(text(key)).map_err(|error| {
                     let reason = format!("unexpected error setting up {name}: {error}");
                     Refusal::Plain(source.locate(key, &reason))
                 })?;
@@ -371,6 +392,8 @@ mod tests {
             ("v2-deprecation", "5", "5", text),
             ("feature-gates", "{CompactHashCheck: true}", "{...}", text),
             ("listen-metrics-urls", "5", "5", text),
+            ("listen-metrics-urls", "[http://a:1]", "[...]", keys::NOT_A_LIST),
+            ("cors", "[a]", "[...]", keys::NOT_A_LIST),
         ] {
             assert_eq!(
                 refusal(&format!("# {key}: 1\n{key}: {value}")),
@@ -435,7 +458,10 @@ mod tests {
             ("name: \"a", "error converting YAML to JSON: yaml: line "),
             ("a: *x", "error converting YAML to JSON: yaml: line 1: "),
             ("peer-transport-security: ~", "1: invalid peer-transport-security"),
-            ("initial-cluster-state: foo", "1: unexpected clusterState \"foo\""),
+            ("initial-cluster-state: foo", "1: unexpected clusterState \"foo\"; expected new or"),
+            ("tls-max-version: TLS1.3\ntls-min-version: TLS9", "2: unexpected TLS version"),
+            ("tls-min-version: TLS1.3\ntls-max-version: TLS9", "2: unexpected TLS version"),
+            ("name: a\nlog-format: text", "2: unknown log format"),
             ("feature-gates: Foo=true", "1: unrecognized feature gate: Foo"),
             ("discovery-config: {token: a}", "both --discovery-token and --discovery-endpoints"),
             ("enable-log-rotation: true", "--log-outputs requires a single file path"),
@@ -455,6 +481,14 @@ mod tests {
         }
         let missing = Config::from_file("/nope", &mut Vec::new()).expect_err("missing");
         assert_eq!(missing.to_string(), "open /nope: no such file or directory");
+    }
+
+    #[test]
+    fn an_error_that_is_found_after_parsing_has_its_line() {
+        let config = config("name: a\nauto-compaction-retention: 1d");
+        let error = config.retention().unwrap_err();
+        assert!(error.contains("/etcd.conf.yml:2: error parsing CompactionRetention"), "{error}");
+        assert_eq!(config.locate("cipher-suites", "reason"), "reason");
     }
 
     #[test]

@@ -110,7 +110,16 @@ fn assign_urls(field: &mut Vec<Url>, text: &str) -> SetResult {
     if text.is_empty() {
         return Ok(());
     }
-    assign(field, Url::parse_list(text).map_err(|error| error.to_string()))
+    assign(field, parse_urls(text))
+}
+
+/// Parses comma-separated URLs. The error points out a missing scheme, which Go's text does not.
+pub(crate) fn parse_urls(text: &str) -> Result<Vec<Url>, String> {
+    let lacks_scheme = |url: String| !url.contains("://") && Url::parse(&url).is_err();
+    Url::parse_list(text).map_err(|error| match words(text).any(lacks_scheme) {
+        true => format!("{error}; expected a scheme, such as http://, in front of each address"),
+        false => error.to_string(),
+    })
 }
 
 /// Splits a comma-separated list and trims its items.
@@ -226,7 +235,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Member "memory-limit" "0"
         set!(Size memory_limit =
             |text| value::parse_size(text)),
-        "The memory that the process may use, such as 1GiB or 512MB (0: the cgroup's limit). Large reads wait until memory is available. Not in etcd.";
+        "The memory that the process may use, such as 1GiB or 512MB (0: 90 % of the cgroup's limit). Large reads wait until memory is available. Not in etcd.";
     Member "quota-backend-bytes" "0"
         set!(Size quota_backend_bytes =
             |text| value::parse_signed_bytes(text)),
@@ -253,7 +262,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Member "enable-v2" "false" set!(bool enable_v2), "Serve the v2 API under /v2. All members must run Quorate.";
     Member "raft-read-timeout" "5s" set!(duration raft_read_timeout), "The timeout for reading from a connection to another member (at least 5s).";
     Member "raft-write-timeout" "5s" set!(duration raft_write_timeout), "The timeout for writing to a connection to another member (at least 5s).";
-    Member "feature-gates" "" Effect::Value(Form::Text, set_feature_gates), "Turn etcd's feature gates on or off, for example InitialCorruptCheck=true,LeaseCheckpoint=true.";
+    Member "feature-gates" "" Effect::Value(Form::Text, set_feature_gates), "Turn etcd's feature gates on or off, for example InitialCorruptCheck=true,LeaseCheckpoint=true. The gates are AllAlpha, AllBeta, CompactHashCheck, FastLeaseKeepAlive, InitialCorruptCheck, LeaseCheckpoint, LeaseCheckpointPersist, PriorityRequest, SetMemberLocalAddr, StopGRPCServiceOnDefrag, TxnModeWriteWithSharedBuffer.";
 
     Clustering "initial-advertise-peer-urls" "http://localhost:2380" set!(urls initial_advertise_peer_urls), "The URLs at which other members can reach this member.";
     Clustering "initial-cluster" "default=http://localhost:2380" set!(text initial_cluster), "The members and their peer URLs, as NAME=URL,NAME=URL. Used at the first start only.";

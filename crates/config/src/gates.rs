@@ -83,7 +83,10 @@ pub(crate) fn set_feature_gates(config: &mut Config, text: &str) -> Result<(), S
     }
     let known = |(name, on)| match Gate::ALL.iter().find(|gate| gate.name() == name) {
         Some(gate) => Ok((*gate, on)),
-        None => Err(format!("unrecognized feature gate: {name}")),
+        None => {
+            let names: Vec<_> = Gate::ALL.iter().map(|gate| gate.name()).collect();
+            Err(format!("unrecognized feature gate: {name}; expected one of {}", names.join(", ")))
+        }
     };
     let named: Vec<(Gate, bool)> = named.into_iter().map(known).collect::<Result<_, _>>()?;
     config.feature_gates.extend(named.iter().map(|(gate, on)| (gate.name().to_owned(), *on)));
@@ -137,6 +140,17 @@ mod tests {
         let later = gates(&["CompactHashCheck=true", "AllAlpha=false", "LeaseCheckpoint=true"]);
         assert!(later.gate(Gate::CompactHashCheck) && later.gate(Gate::LeaseCheckpoint));
         assert!(!later.gate(Gate::InitialCorruptCheck));
+    }
+
+    #[test]
+    fn the_help_and_the_error_for_an_unknown_gate_list_every_gate() {
+        let names: Vec<_> = Gate::ALL.iter().map(|gate| gate.name()).collect();
+        let names = names.join(", ");
+        assert!(crate::flags::find("feature-gates").unwrap().help.contains(&names));
+        assert_eq!(
+            set_feature_gates(&mut Config::default(), "Foo=true"),
+            Err(format!("unrecognized feature gate: Foo; expected one of {names}"))
+        );
     }
 
     #[test]

@@ -43,6 +43,9 @@ impl ValueError {
 /// Stands for the top level of the file in an error message.
 const ENTIRE_FILE: &str = "the file";
 
+/// The expected form of a key that takes a string but was given a list.
+pub(crate) const NOT_A_LIST: &str = "a string, not a list (separate several values with commas)";
+
 /// Selects a list in the configuration.
 type ListField = fn(&mut Config) -> &mut Vec<String>;
 
@@ -209,7 +212,10 @@ pub(crate) fn apply(
 ) -> Result<(Deferred, Vec<String>), ValueError> {
     let (mut deferred, mut without_effect) = (Deferred::new(), Vec::new());
     for (key, value) in values {
-        let invalid = |form: Form| ValueError::new(key, value, form.expected());
+        let invalid = |form: Form| match form {
+            Form::Text if value.is_array() => ValueError::new(key, value, NOT_A_LIST),
+            _ => ValueError::new(key, value, form.expected()),
+        };
         let text = |form: Form| flag_text(key, form, value).ok_or_else(|| invalid(form));
         match destination(key) {
             Some(Destination::List(field)) => {

@@ -55,6 +55,8 @@ pub const DEFAULT_NAME: &str = "default";
 /// etcd's error for a client listener that has no URL to advertise.
 pub const ADVERTISE_MISSING: &str =
     "--advertise-client-urls is required when --listen-client-urls is set explicitly";
+/// Part of etcd's error for an argument that is neither a flag nor the value of a flag.
+pub const NOT_A_FLAG: &str = "is not a valid flag";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 const RAFT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -96,7 +98,7 @@ pub struct Config {
     pub pre_vote: bool,
     pub auto_move_leader: bool,
     pub memory_mlock: bool,
-    /// The memory limit in bytes; 0 means the limit of the process's cgroup, if there is one.
+    /// The memory limit in bytes; 0 means 90 % of the cgroup's limit, if there is one.
     pub memory_limit: u64,
     pub socket_reuse_port: bool,
     pub socket_reuse_address: bool,
@@ -169,6 +171,8 @@ pub struct Config {
     pub config_file: String,
     /// The values of the configuration file, by key.
     pub file_values: BTreeMap<String, serde_json::Value>,
+    /// The line of each key in the configuration file, for errors that are found after parsing.
+    pub file_lines: BTreeMap<String, usize>,
     /// The file's `initial-cluster-state` if that is invalid, for [`Config::check`] to report.
     pub unknown_state: Option<String>,
     /// The error for the first unsupported flag, for [`Config::check`] to report.
@@ -291,6 +295,7 @@ impl Default for Config {
             given: BTreeSet::new(),
             config_file: String::new(),
             file_values: BTreeMap::new(),
+            file_lines: BTreeMap::new(),
             unknown_state: None,
             unsupported: None,
         }

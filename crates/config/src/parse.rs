@@ -12,7 +12,7 @@ use super::flags::{Effect, FLAGS, Flag, find, similar, variable};
 use super::removed::{Applied, REMOVED, RemovedFlag, find_removed};
 use super::secret::redact;
 use super::value::{Form, parse_bool};
-use super::{Config, ProxyMode, RAFT_TIMEOUT};
+use super::{Config, NOT_A_FLAG, ProxyMode, RAFT_TIMEOUT};
 
 /// The action that the command line requests.
 #[derive(Debug)]
@@ -182,7 +182,11 @@ fn finish_flags(config: &mut Config, notices: &mut Vec<Notice>) {
 pub(crate) fn check(config: &Config) -> Result<(), Refusal> {
     // etcd panics on an unknown log level, so the exit code is 2, as for a syntax error.
     if config.log.logger == "zap" && Level::parse(&config.log.level).is_none() {
-        let message = format!("unrecognized level: {:?} (--log-level)", config.log.level);
+        let message = format!(
+            "unrecognized level: {:?} (--log-level)\nExpected debug, info, warn, error, panic or \
+             fatal",
+            config.log.level
+        );
         return Err(Refusal::Syntax(message));
     }
     config.check().map_err(Refusal::Config)
@@ -197,16 +201,16 @@ fn read_arguments(
     use Refusal::Syntax;
     let mut rest = arguments.iter();
     let mut version = false;
-    let stray = |word: &String| Refusal::Config(format!("{word:?} is not a valid flag"));
+    let mut switch = None;
     while let Some(argument) = rest.next() {
         if argument == "--" {
             match rest.next() {
-                Some(word) => return Err(stray(word)),
+                Some(word) => return Err(stray(word, None)),
                 None => break,
             }
         }
         let Some(body) = argument.strip_prefix('-').filter(|body| !body.is_empty()) else {
-            return Err(stray(argument));
+            return Err(stray(argument, switch));
         };
         let body = body.strip_prefix('-').unwrap_or(body);
         if body.is_empty() || body.starts_with(['-', '=']) {
@@ -225,6 +229,7 @@ fn read_arguments(
             let hint = hint.unwrap_or_default();
             return Err(Syntax(format!("flag provided but not defined: -{name}{hint}")));
         };
+        switch = (form == Form::Bool && value.is_none()).then_some(name);
         let value = match value {
             Some(value) => value,
             None if form == Form::Bool => "true",
@@ -254,6 +259,17 @@ fn read_arguments(
         }
     }
     Ok(version.then_some(Outcome::Version))
+}
+
+/// The error for a `word` that is not a flag. `switch` is the flag directly before the word, if
+/// that flag takes no separate value.
+fn stray(word: &str, switch: Option<&str>) -> Refusal {
+    let hint = match switch {
+        Some("config") => "; expected --config-file instead of --config".to_owned(),
+        Some(name) if parse_bool(word).is_ok() => format!("; expected --{name}={word}"),
+        _ => String::new(),
+    };
+    Refusal::Config(format!("{word:?} {NOT_A_FLAG}{hint}"))
 }
 
 /// Describes the valid values of `form` after `prefix`. Empty for free text, such as URLs, whose

@@ -64,8 +64,8 @@ fn invalid_flags_are_refused_in_gos_words() {
             "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\"",
         ),
         (
-            &["--feature-gates=Foo=true"],
-            "invalid value \"Foo=true\" for flag -feature-gates: unrecognized feature gate: Foo",
+            &["--listen-client-urls=127.0.0.1:1"],
+            "invalid value \"127.0.0.1:1\" for flag -listen-client-urls: parse \"127.0.0.1:1\": first path segment in URL cannot contain colon; expected a scheme, such as http://, in front of each address",
         ),
     ] {
         let Err(Refusal::Syntax(error)) = read(arguments, &[]) else { panic!("{arguments:?}") };
@@ -83,6 +83,7 @@ fn a_second_line_suggests_the_flag_or_the_form_of_the_value() {
         ("--quota=1", Some("Did you mean --quota-backend-bytes?")),
         ("--nosuch", None),
         ("-x", None),
+        ("--log-level=loud", Some("Expected debug, info, warn, error, panic or fatal")),
         ("--initial-cluster-state=old", Some("Expected new or existing")),
         (
             "--corrupt-check-time=5",
@@ -179,7 +180,12 @@ fn the_help_lists_all_commands_and_describes_each_flag_differently() {
 fn invalid_configurations_are_refused_in_etcds_words() {
     for (arguments, expected) in [
         (&["foo"][..], "\"foo\" is not a valid flag"),
-        (&["--pre-vote", "false"], "\"false\" is not a valid flag"),
+        (&["--pre-vote", "false"], "\"false\" is not a valid flag; expected --pre-vote=false"),
+        (&["--pre-vote", "--name=a", "false"], "\"false\" is not a valid flag"),
+        (
+            &["--config", "a.yaml"],
+            "\"a.yaml\" is not a valid flag; expected --config-file instead of --config",
+        ),
         (
             &["--listen-client-urls=http://foo.com:1", "--advertise-client-urls=http://a:1"],
             "expected IP in URL for binding (http://foo.com:1)",
@@ -202,8 +208,14 @@ fn invalid_configurations_are_refused_in_etcds_words() {
             &["--election-timeout=60000"],
             "--election-timeout[60000ms] is too long, and should be set less than 50000ms",
         ),
-        (&["--auto-compaction-mode=foo"], "unknown auto-compaction-mode \"foo\""),
-        (&["--auto-compaction-mode="], "undefined auto-compaction-mode"),
+        (
+            &["--auto-compaction-mode=foo"],
+            "unknown auto-compaction-mode \"foo\"; expected periodic or revision",
+        ),
+        (
+            &["--auto-compaction-mode="],
+            "undefined auto-compaction-mode; expected periodic or revision",
+        ),
         (&["--logger=foo"], "unknown logger option \"foo\""),
         (&["--log-format=foo"], "unknown log format: foo, supported values json, console"),
         (
@@ -442,7 +454,9 @@ fn retention_depends_on_the_mode() {
     assert_eq!(retention("revision", "1000"), Ok(Some(Retention::Revisions(1000))));
     assert_eq!(
         retention("periodic", "xx"),
-        Err("error parsing CompactionRetention: time: invalid duration \"xx\"".to_owned())
+        Err("error parsing CompactionRetention: time: invalid duration \"xx\"; expected a number \
+             of hours, or a duration such as 30m or 24h"
+            .to_owned())
     );
 }
 

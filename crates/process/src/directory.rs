@@ -21,19 +21,23 @@ use telemetry::log;
 /// The recommended mode of a data directory.
 const PRIVATE: u32 = 0o700;
 
-/// Warns if other users can read the data directory. Fails if the path is one level too deep, or if
+/// Warns if other users can read the data directory. Fails if the path is too deep, or if
 /// this process cannot write to the directory or to one of its existing subdirectories.
 pub fn check(directory: &DataDir) -> Result<(), String> {
     let root = directory.root();
     // Without this check, an empty cluster would be created inside the real member's directory.
-    if root.join("snap/db").is_file() && !directory.member().exists() {
-        let real = fs::canonicalize(root).unwrap_or_else(|_| root.to_owned());
-        let remedy = match real.parent().filter(|_| real.ends_with("member")) {
+    let real = fs::canonicalize(root).unwrap_or_else(|_| root.to_owned());
+    let outer = real.parent().filter(|parent| parent.ends_with("member"));
+    let member =
+        [Some(&*real), outer].into_iter().flatten().find(|it| it.join("snap/db").is_file());
+    if let Some(member) = member.filter(|_| !directory.member().exists()) {
+        let place = if member == real { "is" } else { "is inside" };
+        let remedy = match member.parent().filter(|_| member.ends_with("member")) {
             Some(parent) => format!("use --data-dir {}", parent.display()),
             None => "move its contents into a subdirectory named `member`".to_owned(),
         };
         return Err(format!(
-            "--data-dir {} is the `member` subdirectory of a data directory; {remedy}",
+            "--data-dir {} {place} the `member` subdirectory of a data directory; {remedy}",
             root.display()
         ));
     }
@@ -112,8 +116,11 @@ mod tests {
         fs::create_dir_all(root.join("member/snap")).unwrap();
         fs::write(root.join("member/snap/db"), "").unwrap();
         assert_eq!(check(&DataDir::new(&root)), Ok(()));
-        let error = check(&DataDir::new(root.join("member/"))).unwrap_err();
-        assert!(error.ends_with(&format!("; use --data-dir {}", root.display())), "{error}");
+        fs::create_dir(root.join("member/wal")).unwrap();
+        for inner in ["member/", "member/snap", "member/wal"] {
+            let error = check(&DataDir::new(root.join(inner))).unwrap_err();
+            assert!(error.ends_with(&format!("; use --data-dir {}", root.display())), "{error}");
+        }
         // A member that already lives in the nested directory keeps starting.
         fs::create_dir(root.join("member/member")).unwrap();
         assert_eq!(check(&DataDir::new(root.join("member"))), Ok(()));

@@ -51,7 +51,9 @@ impl Tls {
     pub fn prepare(config: &Config, gates: &Gates) -> Result<Self, String> {
         let text = |error: TlsError| error.to_string();
         let (min, max) = (&config.tls_min_version, &config.tls_max_version);
-        let algorithms = algorithms(&config.cipher_suites, min, max).map_err(text)?;
+        // `Config::check` has validated the versions, so an error concerns the cipher suites.
+        let algorithms = algorithms(&config.cipher_suites, min, max)
+            .map_err(|error| config.locate("cipher-suites", &text(error)))?;
         let report = report();
         let peer = settings(config, Endpoint::Peer, &report)?;
         let client = settings(config, Endpoint::Client, &report)?;

@@ -149,7 +149,12 @@ fn log_refusal(refusal: &Refusal) -> ExitCode {
         Refusal::Shadowed(variable) => format!("{variable} and its flag are both set; remove one"),
         _ => reason,
     });
-    explain("cannot start", &error.to_string(), error.remedy())
+    let cause = error.to_string();
+    let remedy = match cause.contains(config::NOT_A_FLAG) {
+        true => "The server takes only flags; --help lists them.",
+        false => error.remedy(),
+    };
+    explain("cannot start", &cause, remedy)
 }
 
 /// The name by which the binary was called, such as `quorate` or `etcd`.
@@ -182,12 +187,12 @@ fn run(mut config: Config) -> ExitCode {
     if config.memory_mlock
         && let Err(reason) = process::memory::lock()
     {
-        return fail(&StartError::System(reason));
+        return fail(&StartError::System(reason), &config);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
-        Err(error) => return fail(&StartError::System(error.to_string())),
+        Err(error) => return fail(&StartError::System(error.to_string()), &config),
     };
     let ended = runtime.block_on(serve(&mut config));
     // A thread that is blocked on a disk must not delay the exit.
@@ -203,17 +208,27 @@ fn run(mut config: Config) -> ExitCode {
             log::fatal("the member cannot go on").field("error", &line).emit();
             explain("stopped", &line, "Remove the cause, and then restart the member.")
         }
-        Err(error) => fail(&error),
+        Err(error) => fail(&error, &config),
     }
 }
 
 /// Logs a failed start. etcd says `discovery failed` for every cause; here that message is kept for
 /// the causes that it describes.
-fn fail(error: &StartError) -> ExitCode {
+fn fail(error: &StartError, config: &Config) -> ExitCode {
     let is_discovery = matches!(error, StartError::Discovery(_));
     let message = if is_discovery { "discovery failed" } else { "failed to start" };
     log::fatal(message).text("error", error).emit();
-    explain("cannot start", &error.to_string(), error.remedy())
+    explain("cannot start", &error.to_string(), remedy(error, config))
+}
+
+/// The remedy for a failed start. It mentions a repair only if there are data to repair.
+fn remedy(error: &StartError, config: &Config) -> &'static str {
+    match error {
+        StartError::DataDir(_) if !startup::directory(config).member().exists() => {
+            "Check the paths in --data-dir and --wal-dir, and their permissions."
+        }
+        _ => error.remedy(),
+    }
 }
 
 /// Exits by the signal, as if no handler were installed. PID 1 in a container cannot be killed that
@@ -275,6 +290,17 @@ mod tests {
     use std::os::unix::ffi::OsStringExt;
 
     use super::*;
+
+    #[test]
+    fn a_repair_is_mentioned_only_for_existing_data() {
+        let directory = tempfile::tempdir().unwrap();
+        let data_dir = directory.path().to_str().unwrap().to_owned();
+        let (config, error) =
+            (Config { data_dir, ..Config::default() }, StartError::DataDir(String::new()));
+        assert!(!remedy(&error, &config).contains("repair"));
+        std::fs::create_dir(directory.path().join("member")).unwrap();
+        assert!(remedy(&error, &config).contains("repair"));
+    }
 
     #[test]
     fn an_argument_that_is_not_utf8_is_refused_by_name() {
