@@ -67,16 +67,7 @@ impl Settings {
             Ok(count) if (1..=COUNT_MAX).contains(&count) => Ok(count),
             _ => Err(fail(format!("expected --{name} from 1 to {COUNT_MAX}"))),
         };
-        let endpoints: Vec<String> =
-            values.words("endpoints").iter().map(|text| text.trim().to_owned()).collect();
-        let tls = TlsOptions {
-            cert: values.text("cert").to_owned(),
-            key: values.text("key").to_owned(),
-            cacert: values.text("cacert").to_owned(),
-            server_name: String::new(),
-            insecure_transport: true,
-            insecure_skip_tls_verify: values.bool("insecure-skip-tls-verify"),
-        };
+        let (endpoints, tls) = endpoints_and_tls(call);
         let dialer = tls.dialer(&endpoints).map_err(bad_args)?;
         let dial_timeout = match values.duration("dial-timeout") {
             Duration::ZERO => DIAL_TIMEOUT,
@@ -164,6 +155,20 @@ impl Settings {
         };
         (0..count).map(share).collect()
     }
+}
+
+/// Reads `--endpoints` and the TLS flags.
+pub(crate) fn endpoints_and_tls(call: &Call) -> (Vec<String>, TlsOptions) {
+    let values = &call.values;
+    let tls = TlsOptions {
+        cert: values.text("cert").to_owned(),
+        key: values.text("key").to_owned(),
+        cacert: values.text("cacert").to_owned(),
+        server_name: String::new(),
+        insecure_transport: true,
+        insecure_skip_tls_verify: values.bool("insecure-skip-tls-verify"),
+    };
+    (values.words("endpoints").iter().map(|text| text.trim().to_owned()).collect(), tls)
 }
 
 /// The upper limit for `--clients` and `--conns`.

@@ -17,6 +17,7 @@ mod client;
 mod commands;
 mod endpoint;
 mod global;
+mod hint;
 mod histogram;
 mod kubernetes;
 mod load;
@@ -69,7 +70,15 @@ server that stalls cannot hide it.",
 
 /// Runs the command line `args` (without the program name) and returns the exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    tool::main(&ROOT, args)
+    tool::exit(args, |line| {
+        let Some(mut call) = tool::read(&ROOT, line)? else { return Ok(()) };
+        let run = call.command.run.expect("a group of commands only shows its help");
+        tool::perform(run(&mut call)).map_err(|mut failure| {
+            let hint = hint::of(&call, &failure.text);
+            failure.text.extend(hint);
+            failure
+        })
+    })
 }
 
 #[cfg(test)]

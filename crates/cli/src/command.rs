@@ -109,7 +109,7 @@ pub struct Command {
     /// The one-line summary in the parent command's help.
     pub short: &'static str,
     /// Replaces `short` in the command's own help, unless empty. `{tool}` stands for the name by
-    /// which the tool was called.
+    /// which the tool was called. Here and in `short`, `{utl}` stands for the offline tool.
     pub long: &'static str,
     /// The unindented lines of the "Examples" section of the help. `{tool}` is replaced as in
     /// `long`.

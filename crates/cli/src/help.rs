@@ -26,12 +26,20 @@ pub fn help(path: &[&'static Command]) -> String {
     let (root, command) = (path[0], path[path.len() - 1]);
     let tool = tool::name(root);
     let description = if command.long.is_empty() { command.short } else { command.long };
-    let mut out = format!("{}\n\n{}", description.trim_end().replace("{tool}", tool), usage(path));
+    let description = name_utl(description.trim_end()).replace("{tool}", tool);
+    let mut out = format!("{description}\n\n{}", usage(path));
     if root.style == Style::Grouped && !root.inherited.is_empty() {
         let _ =
             writeln!(out, "Run \"{tool} options\" to list the global flags, such as --endpoints.");
     }
     out
+}
+
+/// Replaces `{utl}` by the name of the offline tool, in the form in which the user called the
+/// client: `etcdutl` for `etcdctl`, and `quorate utl` for `quorate ctl`.
+pub(crate) fn name_utl(text: &str) -> String {
+    let stem = tool::name_or("etcdctl").strip_suffix("ctl").unwrap_or("quorate ");
+    text.replace("{utl}", &format!("{stem}utl"))
 }
 
 /// Formats the lines of an example for help: indented, and with `{tool}` replaced by `tool`.
@@ -95,7 +103,7 @@ fn commands(out: &mut String, command: &Command, grouped: bool) {
     let mut list = |title: &str, group: Option<Group>| {
         let _ = write!(out, "\n\n{title}");
         for command in sorted.iter().filter(|c| group.is_none_or(|group| c.group == group)) {
-            let _ = write!(out, "\n  {:width$} {}", command.name, command.short);
+            let _ = write!(out, "\n  {:width$} {}", command.name, name_utl(command.short));
         }
     };
     if grouped {

@@ -29,8 +29,8 @@ static DISARM: Command = Command {
     name: "disarm",
     short: "Clear every active alarm",
     long: "Clear every active alarm.\n\n\
-           Remove the cause first, or the alarm is raised again. For NOSPACE, run compaction\n\
-           and defrag.",
+           Remove the cause first, or the alarm is raised again. For NOSPACE, run compaction.\n\
+           Only a member that runs etcd also needs defrag.",
     example: "{tool} alarm disarm",
     run: Some(|call| Box::pin(run_disarm(call))),
     ..Command::EMPTY

@@ -177,7 +177,11 @@ impl Client {
         let targets = endpoints.iter().map(|text| Target::new(text, dialer.clone())).collect();
         let ping_interval = Some(settings.keepalive_time).filter(|time| !time.is_zero());
         let options = rpc::http2(ping_interval, settings.keepalive_timeout);
-        let pool = Pool::new(targets, &options, settings.dial_timeout, report_unreached);
+        let report: fn(&str, &ConnectError) = match settings.is_destination {
+            true => |endpoint, error| report_unreached(endpoint, error, "--dest-cacert"),
+            false => |endpoint, error| report_unreached(endpoint, error, "--cacert"),
+        };
+        let pool = Pool::new(targets, &options, settings.dial_timeout, report);
         let rpc = Arc::clone(&pool)
             .client()
             .with_metadata("client-api-version", MetadataValue::from_static("3.7"))
@@ -325,20 +329,19 @@ impl Client {
     }
 }
 
-/// Logs on stderr why an endpoint is unreachable, once per endpoint and process.
-fn report_unreached(endpoint: &str, error: &ConnectError) {
+/// Logs on stderr why an endpoint is unreachable, once per endpoint and process. `cacert` is the
+/// flag that a hint about TLS names.
+fn report_unreached(endpoint: &str, error: &ConnectError, cacert: &str) {
     static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if !REPORTED.lock().unwrap_or_else(PoisonError::into_inner).insert(endpoint.to_owned()) {
         return;
     }
     let fields = [("endpoint", endpoint), ("error", &error.to_string())];
     let mut text = log_line("warn", "cannot connect to the endpoint", &fields);
-    if let ConnectError::PlainHandshake(_) = error {
-        text += &format!(
-            "Hint: {endpoint} did not accept an unencrypted connection. If this port uses TLS, \
-             write the endpoint with https:// and pass --cacert.\n"
-        );
-    }
+    text.extend(match error {
+        ConnectError::PlainHandshake(_) => Some(rpc::hint::closed_without_tls(cacert)),
+        _ => rpc::hint::failed_handshake(&error.to_string(), cacert),
+    });
     let _ = std::io::stderr().write_all(text.as_bytes());
 }
 

@@ -87,6 +87,8 @@ pub(crate) struct Settings {
     pub(crate) receive_bytes_max: Option<usize>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) tls: TlsOptions,
+    /// Whether the settings come from the `--dest-` flags of `make-mirror`, which hints then name.
+    pub(crate) is_destination: bool,
 }
 
 /// Applies the environment, validates the global flags and returns the connection settings.
@@ -113,6 +115,7 @@ pub(crate) fn settings(call: &mut Call) -> Outcome<Settings> {
         receive_bytes_max: limit("max-recv-bytes"),
         credentials,
         tls,
+        is_destination: false,
     })
 }
 

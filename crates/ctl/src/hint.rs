@@ -7,6 +7,8 @@ use rpc::status::USER_EMPTY;
 
 const NO_USER_HINT: &str = "Hint: this cluster requires authentication. Log in with \
                             --user NAME[:PASSWORD], or set ETCDCTL_USER.";
+const NO_DESTINATION_USER_HINT: &str =
+    "Hint: the destination requires authentication. Log in with --dest-user NAME[:PASSWORD].";
 
 /// Prints an error message to stderr, followed by its hint if there is one.
 pub(crate) fn report(message: &str) {
@@ -15,5 +17,15 @@ pub(crate) fn report(message: &str) {
 
 /// Appends a hint to `text`, which consists of complete lines, if it contains a known error.
 pub(crate) fn add(text: String) -> String {
-    if text.contains(USER_EMPTY) { format!("{text}{NO_USER_HINT}\n") } else { text }
+    append(text, NO_USER_HINT)
+}
+
+/// Like [`add`], for an error of the destination of `make-mirror`.
+pub(crate) fn add_for_destination(text: String) -> String {
+    append(text, NO_DESTINATION_USER_HINT)
+}
+
+fn append(text: String, no_user_hint: &str) -> String {
+    let needs_hint = text.contains(USER_EMPTY) && !text.contains("\nHint: ");
+    if needs_hint { format!("{text}{no_user_hint}\n") } else { text }
 }

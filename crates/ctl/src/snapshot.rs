@@ -56,7 +56,7 @@ static SAVE: Command = Command {
     short: "Download a member's database to a file",
     long: "Download a consistent copy of a member's database to a file.\n\n\
            --endpoints must name exactly one member. The file appears only after its checksum\n\
-           has been verified. Restore it with \"quorate utl snapshot restore\".",
+           has been verified. Restore it with \"{utl} snapshot restore\".",
     example: "{tool} snapshot save backup.db\n\
               {tool} snapshot save backup.db --endpoints https://10.0.0.2:2379 --cacert ca.pem",
     run: Some(|call| Box::pin(run(call))),
@@ -145,7 +145,7 @@ async fn fetch(
     endpoint: &str,
     part: &mut Part,
 ) -> Outcome<Download> {
-    let bar = Bar::start(0, Unit::Bytes);
+    let bar = Bar::delayed("Downloading the snapshot", 0, Unit::Bytes);
     let mut attempt = 1;
     let fetched = loop {
         let client = Client::connect_to(settings, &settings.endpoints, deadline).await?;

@@ -17,9 +17,9 @@ use super::print::print;
 pub(crate) static STATUS: Command = Command {
     name: "status",
     usage: "<filename>",
-    short: "Deprecated: use \"quorate utl snapshot status\"",
+    short: "Deprecated: use \"{utl} snapshot status\"",
     long: "Print the hash, revision, key count and size of a snapshot file.\n\n\
-           This command remains for old scripts. Use \"quorate utl snapshot status\" instead.",
+           This command remains for old scripts. Use \"{utl} snapshot status\" instead.",
     run: Some(|call| Box::pin(async { status(call) })),
     ..Command::EMPTY
 };
@@ -27,9 +27,9 @@ pub(crate) static STATUS: Command = Command {
 pub(crate) static RESTORE: Command = Command {
     name: "restore",
     usage: "<filename> [options]",
-    short: "Deprecated: use \"quorate utl snapshot restore\"",
+    short: "Deprecated: use \"{utl} snapshot restore\"",
     long: "Create a data directory from a snapshot file.\n\n\
-           This command remains for old scripts. Use \"quorate utl snapshot restore\" instead,\n\
+           This command remains for old scripts. Use \"{utl} snapshot restore\" instead,\n\
            which can also raise the revision.",
     flags: &legacy::RESTORE_FLAGS,
     run: Some(|call| Box::pin(restore(call))),

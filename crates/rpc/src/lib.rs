@@ -14,6 +14,7 @@
 mod client;
 #[cfg(feature = "connect")]
 mod connect;
+pub mod hint;
 mod login;
 mod method;
 pub mod status;

@@ -152,8 +152,14 @@ pub(super) fn without_remedy(error: &impl Display) -> String {
 }
 
 fn with_lock<T>(call: &Call, open: impl Fn() -> Result<T, bolt::Error>) -> Result<T, bolt::Error> {
-    let is_locked = |error: &_| matches!(error, bolt::Error::Locked { .. });
-    spinner("Opening the database", || retry_while_locked(call, is_locked, open))
+    let is_locked = |error: &bolt::Error| matches!(error, bolt::Error::Locked { .. });
+    match spinner("Opening the database", &open) {
+        Err(error) if is_locked(&error) => {
+            let label = "Waiting for the database lock; is the member still running?";
+            spinner(label, || retry_while_locked(call, is_locked, open))
+        }
+        opened => opened,
+    }
 }
 
 /// Calls `open` until no other process holds the lock, or `--timeout` has passed.

@@ -14,7 +14,7 @@ use cli::table::table;
 use store::{HashKv, ReadError, history};
 
 use crate::files::{check_exists, damage, open_to_read, path};
-use crate::{fail, spinner};
+use crate::{fail, result_format, spinner};
 
 pub(super) static HASHKV: Command = Command {
     name: "hashkv",
@@ -36,7 +36,7 @@ with the same data have the same hash if both of these revisions are equal.",
 };
 
 fn run(call: &Call) -> Outcome {
-    let format = Format::of(&call.values)?;
+    let format = result_format(call)?;
     let file = path(&call.args[0]);
     check_exists(&file)?;
     let view = open_to_read(call, &file).map_err(damage)?;

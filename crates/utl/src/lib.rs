@@ -14,7 +14,8 @@
 //!
 //! *Invariants.*
 //! 1. Except for help texts, stdout, stderr and exit codes equal etcdutl's byte for byte. COMPAT.md
-//!    lists the differences. Progress is shown only if stderr is a terminal.
+//!    lists the differences. Progress is shown only on a terminal, after 2 s, and never together
+//!    with a result that is formatted for scripts.
 //! 2. A command that fails changes nothing and leaves no files behind.
 //! 3. A command that succeeds has synced everything it wrote.
 //!
@@ -38,9 +39,9 @@ pub use snapshot::Directory;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use cli::bar::Bar;
+use cli::bar::{self, Bar};
 use cli::command::{Call, Command, Style};
-use cli::failure::{Outcome, bad_args, fail};
+use cli::failure::{Failure, Outcome, bad_args, fail};
 use cli::flag::{Flag, Kind};
 use cli::output::{FORMATS, Format, print, print_version, unsupported};
 use cli::{completion, tool};
@@ -96,7 +97,18 @@ static ROOT: Command = Command {
 
 /// Runs the command line `args` (without the program name) and returns the exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    tool::main(&ROOT, args)
+    tool::exit(args, |line| tool::dispatch(&ROOT, line).map_err(with_hint))
+}
+
+/// Suggests the full command if the user has left out `snapshot` before one of its subcommands.
+fn with_hint(mut failure: Failure) -> Failure {
+    for Command { name, .. } in snapshot::SNAPSHOT.commands {
+        if failure.reason().starts_with(&format!("unknown command \"{name}\"")) {
+            let tool = tool::name(&ROOT);
+            failure.text += &format!("Hint: did you mean \"{tool} snapshot {name}\"?\n");
+        }
+    }
+    failure
 }
 
 /// Runs a step of unknown length, and shows a labelled spinner meanwhile if stderr is a terminal.
@@ -106,11 +118,25 @@ fn spinner<T>(label: &'static str, step: impl FnOnce() -> T) -> T {
     step()
 }
 
-/// Whether `--write-out` selects JSON, for the commands that only print text or JSON.
+/// Reads `--write-out` for a command whose result scripts parse in every format except the table,
+/// and turns progress off for those formats.
+fn result_format(call: &Call) -> Outcome<Format> {
+    let format = Format::of(&call.values)?;
+    if format != Format::Table {
+        bar::disable();
+    }
+    Ok(format)
+}
+
+/// Whether `--write-out` selects JSON, for the commands that only print text or JSON. Turns
+/// progress off for JSON.
 fn wants_json(call: &Call) -> Outcome<bool> {
     match Format::of(&call.values)? {
         Format::Simple => Ok(false),
-        Format::Json => Ok(true),
+        Format::Json => {
+            bar::disable();
+            Ok(true)
+        }
         _ => Err(unsupported(call.values.text("write-out"))),
     }
 }

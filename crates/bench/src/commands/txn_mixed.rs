@@ -18,7 +18,7 @@ use crate::template::{Template, key_space, value};
 
 pub(crate) static TXN_MIXED: Command = Command {
     name: "txn-mixed",
-    usage: "key [end-range]",
+    usage: "[key [end-range]]",
     short: "Measure a mix of transactions that read all keys and transactions that write one",
     example: "{tool} txn-mixed --clients 50 --rw-ratio 4 --key-space-size 1000",
     flags: &[

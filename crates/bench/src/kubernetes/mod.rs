@@ -44,8 +44,7 @@ Simulate the API servers of a Kubernetes cluster.
 
 Renews node leases, creates, updates and deletes pods, and sends gets and paged lists, while
 each API server watches all changes. --clients defaults to 128 here, and --conns to 16. All keys
-are under /quorate-bench/kubernetes/ and are deleted at the end. etcd's tool does not have this
-command.",
+are under /quorate-bench/kubernetes/ and are deleted at the end. Quorate only.",
     example: "\
 # Latency at the normal load of 5000 nodes
 {tool} kubernetes --nodes 5000 --rate 500",

@@ -72,8 +72,20 @@ pub(crate) fn note(call: &Call, line: &str) -> Outcome {
     print(format!("{line}\n").as_bytes())
 }
 
-/// Prints the measurements of a command in the format that the flags select.
+/// Prints the measurements of a command. If every request has failed, adds a hint on stderr.
 pub(crate) fn show(call: &Call, sections: &[Section]) -> Outcome {
+    print_sections(call, sections)?;
+    let mut errors = sections.iter().flat_map(|section| section.tally.errors.keys());
+    if sections.iter().all(|section| section.tally.latencies.count() == 0)
+        && let Some(hint) = errors.find_map(|error| crate::hint::of(call, error))
+    {
+        cli::output::report(hint.trim_end());
+    }
+    Ok(())
+}
+
+/// Prints the measurements in the format that the flags select.
+fn print_sections(call: &Call, sections: &[Section]) -> Outcome {
     let values = &call.values;
     if values.bool("json") {
         return print(json::object(call.command.name, sections).as_bytes());

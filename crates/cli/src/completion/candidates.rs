@@ -49,7 +49,7 @@ impl Word {
     }
 
     fn command(command: &Command) -> Word {
-        Word { text: command.name.to_owned(), description: command.short.to_owned() }
+        Word { text: command.name.to_owned(), description: help::name_utl(command.short) }
     }
 
     /// Formats the candidate for the shell. A description is cut off after its first line.

@@ -52,6 +52,7 @@ impl Destination {
             endpoints: vec![self.endpoint],
             credentials: self.credentials,
             tls: self.tls,
+            is_destination: true,
             ..source.clone()
         }
     }

@@ -39,6 +39,7 @@ use tonic::Code;
 use super::client::{Client, RequestError};
 use super::events::{COMPACTED, Ended, Events};
 use super::global::{self, Settings, log_line};
+use super::hint;
 use super::print::print;
 use identity::Seen;
 use map::Map;
@@ -182,7 +183,11 @@ impl Interrupt {
         if again {
             Interrupt::Again { side, error }
         } else {
-            Interrupt::End(Failure::new(failure::ERROR, error))
+            let mut failure = Failure::new(failure::ERROR, error);
+            if side == DESTINATION {
+                failure.text = hint::add_for_destination(failure.text);
+            }
+            Interrupt::End(failure)
         }
     }
 }

@@ -35,7 +35,7 @@ Describe a data directory or one of its files, and list any damage.
 
 The argument is a data directory, a WAL directory, a .wal or .snap file, a database, or a saved
 snapshot. Nothing is written, but the member must be stopped. The output formats are simple and
-json. The exit code is 1 if anything is damaged. etcdutl does not have this command.",
+json. The exit code is 1 if anything is damaged. Quorate only.",
     example: "\
 {tool} inspect default.etcd
 # Inspect only the log, with output for a script
@@ -145,10 +145,33 @@ fn classify(at: &Path, wal_dir: &str) -> Outcome<PathKind> {
             Err(fail(format!("{}: neither a data directory nor a log", at.display())))
         };
     }
+    if let Some(what) = auxiliary_file(at) {
+        return Err(fail(format!(
+            "{} is {what} and cannot be inspected alone; inspect the data directory instead",
+            at.display()
+        )));
+    }
     Ok(match at.extension().and_then(std::ffi::OsStr::to_str) {
         Some("wal") => PathKind::Segment(at.to_owned()),
         Some("snap") => PathKind::Snapshot(at.to_owned()),
         _ => PathKind::Database(at.to_owned()),
+    })
+}
+
+/// Describes a file of a data directory that is neither a log segment, a snapshot nor a database.
+/// Reading such a file as a database would report damage where there is none.
+fn auxiliary_file(file: &Path) -> Option<&'static str> {
+    let name = file.file_name()?.to_str()?;
+    let is_temporary = name.starts_with("tmp") || name.starts_with("db.tmp");
+    Some(match name {
+        "db.sums" => "the checksum file of a database",
+        "quota-alarm" => "the record of a NOSPACE alarm",
+        "0.tmp" | "1.tmp" => "the space reserved for the next log segment",
+        _ if name.ends_with(".wal.broken") || name.ends_with(".snap.broken") => {
+            "an incomplete file that the member has set aside"
+        }
+        _ if is_temporary && parent(file).ends_with("member/snap") => "a temporary file",
+        _ => return None,
     })
 }
 

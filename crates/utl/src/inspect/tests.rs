@@ -22,6 +22,17 @@ fn restored(dir: &Path) -> PathBuf {
 }
 
 #[test]
+fn auxiliary_files_are_not_mistaken_for_damaged_databases() {
+    let dir = tempfile::tempdir().unwrap();
+    for name in ["db.sums", "quota-alarm", "0.tmp", "0-0.wal.broken"] {
+        let file = dir.path().join(name);
+        std::fs::write(&file, "1").unwrap();
+        let error = refused(&["inspect", file.to_str().unwrap()]);
+        assert!(error.ends_with("inspect the data directory instead"), "{error}");
+    }
+}
+
+#[test]
 fn everything_in_a_directory_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let data = restored(dir.path());

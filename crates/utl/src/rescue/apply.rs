@@ -48,7 +48,7 @@ pub(super) fn apply(
     let mut store = Store::open(view, options, now).map_err(fail)?;
     let shared = store.handle();
     let mut certain_revision = shared.revision();
-    let progress = Bar::start(tail.len() as u64, Unit::Pieces).with_label("Applying the log");
+    let progress = Bar::delayed("Applying the log", tail.len() as u64, Unit::Pieces);
     for entry in tail {
         store.apply(entry, now).map_err(|error| fail(without_remedy(&error)))?;
         progress.add(1);

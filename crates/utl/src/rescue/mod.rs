@@ -63,8 +63,7 @@ member add`.
 If writes may be lost and clients remember revisions, as Kubernetes does, add --bump-revision
 1000000000 --mark-compacted (see `{tool} snapshot restore --help`).
 
-The old directories are never changed. The output formats are simple and json. etcdutl does not
-have this command.";
+The old directories are never changed. The output formats are simple and json. Quorate only.";
 
 pub(super) static RESCUE: Command = Command {
     name: "rescue",

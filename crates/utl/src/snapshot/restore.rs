@@ -231,7 +231,7 @@ impl Restore<'_> {
         let mut left = if has_digest { len - DIGEST_BYTES } else { len };
         let mut hash = Sha256::new();
         let mut buffer = vec![0; COPY_BYTES];
-        let progress = Bar::start(left, Unit::Bytes).with_label("Copying the snapshot");
+        let progress = Bar::delayed("Copying the snapshot", left, Unit::Bytes);
         while left > 0 {
             let piece = usize::try_from(left).map_or(COPY_BYTES, |left| left.min(COPY_BYTES));
             let piece = &mut buffer[..piece];

@@ -17,8 +17,8 @@ use storage::bolt::View;
 use store::mvcc::Parts;
 use store::{RevKey, Version, schema};
 
-use crate::fail;
 use crate::files::{check_exists, damage, open_to_read, path};
+use crate::{fail, result_format};
 
 pub(super) static STATUS: Command = Command {
     name: "status",
@@ -35,7 +35,7 @@ pub(crate) fn describe(call: &Call, is_legacy: bool) -> Outcome<String> {
     let [file] = call.exactly("snapshot status requires exactly one argument")?;
     let file = path(file);
     check_exists(&file)?;
-    let format = Format::of(&call.values)?;
+    let format = result_format(call)?;
     status(&open_to_read(call, &file).map_err(damage)?, &file)?.render(format, is_legacy)
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn status(view: &View, file: &Path) -> Outcome<Status> {
         version: storage_version(view, file)?,
     };
     let mut keys: HashSet<Vec<u8>> = HashSet::new();
-    let progress = Bar::start(0, Unit::Pieces).with_label("Checking the rows");
+    let progress = Bar::delayed("Checking the rows", 0, Unit::Pieces);
     for bucket in view.buckets().map_err(damage)? {
         status.hash = crc32c::crc32c_append(status.hash, &bucket);
         let mut rows = view.scan(&bucket, &[]);

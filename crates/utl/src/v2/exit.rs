@@ -19,8 +19,7 @@ contain requests that etcd does not know. This command records a snapshot after 
 and removes the mark and the v2 data. To keep the v2 keys, run `{tool} v2-to-v3` instead.
 
 Stop all members, run this on each directory, and then start etcd. If the command is
-interrupted, run it again. If it rejects the directory, nothing has changed. etcdutl does not
-have this command.";
+interrupted, run it again. If it rejects the directory, nothing has changed. Quorate only.";
 
 pub(crate) static NATIVE_EXIT: Command = Command {
     name: "native-exit",
