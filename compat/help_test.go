@@ -112,6 +112,8 @@ func withoutProse(text string) string {
 		case section == "usage":
 			// urfave/cli writes the placeholder for a subcommand without brackets.
 			command = strings.TrimSuffix(strings.TrimSpace(usagePath.FindString(line)), " command")
+			// etcd's benchmark shows the optional key of txn-mixed without brackets.
+			command = strings.Replace(command, "txn-mixed key", "txn-mixed", 1)
 			// etcdctl 3.4 leaves the name of its help command empty.
 			kept = append(kept, "usage: "+cmp.Or(command, "etcdctl help"))
 		case strings.HasSuffix(section, "commands"):
