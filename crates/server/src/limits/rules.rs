@@ -194,8 +194,12 @@ mod tests {
             ("users:\n# - {users: [a]}\nprefixes:\n", "1: the file has no rules"),
             ("users:\n- users: ['*']\n- users: [a]", "3: this rule never applies to \"a\""),
             ("users:\n- users: [team-*]", "2: \"team-*\" names one user"),
-            ("prefixes:\n- prefix: /a/\n- prefix: /a/", "3: the prefix \"/a/\" is given twice"),
-            ("prefixes:\n- prefix: /a/*", "2: the prefix \"/a/*\" matches only"),
+            (
+                "prefixes:\n- {prefix: /a/, keys: 1}\n- {prefix: /a/, keys: 2}",
+                "3: the prefix \"/a/\" is given twice",
+            ),
+            ("prefixes:\n- {prefix: /a/*, keys: 1}", "2: the prefix \"/a/*\" matches only"),
+            ("prefixes:\n- {prefix: /a/, keys: }", "2: the prefix \"/a/\" has no limit"),
         ] {
             let (_, warnings) = parse(text).unwrap();
             assert_eq!(warnings.len(), 1, "{warnings:?}");
