@@ -66,7 +66,7 @@ impl Caller {
         Self { admitted_user: (!user.is_empty()).then(|| Arc::clone(user)), ..self.clone() }
     }
 
-    pub(super) fn admitted_user(&self) -> Option<&Arc<str>> {
+    pub(crate) fn admitted_user(&self) -> Option<&Arc<str>> {
         self.admitted_user.as_ref()
     }
 

@@ -100,9 +100,9 @@ impl Permit {
         self.checked_at
     }
 
-    /// Whether the permit was issued without a user, as it is while authentication is disabled.
+    /// Whether a permit for a long call has no user, because authentication was disabled.
     pub(crate) fn is_anonymous(&self) -> bool {
-        self.auth_info.is_none()
+        self.caller.admitted_user().is_none()
     }
 
     /// Whether users and roles are unchanged since the admission.
