@@ -62,6 +62,9 @@ pub(crate) struct Share {
 impl Settings {
     /// Reads the global flags, and logs in if a user was given.
     pub(crate) async fn of(call: &Call) -> Outcome<Settings> {
+        if call.values.bool("json") {
+            cli::bar::disable();
+        }
         let values = &call.values;
         let count = |name| match usize::try_from(values.uint(name)) {
             Ok(count) if (1..=COUNT_MAX).contains(&count) => Ok(count),

@@ -31,7 +31,7 @@ pub enum Unit {
     Bytes,
 }
 
-/// Turns off all later delayed bars and spinners, for a command whose output a script may parse.
+/// Turns off all later bars and spinners, for a command whose output a script may parse.
 pub fn disable() {
     IS_DISABLED.store(true, Ordering::Relaxed);
 }
@@ -50,7 +50,9 @@ impl Bar {
     pub fn start(total: u64, unit: Unit) -> Bar {
         let bar = ProgressBar::hidden().with_style(style(total, unit));
         bar.set_length(total);
-        show(&bar);
+        if !IS_DISABLED.load(Ordering::Relaxed) {
+            show(&bar);
+        }
         Bar { timer: None, bar, unit }
     }
 

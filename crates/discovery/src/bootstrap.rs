@@ -58,7 +58,7 @@ pub async fn bootstrap(
         };
         return Ok(Bootstrapped { beginning, known: Vec::new() });
     }
-    let cluster = parsed.map_err(|error| error.to_string())?;
+    let cluster = parsed.map_err(|error| config.locate("initial-cluster", &error.to_string()))?;
     match config.initial_cluster_state {
         ClusterState::New => {
             cluster.check_founding(config).map_err(|error| error.to_string())?;

@@ -168,7 +168,7 @@ fn program() -> String {
 fn explain(headline: &str, cause: &str, remedy: &str) -> ExitCode {
     log::flush();
     if stderr().is_terminal() {
-        let cause = cause.trim_end_matches('.').replace('\n', " ");
+        let cause = cause.trim_end_matches(['.', ':', ' ']).replace('\n', " ");
         print(&mut stderr(), &format!("{}: {headline}: {cause}. {remedy}\n", program()));
     }
     ExitCode::FAILURE
@@ -226,6 +226,14 @@ fn remedy(error: &StartError, config: &Config) -> &'static str {
     match error {
         StartError::DataDir(_) if !startup::directory(config).member().exists() => {
             "Check the paths in --data-dir and --wal-dir, and their permissions."
+        }
+        StartError::Discovery(_)
+            if config::InitialCluster::parse(&config.initial_cluster).is_err() =>
+        {
+            "Write --initial-cluster as NAME=URL,NAME=URL, such as a=http://10.0.0.1:2380."
+        }
+        StartError::Tls(cause) if cause.contains("cipher suite") => {
+            "Use Go's names of cipher suites, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256."
         }
         _ => error.remedy(),
     }
@@ -300,6 +308,16 @@ mod tests {
         assert!(!remedy(&error, &config).contains("repair"));
         std::fs::create_dir(directory.path().join("member")).unwrap();
         assert!(remedy(&error, &config).contains("repair"));
+    }
+
+    #[test]
+    fn a_malformed_initial_cluster_is_not_blamed_on_the_network() {
+        let error = StartError::Discovery(String::new());
+        let advice = |cluster: &str| {
+            remedy(&error, &Config { initial_cluster: cluster.to_owned(), ..Config::default() })
+        };
+        assert!(advice("default").contains("NAME=URL"));
+        assert!(advice("default=http://localhost:2380").contains("reachable"));
     }
 
     #[test]

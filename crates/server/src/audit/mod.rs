@@ -53,7 +53,9 @@ pub(crate) struct Auditor {
 impl Auditor {
     /// Builds the auditor from the flags. Returns `None` without `--audit-log-path`.
     pub(crate) fn new(config: &Config) -> Result<Option<Self>, String> {
-        let refuse = |flag: &str, why: &str| format!("{flag}: {why}");
+        let refuse = |flag: &str, why: &str| {
+            config.locate(flag.trim_start_matches('-'), &format!("{flag}: {why}"))
+        };
         if config.audit_log_path.is_empty() {
             let set = [
                 ("--audit-policy", !config.audit_policy.is_empty()),

@@ -119,8 +119,8 @@ impl Display for Report {
             let (path, urls) = (path.display(), peer_urls.join(","));
             writeln!(
                 out,
-                "made {path}: member {member} {name} at {urls}, alone in cluster {cluster}, \
-                 revision {revision}"
+                "made {path}: member {member} {name} at {urls}, the only member of cluster \
+                 {cluster}, revision {revision}"
             )?;
         }
         Ok(())
@@ -173,7 +173,7 @@ impl Chosen {
         let Self { revision, certain_revision: certain, .. } = self;
         match (shown(&self.database), shown(&self.log)) {
             (Some(database), Some(log)) => {
-                write!(out, "chosen: {database} and what follows in {log}")?
+                write!(out, "chosen: {database} and the later entries of {log}")?
             }
             (Some(database), None) => write!(out, "chosen: {database} alone")?,
             (None, log) => write!(out, "chosen: all of {}", log.unwrap_or_default())?,
