@@ -74,6 +74,11 @@ impl AuthInfo {
 }
 
 impl Authenticator {
+    /// Whether tokens are JWTs, which every change of users or roles invalidates.
+    pub(crate) fn uses_signed_tokens(&self) -> bool {
+        matches!(self.tokens, Tokens::Signed(_))
+    }
+
     /// Builds the authenticator from the flags, and reads the keys for signed tokens.
     pub(crate) fn new(config: &Config) -> Result<Self, String> {
         let (kind, options) = config.auth_token.split_once(',').unwrap_or((&config.auth_token, ""));

@@ -214,7 +214,7 @@ impl Requests {
         let ids = session.watched().map(|(id, _)| id);
         let ending = ids.filter(|id| closes_stream || rejected.contains_key(id)).collect();
         session.withhold_events(&ending, responses, closes_stream || needs_login);
-        if needs_login {
+        if needs_login && self.owner.auth.uses_signed_tokens() {
             tokio::select! {
                 status = stream.output.interrupted() => return Err(canceled(status)),
                 () = wait_for_end_of_setup(&self.owner) => {}
