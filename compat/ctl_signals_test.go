@@ -142,8 +142,11 @@ func TestCtlOutage(t *testing.T) {
 	lease.line()
 	holder := user("lock", "l", "--ttl", "60")
 	holder.line()
+	watchers := func() float64 { return metricOf(t, m.ClientURL()+"/metrics", "etcd_debugging_mvcc_watcher_total") }
+	before := watchers()
 	waiter := user("lock", "l", "--ttl", "60")
-	eventually(t, "both clients are queued", func() bool { return count(client, "l/") == 2 })
+	// The waiter's key is visible before its write is answered, and a write without an answer fails.
+	eventually(t, "the waiter watches the holder", func() bool { return count(client, "l/") == 2 && watchers() > before })
 	waiter.quiet()
 	m.Kill()
 	time.Sleep(4 * time.Second)
