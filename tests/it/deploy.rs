@@ -1,5 +1,5 @@
-//! Tests that the files in `deploy/`, the Procfile and docs/operations.md use only flags that the
-//! server has.
+//! Tests that the files in `deploy/`, the Procfile and the operator's manual use only flags that
+//! the server has.
 //!
 //! *Absent.* Running them: that needs systemd, containers and Kubernetes.
 
@@ -182,7 +182,7 @@ fn the_members_of_the_procfile_are_one_cluster() {
 }
 
 #[test]
-fn the_page_for_operators_names_flags_that_there_are() {
+fn the_manual_for_operators_names_only_existing_flags() {
     // These flags belong to the tools or to other programs, not to the server.
     let others = [
         "cluster",
@@ -197,7 +197,8 @@ fn the_page_for_operators_names_flags_that_there_are() {
         "output-dir",
         "dry-run",
     ];
-    let text = read("docs/operations.md");
+    let pages = ["operations", "security", "limits", "monitoring", "backup", "troubleshooting"];
+    let text = pages.map(|page| read(&format!("docs/{page}.md"))).concat();
     let mut known = 0;
     for (at, _) in text.match_indices("--") {
         let before = text[..at].chars().next_back().unwrap_or(' ');
