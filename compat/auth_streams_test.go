@@ -145,6 +145,8 @@ func watchWhilePermissionsChange(t *testing.T, c *C, endpoint string) {
 	c.As("root", func() { compact(); c.Prepare("user revoke ann s") })
 	if response := next(others); response.Err() == nil || !strings.Contains(response.CancelReason, "permission denied") {
 		t.Errorf("one of two watchers lost its permission: %+v, %v", response, response.Err())
+	} else if response.CompactRevision != response.Header.Revision+1 {
+		t.Errorf("a client that resumes at the compaction could see an event twice: %+v", response)
 	}
 	expectEvent("after the other watcher was cancelled", events, "a")
 
@@ -180,6 +182,32 @@ func TestGoWatchersSurviveSetupWithJWT(t *testing.T) {
 		}
 		if len(response.Events) != 1 {
 			t.Fatalf("a watcher gets %+v, %v", response, response.Err())
+		}
+	}
+}
+
+// TestGoWatcherAddedDuringSetupWithJWT adds a watcher to a stream of the gRPC proxy that was opened before
+// authentication was enabled, while the member waits for the end of the setup. Both watchers must go on.
+func TestGoWatcherAddedDuringSetupWithJWT(t *testing.T) {
+	t.Parallel()
+	options, _, _ := writeSigningKeys(t, "HS256")
+	c := caller(t, harness.Launch(t, harness.Ours, "--bcrypt-cost=4", "--auth-token="+options))
+	proxy := startProxy(t, gatewayBins(t)[1], []string{c.M.Endpoint()})
+	ann, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{proxy.address}, Username: "ann", Password: "ann!", Logger: zap.NewNop()})
+	c.Must(err)
+	defer ann.Close()
+	old := ann.Watch(c.Ctx, "a")
+	c.Guarded("role grant r rw a")
+	added := ann.Watch(c.Ctx, "a")
+	c.As("root", func() { c.Put("a=1") })
+	for name, channel := range map[string]clientv3.WatchChan{"old": old, "added": added} {
+		response := <-channel
+		for response.IsProgressNotify() {
+			response = <-channel
+		}
+		if len(response.Events) != 1 {
+			t.Errorf("the %s watcher gets %+v, %v", name, response, response.Err())
 		}
 	}
 }

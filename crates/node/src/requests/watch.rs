@@ -39,6 +39,7 @@ use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use store::watch::{Batch, Drained, Filter, Lagging, Queue, SubscriptionId, Watched};
 use store::{ReadError, Shared};
 
+mod expulsion;
 mod history;
 mod reader;
 mod response;
@@ -46,6 +47,7 @@ mod response;
 use history::Held;
 use reader::Reader;
 
+pub use expulsion::Expulsion;
 pub use response::{Event, Part, Response};
 
 /// The id in responses that concern no watcher.
@@ -182,8 +184,11 @@ impl WatchStream {
 
     /// Cancels a watcher as a compaction does, with `reason` in addition. That is the only
     /// cancellation of a single watcher that etcd's Go client reports as an error.
+    ///
+    /// The compaction is reported at the next revision. Clients resume there, and the watcher may
+    /// already have received the events of the current revision.
     pub fn expel_as_compacted(&mut self, id: WatchId, reason: &str) {
-        self.cancel(id, reason, self.shared.revision());
+        self.cancel(id, reason, self.shared.revision().next());
     }
 
     fn cancel(&mut self, id: WatchId, reason: &str, compact_revision: Revision) {

@@ -9,7 +9,8 @@
 //!    time it was requested.
 //! 4. Existing watchers keep getting events while a new watcher waits for admission.
 
-use std::collections::BTreeMap;
+mod permissions;
+
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use peer::BoxFuture;
 use proto::etcdserverpb::WatchRequest;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use telemetry::metrics::{Broken, Metrics, WatchLoop};
-use tokio::time::{MissedTickBehavior, interval_at, timeout};
+use tokio::time::{MissedTickBehavior, interval_at, sleep};
 
 use super::call::Call;
 use super::output::Output;
@@ -44,10 +45,8 @@ const SLICES_PER_JOB_MAX: usize = 16;
 /// queued.
 const WAITING_RESPONSES_MAX: usize = 128;
 
-/// After `auth enable`, clients are told to log in only when users and roles have not changed for
-/// this long, or after [`SETUP_WAIT_MAX`]. Each further change would invalidate their new JWTs.
-const SETUP_PAUSE: Duration = Duration::from_secs(2);
-const SETUP_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The pause before a watcher is admitted again while the member cannot serve it.
+const ADMISSION_PAUSE: Duration = Duration::from_secs(1);
 
 /// A client that resumes its watchers sends each request within this time of the last answer.
 const RESUME_GAP_MAX: Duration = Duration::from_secs(1);
@@ -173,63 +172,24 @@ impl Requests {
             session.handle(request);
             return Ok(());
         }
+        let waits_for_outage = call.is_go_client();
         let mut admission = Box::pin(async move {
-            (request, operation.subscribe(&WatchedKeys::of(&create), &message).await)
+            loop {
+                let attempt = operation.sibling();
+                match attempt.subscribe(&WatchedKeys::of(&create), &message).await {
+                    // A strict audit log is stuck. The Go client never retries a refused watcher,
+                    // and closing the stream would interrupt the others, so the request waits.
+                    Err(Rejected::Other(Code::Unavailable, _)) if waits_for_outage => {}
+                    admitted => return (request, admitted),
+                }
+                sleep(ADMISSION_PAUSE).await;
+            }
         });
         // Admission usually needs no waiting, so poll it once here. A no-op waker is enough: if the
         // future is pending, `next` polls it again and registers the task's real waker.
         match admission.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(decided) => self.create(call, session, decided)?,
             Poll::Pending => self.admission = Some(admission),
-        }
-        Ok(())
-    }
-
-    /// Cancels the watchers whose keys the client may no longer read, and drops their pending
-    /// events. Permitted watchers are not affected.
-    ///
-    /// The Go client reports no error for a plain cancellation. If it has not logged in, or none of
-    /// its watchers is permitted, its stream is closed instead: it then logs in again, resumes the
-    /// watchers, and reports the rejected ones. Otherwise they are cancelled as if compacted.
-    async fn recheck_permissions(
-        &mut self,
-        stream: &mut Stream,
-        session: &mut WatchStream,
-        responses: &mut Vec<Response>,
-    ) -> Result<(), Status> {
-        self.checked_at = self.owner.store.auth().changes();
-        let watched: Vec<_> =
-            session.watched().map(|(id, watched)| (id, watched.clone())).collect();
-        let mut rejected = BTreeMap::new();
-        for (id, watched) in watched {
-            let keys = WatchedKeys { key: &watched.key, range_end: &watched.range_end };
-            if let Err(reason) = self.owner.authorize(&keys).await {
-                rejected.insert(id, reason);
-            }
-        }
-        let Some(first) = rejected.values().next() else { return Ok(()) };
-        let is_go_client = stream.call.is_go_client();
-        let needs_login = self.owner.is_anonymous();
-        let closes_stream = is_go_client && (needs_login || rejected.len() == session.watchers());
-        let ids = session.watched().map(|(id, _)| id);
-        let ending = ids.filter(|id| closes_stream || rejected.contains_key(id)).collect();
-        session.withhold_events(&ending, responses, closes_stream || needs_login);
-        if needs_login && self.owner.auth.uses_signed_tokens() {
-            tokio::select! {
-                status = stream.output.interrupted() => return Err(canceled(status)),
-                () = wait_for_end_of_setup(&self.owner) => {}
-            }
-        }
-        if closes_stream {
-            responses.append(&mut session.take_responses());
-            send_and_handle_requests(stream, std::mem::take(responses), self, session).await?;
-            return Err(Status::new(Code::Unavailable, format!("{first}: watch again")));
-        }
-        for (id, reason) in &rejected {
-            match is_go_client {
-                true => session.expel_as_compacted(*id, &refusal(reason)),
-                false => session.expel(*id, &refusal(reason)),
-            }
         }
         Ok(())
     }
@@ -263,14 +223,6 @@ impl Requests {
         }
         Ok(())
     }
-}
-
-/// Waits until users and roles have stopped changing.
-async fn wait_for_end_of_setup(api: &Api) {
-    let mut rights = api.rights.clone();
-    rights.mark_unchanged();
-    let pause = async { while let Ok(Ok(())) = timeout(SETUP_PAUSE, rights.changed()).await {} };
-    let _has_timed_out = timeout(SETUP_WAIT_MAX, pause).await;
 }
 
 /// The next event for the stream's main loop.
@@ -332,12 +284,13 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
                 api.metrics.watch_loop.progress.observe(begun.elapsed());
             }
             Next::Rights => {
-                requests.recheck_permissions(stream, &mut session, &mut Vec::new()).await?;
+                permissions::recheck(stream, &mut requests, &mut session, &mut Vec::new()).await?;
                 requests.gauge.set(session.watchers());
             }
             Next::Responses(mut responses) => {
                 if api.store.auth().changes() != requests.checked_at {
-                    requests.recheck_permissions(stream, &mut session, &mut responses).await?;
+                    permissions::recheck(stream, &mut requests, &mut session, &mut responses)
+                        .await?;
                 }
                 send_and_handle_requests(stream, responses, &mut requests, &mut session).await?;
                 requests.gauge.set(session.watchers());

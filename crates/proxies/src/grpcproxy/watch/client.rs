@@ -23,8 +23,8 @@ use tokio::time::sleep;
 use super::follower::{Follower, Watched};
 use super::group::{Group, Slot};
 use super::stream::NO_WATCH;
-use super::unsynced;
 use super::watcher::{ClientState, Watcher};
+use super::{cancellation, unsynced};
 use crate::grpcproxy::body::Body;
 use crate::grpcproxy::cache::Range;
 use crate::grpcproxy::caller::Caller;
@@ -213,11 +213,26 @@ impl Client {
         }
         // If many clients watch the same keys at once, one creates the watch and the others join.
         let slot = Arc::clone(&entry.slot);
-        let _turn = if start == 0 { Some(slot.founding.lock().await) } else { None };
+        let turn = if start == 0 { Some(slot.founding.lock().await) } else { None };
         if start == 0 && self.join(&entry, &watched, start, create.watch_id).await? {
             return Ok(());
         }
-        self.begin(entry, watched, start, create.watch_id).await
+        let watcher = Arc::clone(&entry.watcher);
+        let Some(refusal) = self.begin(entry, watched, start, create.watch_id).await? else {
+            return Ok(());
+        };
+        drop(turn);
+        if self.may_predate_auth() {
+            cancellation::close_for_login(&watcher, &refusal).await?;
+        }
+        self.send(&WatchResponse { watch_id: NO_WATCH, ..refusal }).await
+    }
+
+    /// Whether this is a Go client's stream that has watchers but no token.
+    fn may_predate_auth(&self) -> bool {
+        self.state.is_go_client
+            && self.state.is_anonymous
+            && self.watchers.lock().by_id.values().any(|entry| !entry.watcher.is_over())
     }
 
     /// Joins an existing group, or rejects an unauthorized caller. Returns false if the watcher
@@ -232,6 +247,8 @@ impl Client {
         let Some(group) = entry.slot.current() else { return Ok(false) };
         let header = match self.check_permission(&watched.range).await {
             Ok(header) => header,
+            // A member that waits for the end of a setup holds a separate watch back as well.
+            Err(_) if self.may_predate_auth() => return Ok(false),
             Err(status) if is_caller_error(&status) => {
                 let reason = rpc::status::grpc_text(status.code.number(), &status.message);
                 return self.refuse(&reason).await.map(|()| true);
@@ -276,18 +293,19 @@ impl Client {
         Ok(header)
     }
 
-    /// Creates a new watch at a member for this watcher.
+    /// Creates a new watch at a member for this watcher. Returns the member's refusal, if any.
     async fn begin(
         &self,
         entry: Entry,
         watched: Arc<Watched>,
         start: i64,
         asked_id: i64,
-    ) -> Result<(), Status> {
-        let (follower, created) = Follower::begin(&self.proxy, &watched, start).await?;
+    ) -> Result<Option<WatchResponse>, Status> {
+        let (follower, created) =
+            Follower::begin(&self.proxy, &watched, start, self.state.is_go_client).await?;
         *self.header.lock() = created.header.unwrap_or_default();
         if created.canceled {
-            return self.send(&WatchResponse { watch_id: NO_WATCH, ..created }).await;
+            return Ok(Some(created));
         }
         let permit = self.reserve().await?;
         self.watchers.lock().insert(asked_id, entry.clone());
@@ -297,13 +315,13 @@ impl Client {
         let proxy = Arc::clone(&self.proxy);
         let follower = match start {
             0 => match slot.join_synced(&proxy, &watched, &watcher, follower) {
-                Ok(()) => return Ok(()),
+                Ok(()) => return Ok(None),
                 Err(follower) => follower,
             },
             _ => follower,
         };
         tokio::spawn(unsynced::catch_up(proxy, watched, slot, watcher, follower));
-        Ok(())
+        Ok(None)
     }
 
     async fn cancel(&self, id: i64) -> Result<(), Status> {

@@ -86,6 +86,8 @@ pub(super) enum Update {
 enum Purpose {
     /// A client requested a new watch, so a rejection is passed on to the client.
     Begin,
+    /// Like `Begin`, but for the Go client, which never retries. An outage is therefore waited out.
+    BeginForGoClient,
     /// An existing watch is being resumed, so temporary rejections are retried.
     Resume,
 }
@@ -137,9 +139,11 @@ impl Follower {
         proxy: &Arc<Proxy>,
         watched: &Arc<Watched>,
         start: i64,
+        is_go_client: bool,
     ) -> Result<(Box<Self>, WatchResponse), Status> {
         let mut follower = Box::new(Self::at(proxy, watched, Position::at(start)));
-        let created = follower.open(Purpose::Begin).await?;
+        let purpose = if is_go_client { Purpose::BeginForGoClient } else { Purpose::Begin };
+        let created = follower.open(purpose).await?;
         if start == 0 {
             let revision = created.header.unwrap_or_default().revision;
             follower.position = Position::at(revision + 1);
@@ -250,6 +254,7 @@ impl Follower {
             // If the member stops responding, the proxy fails over, which ends the stream.
             match watch.next().await {
                 Ok(created) if is_resumed && is_over_limit(&created.cancel_reason) => {}
+                Ok(created) if purpose != Purpose::Begin && is_outage(&created.cancel_reason) => {}
                 Ok(created) => {
                     // A pending progress request blocks other historical watches from joining a
                     // shared stream. Delay it, so that watches that are created together can join
@@ -305,6 +310,11 @@ fn is_member_failure(status: &Status) -> bool {
 fn is_over_limit(reason: &str) -> bool {
     reason.contains(&*Rejected::TooManyRequests.status().1)
         || reason.starts_with("rpc error: code = ResourceExhausted")
+}
+
+/// Whether a member cannot admit any watch for now, as when its strict audit log is stuck.
+fn is_outage(reason: &str) -> bool {
+    reason.starts_with("rpc error: code = Unavailable")
 }
 
 /// Whether a watch was rejected because its auth token is unknown or expired.

@@ -1,7 +1,7 @@
 //! One watcher of a client, and the encoding of shared responses with that watcher's ID.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use grpc::{PREFIX, Status, wire};
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use proto::etcdserverpb::WatchResponse;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::grpcproxy::sender::{Disconnected, Framed, MessageSender, Permit, Refused};
 
@@ -83,10 +83,9 @@ pub(super) struct ClientState {
     pub is_anonymous: bool,
     /// The newest revision in a response to any of the watchers.
     pub newest_sent: Mutex<i64>,
-    /// The number of watchers that have not ended.
-    pub watchers: AtomicUsize,
-    /// How many of those the member has rejected, without the client knowing yet.
-    pub rejected: AtomicUsize,
+    /// The number of watchers that have neither ended nor been rejected by the member. Receivers
+    /// are woken only when it falls to 0.
+    pub accepted: watch::Sender<usize>,
 }
 
 /// One watcher of a client. It keeps its identity when it joins or leaves a group.
@@ -101,6 +100,8 @@ pub(super) struct Watcher {
     /// Locked while a response is queued, so that nothing is queued after the watcher ends.
     is_over: Mutex<bool>,
     over: Notify,
+    /// Whether the watcher is included in [`ClientState::accepted`].
+    is_counted: AtomicBool,
 }
 
 impl Watcher {
@@ -111,9 +112,23 @@ impl Watcher {
         client: Arc<ClientState>,
         sender: MessageSender,
     ) -> Self {
-        client.watchers.fetch_add(1, Ordering::Relaxed);
+        client.accepted.send_if_modified(|count| {
+            *count += 1;
+            false
+        });
+        let is_counted = AtomicBool::new(true);
         let (is_over, over) = (Mutex::new(false), Notify::new());
-        Self { number, id, wants_progress, client, sender, is_over, over }
+        Self { number, id, wants_progress, client, sender, is_over, over, is_counted }
+    }
+
+    /// Removes the watcher from [`ClientState::accepted`], unless that has already happened.
+    pub(super) fn stop_counting(&self) {
+        if self.is_counted.swap(false, Ordering::Relaxed) {
+            self.client.accepted.send_if_modified(|count| {
+                *count -= 1;
+                *count == 0
+            });
+        }
     }
 
     /// Queues a response if the client's queue has capacity.
@@ -158,7 +173,7 @@ impl Watcher {
     /// Ends the watcher, so that nothing more is sent. Returns false if it had already ended.
     pub(super) fn end(&self) -> bool {
         let was_over = std::mem::replace(&mut *self.is_over.lock(), true);
-        self.client.watchers.fetch_sub(usize::from(!was_over), Ordering::Relaxed);
+        self.stop_counting();
         self.over.notify_waiters();
         !was_over
     }
