@@ -4,6 +4,7 @@ use base::etcd::VERSION;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use rustix::process::Signal;
 use tempfile::tempdir;
 
 use crate::process::Server;
@@ -48,6 +49,12 @@ fn client_port() {
         ("/readyz/nothing", 404, "404 page not found\n"),
         ("/v2/keys/a", 404, "404 page not found: the v2 API is served only with --enable-v2\n"),
         ("/v3/kv/range", 501, "{\"code\":12,\"message\":\"Method Not Allowed\"}"),
+        ("/%76ersion", 200, version.as_str()),
+        ("/readyz/%64ata_corruption", 200, "ok\n"),
+        ("/readyz%2fdata_corruption", 404, "404 page not found\n"),
+        ("/%2568ealth", 404, "404 page not found\n"),
+        ("/%zz", 400, "400 Bad Request\n"),
+        ("/v3/%zz", 400, "400 Bad Request\n"),
         ("/", 404, "404 page not found\n"),
     ] {
         assert_eq!(get(target), (status, body.to_owned()), "{target}");
@@ -61,6 +68,33 @@ fn client_port() {
     assert!(head.contains("access-control-allow-origin: http://ok.example:80"), "{head}");
     let (_, head, _) = request(&server.client, "GET", "/health", "Origin: http://evil.example\r\n");
     assert!(!head.contains("access-control"), "{head}");
+}
+
+#[test]
+fn a_wrong_v2_password_is_refused_and_audited_however_the_path_is_encoded() {
+    let directory = tempdir().unwrap();
+    let log = directory.path().join("audit");
+    let flag = format!("--audit-log-path={}", log.display());
+    let server = Server::start(directory.path(), &["--enable-v2", "--bcrypt-cost=4", &flag]);
+    let root = r#"{"user":"root","password":"pw"}"#;
+    // The request ends with a line break, which counts as a part of the body.
+    let with_body = format!("Content-Length: {}\r\n\r\n{root}", root.len() + 2);
+    assert_eq!(request(&server.client, "PUT", "/v2/auth/users/root", &with_body).0, 201);
+    assert_eq!(request(&server.client, "PUT", "/v2/auth/enable", "").0, 200);
+    // These are the credentials `root:no`.
+    let wrong = "Authorization: Basic cm9vdDpubw==\r\n";
+    let targets = ["/v2/auth/users/ann", "/%762/auth/users/%61nn", "/v2%2fauth%2Fusers/ann"];
+    for target in targets {
+        assert_eq!(request(&server.client, "GET", target, wrong).0, 401, "{target}");
+    }
+    server.end(Signal::TERM);
+    let lines = std::fs::read_to_string(log).unwrap();
+    let refused: Vec<_> = lines.lines().filter(|line| line.contains("v2/UserGet")).collect();
+    assert_eq!(refused.len(), targets.len(), "{lines}");
+    for line in refused {
+        assert!(line.contains(r#""claimedUser":"root""#) && !line.contains(r#""user":"#), "{line}");
+        assert!(line.contains(r#""aboutUser":"ann""#), "{line}");
+    }
 }
 
 #[test]
@@ -111,6 +145,8 @@ fn other_ports() {
     let (_, _, body) = request(&server.peer, "GET", "/raft/probing", "");
     assert!(body.starts_with("{\"OK\":true,\"Now\":\""), "{body}");
     assert_eq!(request(&server.peer, "GET", "/health", "").0, 404);
+    assert_eq!(request(&server.peer, "GET", "/%6dembers", "").0, 200);
+    assert_eq!(request(&server.peer, "GET", "/%zz", "").0, 400);
 
     let mut stream = TcpStream::connect(&server.client).unwrap();
     stream

@@ -186,15 +186,5 @@ pub fn unknown_command(root: &Command, word: &Arg) -> String {
 
 /// The Levenshtein distance between two words.
 pub fn distance(a: &[u8], b: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let above = row[j + 1];
-            row[j + 1] = if x == y { diagonal } else { diagonal.min(above).min(row[j]) + 1 };
-            diagonal = above;
-        }
-    }
-    row[b.len()]
+    strsim::generic_levenshtein(&a.to_vec(), &b.to_vec())
 }

@@ -13,12 +13,7 @@ impl Config {
         let text = self.auto_compaction_retention.as_str();
         let is_periodic = self.auto_compaction_mode != "revision";
         let amount = match text.parse::<u64>() {
-            Ok(0) => return Ok(None),
-            Ok(revisions) if !is_periodic => {
-                return Ok(Some(Retention::Revisions(
-                    i64::try_from(revisions).unwrap_or(i64::MAX),
-                )));
-            }
+            Ok(revisions) if !is_periodic => Duration::from_nanos(revisions),
             Ok(hours) => Duration::from_secs(hours.saturating_mul(3_600)),
             Err(_) => base::go::parse_duration(text).map_err(|reason| {
                 let form = match is_periodic {

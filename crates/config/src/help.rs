@@ -67,22 +67,9 @@ pub(crate) fn suggest<'a>(
     let typos_max = (typed.len() / 3).min(3);
     let rank = |candidate: &'a str| {
         let name = letters(candidate);
-        let typos = edit_distance(typed.as_bytes(), name.as_bytes());
+        let typos = strsim::levenshtein(&typed, &name);
         let is_abbreviation = typed.len() >= 4 && name.starts_with(&typed);
         (typos <= typos_max || is_abbreviation).then_some((typos.min(typos_max + 1), candidate))
     };
     candidates.filter_map(rank).min_by_key(|(typos, _)| *typos).map(|(_, candidate)| candidate)
-}
-
-/// The Levenshtein distance between two words.
-fn edit_distance(a: &[u8], b: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, y) in b.iter().enumerate() {
-            let best = (diagonal + usize::from(x != y)).min(row[j].min(row[j + 1]) + 1);
-            diagonal = std::mem::replace(&mut row[j + 1], best);
-        }
-    }
-    row[b.len()]
 }

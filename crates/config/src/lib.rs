@@ -55,8 +55,6 @@ pub const DEFAULT_NAME: &str = "default";
 /// etcd's error for a client listener that has no URL to advertise.
 pub const ADVERTISE_MISSING: &str =
     "--advertise-client-urls is required when --listen-client-urls is set explicitly";
-/// Part of etcd's error for an argument that is neither a flag nor the value of a flag.
-pub const NOT_A_FLAG: &str = "is not a valid flag";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 const RAFT_TIMEOUT: Duration = Duration::from_secs(5);

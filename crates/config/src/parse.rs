@@ -12,7 +12,7 @@ use super::flags::{Effect, FLAGS, Flag, find, similar, variable};
 use super::removed::{Applied, REMOVED, RemovedFlag, find_removed};
 use super::secret::redact;
 use super::value::{Form, parse_bool};
-use super::{Config, NOT_A_FLAG, ProxyMode, RAFT_TIMEOUT};
+use super::{Config, ProxyMode, RAFT_TIMEOUT};
 
 /// The action that the command line requests.
 #[derive(Debug)]
@@ -64,6 +64,9 @@ pub enum Refusal {
     /// The settings are invalid or contradict each other. Logged; exit code 1.
     #[error("{0}")]
     Config(String),
+    /// An argument is neither a flag nor the value of a flag. Logged; exit code 1.
+    #[error("{0}")]
+    NotAFlag(String),
     /// The configuration file is invalid. Logged; exit code 1.
     #[error("{}: {reason}", super::file::location(.path, *.line))]
     File {
@@ -269,7 +272,7 @@ fn stray(word: &str, switch: Option<&str>) -> Refusal {
         Some(name) if parse_bool(word).is_ok() => format!("; expected --{name}={word}"),
         _ => String::new(),
     };
-    Refusal::Config(format!("{word:?} {NOT_A_FLAG}{hint}"))
+    Refusal::NotAFlag(format!("{word:?} is not a valid flag{hint}"))
 }
 
 /// Describes the valid values of `form` after `prefix`. Empty for free text, such as URLs, whose

@@ -177,7 +177,7 @@ fn the_help_lists_all_commands_and_describes_each_flag_differently() {
 }
 
 #[test]
-fn invalid_configurations_are_refused_in_etcds_words() {
+fn an_argument_that_is_not_a_flag_is_refused() {
     for (arguments, expected) in [
         (&["foo"][..], "\"foo\" is not a valid flag"),
         (&["--pre-vote", "false"], "\"false\" is not a valid flag; expected --pre-vote=false"),
@@ -186,8 +186,16 @@ fn invalid_configurations_are_refused_in_etcds_words() {
             &["--config", "a.yaml"],
             "\"a.yaml\" is not a valid flag; expected --config-file instead of --config",
         ),
+    ] {
+        assert_eq!(read(arguments, &[]).err(), Some(Refusal::NotAFlag(expected.to_owned())));
+    }
+}
+
+#[test]
+fn invalid_configurations_are_refused_in_etcds_words() {
+    for (arguments, expected) in [
         (
-            &["--listen-client-urls=http://foo.com:1", "--advertise-client-urls=http://a:1"],
+            &["--listen-client-urls=http://foo.com:1", "--advertise-client-urls=http://a:1"][..],
             "expected IP in URL for binding (http://foo.com:1)",
         ),
         (&["--listen-client-urls=http://127.0.0.1:1"], ADVERTISE_MISSING),

@@ -13,26 +13,20 @@ pub const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc
 pub const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 
-fn headers(encoding: Encoding) -> HeaderMap {
-    let mut headers = HeaderMap::with_capacity(2);
-    headers.insert(header::CONTENT_TYPE, CONTENT_TYPE);
-    if encoding == Encoding::Gzip {
-        headers.insert(GRPC_ENCODING, GZIP);
-    }
-    headers
-}
-
 /// Builds the response for a call that has not failed so far. The body carries the final status.
 pub fn success(body: Body, encoding: Encoding) -> Response<Body> {
     let mut response = Response::new(body);
-    *response.headers_mut() = headers(encoding);
+    *response.headers_mut() = HeaderMap::with_capacity(2);
+    response.headers_mut().insert(header::CONTENT_TYPE, CONTENT_TYPE);
+    if encoding == Encoding::Gzip {
+        response.headers_mut().insert(GRPC_ENCODING, GZIP);
+    }
     response
 }
 
 /// Builds the headers-only response for a call that fails before its first message.
 pub fn failure(status: &Status) -> Response<Body> {
-    let mut response = Response::new(Body::Empty);
-    *response.headers_mut() = headers(Encoding::Identity);
+    let mut response = success(Body::Empty, Encoding::Identity);
     status.put(response.headers_mut());
     response
 }

@@ -24,7 +24,7 @@ pub enum Source {
     Http2(Inbox),
     /// A body that was complete before the handler started.
     Unary(Bytes),
-    /// A stream of framed messages from the gateway.
+    /// A body that a task in this process produces.
     Stream(mpsc::Receiver<Bytes>),
 }
 

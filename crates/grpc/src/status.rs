@@ -30,6 +30,20 @@ impl Status {
         Self { code, message: message.into() }
     }
 
+    /// Parses the status in headers or trailers. Returns `None` if they have no status.
+    pub fn read(headers: &HeaderMap) -> Option<Result<(), Self>> {
+        let number = headers.get(GRPC_STATUS)?.to_str().ok()?.parse::<i32>().ok();
+        if number == Some(0) {
+            return Some(Ok(()));
+        }
+        let code = number.and_then(Code::from_number).unwrap_or(Code::Unknown);
+        let text = headers.get(GRPC_MESSAGE).map_or(&[][..], HeaderValue::as_bytes);
+        Some(Err(Self::new(
+            code,
+            String::from_utf8_lossy(&base::percent::decode(text)).into_owned(),
+        )))
+    }
+
     /// The numeric value of the code.
     pub fn number(&self) -> usize {
         self.code as usize

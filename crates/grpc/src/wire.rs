@@ -292,6 +292,14 @@ pub fn frame(message: &impl Message) -> Bytes {
     bytes.freeze()
 }
 
+/// Adds the prefix to a message that is already encoded.
+pub fn framed(message: &[u8]) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(PREFIX + message.len());
+    put_prefix(&mut bytes, 0, message.len());
+    bytes.put_slice(message);
+    bytes.freeze()
+}
+
 /// Writes the prefix of a message.
 pub fn put_prefix(buffer: &mut impl BufMut, flag: u8, length: usize) {
     buffer.put_u8(flag);

@@ -14,6 +14,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use config::{Config, Notice, Outcome, Refusal, shown_words};
+use net::tls::{Algorithms, Version};
 use process::signals::{End, Hangups, Signals, signalled};
 use process::{descriptors, notify, print};
 use proxies::httpproxy;
@@ -145,14 +146,13 @@ fn log_refusal(refusal: &Refusal) -> ExitCode {
             }
         }
     }
-    let error = StartError::Config(match refusal {
+    let cause = match refusal {
         Refusal::Shadowed(variable) => format!("{variable} and its flag are both set; remove one"),
         _ => reason,
-    });
-    let cause = error.to_string();
-    let remedy = match cause.contains(config::NOT_A_FLAG) {
-        true => "The server takes only flags; --help lists them.",
-        false => error.remedy(),
+    };
+    let remedy = match refusal {
+        Refusal::NotAFlag(_) => "The server takes only flags; --help lists them.",
+        _ => StartError::Config(cause.clone()).remedy(),
     };
     explain("cannot start", &cause, remedy)
 }
@@ -223,6 +223,7 @@ fn fail(error: &StartError, config: &Config) -> ExitCode {
 
 /// The remedy for a failed start. It mentions a repair only if there are data to repair.
 fn remedy(error: &StartError, config: &Config) -> &'static str {
+    let newest = Version::parse(&config.tls_max_version).ok().flatten();
     match error {
         StartError::DataDir(_) if !startup::directory(config).member().exists() => {
             "Check the paths in --data-dir and --wal-dir, and their permissions."
@@ -232,7 +233,7 @@ fn remedy(error: &StartError, config: &Config) -> &'static str {
         {
             "Write --initial-cluster as NAME=URL,NAME=URL, such as a=http://10.0.0.1:2380."
         }
-        StartError::Tls(cause) if cause.contains("cipher suite") => {
+        StartError::Tls(_) if Algorithms::new(&config.cipher_suites, None, newest).is_err() => {
             "Use Go's names of cipher suites, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256."
         }
         _ => error.remedy(),

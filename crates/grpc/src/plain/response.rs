@@ -1,7 +1,7 @@
 //! Builds small responses with the same headers and bodies as Go's `net/http`.
 
 use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{HeaderValue, Method, Response, StatusCode, header};
 
 use crate::Body;
 
@@ -9,6 +9,7 @@ use crate::Body;
 pub const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// The content type of plain text.
 pub const PLAIN: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
+const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
 
 /// A 200 response with this content type and body.
 pub fn with_type(kind: HeaderValue, text: impl Into<Bytes>) -> Response<Body> {
@@ -37,6 +38,29 @@ pub fn text(code: StatusCode, text: String) -> Response<Body> {
 /// A plain-text error response. A newline is appended to the text.
 pub fn error(code: StatusCode, what: &str) -> Response<Body> {
     text(code, format!("{what}\n"))
+}
+
+/// The 400 response for a path with an invalid escape.
+pub fn bad_path() -> Response<Body> {
+    error(StatusCode::BAD_REQUEST, "400 Bad Request")
+}
+
+/// A redirect to `location`. A GET request also gets a link in the body.
+pub fn redirect(code: StatusCode, method: &Method, location: &str) -> Response<Body> {
+    let shown = location.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let shown = shown.replace('"', "&#34;").replace('\'', "&#39;");
+    let link = format!("<a href=\"{shown}\">{}</a>.\n\n", code.canonical_reason().unwrap_or(""));
+    let mut response = match *method {
+        Method::GET => with_type(HTML, link),
+        Method::HEAD => with_type(HTML, ""),
+        _ => Response::new(Body::Empty),
+    };
+    *response.status_mut() = code;
+    // The path and query of a request are always a valid header value.
+    if let Ok(location) = HeaderValue::from_str(location) {
+        response.headers_mut().insert(header::LOCATION, location);
+    }
+    response
 }
 
 /// The 404 response for a path without a handler.

@@ -18,8 +18,6 @@ pub(super) enum Body {
     Member(Option<Bytes>, ResponseBody),
     /// A stream of messages that a task of the proxy produces.
     Queue(Queue),
-    /// The body has been sent completely.
-    Ended,
 }
 
 impl From<grpc::Body> for Body {
@@ -46,14 +44,13 @@ impl http_body::Body for Body {
                 Poll::Ready(frame.map(|frame| {
                     Ok(frame.unwrap_or_else(|error| {
                         // The connection to the member broke. Report it as grpc-go would.
-                        *this = Self::Ended;
+                        *this = Self::Own(grpc::Body::Empty);
                         let mut trailers = HeaderMap::with_capacity(2);
                         lost(&error).put(&mut trailers);
                         Frame::trailers(trailers)
                     }))
                 }))
             }
-            Self::Ended => Poll::Ready(None),
         }
     }
 
@@ -62,7 +59,6 @@ impl http_body::Body for Body {
             Self::Own(body) => body.is_end_stream(),
             Self::Member(first, body) => first.is_none() && body.is_end_stream(),
             Self::Queue(_) => false,
-            Self::Ended => true,
         }
     }
 

@@ -1,9 +1,9 @@
 //! Forwards calls to a member, either unchanged or with the namespace applied to their keys.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use grpc::method::{Kind, Method};
 use grpc::wire::{self, Encoding, Messages};
-use grpc::{PREFIX, Source, Status};
+use grpc::{Source, Status};
 use http::{HeaderMap, Response, header};
 use prost::Message;
 use proto::Shaped;
@@ -25,7 +25,8 @@ pub(super) async fn passthrough(
 ) -> Result<Response<Body>, Status> {
     // Buffer the request, so that it can be resent if a learner rejects it.
     let message = only_message(method, &mut headers, body).await?;
-    let responses = proxy.upstream.ask_framed(method, &headers, framed(&message), false).await?;
+    let responses =
+        proxy.upstream.ask_framed(method, &headers, wire::framed(&message), false).await?;
     if upstream::is_long_lived(method) {
         // Relay whole messages, so that a failover never cuts a message in half.
         return Ok(relay(responses, Ok));
@@ -54,14 +55,6 @@ pub(super) fn messages(headers: &mut HeaderMap, body: Source) -> Result<Messages
         headers.remove(name);
     }
     Ok(Messages::new(body, encoding, RECEIVED_BYTES_MAX))
-}
-
-/// Adds the gRPC length prefix to a message.
-pub(super) fn framed(message: &Bytes) -> Bytes {
-    let mut framed = BytesMut::with_capacity(PREFIX + message.len());
-    wire::put_prefix(&mut framed, 0, message.len());
-    framed.put_slice(message);
-    framed.freeze()
 }
 
 /// Builds a successful response that carries one framed message.

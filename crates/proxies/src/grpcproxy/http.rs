@@ -42,7 +42,8 @@ pub(super) async fn serve(
     offers_profiles: bool,
 ) -> Response<grpc::Body> {
     let is_get = request.method() == Method::GET;
-    match request.uri().path() {
+    let Some(path) = grpc::plain::Path::of(request.uri()) else { return response::bad_path() };
+    match path.route.as_str() {
         "/health" | "/proxy/health" if !is_get => {
             let line = log::warn("/health error");
             line.field("status-code", &StatusCode::METHOD_NOT_ALLOWED.as_u16()).emit();

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use grpc::method::Method;
-use grpc::wire::{self, Encoding};
+use grpc::wire::{self, Encoding, framed};
 use grpc::{Source, Status};
 use http::{HeaderMap, Response};
 use prost::Message;
@@ -22,7 +22,7 @@ use super::Proxy;
 use super::body::Body;
 use super::cache::{Cache, ENTRY_BYTES_MAX, Range};
 use super::caller::Caller;
-use super::forward::{self, framed, messages, unary_response};
+use super::forward::{self, messages, unary_response};
 use super::namespace::{Namespace, NamespacedRequest, NamespacedResponse};
 use super::responses::{decode, revision};
 

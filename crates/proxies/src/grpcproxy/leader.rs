@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 use super::member::Member;
 use super::responses::{self, Responses};
 use super::upstream::Current;
-use super::{Proxy, request_body, upstream};
+use super::{Proxy, upstream};
 
 /// The request header that asks for a stream to end when the cluster has no leader.
 const WANTS_LEADER: &str = "hasleader";
@@ -149,7 +149,7 @@ async fn open(proxy: &Proxy, member: &Member) -> Result<(mpsc::Sender<Bytes>, Re
     let mut headers = upstream::headers();
     headers.insert(WANTS_LEADER, HeaderValue::from_static("true"));
     let opened = async {
-        let body = request_body::stream(messages);
+        let body = grpc::Source::Stream(messages);
         let mut responses = proxy.upstream.call_at(member, Method::Watch, &headers, body).await?;
         // If the proxy lacks permission to watch, the member still keeps the stream open.
         responses.next().await?;
@@ -161,7 +161,7 @@ async fn open(proxy: &Proxy, member: &Member) -> Result<(mpsc::Sender<Bytes>, Re
 /// Sends an empty transaction, and fails if the member is silent or rejects all requests. The watch
 /// alone would miss a member under repair, which keeps streams open but applies nothing.
 async fn probe(proxy: &Proxy, member: &Member) -> Result<(), Status> {
-    let body = request_body::unary(wire::frame(&TxnRequest::default()));
+    let body = grpc::Source::Unary(wire::frame(&TxnRequest::default()));
     let headers = upstream::headers();
     let asked =
         async { proxy.upstream.call_at(member, Method::Txn, &headers, body).await?.only().await };

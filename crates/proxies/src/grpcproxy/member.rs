@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use base::go::error_text;
 use bytes::Bytes;
-use grpc::Status;
 use grpc::method::Method;
+use grpc::{Source, Status};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Request, Uri, header};
 use hyper::client::conn::http1;
@@ -24,7 +24,6 @@ use rpc::{EndpointError, Http2, Target, TlsOptions, root_cause};
 use tokio::time::timeout;
 
 use super::http::collect_body;
-use super::request_body::{self, RequestBody};
 use super::settings::Settings;
 
 /// The maximum number of connections to one member.
@@ -46,9 +45,9 @@ const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 const SEND_BUFFER: usize = 512 * 1024;
 
 /// A connection to a member.
-pub(super) type Connection = rpc::Connection<RequestBody>;
+pub(super) type Connection = rpc::Connection<Source>;
 /// The body of a member's response.
-pub(super) type ResponseBody = rpc::ResponseBody<RequestBody>;
+pub(super) type ResponseBody = rpc::ResponseBody<Source>;
 
 /// The priority of a call, which decides whether it may use the reserved connections.
 #[derive(Debug, Clone, Copy)]
@@ -207,7 +206,7 @@ impl Member {
         within: Duration,
         bytes_max: usize,
     ) -> Result<Bytes, String> {
-        let mut request = Request::new(request_body::unary(Bytes::new()));
+        let mut request = Request::new(Source::Unary(Bytes::new()));
         *request.uri_mut() = Uri::from_static(path);
         let fetched = async {
             if self.target.is_secure() {
@@ -234,11 +233,7 @@ impl Member {
 }
 
 /// Builds the HTTP/2 request for a gRPC call.
-pub(super) fn request(
-    method: Method,
-    headers: &HeaderMap,
-    body: RequestBody,
-) -> Request<RequestBody> {
+pub(super) fn request(method: Method, headers: &HeaderMap, body: Source) -> Request<Source> {
     let mut request = Request::new(body);
     *request.headers_mut() = headers.clone();
     *request.method_mut() = http::Method::POST;

@@ -22,7 +22,6 @@ mod lease;
 mod member;
 mod metrics;
 mod namespace;
-mod request_body;
 mod responses;
 mod route;
 mod sender;

@@ -5,7 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use grpc::{PREFIX, Status};
-use http::{HeaderMap, Response};
+use http::Response;
 use http_body_util::BodyExt as _;
 use node::requests::Code;
 use prost::Message;
@@ -39,7 +39,7 @@ impl Responses {
             let text = format!("unexpected HTTP status code received from server: {code}");
             return Err(Status::new(Code::Unavailable, text));
         }
-        match status(&head.headers) {
+        match Status::read(&head.headers) {
             Some(Err(status)) => Err(status),
             _ => Ok(Self { body, bytes_max, held: BytesMut::new(), moved }),
         }
@@ -74,7 +74,7 @@ impl Responses {
             }
             Err(frame) => {
                 let trailers = frame.into_trailers().unwrap_or_default();
-                status(&trailers).unwrap_or_else(|| Err(lost("EOF"))).map(|()| false)
+                Status::read(&trailers).unwrap_or_else(|| Err(lost("EOF"))).map(|()| false)
             }
         }
     }
@@ -153,18 +153,6 @@ pub(super) fn decode<M: Message + Default>(framed: &Bytes) -> Result<M, Status> 
     })
 }
 
-/// Parses the gRPC status from headers or trailers. Returns `None` if they have no status.
-pub(super) fn status(headers: &HeaderMap) -> Option<Result<(), Status>> {
-    let number = headers.get("grpc-status")?.to_str().ok()?.parse::<i32>().ok();
-    if number == Some(0) {
-        return Some(Ok(()));
-    }
-    let code = number.and_then(Code::from_number);
-    let text = headers.get("grpc-message").map_or(&b""[..], |text| text.as_bytes());
-    let text = String::from_utf8_lossy(&base::percent::decode(text)).into_owned();
-    Some(Err(Status::new(code.unwrap_or(Code::Unknown), text)))
-}
-
 /// The status for a call whose connection to the member broke.
 pub(super) fn lost(reason: &(impl ToString + ?Sized)) -> Status {
     let text = format!("error reading from server: {}", reason.to_string());
@@ -174,6 +162,7 @@ pub(super) fn lost(reason: &(impl ToString + ?Sized)) -> Status {
 #[cfg(test)]
 mod tests {
     use grpc::wire;
+    use http::HeaderMap;
     use proto::etcdserverpb::RangeResponse;
 
     use super::*;
@@ -190,13 +179,13 @@ mod tests {
 
     #[test]
     fn a_status_survives_encoding_and_parsing() {
-        assert_eq!(status(&HeaderMap::new()), None);
-        assert_eq!(status(&grpc::ok_trailers()), Some(Ok(())));
+        assert_eq!(Status::read(&HeaderMap::new()), None);
+        assert_eq!(Status::read(&grpc::ok_trailers()), Some(Ok(())));
         for code in Code::ALL.into_iter().skip(1) {
             let expected = Status::new(code, "100% \u{e4}\n");
             let mut headers = HeaderMap::new();
             expected.put(&mut headers);
-            assert_eq!(status(&headers), Some(Err(expected)));
+            assert_eq!(Status::read(&headers), Some(Err(expected)));
         }
     }
 }

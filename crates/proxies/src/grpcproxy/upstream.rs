@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grpc::method::Method;
-use grpc::{Status, wire};
+use grpc::{Source, Status, wire};
 use http::{HeaderMap, HeaderValue, header};
 use node::requests::Code;
 use parking_lot::Mutex;
@@ -30,7 +30,6 @@ use telemetry::log;
 use tokio::sync::{mpsc, watch};
 
 use super::member::{ConnectError, Connection, Dialer, Member, Priority, request};
-use super::request_body::{self, RequestBody};
 use super::responses::{Responses, decode, lost};
 use super::settings::Settings;
 
@@ -201,7 +200,7 @@ impl Upstream {
         &self,
         method: Method,
         headers: &HeaderMap,
-        mut body: RequestBody,
+        mut body: Source,
     ) -> Result<Responses, Status> {
         let mut attempts = 0;
         loop {
@@ -224,8 +223,8 @@ impl Upstream {
         current: &Current,
         method: Method,
         headers: &HeaderMap,
-        body: RequestBody,
-    ) -> Result<Responses, (Status, Option<RequestBody>)> {
+        body: Source,
+    ) -> Result<Responses, (Status, Option<Source>)> {
         let priority = priority(method);
         let connection = match current.member.free_connection(priority) {
             Some(connection) => connection,
@@ -236,7 +235,10 @@ impl Upstream {
                 Err(error) => return Err((error.into(), Some(body))),
             },
         };
-        let copy = request_body::try_clone(&body);
+        let copy = match &body {
+            Source::Unary(message) => Some(Source::Unary(message.clone())),
+            _ => None,
+        };
         let sent = connection.send(request(method, headers, body));
         let mut moved = is_long_lived(method).then(|| self.moved(current));
         let response = match &mut moved {
@@ -288,7 +290,7 @@ impl Upstream {
         member: &Member,
         method: Method,
         headers: &HeaderMap,
-        body: RequestBody,
+        body: Source,
     ) -> Result<Responses, Status> {
         let connection = member.connect(Priority::High).await?;
         let response = connection.send(request(method, headers, body)).await;
@@ -311,7 +313,7 @@ impl Upstream {
         }
         let mut resends = 0;
         loop {
-            match self.call(method, headers, request_body::unary(framed.clone())).await {
+            match self.call(method, headers, Source::Unary(framed.clone())).await {
                 Err(status) if is_read && is_lost(&status) && resends < RESENDS_MAX => resends += 1,
                 sent => return sent,
             }
@@ -338,7 +340,7 @@ impl Upstream {
         headers: &HeaderMap,
         messages: mpsc::Receiver<Bytes>,
     ) -> Result<Responses, Status> {
-        self.call(method, headers, request_body::stream(messages)).await
+        self.call(method, headers, Source::Stream(messages)).await
     }
 }
 

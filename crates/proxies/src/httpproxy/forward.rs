@@ -27,8 +27,6 @@ use super::shared_body::SharedBody;
 /// A response whose body comes either from the proxy itself or from a member.
 pub(super) type ProxyResponse = Response<Either<grpc::Body, Incoming>>;
 
-const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
-
 /// The gRPC methods that `--proxy=readonly` allows.
 const READING: [&str; 12] = [
     "/etcdserverpb.KV/Range",
@@ -61,22 +59,14 @@ pub(super) fn is_grpc<B>(request: &Request<B>) -> bool {
 pub(super) fn refuse_write<B>(request: &Request<B>) -> Option<ProxyResponse> {
     let message = "this proxy forwards only read requests (--proxy=readonly)";
     let is_reading = READING.contains(&request.uri().path());
-    (!is_reading).then(|| status(&Status::new(Code::PermissionDenied, message)))
-}
-
-/// Builds the response for a failed gRPC call.
-fn status(status: &Status) -> ProxyResponse {
-    let mut response = Response::new(grpc::Body::Empty);
-    response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
-    status.put(response.headers_mut());
-    own(response)
+    (!is_reading).then(|| own(grpc::failure(&Status::new(Code::PermissionDenied, message))))
 }
 
 /// Builds the proxy's own error response: a gRPC status for gRPC calls, and JSON otherwise.
 fn failure(protocol: Protocol, code: StatusCode, what: &str) -> ProxyResponse {
     let message = format!("httpproxy: {what}");
     if protocol == Protocol::Http2 {
-        return status(&Status::new(Code::Unavailable, message));
+        return own(grpc::failure(&Status::new(Code::Unavailable, message)));
     }
     own(response::json(code, serde_json::json!({ "message": message }).to_string()))
 }

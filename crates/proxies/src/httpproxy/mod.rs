@@ -222,7 +222,10 @@ impl Proxy {
         is_tls: bool,
         port: Port,
     ) -> ProxyResponse {
-        if request.uri().path() == "/metrics" {
+        let Some(path) = grpc::plain::Path::of(request.uri()) else {
+            return own(response::bad_path());
+        };
+        if path.route == "/metrics" {
             return own(response::with_type(METRICS, self.metrics.render()));
         }
         if port == Port::Metrics {
@@ -246,7 +249,7 @@ impl Proxy {
         let headers = request.headers().clone();
         let mut response = if request.method() == Method::OPTIONS {
             own(Response::new(grpc::Body::Empty))
-        } else if request.uri().path() == OWN_CONFIG {
+        } else if path.route == OWN_CONFIG {
             own(self.show_endpoints(request.method()))
         } else {
             forward::forward(&self.endpoints, &self.metrics, request, peer).await

@@ -150,6 +150,7 @@ pub(super) fn of(record: &Record, outcome: Option<&Outcome<'_>>, detail: Detail)
         line.put("id", &record.id);
     }
     line.put_some("user", &record.user);
+    line.put_some("claimedUser", &record.claimed_user);
     if let Some(certificate) = &record.certificate {
         line.put("certificate", &**certificate);
     }

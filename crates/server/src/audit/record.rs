@@ -88,6 +88,8 @@ pub(crate) struct Record {
     pub(super) began: Instant,
     pub(crate) name: Name,
     pub(crate) user: Arc<str>,
+    /// The name in v2 credentials that were rejected.
+    pub(crate) claimed_user: String,
     pub(super) certificate: Option<Arc<str>>,
     pub(super) address: Option<RemoteAddress>,
     pub(super) accesses: Vec<Access>,
@@ -135,6 +137,7 @@ impl Record {
             began: Instant::now(),
             name,
             user: Arc::default(),
+            claimed_user: String::new(),
             certificate: None,
             address: None,
             accesses: Vec::new(),

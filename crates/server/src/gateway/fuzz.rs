@@ -2,6 +2,7 @@
 //! longer and how to reproduce a failure.
 
 use fuzz::{Verdict, fuzz, int, mutate_text};
+use grpc::plain::Path;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use net::RemoteAddress;
 
@@ -13,14 +14,14 @@ fn paths_and_headers_are_refused_or_read() {
     fuzz("gateway requests", |u| {
         let text = mutate_text(u, "/v3beta/kv/../kv/r%61nge?a=b")?;
         if let Ok(uri) = text.parse::<Uri>()
-            && let Some(target) = path::target(&uri)
+            && let Some(target) = Path::of(&uri).and_then(|path| path::target(&uri, &path))
         {
             match target {
                 Target::Path(path) => drop(routes::find(&path)),
                 Target::Redirect(there) => {
                     // A redirect must not lead to another redirect.
                     let there: Uri = there.parse().expect("a path again");
-                    let again = path::target(&there);
+                    let again = path::target(&there, &Path::of(&there).expect("valid escapes"));
                     assert!(!matches!(again, Some(Target::Redirect(_))), "{text}");
                 }
             }

@@ -3,69 +3,52 @@
 use bytes::Bytes;
 use grpc::source::{Reset, Source};
 use proto::json::Values;
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::response::Failure;
 use super::{BODY_TIME_MAX, JSON_BYTES_PER_BYTE};
 use crate::pipeline::Pipeline;
 
-/// The source of a request body.
-pub(super) enum Input {
-    Connection(Source),
-    Socket(mpsc::Receiver<Bytes>),
+/// Reads and discards the rest of the body, for at most [`BODY_TIME_MAX`].
+pub(super) async fn drain(input: &mut Source) {
+    let reading = async { while let Ok(Some(_)) = input.next().await {} };
+    let _late = timeout(BODY_TIME_MAX, reading).await;
 }
 
-impl Input {
-    /// Returns the next bytes of the body, or `None` at its end.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Reset> {
-        match self {
-            Self::Socket(messages) => Ok(messages.recv().await),
-            Self::Connection(body) => body.next().await,
-        }
-    }
+/// Reads the whole body and returns its first JSON value, or `None` if the body has no value.
+pub(super) async fn value(
+    input: &mut Source,
+    pipeline: &Pipeline,
+) -> Result<Option<Bytes>, Failure> {
+    timeout(BODY_TIME_MAX, first(input, pipeline)).await.unwrap_or(Err(Failure::REQUEST_TIMEOUT))
+}
 
-    /// Reads and discards the rest of the body, for at most [`BODY_TIME_MAX`].
-    pub(super) async fn drain(&mut self) {
-        let reading = async { while let Ok(Some(_)) = self.next().await {} };
-        let _late = timeout(BODY_TIME_MAX, reading).await;
-    }
-
-    /// Reads the whole body and returns its first JSON value, or `None` if the body has no value.
-    pub(super) async fn value(&mut self, pipeline: &Pipeline) -> Result<Option<Bytes>, Failure> {
-        match timeout(BODY_TIME_MAX, self.first(pipeline)).await {
-            Ok(value) => value,
-            Err(_) => Err(Failure::REQUEST_TIMEOUT),
+async fn first(input: &mut Source, pipeline: &Pipeline) -> Result<Option<Bytes>, Failure> {
+    let bytes_max = bytes_max(pipeline);
+    let (mut values, mut first, mut is_over) = (Values::new(), None, false);
+    while let Some(bytes) = input.next().await.map_err(|Reset| Failure::GONE)? {
+        if first.is_some() || is_over {
+            // Keep reading, as etcd does, so that the client can finish writing.
+            continue;
         }
-    }
-
-    async fn first(&mut self, pipeline: &Pipeline) -> Result<Option<Bytes>, Failure> {
-        let bytes_max = bytes_max(pipeline);
-        let (mut values, mut first, mut is_over) = (Values::new(), None, false);
-        while let Some(bytes) = self.next().await.map_err(|Reset| Failure::GONE)? {
-            if first.is_some() || is_over {
-                // Keep reading, as etcd does, so that the client can finish writing.
-                continue;
-            }
-            values.push(&bytes);
-            first = match values.next_value() {
-                Ok(value) => value.map(Ok),
-                Err(error) => Some(Err(error)),
-            };
-            if values.waiting() > bytes_max {
-                is_over = true;
-                values = Values::new();
-            }
-        }
-        if is_over {
-            return Err(too_long(pipeline));
-        }
-        let value = match first {
-            Some(value) => value.map(Some),
-            None => values.end(),
+        values.push(&bytes);
+        first = match values.next_value() {
+            Ok(value) => value.map(Ok),
+            Err(error) => Some(Err(error)),
         };
-        value.map_err(|error| Failure::invalid(error.to_string()))
+        if values.waiting() > bytes_max {
+            is_over = true;
+            values = Values::new();
+        }
     }
+    if is_over {
+        return Err(too_long(pipeline));
+    }
+    let value = match first {
+        Some(value) => value.map(Some),
+        None => values.end(),
+    };
+    value.map_err(|error| Failure::invalid(error.to_string()))
 }
 
 /// The maximum size of one JSON value in a request.

@@ -34,15 +34,15 @@ mod websocket;
 
 use std::time::Duration;
 
+use grpc::plain::response::redirect;
 use grpc::{Body, Source};
-use http::{HeaderMap, Method, Request, Response, Uri, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 
 use crate::auth::Origin;
 use crate::pipeline::Pipeline;
-use input::Input;
 use response::Failure;
 
-pub(crate) use path::Target;
+pub(crate) use path::{Target, target};
 pub(crate) use websocket::Sockets;
 
 /// The JSON size limit as a multiple of the message size limit. Base64 alone adds a third.
@@ -69,12 +69,6 @@ struct RequestHead {
     origin: Origin,
 }
 
-/// Resolves a URI for the gateway. Returns `None` if the gateway is disabled or does not serve the
-/// path.
-pub(crate) fn target(pipeline: &Pipeline, uri: &Uri) -> Option<Target> {
-    if pipeline.options().enable_grpc_gateway { path::target(uri) } else { None }
-}
-
 /// Serves a request for which [`target`] returned a target.
 pub(crate) async fn serve(
     pipeline: &Pipeline,
@@ -84,7 +78,9 @@ pub(crate) async fn serve(
 ) -> Response<Body> {
     let path = match target {
         Target::Path(path) => path,
-        Target::Redirect(location) => return path::redirect(request.method(), &location),
+        Target::Redirect(location) => {
+            return redirect(StatusCode::TEMPORARY_REDIRECT, request.method(), &location);
+        }
     };
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     let host = host.or(request.uri().authority().map(http::uri::Authority::as_str));
@@ -101,15 +97,15 @@ pub(crate) async fn serve(
     {
         return websocket::upgrade(pipeline, head, request, &sockets);
     }
-    respond(pipeline, head, Input::Connection(request.into_body())).await
+    respond(pipeline, head, request.into_body()).await
 }
 
 /// Routes a request to its gRPC method and serves it.
-async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Input) -> Response<Body> {
+async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Source) -> Response<Body> {
     let mut method = head.method;
     if let Some(other) = overridden(&method, &head.headers) {
         // In etcd, parsing the form consumes the body, so the call gets an empty body.
-        input.drain().await;
+        input::drain(&mut input).await;
         method = other;
     }
     let (host, address) = (head.host.as_deref(), *head.origin.address());
@@ -123,8 +119,8 @@ async fn respond(pipeline: &Pipeline, head: RequestHead, mut input: Input) -> Re
         Err(failure) => {
             // Responding before the request has ended resets the stream, and curl then discards the
             // response.
-            if let Input::Connection(body @ Source::Http2(_)) = &mut input {
-                body.drain().await;
+            if matches!(input, Source::Http2(_)) {
+                input.drain().await;
             }
             return response::failure(&failure);
         }

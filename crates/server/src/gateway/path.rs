@@ -1,11 +1,8 @@
-//! Resolves paths as Go's `ServeMux` does: redirects unclean paths, and decodes percent escapes.
+//! Resolves the gateway's paths as Go's `ServeMux` does, with a redirect for an unclean path.
 
 use base::percent;
-use bytes::Bytes;
-use grpc::Body;
-use http::{HeaderValue, Method, Response, StatusCode, Uri, header};
-
-const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
+use grpc::plain::Path;
+use http::Uri;
 
 /// The target of a request.
 #[derive(Debug, PartialEq, Eq)]
@@ -16,47 +13,25 @@ pub(crate) enum Target {
     Redirect(String),
 }
 
-/// Resolves a URI. Returns `None` if the path does not belong to the gateway.
-pub(super) fn target(uri: &Uri) -> Option<Target> {
-    let given = uri.path();
-    if !given.contains("v3") && !given.contains('%') {
-        return None;
-    }
-    let renamed = match given.strip_prefix("/v3beta/") {
+/// Resolves a URI with its decoded path. Returns `None` if the gateway does not serve the path.
+pub(crate) fn target(uri: &Uri, path: &Path) -> Option<Target> {
+    let rename = |path: &str| match path.strip_prefix("/v3beta/") {
         Some(rest) => format!("/v3/{rest}"),
-        None => given.to_owned(),
+        None => path.to_owned(),
     };
-    let clean = String::from_utf8(store::v2::clean_path(renamed.as_bytes())).ok()?;
-    let path = percent::decode_valid(&clean)?;
-    let is_root = path == "/v3";
-    if !is_root && !path.starts_with("/v3/") {
-        return None;
+    // Only literal dots and slashes make a path unclean, and a redirect keeps the escapes.
+    let given = rename(uri.path());
+    let clean = String::from_utf8(store::v2::clean_path(given.as_bytes())).ok()?;
+    if clean == given && rename(&path.route).starts_with("/v3/") {
+        return Some(Target::Path(rename(&String::from_utf8_lossy(&path.bytes))));
     }
-    if !is_root && clean == renamed {
-        return Some(Target::Path(path));
-    }
-    let slash = if is_root { "/" } else { "" };
+    let slash = match percent::decode_valid(&clean)?.strip_prefix("/v3")? {
+        "" => "/",
+        rest if clean != given && rest.starts_with('/') => "",
+        _ => return None,
+    };
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     Some(Target::Redirect(format!("{clean}{slash}{query}")))
-}
-
-/// Builds a temporary redirect to `location`.
-pub(super) fn redirect(method: &Method, location: &str) -> Response<Body> {
-    let mut response = Response::new(Body::Plain(Bytes::new()));
-    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
-    let is_read = [Method::GET, Method::HEAD].contains(method);
-    if is_read {
-        let shown = location.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-        let shown = shown.replace('"', "&#34;").replace('\'', "&#39;");
-        let text = format!("<a href=\"{shown}\">Temporary Redirect</a>.\n\n");
-        *response.body_mut() = Body::Plain(text.into());
-        response.headers_mut().insert(header::CONTENT_TYPE, HTML);
-    }
-    // A request path is always a valid header value.
-    if let Ok(location) = HeaderValue::from_str(location) {
-        response.headers_mut().insert(header::LOCATION, location);
-    }
-    response
 }
 
 #[cfg(test)]
@@ -83,13 +58,15 @@ mod tests {
             ("/v3/../version", None),
             ("/v3beta", None),
             ("/v3alpha/kv/range", None),
-            ("/v3/%zz", None),
-            ("/v3/%+f", None),
+            ("/v3%2fkv/range", None),
+            ("/v3/kv%2frange", at("/v3/kv/range")),
+            ("/v3/kv/%2572ange", at("/v3/kv/%72ange")),
+            ("/%763beta/kv/range", at("/v3/kv/range")),
             ("/version", None),
             ("/", None),
         ] {
             let uri = path.parse().expect("a path");
-            assert_eq!(target(&uri), target_of_it, "{path}");
+            assert_eq!(target(&uri, &Path::of(&uri).unwrap()), target_of_it, "{path}");
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use base::percent;
 use bytes::{Buf, Bytes};
 use grpc::plain::response::{self as plain, JSON};
 use grpc::{Body, CONTENT_TYPE as GRPC, PREFIX};
@@ -50,13 +49,8 @@ impl Failure {
     /// Extracts the failure from gRPC headers or trailers. Returns `None` if they report no
     /// failure.
     pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
-        let code = headers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
-        if code == 0 {
-            return None;
-        }
-        let message = headers.get("grpc-message").map_or(&[][..], HeaderValue::as_bytes);
-        let message = String::from_utf8_lossy(&percent::decode(message)).into_owned();
-        Some(Self { code, message: Cow::Owned(message) })
+        let status = grpc::Status::read(headers)?.err()?;
+        Some(Self { code: status.code as u32, message: status.message })
     }
 
     /// The HTTP status that corresponds to the gRPC code.

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use grpc::source::Reset;
+use grpc::wire::framed;
 use grpc::{Body, Item, Source};
 use http::{Response, header};
 use proto::json::{self, Form, Method, Values, Writer};
@@ -12,9 +13,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::headers::Call;
-use super::input::{self, Input};
+use super::input;
 use super::response::{self, Failure, Messages, Part};
-use super::unary::{framed, grpc_request, request, with_deadline};
+use super::unary::{grpc_request, request, with_deadline};
 use super::{PIECE_BYTES, PIECES_AHEAD, convert};
 use crate::auth::Origin;
 use crate::pipeline::Pipeline;
@@ -75,7 +76,7 @@ pub(super) async fn serve(
     method: &'static Method,
     call: Call,
     origin: Origin,
-    input: Input,
+    input: Source,
 ) -> Response<Body> {
     let Call { metadata, deadline, takes_trailers } = call;
     let (request, feeding) = if method.is_client_stream {
@@ -186,7 +187,7 @@ async fn send_all(
 /// Decodes the messages of the request body and passes them to the call. As in etcd, invalid JSON
 /// ends the request stream without an error.
 async fn feed(
-    mut input: Input,
+    mut input: Source,
     method: &'static Method,
     bytes_max: usize,
     sender: mpsc::Sender<Bytes>,
@@ -221,7 +222,7 @@ async fn feed(
 }
 
 /// Closes the call's request stream, then reads the body to its end to detect a disconnect.
-async fn discard_rest(mut input: Input, sender: mpsc::Sender<Bytes>) -> Result<(), Reset> {
+async fn discard_rest(mut input: Source, sender: mpsc::Sender<Bytes>) -> Result<(), Reset> {
     drop(sender);
     while input.next().await?.is_some() {}
     Ok(())

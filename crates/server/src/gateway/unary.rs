@@ -2,17 +2,15 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
-use grpc::{Body, Head, Item, PREFIX, Source, wire};
+use grpc::{Body, Head, Item, Source, wire};
 use http::{HeaderMap, Response, header};
 use proto::json::{self, Form, Method, Writer};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::headers::Call;
-use super::input::Input;
 use super::response::{self, Failure, Messages, Part};
-use super::{PIECE_BYTES, PIECES_AHEAD, convert};
+use super::{PIECE_BYTES, PIECES_AHEAD, convert, input};
 use crate::auth::Origin;
 use crate::pipeline::Pipeline;
 use crate::pool::Pool;
@@ -26,7 +24,7 @@ pub(super) async fn serve(
     method: &'static Method,
     call: Call,
     origin: Origin,
-    input: Input,
+    input: Source,
 ) -> Response<Body> {
     let Call { metadata, deadline, takes_trailers } = call;
     let fail = |failure: &Failure, is_from_call| {
@@ -58,22 +56,14 @@ pub(super) async fn request(
     pipeline: &Pipeline,
     method: &'static Method,
     metadata: HeaderMap,
-    mut input: Input,
+    mut input: Source,
 ) -> Result<grpc::Request, Failure> {
-    let message = match input.value(pipeline).await? {
+    let message = match input::value(&mut input, pipeline).await? {
         None => Vec::new(),
         Some(value) => json::decode(method.request, &value)
             .map_err(|error| Failure::invalid(error.to_string()))?,
     };
-    Ok(grpc_request(method, metadata, Source::Unary(framed(&message))))
-}
-
-/// Adds the gRPC length prefix to a message.
-pub(super) fn framed(message: &[u8]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(PREFIX + message.len());
-    wire::put_prefix(&mut bytes, 0, message.len());
-    bytes.extend_from_slice(message);
-    bytes.freeze()
+    Ok(grpc_request(method, metadata, Source::Unary(wire::framed(&message))))
 }
 
 /// Builds the request that a gRPC client would send.

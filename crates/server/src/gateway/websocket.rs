@@ -37,7 +37,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig, WebSocketContext};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::input::{self, Input};
+use super::input;
 use super::{PIECES_AHEAD, RequestHead};
 use crate::core::Phase;
 use crate::pipeline::Pipeline;
@@ -299,7 +299,7 @@ async fn run(pipeline: Pipeline, head: RequestHead, upgraded: OnUpgrade) {
     let (sender, messages) = mpsc::channel(1);
     let (parts, lines) = mpsc::channel(PIECES_AHEAD);
     let responding = async move {
-        let response = super::respond(&pipeline, head, Input::Socket(messages)).await;
+        let response = super::respond(&pipeline, head, Source::Stream(messages)).await;
         let mut body = response.into_body();
         while let Some(Ok(frame)) = body.frame().await {
             if let Ok(data) = frame.into_data()

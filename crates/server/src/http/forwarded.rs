@@ -9,7 +9,7 @@ use bytes::Bytes;
 use grpc::method::Method as Rpc;
 use grpc::plain::response::{self, JSON};
 use grpc::{Body, Source, Status};
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use node::requests::plan::{self, RateClass, Subject, Way};
 use node::requests::{Rejected, lease};
@@ -99,11 +99,12 @@ impl Call<'_> {
 pub(super) async fn serve(
     pipeline: &Pipeline,
     origin: Origin,
+    path: &str,
     request: Request<Source>,
 ) -> PlainResponse {
     let (head, body) = request.into_parts();
     let call = Call { pipeline, caller: Caller::new(origin, &head.headers) };
-    match head.uri.path() {
+    match path {
         "/leases" | "/leases/internal" if head.method != Method::POST => {
             response::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed")
         }
@@ -160,9 +161,7 @@ async fn catch_up(api: &Api) -> Result<(), PlainResponse> {
 }
 
 fn protobuf(message: &impl prost::Message) -> PlainResponse {
-    let mut response = Response::new(Body::Plain(message.encode_to_vec().into()));
-    response.headers_mut().insert(header::CONTENT_TYPE, PROTOBUF);
-    response
+    response::with_type(PROTOBUF, message.encode_to_vec())
 }
 
 fn no_lease() -> PlainResponse {

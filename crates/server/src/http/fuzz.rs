@@ -18,7 +18,7 @@ fn bodies_and_parameters_are_refused_or_read() {
         let query = Query::of(Some(&text));
         for name in ["verbose", "exclude", "timeout", "x", ""] {
             assert!(query.has(name) || query.first(name).is_none());
-            assert!(query.all(name).count() <= text.len());
+            assert!(query.first(name).is_none_or(|value| query.has_value(name, value)));
         }
         drop(net::Url::parse(&mutate_text(u, "http://user@[::1]:2379/a?b#c")?));
         Ok(Verdict::of(&read.ok_or(())))

@@ -169,7 +169,7 @@ pub(super) async fn check(api: &Arc<Api>, path: &str, query: &Query) -> Response
     let (mut lines, mut is_ok) = (String::new(), true);
     for check in checks {
         let name = check.name();
-        if is_root && query.all("exclude").any(|excluded| excluded == name) {
+        if is_root && query.has_value("exclude", name) {
             continue;
         }
         let result = check.run(api).await;
@@ -205,7 +205,7 @@ pub(super) async fn health(api: &Arc<Api>, query: &Query) -> Response<Body> {
 async fn probe(api: &Arc<Api>, query: &Query, is_serializable: bool) -> Result<(), String> {
     for alarm in api.store.alarms() {
         let name = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
-        if !query.all("exclude").any(|excluded| excluded == name) {
+        if !query.has_value("exclude", name) {
             return Err(format!("ALARM {name}"));
         }
     }

@@ -12,6 +12,7 @@ mod peer;
 mod probes;
 mod vars;
 
+use grpc::plain::{Path, response};
 use grpc::{Body, Source};
 use http::{HeaderValue, Method, Response, StatusCode, Version};
 use hyper::Request;
@@ -50,8 +51,9 @@ pub(crate) async fn serve(
     origin: Origin,
     mut request: Request<Source>,
 ) -> Response<Body> {
+    let Some(path) = Path::of(request.uri()) else { return response::bad_path() };
     if offer == Offer::Metrics {
-        return probes.serve(offer, &mut request).await;
+        return probes.serve(offer, &path.route, &mut request).await;
     }
     // The host whitelist applies only without TLS. With TLS, the certificate proves the host name.
     if request.extensions().get::<net::RemoteIdentity>().is_none()
@@ -62,18 +64,20 @@ pub(crate) async fn serve(
     let headers = request.headers().clone();
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Empty)
-    } else if let Some(target) = gateway::target(pipeline, request.uri()) {
+    } else if pipeline.options().enable_grpc_gateway
+        && let Some(target) = gateway::target(request.uri(), &path)
+    {
         // Boxed, so that this large future does not enlarge the future of every request.
         Box::pin(gateway::serve(pipeline, target, &origin, request)).await
-    } else if pipeline.options().enable_v2 && v2::serves(request.uri().path()) {
-        Box::pin(v2::serve(pipeline, origin, request)).await
-    } else if v2::is_own_path(request.uri().path()) {
+    } else if pipeline.options().enable_v2 && v2::serves(&path.bytes) {
+        Box::pin(v2::serve(pipeline, origin, path.bytes, request)).await
+    } else if v2::is_own_path(&path.bytes) {
         if request.version() == Version::HTTP_2 {
             request.body_mut().drain().await;
         }
         v2::not_enabled()
     } else {
-        probes.serve(offer, &mut request).await
+        probes.serve(offer, &path.route, &mut request).await
     };
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         access.allow(&headers, response.headers_mut());
@@ -88,8 +92,9 @@ pub(crate) async fn serve_peer(
     origin: Origin,
     request: Request<Source>,
 ) -> Response<Body> {
-    match probes.serve_peer(request.method(), request.uri().path()).await {
+    let Some(path) = Path::of(request.uri()) else { return response::bad_path() };
+    match probes.serve_peer(request.method(), &path.route).await {
         Some(response) => response,
-        None => forwarded::serve(pipeline, origin, request).await,
+        None => forwarded::serve(pipeline, origin, &path.route, request).await,
     }
 }

@@ -28,6 +28,7 @@ impl Probes {
     pub(super) async fn serve(
         &self,
         offer: Offer,
+        path: &str,
         request: &mut Request<Source>,
     ) -> Response<Body> {
         let api = &self.0;
@@ -35,7 +36,6 @@ impl Probes {
             // The body is unused, but reading it lets HTTP/2 reject a malformed request.
             request.body_mut().drain().await;
         }
-        let path = request.uri().path();
         let is_not_get = request.method() != Method::GET;
         let query = Query::of(request.uri().query());
         match path {

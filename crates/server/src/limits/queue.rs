@@ -6,7 +6,6 @@
 //! order, which rules out deadlocks.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -20,11 +19,14 @@ enum Group {
     All,
 }
 
+/// The lock that the members of a group hold one after the other.
+type Turn = Arc<tokio::sync::Mutex<()>>;
+
 /// Lets one request at a time do its work.
 #[derive(Debug, Default)]
 pub(super) struct FairQueue {
-    /// The lock of each group that has a waiting request.
-    groups: Mutex<BTreeMap<Group, Arc<tokio::sync::Mutex<()>>>>,
+    /// The number of members and the lock of each group that has a waiting request.
+    groups: Mutex<BTreeMap<Group, (usize, Turn)>>,
 }
 
 impl FairQueue {
@@ -32,17 +34,19 @@ impl FairQueue {
     pub(super) async fn in_turn<T>(&self, key: &[u8], work: impl Future<Output = T>) -> T {
         let directory = &key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or(0)];
         let of_key = self.join(Group::Key(key.to_vec()));
-        let _first_of_key = of_key.turn().await;
+        let _first_of_key = of_key.turn.lock().await;
         let of_directory = self.join(Group::Directory(directory.to_vec()));
-        let _first_of_directory = of_directory.turn().await;
+        let _first_of_directory = of_directory.turn.lock().await;
         let of_all = self.join(Group::All);
-        let _first = of_all.turn().await;
+        let _first = of_all.turn.lock().await;
         work.await
     }
 
     fn join(&self, group: Group) -> Membership<'_> {
-        let lock = Arc::clone(self.groups.lock().entry(group.clone()).or_default());
-        Membership { queue: self, group, lock: Some(lock) }
+        let mut groups = self.groups.lock();
+        let (members, turn) = groups.entry(group.clone()).or_default();
+        *members += 1;
+        Membership { queue: self, group, turn: Arc::clone(turn) }
     }
 }
 
@@ -50,25 +54,15 @@ impl FairQueue {
 struct Membership<'a> {
     queue: &'a FairQueue,
     group: Group,
-    /// `None` only while the membership is being dropped.
-    lock: Option<Arc<tokio::sync::Mutex<()>>>,
-}
-
-impl Membership<'_> {
-    async fn turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        Some(self.lock.as_ref()?.lock().await)
-    }
+    turn: Turn,
 }
 
 impl Drop for Membership<'_> {
     fn drop(&mut self) {
-        // References are taken and released under the map's lock, so the count is exact.
         let mut groups = self.queue.groups.lock();
-        self.lock = None;
-        if let Entry::Occupied(entry) = groups.entry(self.group.clone())
-            && Arc::strong_count(entry.get()) == 1
-        {
-            entry.remove();
+        match groups.get_mut(&self.group) {
+            Some((members @ 2.., _)) => *members -= 1,
+            _ => drop(groups.remove(&self.group)),
         }
     }
 }

@@ -114,6 +114,11 @@ impl Authority for Credentials<'_> {
 }
 
 impl Credentials<'_> {
+    /// The user name in the header, whether or not the password is right.
+    pub(super) fn claimed_user(&self) -> Option<String> {
+        credentials(self.header?.as_bytes()).map(|(name, _)| name)
+    }
+
     /// Identifies the user by password or by certificate. Returns `Err` for wrong credentials, and
     /// `None` for a guest.
     async fn identify(&self, api: &Api, caller: &Caller) -> Result<Option<User>, ()> {

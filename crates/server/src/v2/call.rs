@@ -146,7 +146,13 @@ impl<'a> Call<'a> {
         };
         let operation = self.operation.insert(operation);
         let admitted = operation.admit_by(Some(&credentials), &demand, &demand.message).await;
-        admitted.cloned().inspect_err(|reason| self.refusal = Some(reason.clone().into()))
+        let admitted = admitted.cloned();
+        if matches!(admitted, Err(Rejected::V2PermissionDenied))
+            && let Some(record) = operation.record().filter(|record| record.user.is_empty())
+        {
+            record.claimed_user = credentials.claimed_user().unwrap_or_default();
+        }
+        admitted.inspect_err(|reason| self.refusal = Some(reason.clone().into()))
     }
 
     /// Charges the response to the user's rate limit, and writes the audit line.

@@ -14,7 +14,8 @@ use super::keys::change;
 use super::response::Failure;
 use super::{Call, Demand, refuse_method};
 
-const NEW: &str = "/new";
+/// The path that creates discovery tokens.
+pub(super) const NEW: &str = "/new";
 
 /// The v2 directory that holds the discovery tokens.
 const DIRECTORY: &str = "/discovery";
@@ -22,11 +23,6 @@ const DIRECTORY: &str = "/discovery";
 /// The default and the maximum cluster size.
 const SIZE_DEFAULT: u64 = 3;
 const SIZE_MAX: u64 = 99;
-
-/// Whether this is the path that creates discovery tokens.
-pub(super) fn serves(path: &str) -> bool {
-    path == NEW
-}
 
 /// Creates a token, and responds with the URL for `--discovery`.
 pub(super) async fn create(call: &mut Call<'_>) -> Response<Body> {

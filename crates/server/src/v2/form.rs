@@ -2,8 +2,9 @@
 //!
 //! *Contract.* `ParseForm` of Go's `net/http`, and etcd's parsing of numbers and booleans.
 
-use base::percent;
+use base::go;
 use grpc::Source;
+use grpc::plain::Query;
 use http::header;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::Request;
@@ -19,7 +20,7 @@ pub(super) type FormError = (Code, String);
 
 /// The parameters as names and values. Parameters from the body come before those from the query.
 #[derive(Debug, Default)]
-pub(super) struct Form(Vec<(Vec<u8>, Vec<u8>)>);
+pub(super) struct Form(Query);
 
 impl Form {
     /// Reads a request's parameters. The body is used only for POST, PUT and PATCH.
@@ -32,37 +33,16 @@ impl Form {
         if has_body && kind == FORM {
             let body = Limited::new(request.body_mut(), BODY_BYTES_MAX).collect().await;
             let body = body.map_err(|_| invalid("http: POST too large"))?.to_bytes();
-            wrong = form.add(&body);
+            wrong = form.0.add(&body);
         }
         let query = request.uri().query().unwrap_or_default();
-        let wrong = wrong.or(form.add(query.as_bytes()));
+        let wrong = wrong.or(form.0.add(query.as_bytes()));
         wrong.map_or(Ok(form), |why| Err(invalid(&why)))
-    }
-
-    /// Adds all valid `name=value` pairs, and returns the error for the first invalid pair.
-    fn add(&mut self, text: &[u8]) -> Option<String> {
-        let mut wrong = None;
-        for pair in text.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
-            if pair.contains(&b';') {
-                wrong.get_or_insert("invalid semicolon separator in query".to_owned());
-                continue;
-            }
-            let at = pair.iter().position(|byte| *byte == b'=');
-            let (name, value) = at.map_or((pair, &[][..]), |at| (&pair[..at], &pair[at + 1..]));
-            if let Some(escape) = [name, value].into_iter().find_map(percent::invalid_escape) {
-                let escape = String::from_utf8_lossy(escape);
-                wrong.get_or_insert(format!("invalid URL escape \"{escape}\""));
-                continue;
-            }
-            self.0.push((unescape(name), unescape(value)));
-        }
-        wrong
     }
 
     /// The first value of a parameter.
     pub(super) fn first(&self, name: &str) -> Option<&[u8]> {
-        let named = self.0.iter().find(|(known, _)| known == name.as_bytes());
-        named.map(|(_, value)| value.as_slice())
+        self.0.first_bytes(name)
     }
 
     /// Parses a numeric parameter. A missing parameter is 0.
@@ -76,27 +56,17 @@ impl Form {
     /// Parses a boolean parameter. Returns `None` if the parameter is missing.
     pub(super) fn parse_bool(&self, name: &str) -> Result<Option<bool>, FormError> {
         let Some(text) = self.first(name) else { return Ok(None) };
-        match text {
-            b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True" => Ok(Some(true)),
-            b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False" => Ok(Some(false)),
-            _ => {
-                // etcd quotes the parameter's name in this error, except for these two names.
-                let is_plain = matches!(name, "prevExist" | "refresh");
-                let name = if is_plain { name.to_owned() } else { format!("\"{name}\"") };
-                Err((Code::InvalidField, format!("invalid value for {name}")))
-            }
-        }
+        go::parse_bool(&String::from_utf8_lossy(text)).map(Some).map_err(|_| {
+            // etcd quotes the parameter's name in this error, except for these two names.
+            let quote = if matches!(name, "prevExist" | "refresh") { "" } else { "\"" };
+            (Code::InvalidField, format!("invalid value for {quote}{name}{quote}"))
+        })
     }
 
     /// Parses a boolean parameter. A missing parameter is false.
     pub(super) fn is(&self, name: &str) -> Result<bool, FormError> {
         Ok(self.parse_bool(name)?.unwrap_or(false))
     }
-}
-
-fn unescape(text: &[u8]) -> Vec<u8> {
-    let text: Vec<u8> = text.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }).collect();
-    percent::decode(&text)
 }
 
 fn invalid(why: &str) -> FormError {
@@ -109,7 +79,7 @@ mod tests {
 
     fn form(text: &str) -> (Form, Option<String>) {
         let mut form = Form::default();
-        let wrong = form.add(text.as_bytes());
+        let wrong = form.0.add(text.as_bytes());
         (form, wrong)
     }
 

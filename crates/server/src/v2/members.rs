@@ -45,6 +45,12 @@ pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
         Ok(permit) => permit,
         Err(reason) => return failure(refusal_of(&reason)),
     };
+    // PUT and DELETE require a member ID in the path.
+    let needs_id = matches!(*call.request.method(), Method::PUT | Method::DELETE);
+    if needs_id && name.is_empty() {
+        let response = plain::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+        return with_cluster_id(call.pipeline.cluster_id(), response);
+    }
     let response = match respond(call, &api, name).await {
         Ok((StatusCode::NO_CONTENT, _)) => {
             let mut response = Response::new(Body::Empty);
@@ -52,9 +58,7 @@ pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
             response
         }
         Ok((code, body)) => plain::json(code, body),
-        Err(Some(refusal)) => failure(refusal),
-        // PUT and DELETE require a member ID in the path.
-        Err(None) => plain::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed"),
+        Err(refusal) => failure(refusal),
     };
     with_cluster_id(call.pipeline.cluster_id(), response)
 }
@@ -70,48 +74,31 @@ fn demand(method: &Method, name: &str) -> Demand<'static> {
     Demand { permission: Permission::Root, subject, ..Demand::open(method) }
 }
 
-type Outcome = Result<(StatusCode, String), Option<Refusal>>;
+type Outcome = Result<(StatusCode, String), Refusal>;
 
 async fn respond(call: &mut Call<'_>, api: &Permit, name: &str) -> Outcome {
     if call.is_read() {
-        return show_members(api, name).map_err(Some);
+        return show_members(api, name);
     }
-    match *call.request.method() {
-        Method::POST => {
-            let urls = urls(call).await?;
-            let added = members::add(api, &urls, false).await;
-            let (member, _) = added.map_err(|error| refusal(error, MemberId::NONE))?;
-            if let Some(record) = call.operation.as_mut().and_then(Operation::record) {
-                record.about_member = member.id.get();
-            }
-            Ok((StatusCode::CREATED, show(&member) + "\n"))
+    if call.request.method() == Method::POST {
+        let added = members::add(api, &urls(call).await?, false).await;
+        let (member, _) = added.map_err(|error| refusal(api, error, MemberId::NONE))?;
+        if let Some(record) = call.operation.as_mut().and_then(Operation::record) {
+            record.about_member = member.id.get();
         }
-        _ if name.is_empty() => Err(None),
-        ref method => {
-            let unknown = || (StatusCode::NOT_FOUND, format!("No such member: {name}"));
-            let id = u64::from_str_radix(name, 16).map(MemberId).map_err(|_| Some(unknown()))?;
-            let changed = match *method {
-                Method::DELETE => members::remove(api, id).await,
-                _ => {
-                    let urls = urls(call).await?;
-                    members::update(api, id, urls).await
-                }
-            };
-            // The store distinguishes a removed member from an unknown one.
-            match changed {
-                Err(Rejected::MemberNotFound) if api.store.is_removed(id) => {
-                    Err(Some((StatusCode::GONE, format!("Member permanently removed: {id}"))))
-                }
-                changed => {
-                    changed.map_err(|error| refusal(error, id))?;
-                    Ok((StatusCode::NO_CONTENT, String::new()))
-                }
-            }
-        }
+        return Ok((StatusCode::CREATED, show(&member) + "\n"));
     }
+    let unknown = |_| (StatusCode::NOT_FOUND, format!("No such member: {name}"));
+    let id = u64::from_str_radix(name, 16).map(MemberId).map_err(unknown)?;
+    let changed = match *call.request.method() {
+        Method::DELETE => members::remove(api, id).await,
+        _ => members::update(api, id, urls(call).await?).await,
+    };
+    changed.map_err(|error| refusal(api, error, id))?;
+    Ok((StatusCode::NO_CONTENT, String::new()))
 }
 
-fn show_members(api: &Api, name: &str) -> Result<(StatusCode, String), Refusal> {
+fn show_members(api: &Api, name: &str) -> Outcome {
     match name {
         "" => {
             let members: Vec<_> = api.store.members().iter().map(show).collect();
@@ -126,10 +113,13 @@ fn show_members(api: &Api, name: &str) -> Result<(StatusCode, String), Refusal> 
 }
 
 /// Converts the error of a membership change to an HTTP status and message.
-fn refusal(error: Rejected, id: MemberId) -> Option<Refusal> {
-    Some(match error {
+fn refusal(api: &Api, error: Rejected, id: MemberId) -> Refusal {
+    match error {
         Rejected::PeerUrlExists => (StatusCode::CONFLICT, "membership: peerURL exists".to_owned()),
         Rejected::MemberExists => (StatusCode::CONFLICT, "membership: ID exists".to_owned()),
+        Rejected::MemberNotFound if api.store.is_removed(id) => {
+            (StatusCode::GONE, format!("Member permanently removed: {id}"))
+        }
         Rejected::MemberNotFound => (StatusCode::NOT_FOUND, format!("No such member: {id}")),
         error => {
             telemetry::log::warn("a membership change through the v2 API failed")
@@ -137,7 +127,7 @@ fn refusal(error: Rejected, id: MemberId) -> Option<Refusal> {
                 .emit();
             (StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error".to_owned())
         }
-    })
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -148,7 +138,7 @@ struct Addresses {
 }
 
 /// Reads and validates the peer URLs in the body of a request.
-async fn urls(call: &mut Call<'_>) -> Result<Vec<String>, Option<Refusal>> {
+async fn urls(call: &mut Call<'_>) -> Result<Vec<String>, Refusal> {
     let kind = call.request.headers().get(header::CONTENT_TYPE);
     let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let kind = kind
@@ -156,9 +146,9 @@ async fn urls(call: &mut Call<'_>) -> Result<Vec<String>, Option<Refusal>> {
         .map_or_else(|| kind.to_owned(), |(kind, _)| kind.trim().to_ascii_lowercase());
     if kind != "application/json" {
         let text = format!("Bad Content-Type {kind}, accept application/json");
-        return Err(Some((StatusCode::UNSUPPORTED_MEDIA_TYPE, text)));
+        return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
-    let wrong = |text: String| Some((StatusCode::BAD_REQUEST, text));
+    let wrong = |text: String| (StatusCode::BAD_REQUEST, text);
     let body = Limited::new(call.request.body_mut(), BODY_BYTES_MAX).collect().await;
     let body = body.map_err(|error| wrong(error.to_string()))?.to_bytes();
     let asked: Addresses =

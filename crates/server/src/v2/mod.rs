@@ -26,11 +26,10 @@ mod response;
 mod stats;
 mod watch;
 
-use base::percent;
 use grpc::method::Method as Rpc;
 use grpc::plain::response as plain;
 use grpc::{Body, Source};
-use http::{HeaderValue, Method, Response, StatusCode, header};
+use http::{Response, StatusCode};
 use hyper::Request;
 use store::v2::clean_path;
 
@@ -45,14 +44,13 @@ const MEMBERS: &str = "/v2/members";
 const AUTH: &str = "/v2/auth";
 
 /// Whether a path is served with `--enable-v2`.
-pub(crate) fn serves(path: &str) -> bool {
-    is_own_path(path) || discovery::serves(path)
+pub(crate) fn serves(path: &[u8]) -> bool {
+    is_own_path(path) || path == discovery::NEW.as_bytes()
 }
 
 /// Whether a path is `/v2` or below it.
-pub(crate) fn is_own_path(path: &str) -> bool {
-    let rest = path.trim_start_matches('/').strip_prefix("v2");
-    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+pub(crate) fn is_own_path(path: &[u8]) -> bool {
+    is_in(String::from_utf8_lossy(path).trim_start_matches('/'), "v2")
 }
 
 /// The response for a `/v2` path when `--enable-v2` is not set.
@@ -61,19 +59,19 @@ pub(crate) fn not_enabled() -> Response<Body> {
     plain::error(StatusCode::NOT_FOUND, text)
 }
 
-/// Serves a v2 request.
+/// Serves a v2 request. `path` is already decoded.
 pub(crate) async fn serve(
     pipeline: &Pipeline,
     origin: Origin,
+    path: Vec<u8>,
     request: Request<Source>,
 ) -> Response<Body> {
-    let encoded = request.uri().path().as_bytes();
-    if percent::invalid_escape(encoded).is_some() {
-        return plain::error(StatusCode::BAD_REQUEST, "400 Bad Request");
-    }
-    let path = percent::decode(encoded);
-    if let Some(redirect) = redirect(&path, &request) {
-        return redirect;
+    // As in Go's multiplexer, an unclean path is redirected to its canonical form.
+    let clean = clean_path(&path);
+    if clean != path {
+        let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+        let location = base::url::encode_path(&clean) + &query;
+        return plain::redirect(StatusCode::MOVED_PERMANENTLY, request.method(), &location);
     }
     let caller = access::v3_caller(origin, request.headers());
     // Keys may contain any bytes, so the lossy text is used only to select the handler.
@@ -84,7 +82,7 @@ pub(crate) async fn serve(
         "/v2/stats/self" => describe(&mut call, "GET", Rpc::Status, stats::own).await,
         "/v2/stats/leader" => describe(&mut call, "GET", Rpc::Status, stats::leader).await,
         "/v2/stats/store" => describe(&mut call, "GET", Rpc::Status, stats::store).await,
-        _ if discovery::serves(path) => discovery::create(&mut call).await,
+        discovery::NEW => discovery::create(&mut call).await,
         _ if is_in(path, KEYS) => keys::serve(&mut call).await,
         _ if is_in(path, MEMBERS) => members::serve(&mut call).await,
         _ if is_in(path, AUTH) => auth::serve(&mut call).await,
@@ -113,34 +111,6 @@ async fn describe(
 /// Whether `path` equals `above` or lies below it.
 fn is_in(path: &str, above: &str) -> bool {
     path.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// Redirects a path to its canonical form, as Go's multiplexer does.
-fn redirect(path: &[u8], request: &Request<Source>) -> Option<Response<Body>> {
-    let cleaned = clean_path(path);
-    if cleaned == path {
-        return None;
-    }
-    let mut location = base::url::encode_path(&cleaned);
-    if let Some(query) = request.uri().query() {
-        location = format!("{location}?{query}");
-    }
-    let mut response = Response::new(Body::Empty);
-    if matches!(*request.method(), Method::GET | Method::HEAD) {
-        let shown = location.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-        let is_shown = request.method() == Method::GET;
-        let body = match is_shown {
-            true => format!("<a href=\"{shown}\">Moved Permanently</a>.\n\n"),
-            false => String::new(),
-        };
-        response = plain::with_type(HeaderValue::from_static("text/html; charset=utf-8"), body);
-    }
-    *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    // A percent-encoded path is always a valid header value.
-    if let Ok(location) = HeaderValue::from_str(&location) {
-        response.headers_mut().insert(header::LOCATION, location);
-    }
-    Some(response)
 }
 
 /// Returns a 405 response unless the request's method is in the comma-separated list `allowed`.
