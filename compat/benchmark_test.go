@@ -8,23 +8,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 
 	"quorate/compat/harness"
 )
-
-// benchmarkTool builds etcd's load generator once and returns its path.
-var benchmarkTool = sync.OnceValues(func() (string, error) {
-	path := filepath.Join(harness.Root(), "bin", "benchmark")
-	build := exec.Command("go", "build", "-ldflags=-w", "-o", path, "./cmd/benchmark")
-	build.Dir = harness.Root()
-	out, err := build.CombinedOutput()
-	if err != nil {
-		return string(out), err
-	}
-	return path, nil
-})
 
 var (
 	benchmarkFlag = regexp.MustCompile(`(?m)^ +(?:-h, )?--(\S+)( \w+)?  .*?( \(default \S+\))?$`)
@@ -82,9 +69,9 @@ func benchmarkRun(t *testing.T, program string, args ...string) string {
 func benchmarkTools(t *testing.T) (theirs, ours string) {
 	t.Helper()
 	tools := ownTools(t)
-	theirs, err := benchmarkTool()
+	theirs, err := harness.Benchmark()
 	if err != nil {
-		t.Fatalf("building benchmark: %v\n%s", err, theirs)
+		t.Fatal(err)
 	}
 	return theirs, tools.Ours
 }

@@ -34,8 +34,12 @@ func TestHTTP2(t *testing.T) {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "report.xml")
+	h2spec, err := harness.H2spec()
+	if err != nil {
+		t.Fatal(err)
+	}
 	// h2spec exits with an error because of the deviations, so only its report is checked.
-	out, _ := exec.Command("go", "tool", "h2spec", "--tls", "--insecure", "--strict", "--timeout=2",
+	out, _ := exec.Command(h2spec, "--tls", "--insecure", "--strict", "--timeout=2",
 		"--host="+host, "--port="+port, "--path=/version", "--junit-report="+path).CombinedOutput()
 	var report struct {
 		Cases []struct {

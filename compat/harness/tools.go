@@ -37,19 +37,53 @@ func Root() string {
 	return filepath.Dir(filepath.Dir(file))
 }
 
+// BuildPrograms builds the programs of other projects that the tests run. It needs no Quorate binary.
+func BuildPrograms() error {
+	builds := []func() (string, error){buildEtcd, etcd34, etcd35, etcd36, etcd38, promql, Benchmark, H2spec}
+	for _, build := range builds {
+		if _, err := build(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// buildEtcd builds etcd, etcdctl and etcdutl, and returns their directory.
+func buildEtcd() (string, error) {
+	if bin := os.Getenv("COMPAT_ETCD"); bin != "" {
+		return bin, nil // another release, built by `cargo xtask upstream`
+	}
+	bin := filepath.Join(Root(), "bin")
+	if err := os.MkdirAll(bin, 0o755); err != nil {
+		return "", err
+	}
+	return bin, run(Root(), "go", "build", withoutDWARF, "-o", bin+string(filepath.Separator),
+		"./cmd/etcd", "./cmd/etcdctl", "go.etcd.io/etcd/etcdutl/v3")
+}
+
+// program builds a main package of this module or of its dependencies once.
+func program(name, source string) func() (string, error) {
+	return sync.OnceValues(func() (string, error) {
+		path := filepath.Join(Root(), "bin", name)
+		return path, run(Root(), "go", "build", withoutDWARF, "-o", path, source)
+	})
+}
+
+var (
+	benchmark = program("benchmark", "./cmd/benchmark")
+	h2spec    = program("h2spec", "github.com/summerwind/h2spec/cmd/h2spec")
+)
+
+// Benchmark builds etcd's load generator once, and returns its path.
+func Benchmark() (string, error) { return benchmark() }
+
+// H2spec builds the HTTP/2 conformance tester once, and returns its path.
+func H2spec() (string, error) { return h2spec() }
+
 func loadTools() (*Tools, error) {
-	bin := os.Getenv("COMPAT_ETCD") // another release, built by `cargo xtask upstream`
-	if bin == "" {
-		bin = filepath.Join(Root(), "bin")
-		if err := os.MkdirAll(bin, 0o755); err != nil {
-			return nil, err
-		}
-		build := exec.Command("go", "build", withoutDWARF, "-o", bin+string(filepath.Separator),
-			"./cmd/etcd", "./cmd/etcdctl", "go.etcd.io/etcd/etcdutl/v3")
-		build.Dir = Root()
-		if out, err := build.CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("building real etcd: %w\n%s", err, out)
-		}
+	bin, err := buildEtcd()
+	if err != nil {
+		return nil, err
 	}
 	t := &Tools{
 		Etcd:    filepath.Join(bin, "etcd"),

@@ -3,9 +3,11 @@
 //! *Invariants.* A step whose tool is missing is reported as skipped. With `CI=true` it fails
 //! instead. No failed test is run again; see [`comparison`] for expectations about timing.
 //!
-//! *Absent.* Parallel steps, which would not be faster on two cores. The exception is [`lint`],
-//! which uses the time that the comparison with etcd spends waiting.
+//! *Absent.* Parallel steps, which would disturb each other's timing on two cores. Only work at the
+//! lowest priority runs beside a step: the builds in [`background`], and [`lint`] during the
+//! comparison with etcd.
 
+mod background;
 mod comparison;
 mod lint;
 
@@ -16,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
+use self::background::Background;
 use crate::count;
 use crate::job::{Counts, Job, cargo};
 
@@ -27,17 +30,7 @@ enum Outcome {
     Skipped(&'static str),
 }
 
-type Step = (&'static str, fn(&Path) -> Result<Outcome>);
-
-const STEPS: [Step; 7] = [
-    ("build", build),
-    ("test", test),
-    ("fuzz", fuzz),
-    ("sockets", fuzz_sockets),
-    ("sim", sim),
-    ("count", count_instructions),
-    ("compat", compat),
-];
+type Step<'a> = (&'static str, &'a dyn Fn(&Path) -> Result<Outcome>);
 
 /// How long each decoder is fuzzed.
 const FUZZ_SECONDS: &str = "1";
@@ -45,12 +38,28 @@ const FUZZ_SECONDS: &str = "1";
 /// How long the cluster simulation runs.
 const SIM_TIME: &str = "25s";
 
-/// The cargo arguments for the store build in which tests control the order of locks.
-const INTERLEAVE: [&str; 4] = ["-p", "store", "--features", "interleave"];
+/// The cargo arguments for the store build in which tests control the order of locks. With
+/// `--workspace`, the dependencies have the same features as in the tests and are not built again.
+const INTERLEAVE: [&str; 5] =
+    ["--workspace", "--features", "store/interleave", "--test", "interleave"];
 
 /// Runs all steps.
 pub(crate) fn run(root: &Path) -> Result<()> {
-    run_steps(root, &STEPS)
+    let go_builds = Background::new(root.join("target/go-builds.log"));
+    let release_builds = Background::new(root.join("target/release-builds.log"));
+    if has_go(root) {
+        go_builds.start(root.join("compat"), comparison::preparation(root))?;
+    }
+    let steps: [Step<'_>; 7] = [
+        ("build", &build),
+        ("test", &|root| test(root, &release_builds)),
+        ("fuzz", &fuzz),
+        ("sockets", &fuzz_sockets),
+        ("sim", &|root| sim(root, &release_builds)),
+        ("count", &count_instructions),
+        ("compat", &|root| compat(root, &go_builds)),
+    ];
+    run_steps(root, &steps)
 }
 
 /// Runs the steps that only read the source.
@@ -58,7 +67,7 @@ pub(crate) fn run_lint(root: &Path) -> Result<()> {
     run_steps(root, &lint::STEPS)
 }
 
-fn run_steps(root: &Path, steps: &[Step]) -> Result<()> {
+fn run_steps(root: &Path, steps: &[Step<'_>]) -> Result<()> {
     let start = Instant::now();
     let mut total = Counts::default();
     let mut times = Vec::new();
@@ -138,7 +147,14 @@ fn tree(root: &Path, words: &[&str]) -> Result<BTreeSet<String>> {
     Ok(text.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
 }
 
-fn test(root: &Path) -> Result<Outcome> {
+/// Runs the Rust tests, and starts the release builds of later steps beside them. Cargo locks each
+/// profile's directory separately, so these builds and the tests do not wait for each other.
+fn test(root: &Path, release_builds: &Background) -> Result<Outcome> {
+    let mut jobs = vec![build_simulator()];
+    if count::obstacle(root)?.is_none() {
+        jobs.push(count::build());
+    }
+    release_builds.start(root.to_owned(), jobs)?;
     Ok(Outcome::Done(Job::cargo(&["test", "--workspace"]).run(root)?))
 }
 
@@ -157,17 +173,23 @@ fn fuzz_sockets(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(crate::fuzz::replay(root)?))
 }
 
-/// Runs random simulations from fresh seeds, and checks that a sample of the deliberate bugs is
-/// found. One build serves both, because the bugs are off by default. The scenarios run as ordinary
-/// tests. Then tests thread interleavings, which the single-threaded simulator cannot.
-fn sim(root: &Path) -> Result<Outcome> {
-    let mut counts = Counts::default();
-    let run = ["run", "--release", "-p", "sim", "--features", "mutants", "--"];
+/// The job that builds the simulator with its deliberate bugs, which are off by default.
+fn build_simulator() -> Job {
+    // Include the `quorate` package, so that cargo reuses the dependencies of the release build.
+    let packages = ["-p", "quorate", "-p", "sim", "--features", "sim/mutants"];
+    Job::cargo(&[&["build", "--release", "--bin", "sim"], &packages[..]].concat())
+}
+
+/// Tests thread interleavings, which the single-threaded simulator cannot. Then runs random
+/// simulations from fresh seeds, and checks that a sample of the deliberate bugs is found. The
+/// scenarios run as ordinary tests.
+fn sim(root: &Path, release_builds: &Background) -> Result<Outcome> {
+    let mut counts = Job::cargo(&[&["test"], &INTERLEAVE[..]].concat()).run(root)?;
+    release_builds.wait()?;
+    let simulator = root.join("target/release/sim");
     for words in [["--for", SIM_TIME, "-j", "2"], ["mutants", "--sample", "-j", "2"]] {
-        counts.add(&Job::cargo(&[&run[..], &words].concat()).run(root)?);
+        counts.add(&Job::new(&simulator.to_string_lossy(), &words).run(root)?);
     }
-    let threads = [&["test"], &INTERLEAVE[..], &["--test", "interleave"]].concat();
-    counts.add(&Job::cargo(&threads).run(root)?);
     Ok(Outcome::Done(counts))
 }
 
@@ -180,20 +202,24 @@ fn count_instructions(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(Counts::default()))
 }
 
+fn has_go(root: &Path) -> bool {
+    Job::new("go", &["version"]).is_possible(root)
+}
+
 /// Runs the comparison with etcd, and concurrently the lint steps at the lowest priority.
-fn compat(root: &Path) -> Result<Outcome> {
-    if !Job::new("go", &["version"]).is_possible(root) {
+fn compat(root: &Path, go_builds: &Background) -> Result<Outcome> {
+    if !has_go(root) {
         run_lint(root)?;
         return Ok(Outcome::Skipped("Go is not installed"));
     }
     // Build the examples now: the comparison needs them, and lint will hold cargo's lock.
     Job::cargo(&["build", "--workspace", "--examples"]).run(root)?;
     let program = std::env::current_exe()?;
-    let lint = Job::new("nice", &["-n", "19", &program.to_string_lossy(), "lint"]);
+    let lint = Job::new(&program.to_string_lossy(), &["lint"]).at_lowest_priority();
     let log = root.join("target/lint.log");
     let (linted, compared) = std::thread::scope(|scope| {
         let linting = scope.spawn(|| lint.quietly(&log).run_to_any_end(root));
-        let compared = comparison::run(root);
+        let compared = go_builds.wait().and_then(|()| comparison::run(root));
         (linting.join().expect("running a program does not panic"), compared)
     });
     print!("== lint\n{}", String::from_utf8_lossy(&std::fs::read(&log)?));

@@ -83,10 +83,14 @@ fn compiler(root: &Path) -> Result<String> {
     ))
 }
 
-fn count(root: &Path) -> Result<Counts> {
+/// The job that builds the counted program.
+pub(crate) fn build() -> Job {
     // Include the `quorate` package, so that cargo reuses the dependencies of the release build.
-    let words = ["build", "--release", "-p", "quorate", "-p", "sim", "--example", "count"];
-    Job::cargo(&words).run(root)?;
+    Job::cargo(&["build", "--release", "-p", "quorate", "-p", "sim", "--example", "count"])
+}
+
+fn count(root: &Path) -> Result<Counts> {
+    build().run(root)?;
     let program = root.join("target/release/examples/count");
     let output = Command::new(&program).output().context("cannot run the count example")?;
     let names = String::from_utf8(output.stdout)?;

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -101,6 +101,13 @@ impl Job {
         self
     }
 
+    /// Makes the program use only the CPU time that other programs leave idle.
+    pub(crate) fn at_lowest_priority(mut self) -> Job {
+        let program = std::mem::replace(&mut self.program, "nice".to_owned());
+        self.arguments = [vec!["-n".to_owned(), "19".to_owned(), program], self.arguments].concat();
+        self
+    }
+
     fn command(&self, directory: &Path) -> Command {
         let mut command = Command::new(&self.program);
         command.args(&self.arguments).current_dir(directory).stdin(Stdio::null());
@@ -126,6 +133,13 @@ impl Job {
         let mut command = self.command(directory);
         command.stdout(Stdio::null()).stderr(Stdio::null());
         command.status().is_ok_and(|status| status.success())
+    }
+
+    /// Starts the program with all of its output going to `log`.
+    pub(crate) fn spawn(&self, directory: &Path, log: &File) -> Result<Child> {
+        let mut command = self.command(directory);
+        command.stdout(log.try_clone()?).stderr(log.try_clone()?);
+        command.spawn().with_context(|| self.shown())
     }
 
     /// Runs the program, and fails unless it succeeds with no failed tests.

@@ -46,10 +46,23 @@ const TRANSCRIPT_MARK: &str = ": transcript of line ";
 /// Go indents the continuation lines of a logged message by at least this much.
 const CONTINUATION: &str = "        ";
 
+/// The jobs that must succeed in `compat/` before [`run`]. They build the programs that the tests
+/// use, compile the tests into Go's cache, and vet the module.
+pub(super) fn preparation(root: &Path) -> Vec<Job> {
+    let prepare = root.join("compat/bin/prepare");
+    let prepare = prepare.to_string_lossy();
+    vec![
+        Job::new("go", &["build", "-o", &prepare, "./cmd/prepare"]),
+        Job::new(&prepare, &[]),
+        // This compiles the tests without linking them. The empty format prints nothing.
+        Job::new("go", &["list", "-export", "-test", "-f", "{{/* */}}", "./..."]),
+        Job::new("go", &["vet", "./..."]),
+    ]
+}
+
 /// Runs all comparisons.
 pub(super) fn run(root: &Path) -> Result<Counts> {
     let module = root.join("compat");
-    Job::new("go", &["vet", "./..."]).run(&module)?;
     let seed = seed()?;
     println!("COMPAT_SEED={seed} reproduces the random choices");
     let go_test = |words: &[&str]| {

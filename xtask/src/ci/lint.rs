@@ -5,41 +5,58 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::{INTERLEAVE, Outcome, Step};
-use crate::job::{Counts, Job};
+use crate::job::{Counts, Job, cargo};
 use crate::tidy;
 
-pub(super) const STEPS: [Step; 6] = [
-    ("fmt", fmt),
-    ("tidy", check_tidy),
-    ("deny", deny),
-    ("clippy", clippy),
-    ("codegen", codegen),
-    ("doc", doc),
+pub(super) const STEPS: [Step<'static>; 6] = [
+    ("fmt", &fmt),
+    ("tidy", &check_tidy),
+    ("deny", &deny),
+    ("clippy", &clippy),
+    ("codegen", &codegen),
+    ("doc", &doc),
 ];
+
+/// The cargo arguments for all packages with their optional tools. Steps that use the same
+/// arguments share their compiled dependencies.
+const WORKSPACE: [&str; 3] = ["--workspace", "--features", "xtask/codegen,fuzzing/targets"];
+
+/// The arguments for clippy itself.
+const CLIPPY_ARGUMENTS: [&str; 2] = ["-D", "warnings"];
+
+/// The text with which `cargo clippy` ends each argument in the variable `CLIPPY_ARGS`.
+const CLIPPY_TERMINATOR: &str = "__CLIPPY_HACKERY__";
 
 fn fmt(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(Job::cargo(&["fmt", "--all", "--", "--check"]).run(root)?))
 }
 
 fn clippy(root: &Path) -> Result<Outcome> {
-    let features = ["--features", "xtask/codegen,fuzzing/targets"];
-    let words =
-        [&["clippy", "--workspace", "--all-targets"], &features[..], &["--", "-D", "warnings"]];
-    let words = words.concat();
-    let mut counts = Job::cargo(&words).run(root)?;
-    let threads = [&["clippy"], &INTERLEAVE[..], &["--all-targets", "--", "-D", "warnings"]];
-    counts.add(&Job::cargo(&threads.concat()).run(root)?);
+    let mut counts = Counts::default();
+    for targets in [&[&WORKSPACE[..], &["--all-targets"]].concat(), &INTERLEAVE[..]] {
+        let words = [&["clippy"], targets, &["--"], &CLIPPY_ARGUMENTS].concat();
+        counts.add(&Job::cargo(&words).run(root)?);
+    }
     Ok(Outcome::Done(counts))
 }
 
 /// Checks that the generated messages and services match the proto files.
 fn codegen(root: &Path) -> Result<Outcome> {
-    let words = ["test", "-p", "xtask", "--features", "codegen", "codegen::"];
+    let words = [&["test"], &WORKSPACE[..], &["--bin", "xtask", "codegen::"]].concat();
     Ok(Outcome::Done(Job::cargo(&words).run(root)?))
 }
 
+/// Builds the documentation. Rustdoc needs the metadata of every library, and cargo reuses clippy's
+/// if the compiler wrapper and its arguments are the same. Otherwise it checks the libraries again.
 fn doc(root: &Path) -> Result<Outcome> {
-    let job = Job::cargo(&["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
+    let mut job =
+        Job::cargo(&["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
+    // `cargo clippy` names the driver by its path without symbolic links.
+    if let Ok(driver) = Path::new(&cargo()).with_file_name("clippy-driver").canonicalize() {
+        let arguments = CLIPPY_ARGUMENTS.join(CLIPPY_TERMINATOR) + CLIPPY_TERMINATOR;
+        job = job.env("RUSTC_WORKSPACE_WRAPPER", &driver.to_string_lossy());
+        job = job.env("CLIPPY_ARGS", &arguments);
+    }
     Ok(Outcome::Done(job.run(root)?))
 }
 
