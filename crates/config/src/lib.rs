@@ -26,6 +26,7 @@ mod groups;
 mod help;
 mod host;
 mod keys;
+mod loopback;
 mod parse;
 mod reload;
 mod removed;

@@ -19,6 +19,7 @@
 //! traces are in `telemetry`.
 
 mod acceptor;
+mod advertised;
 mod api;
 mod audit;
 mod auth;
@@ -51,4 +52,5 @@ pub use command::main;
 pub use config::Config;
 pub use http::is_probe;
 pub use library::{Handle, ServeError, Server, StartError};
+pub use net::Url;
 pub use telemetry::log::{Level as LogLevel, set_level as set_log_level};

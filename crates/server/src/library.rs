@@ -84,14 +84,8 @@ pub enum ServeError {
 
 /// Starts members in this process.
 ///
-/// ```text
-/// let config = server::Config { data_dir: "test.etcd".to_owned(), ..Default::default() };
-/// let member = server::Server::start(config)?;
-/// member.wait_ready(std::time::Duration::from_secs(10))?;
-/// let address = &member.client_addresses()[0];
-/// // Connect any etcd client to `address`.
-/// member.stop()?;
-/// ```
+/// Call [`Server::start`] with [`Config::loopback`], wait with [`Handle::wait_ready`], and connect
+/// any etcd client to [`Handle::client_addresses`]. `docs/embedding.md` has an example.
 #[derive(Debug)]
 pub struct Server;
 
@@ -271,12 +265,7 @@ mod tests {
     fn a_failed_start_reports_the_kind_of_its_cause() {
         let (used, empty) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let urls = |text: &str| Url::parse_list(text).unwrap();
-        let config = |directory: &std::path::Path| Config {
-            data_dir: directory.to_str().unwrap().to_owned(),
-            listen_client_urls: urls("http://127.0.0.1:0"),
-            listen_peer_urls: urls("http://127.0.0.1:0"),
-            ..Config::default()
-        };
+        let config = |directory: &std::path::Path| Config::loopback(directory);
         let running = Server::start(config(used.path())).unwrap();
         let error = |config| Server::start(config).unwrap_err();
         let new = || config(empty.path());

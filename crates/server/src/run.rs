@@ -162,6 +162,7 @@ impl Prepared {
             PortError::Bind(_) | PortError::ListedTwice(_) => StartError::Listen(error.to_string()),
             _ => StartError::Tls(error.to_string()),
         })?;
+        crate::advertised::use_bound_ports(config, clients.iter().map(|(port, _)| port.address()));
         let is_initialized = startup::is_initialized(&directory)?;
         if !is_initialized {
             // Reject an unusable directory before other members learn of this one.

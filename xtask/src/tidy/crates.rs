@@ -6,7 +6,7 @@
 use super::{File, Finding};
 
 /// Our crates from the bottom up, each with the crates of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 28] = [
+const ARROWS: [(&str, &[&str]); 30] = [
     ("base", &[]),
     ("fuzz", &["base"]),
     ("http2", &[]),
@@ -104,6 +104,8 @@ const ARROWS: [(&str, &[&str]); 28] = [
             "cli",
         ],
     ),
+    ("quorate-recipes", &["recipes"]),
+    ("quorate-server", &["server"]),
     ("sim", &["base", "proto", "raft", "storage", "store", "node", "worker", "peer"]),
 ];
 

@@ -1,0 +1,15 @@
+//! Runs an etcd-compatible member inside a Rust program, such as a test.
+//!
+//! Start with [`Server::start`] and [`Config::loopback`]. `docs/embedding.md` has an example.
+//!
+//! *Absent.* Code of its own. This is the public name of the crate `server`, whose types it shares.
+
+/// Runs the code examples in `docs/embedding.md` as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/embedding.md")]
+struct Page;
+
+#[doc(inline)]
+pub use server::{
+    Capacities, Config, Handle, LogLevel, ServeError, Server, StartError, Url, set_log_level,
+};
