@@ -159,6 +159,17 @@ mutants! {
     TrustCacheOfLog => "trust-cache-of-log",
     /// The append stream sends the last log index in place of the commit index.
     StreamSendsLastAsCommit => "stream-sends-last-as-commit",
+    // Automatic joining.
+    /// An empty member takes a founder's ID although its nonce is not among the founders.
+    JoinKeepsOldId => "join-keeps-old-id",
+    /// An empty member founds a cluster although some listed members are unreachable.
+    FoundWithoutAll => "found-without-all",
+    /// An empty member founds a cluster after a single survey.
+    FoundAfterOneRound => "found-after-one-round",
+    /// An empty member takes the ID of the member with its peer URLs, instead of replacing it.
+    JoinAdoptsEntry => "join-adopts-entry",
+    /// An empty member can still take a founder's ID after it has requested that ID's removal.
+    FoundAfterRemove => "found-after-remove",
     // Threads.
     /// A watcher subscribes although the watch hub has published one revision that the watcher has
     /// not seen.

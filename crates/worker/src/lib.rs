@@ -27,6 +27,7 @@ mod damaged;
 mod exchange;
 mod inspect;
 mod install;
+pub mod join_record;
 mod log;
 mod old_members;
 pub mod pump;

@@ -1,0 +1,270 @@
+//! Decides how a member with an empty data directory founds or joins a cluster (`--auto-join`).
+//!
+//! ```text
+//!  store a nonce ─► survey ─┬─ all empty twice, or own nonce among the founders ─► store ─► Found
+//!                     ▲     ├─ a cluster ─► list ─► remove former self ─► add learner ─► Join
+//!                     └─────┴─ anything else, or any failure ─► pause
+//! ```
+//!
+//! The caller executes one [`Step`] at a time, and passes its [`Outcome`] to [`Joiner::next`].
+//!
+//! *Invariants.*
+//! 1. A data directory takes a founder's ID only if its nonce is among [`Founders`]. Two
+//!    consecutive surveys with equal nonces show that those directories were all empty at one
+//!    instant, so no earlier vote or acknowledgement under those IDs can still count.
+//! 2. Any other directory takes only the ID that its own request to add a learner has returned.
+//! 3. The only member that is ever removed has this member's peer URLs, and those URLs have just
+//!    led to this process. That member is down, so removing it never lowers fault tolerance.
+//! 4. The nonce changes before the first membership change, so that a member never founds under an
+//!    ID whose removal may still be under way.
+//!
+//! *Absent.* I/O and clocks. `worker::join_record` stores the [`Record`], and `discovery` talks to
+//! the other members.
+
+mod promotion;
+mod record;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod waiting;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use base::mutant::{self, Mutant};
+use base::{ClusterId, MemberId, Rng};
+use store::Member;
+use store::identity::{cluster_id, member_id};
+
+pub use promotion::Promotion;
+pub use record::{Fingerprint, Founders, Nonce, Record, Status};
+use survey::Verdict;
+pub use survey::{Answer, Membership, Survey};
+pub use waiting::{Failure, Waiting};
+
+/// The longest pause after a failed request, in halves of an election timeout.
+const BACKOFF_MAX: u32 = 4;
+
+/// The configuration of a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settings {
+    /// The name of this member.
+    pub name: String,
+    /// The peer URLs of all intended members by name, this member included.
+    pub members: BTreeMap<String, Vec<String>>,
+    /// The cluster token.
+    pub token: String,
+    /// The election timeout, from which all pauses are derived.
+    pub election_timeout: Duration,
+}
+
+impl Settings {
+    /// The fingerprint of the members and the token.
+    pub fn fingerprint(&self) -> Fingerprint {
+        let mut ids: Vec<_> = self.members.values().map(|it| member_id(it, &self.token)).collect();
+        ids.sort();
+        Fingerprint(cluster_id(&ids).get())
+    }
+
+    /// The peer URLs of all intended members. A survey asks each of them.
+    pub fn urls(&self) -> impl Iterator<Item = &String> {
+        self.members.values().flatten()
+    }
+
+    /// The peer URLs of this member.
+    pub fn own_urls(&self) -> &[String] {
+        self.members.get(&self.name).map_or(&[], Vec::as_slice)
+    }
+
+    fn founder_id(&self) -> MemberId {
+        member_id(self.own_urls(), &self.token)
+    }
+
+    fn has_own_url(&self, member: &Member) -> bool {
+        member.peer_urls.iter().any(|url| self.own_urls().contains(url))
+    }
+}
+
+/// One of etcd's membership requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Request {
+    /// A linearizable `MemberList`.
+    List,
+    /// `MemberRemove`.
+    Remove(MemberId),
+    /// `MemberAdd` of a learner with [`Settings::own_urls`].
+    AddLearner,
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::List => f.write_str("list the members"),
+            Self::Remove(id) => write!(f, "remove the former member {id}"),
+            Self::AddLearner => f.write_str("add this member as a learner"),
+        }
+    }
+}
+
+/// What the caller must do next.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Store the record durably, and then report its [`Record::status`] to peers. Yields
+    /// [`Outcome::Done`].
+    Store(Record),
+    /// Ask all of [`Settings::urls`]. Yields [`Outcome::Surveyed`].
+    Survey,
+    /// Send the request to this client URL, at most once. Yields [`Outcome::Listed`],
+    /// [`Outcome::Done`] for a removal, [`Outcome::Added`], or [`Outcome::Failed`].
+    Send(String, Request),
+    /// Wait, for the given reason if there is an obstacle. Yields [`Outcome::Done`].
+    Pause(Duration, Option<Waiting>),
+    /// Create the WAL of a founder, erase the nonce, and start. This is the last step.
+    Found,
+    /// Create the WAL of the learner with this ID, erase the nonce, and start. This is the last
+    /// step.
+    Join(MemberId, Membership),
+}
+
+/// The result of a [`Step`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    /// The step has succeeded and has no result.
+    Done,
+    /// The listed members have answered or timed out.
+    Surveyed(Survey),
+    /// The current members.
+    Listed(Membership),
+    /// The ID of the new learner, and the members including that learner.
+    Added(MemberId, Membership),
+    /// The request has failed or timed out.
+    Failed(Failure),
+}
+
+/// The state of a member that has no WAL.
+#[derive(Debug)]
+pub struct Joiner {
+    settings: Settings,
+    rng: Rng,
+    nonce: Nonce,
+    /// Whether the nonce has been replaced for invariant 4.
+    is_nonce_replaced: bool,
+    /// The step that follows [`Outcome::Done`], if it is not a survey.
+    queued: Option<Step>,
+    /// The result of the previous survey, if all members were empty.
+    all_empty: Option<Founders>,
+    /// The cluster that the last survey has found.
+    cluster: ClusterId,
+    /// The client URL and the request that were used last.
+    sent: (String, Request),
+    /// The number of failed requests. It selects the client URL and the pause.
+    failures: u32,
+}
+
+impl Joiner {
+    /// Continues from the stored `record`. `rng` must have a seed that no other start has. The
+    /// first step is always [`Step::Store`], because the record may not have been synced.
+    pub fn new(settings: Settings, record: Record, mut rng: Rng) -> (Self, Step) {
+        let fingerprint = settings.fingerprint();
+        let (nonce, founders) = match (record.nonce, record.founders) {
+            (Some(nonce), None) => (nonce, None),
+            (Some(nonce), Some(it)) if it.fingerprint == fingerprint => (nonce, Some(it)),
+            _ => (Nonce(rng.next_u64()), None),
+        };
+        let joiner = Self {
+            settings,
+            rng,
+            nonce,
+            is_nonce_replaced: false,
+            queued: founders.is_some().then_some(Step::Found),
+            all_empty: None,
+            cluster: ClusterId(0),
+            sent: (String::new(), Request::List),
+            failures: 0,
+        };
+        (joiner, Step::Store(Record { nonce: Some(nonce), founders }))
+    }
+
+    /// Takes the outcome of the previous step, and returns the next step.
+    pub fn next(&mut self, outcome: Outcome) -> Step {
+        let step = match outcome {
+            Outcome::Done => self.queued.take().unwrap_or(Step::Survey),
+            Outcome::Surveyed(survey) => self.surveyed(&survey),
+            Outcome::Listed(it) | Outcome::Added(_, it) if it.cluster != self.cluster => {
+                let text = format!("it belongs to cluster {}, not {}", it.cluster, self.cluster);
+                self.failed(Failure::Other(text))
+            }
+            Outcome::Listed(membership) => self.listed(membership),
+            Outcome::Added(id, membership) => Step::Join(id, membership),
+            Outcome::Failed(failure) => self.failed(failure),
+        };
+        if let Step::Send(endpoint, request) = &step {
+            self.sent = (endpoint.clone(), *request);
+            if let Request::Remove(_) = request {
+                self.queued = Some(Step::Send(endpoint.clone(), Request::AddLearner));
+            }
+        }
+        step
+    }
+
+    fn surveyed(&mut self, survey: &Survey) -> Step {
+        let previous = self.all_empty.take();
+        match survey.evaluate(&self.settings, self.nonce) {
+            Ok(Verdict::AllEmpty(founders))
+                if previous.as_ref() != Some(&founders)
+                    && !mutant::is_on(Mutant::FoundAfterOneRound) =>
+            {
+                self.all_empty = Some(founders);
+                // The pause also lets unlisted members of an existing cluster reach this one.
+                Step::Pause(self.settings.election_timeout, None)
+            }
+            Ok(Verdict::AllEmpty(founders) | Verdict::Founded(founders)) => {
+                self.queued = Some(Step::Found);
+                Step::Store(Record { nonce: Some(self.nonce), founders: Some(founders) })
+            }
+            Ok(Verdict::Exists(cluster, mut endpoints)) => {
+                self.cluster = cluster;
+                let endpoint = endpoints.swap_remove(self.failures as usize % endpoints.len());
+                Step::Send(endpoint, Request::List)
+            }
+            Err(waiting) => Step::Pause(self.settings.election_timeout / 2, Some(waiting)),
+        }
+    }
+
+    fn listed(&mut self, membership: Membership) -> Step {
+        let own: BTreeSet<_> = self.settings.own_urls().iter().collect();
+        let mut request = Request::AddLearner;
+        for member in &membership.members {
+            if member.peer_urls.iter().collect::<BTreeSet<_>>() == own {
+                request = Request::Remove(member.id);
+            } else if member.name == self.settings.name || self.settings.has_own_url(member) {
+                let Member { id, name, peer_urls: urls, .. } = member.clone();
+                let pause = self.settings.election_timeout / 2 * BACKOFF_MAX;
+                return Step::Pause(pause, Some(Waiting::Conflict { id, name, urls }));
+            }
+        }
+        if let Request::Remove(id) = request
+            && mutant::is_on(Mutant::JoinAdoptsEntry)
+        {
+            return Step::Join(id, membership);
+        }
+        let change = Step::Send(self.sent.0.clone(), request);
+        if self.is_nonce_replaced || mutant::is_on(Mutant::FoundAfterRemove) {
+            return change;
+        }
+        // The list has shown that the cluster has a quorum without this member, so giving up a
+        // possible place among the founders is harmless.
+        (self.nonce, self.is_nonce_replaced) = (Nonce(self.rng.next_u64()), true);
+        self.queued = Some(change);
+        Step::Store(Record { nonce: Some(self.nonce), founders: None })
+    }
+
+    fn failed(&mut self, failure: Failure) -> Step {
+        self.queued = None;
+        self.failures = self.failures.wrapping_add(1);
+        let (endpoint, request) = self.sent.clone();
+        let pause = self.settings.election_timeout / 2 * self.failures.clamp(1, BACKOFF_MAX);
+        Step::Pause(pause, Some(Waiting::Failed { endpoint, request, failure }))
+    }
+}

@@ -1,0 +1,111 @@
+//! The reasons why an empty member waits. Each text names the cause and the remedy.
+
+use base::{ClusterId, MemberId};
+use thiserror::Error;
+
+use super::Request;
+
+/// Why a member neither founds nor joins a cluster now.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum Waiting {
+    /// These listed members do not answer, and no other member shows a cluster.
+    #[error(
+        "cannot reach {}; a new cluster forms only when all members of --initial-cluster are up \
+         and empty, so start them, or correct the list",
+        .0.join(", ")
+    )]
+    Unreachable(Vec<String>),
+    /// None of the advertised peer URLs answers.
+    #[error(
+        "this member cannot reach its own peer URL {}; check --initial-advertise-peer-urls, \
+         --listen-peer-urls, DNS and the peer certificates",
+        .0.join(", ")
+    )]
+    OwnUrlUnreachable(Vec<String>),
+    /// Another process answers at this advertised peer URL.
+    #[error(
+        "another process answers at this member's peer URL {0}; stop that process, or correct \
+         --name and --initial-advertise-peer-urls"
+    )]
+    OwnUrlTaken(String),
+    /// This listed member is empty, but would found a different cluster.
+    #[error(
+        "member {0} has a different --initial-cluster or --initial-cluster-token; give all \
+         members the same values"
+    )]
+    OtherConfiguration(String),
+    /// This listed member is the same process as another listed member.
+    #[error("member {0} is the same process as another member; correct --initial-cluster")]
+    ListedTwice(String),
+    /// This listed member has data, but does not list the members yet.
+    #[error("member {0} belongs to a cluster, but has not started yet; see its log if this lasts")]
+    Starting(String),
+    /// All listed members are empty, but another member sends raft requests.
+    #[error(
+        "all members of --initial-cluster are empty, but a member of an existing cluster keeps \
+         contacting this one; add that member to --initial-cluster, or stop it"
+    )]
+    UnlistedCluster,
+    /// The member at this URL belongs to a cluster without any listed member.
+    #[error(
+        "{0} belongs to cluster {1}, which has none of the peer URLs in --initial-cluster; \
+         correct the list"
+    )]
+    ForeignCluster(String, ClusterId),
+    /// The listed members belong to different clusters.
+    #[error(
+        "the members of --initial-cluster belong to different clusters ({}); stop the wrong \
+         members, or correct the list",
+        .0.join(", ")
+    )]
+    SeveralClusters(Vec<String>),
+    /// No other voter has published a client URL.
+    #[error("the cluster exists, but no other voter has published a client URL; {NEEDS_QUORUM}")]
+    NoClientUrls,
+    /// A member has this member's name or one of its peer URLs, but not the same peer URLs.
+    #[error(
+        "member {id} ({name}) has this member's name or one of its peer URLs, but its peer URLs \
+         are {}; if it is gone for good, run `etcdctl member remove {id}`, and otherwise choose \
+         another name and URL",
+        urls.join(",")
+    )]
+    Conflict {
+        /// The ID of that member.
+        id: MemberId,
+        /// Its name.
+        name: String,
+        /// Its peer URLs.
+        urls: Vec<String>,
+    },
+    /// A request to the cluster has failed.
+    #[error("cannot {request} through {endpoint}: {failure}")]
+    Failed {
+        /// The client URL that was used.
+        endpoint: String,
+        /// The request.
+        request: Request,
+        /// The cause.
+        failure: Failure,
+    },
+}
+
+const NEEDS_QUORUM: &str = "joining needs a quorum of the other voters, so start them; if they \
+                            are lost for good, restore a snapshot or use --force-new-cluster on \
+                            a member that has data";
+
+/// Why a request to the cluster has failed. A change may have taken effect all the same.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum Failure {
+    /// The cluster has not answered in time, or has no leader.
+    #[error("{0}; {NEEDS_QUORUM}")]
+    Unavailable(String),
+    /// The cluster allows no more learners.
+    #[error(
+        "the cluster allows no more learners; this member waits until the other learner is \
+         promoted or removed (see `etcdctl member list`)"
+    )]
+    TooManyLearners,
+    /// The request has failed for another reason, which the text describes.
+    #[error("{0}")]
+    Other(String),
+}
