@@ -12,9 +12,8 @@ use std::io::{self, Read};
 use std::os::fd::AsFd as _;
 
 use base::go;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{SigSet, SigmaskHow, Signal};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::signal::Signal;
+use platform::BlockedSignals;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use crate::command::utf8;
@@ -69,7 +68,11 @@ pub fn read(prompt: &str) -> Outcome<Vec<u8>> {
     };
     let read = match tcgetattr(io::stdin()) {
         Ok(before) => {
-            let signals = Signals::hold().map_err(failed)?;
+            // A signal handler is not used, because the previous action could not be restored.
+            // Blocking the signals on this thread is enough: a command starts other threads only
+            // when it connects, which is after all prompts.
+            let signals =
+                BlockedSignals::new(&FATAL_SIGNALS.into_iter().collect()).map_err(failed)?;
             // Turn echo off before showing the prompt, so that no typed character is echoed.
             disable_echo(&before).map_err(failed)?;
             let read = show(prompt).map(|()| line(Interruptible(&signals), Key::of));
@@ -136,55 +139,14 @@ impl Read for Unbuffered {
 }
 
 /// Reads stdin without buffering, and fails with `Interrupted` when a signal arrives.
-struct Interruptible<'a>(&'a Signals);
+struct Interruptible<'a>(&'a BlockedSignals);
 
 impl Read for Interruptible<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.0.arrives_before_input()? {
+        if self.0.arrives_before(io::stdin().as_fd())? {
             return Err(io::ErrorKind::Interrupted.into());
         }
         Unbuffered.read(buffer)
-    }
-}
-
-/// Blocks `FATAL_SIGNALS` until dropped. A signal handler is not used, because the previous action
-/// could not be restored afterwards. Blocking them on this thread is enough: a command starts other
-/// threads only when it connects, which is after all prompts.
-struct Signals {
-    queue: SignalFd,
-    mask_before: SigSet,
-}
-
-impl Signals {
-    fn hold() -> io::Result<Signals> {
-        let set: SigSet = FATAL_SIGNALS.into_iter().collect();
-        let queue = SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC)?;
-        Ok(Signals { queue, mask_before: set.thread_swap_mask(SigmaskHow::SIG_BLOCK)? })
-    }
-
-    /// Waits until stdin is readable or a signal arrives. Returns true for a signal, and consumes
-    /// it.
-    fn arrives_before_input(&self) -> io::Result<bool> {
-        let stdin = io::stdin();
-        let of = |fd| PollFd::new(fd, PollFlags::POLLIN);
-        let mut sources = [of(self.queue.as_fd()), of(stdin.as_fd())];
-        loop {
-            match poll(&mut sources, PollTimeout::NONE) {
-                Err(nix::Error::EINTR) => {}
-                polled => break polled.map(drop)?,
-            }
-        }
-        let is_signal = sources[0].any().unwrap_or(false);
-        if is_signal {
-            self.queue.read_signal()?;
-        }
-        Ok(is_signal)
-    }
-}
-
-impl Drop for Signals {
-    fn drop(&mut self) {
-        let _ = self.mask_before.thread_set_mask();
     }
 }
 

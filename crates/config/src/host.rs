@@ -3,15 +3,11 @@
 //! *Contract.* `Config.UpdateDefaultClusterFromName` in `server/embed/config.go` and
 //! `pkg/netutil` of etcd v3.7.
 
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use net::Url;
 
 use super::Config;
-
-/// The IPv4 routing table of Linux.
-const ROUTES: &str = "/proc/net/route";
 
 /// A documentation address, used to select the default route when that has no gateway. No packet is
 /// sent to it.
@@ -57,7 +53,7 @@ impl Config {
 
 /// The source address of the default route. IPv4 is preferred to IPv6.
 fn default_host() -> Result<IpAddr, String> {
-    let routes = fs::read_to_string(ROUTES).map_err(|error| format!("{ROUTES}: {error}"))?;
+    let routes = platform::routing_table().map_err(|error| error.to_string())?;
     match default_gateway(&routes) {
         Some(gateway) if gateway.is_unspecified() => address_towards(REMOTE.into()),
         Some(gateway) => address_towards(gateway.into()),

@@ -63,10 +63,9 @@ fn limit() -> usize {
 }
 
 /// Counts the open descriptors, inherited ones included, plus those that the client and peer
-/// executors will need. Without `/proc`, open descriptors are not counted and use up the reserve.
+/// executors will need. If open descriptors cannot be counted, they use up the reserve.
 fn overhead() -> usize {
-    let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
-    open + (executors() + 1) * PER_EXECUTOR
+    platform::open_descriptors() + (executors() + 1) * PER_EXECUTOR
 }
 
 /// The process's limit of file descriptors is too low.

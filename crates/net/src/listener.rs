@@ -255,9 +255,12 @@ fn is_temporary(error: &io::Error) -> bool {
     use rustix::io::Errno as E;
     let Some(errno) = E::from_io_error(error) else { return false };
     let resources = [E::MFILE, E::NFILE, E::NOBUFS, E::NOMEM];
-    let routing = [E::NETDOWN, E::HOSTDOWN, E::NONET, E::HOSTUNREACH, E::NETUNREACH];
+    let routing = [E::NETDOWN, E::HOSTDOWN, E::HOSTUNREACH, E::NETUNREACH];
     let protocol = [E::PROTO, E::NOPROTOOPT, E::OPNOTSUPP, E::PERM, E::TIMEDOUT];
-    resources.contains(&errno) || routing.contains(&errno) || protocol.contains(&errno)
+    resources.contains(&errno)
+        || routing.contains(&errno)
+        || protocol.contains(&errno)
+        || platform::is_network_absent(error)
 }
 
 /// Limits the number of open connections of a listener.

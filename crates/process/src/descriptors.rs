@@ -2,15 +2,15 @@
 //!
 //! *Contract.* Go's runtime raises the limit in the same way when etcd starts.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 use telemetry::log;
 
 /// Raises the soft limit of open files to the hard limit. The usual soft limit of 1024 exists only
 /// for programs that use `select`.
 pub fn raise_limit() {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let current = getrlimit(Resource::Nofile).current;
     // A failure is harmless: the old limit stays in effect, and the log line shows it.
-    let _refused = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let _refused = platform::raise_descriptor_limit();
     log::info("set the limit of open files")
         .field("from", &current)
         .field("to", &getrlimit(Resource::Nofile).current)

@@ -5,7 +5,6 @@
 
 mod accept;
 mod access;
-pub mod cgroup;
 pub mod descriptors;
 pub mod directory;
 pub mod memory;

@@ -3,9 +3,6 @@
 //! etcd locks only its memory-mapped database. Quorate reads pages into the heap, so it locks all
 //! memory of the process, each page on first use.
 
-use std::fs;
-
-use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, getrlimit};
 
 /// The number of the capability that allows locking unlimited memory.
@@ -15,14 +12,14 @@ const CAP_IPC_LOCK: u32 = 14;
 pub fn lock() -> Result<(), String> {
     // With a finite limit, `mlockall` may succeed and a later allocation may abort the process.
     let limit = getrlimit(Resource::Memlock).current;
-    let may_lock = fs::read_to_string("/proc/self/status").is_ok_and(|text| may_lock(&text));
+    let may_lock = platform::read_proc("self/status").is_ok_and(|text| may_lock(&text));
     if let (Some(limit), false) = (limit, may_lock) {
         return Err(format!(
             "--memory-mlock: the limit of locked memory is {limit} bytes: set it to unlimited \
              (systemd: LimitMEMLOCK=infinity), or give the process CAP_IPC_LOCK"
         ));
     }
-    mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT)
+    platform::lock_memory()
         .map_err(|error| format!("--memory-mlock: the memory cannot be locked: {error}"))
 }
 

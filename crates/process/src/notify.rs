@@ -3,8 +3,7 @@
 //! *Contract.* sd_notify(3): a datagram to the socket that `NOTIFY_SOCKET` names.
 
 use std::io;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 
 use telemetry::log;
 
@@ -19,10 +18,7 @@ pub fn ready() {
 }
 
 fn send(path: &str) -> io::Result<()> {
-    let address = match path.strip_prefix('@') {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(path)?,
-    };
+    let address = platform::unix_address(path)?;
     UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address)?;
     Ok(())
 }

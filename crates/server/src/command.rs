@@ -101,8 +101,8 @@ fn version() -> String {
         "etcd Version: {}\nGit SHA: quorate-{}\nGo Version: none (Rust)\nGo OS/Arch: {}/{}\n",
         base::etcd::VERSION,
         env!("CARGO_PKG_VERSION"),
-        std::env::consts::OS,
-        startup::go_arch()
+        platform::go_os(),
+        platform::go_arch()
     )
 }
 

@@ -31,7 +31,7 @@ use grpc::Status;
 use grpc::blocks::BLOCK_BYTES;
 use node::requests::Code;
 use parking_lot::Mutex;
-use process::cgroup;
+use platform::cgroup;
 use store::Shared;
 use telemetry::metrics::{Counter, Gauge, Page};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -139,6 +139,7 @@ pub(crate) fn member(
         election_ticks: u32::try_from(config.election_ticks()).unwrap_or(u32::MAX),
         pre_vote: config.pre_vote,
         hands_over: config.auto_move_leader,
+        priority: config.leader_priority,
         snapshot_count: or(config.snapshot_count, 10_000),
         catchup_entries: or(config.snapshot_catchup_entries, limits::CATCHUP_ENTRIES),
         commit_pace: commit_pace(config),
@@ -237,8 +238,8 @@ pub(crate) fn log_start(config: &Config, directory: &DataDir, is_initialized: bo
     log::info("starting an etcd server")
         .field("etcd-version", VERSION)
         .field("quorate-version", env!("CARGO_PKG_VERSION"))
-        .field("go-os", std::env::consts::OS)
-        .field("go-arch", go_arch())
+        .field("go-os", platform::go_os())
+        .field("go-arch", platform::go_arch())
         .field("max-cpu-set", &net::cores())
         .field("max-cpu-available", &net::cores())
         .field("member-initialized", &is_initialized)
@@ -307,15 +308,6 @@ fn log_unusual(config: &Config) {
     }
     if config.bootstrap_defrag_threshold_megabytes > 0 {
         log::info("Skipping defragmentation").emit();
-    }
-}
-
-/// The CPU architecture under the name that Go uses.
-pub(crate) fn go_arch() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
     }
 }
 

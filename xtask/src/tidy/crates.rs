@@ -12,11 +12,11 @@ const ARROWS: [(&str, &[&str]); 30] = [
     ("http2", &[]),
     ("proto", &["base"]),
     ("raft", &["base", "proto"]),
-    ("storage", &["base", "proto"]),
+    ("storage", &["base", "platform", "proto"]),
     ("store", &["base", "proto", "storage"]),
     ("node", &["base", "proto", "raft", "store"]),
     ("worker", &["base", "proto", "raft", "storage", "store", "node"]),
-    ("net", &["base"]),
+    ("net", &["base", "platform"]),
     ("jwt", &[]),
     ("peer", &["base", "proto", "net"]),
     ("rpc", &["base", "proto", "net"]),
@@ -26,12 +26,12 @@ const ARROWS: [(&str, &[&str]); 30] = [
     (
         "telemetry",
         &[
-            "base", "proto", "raft", "storage", "store", "node", "worker", "net", "peer", "rpc",
-            "member", "grpc",
+            "base", "platform", "proto", "raft", "storage", "store", "node", "worker", "net",
+            "peer", "rpc", "member", "grpc",
         ],
     ),
-    ("config", &["base", "node", "net", "peer", "telemetry"]),
-    ("process", &["base", "storage", "net", "peer", "grpc", "telemetry", "config"]),
+    ("config", &["base", "platform", "node", "net", "peer", "telemetry"]),
+    ("process", &["base", "platform", "storage", "net", "peer", "grpc", "telemetry", "config"]),
     (
         "discovery",
         &[
@@ -51,6 +51,7 @@ const ARROWS: [(&str, &[&str]); 30] = [
         "proxies",
         &[
             "base",
+            "platform",
             "proto",
             "node",
             "net",
@@ -67,6 +68,7 @@ const ARROWS: [(&str, &[&str]); 30] = [
         "server",
         &[
             "base",
+            "platform",
             "proto",
             "raft",
             "storage",
@@ -85,14 +87,15 @@ const ARROWS: [(&str, &[&str]); 30] = [
             "proxies",
         ],
     ),
-    ("cli", &["base", "net"]),
+    ("cli", &["base", "platform", "net"]),
     ("utl", &["base", "proto", "storage", "store", "worker", "net", "telemetry", "cli"]),
-    ("ctl", &["base", "proto", "net", "rpc", "telemetry", "cli", "utl"]),
+    ("ctl", &["base", "platform", "proto", "net", "rpc", "telemetry", "cli", "utl"]),
     ("ctl2", &["base", "proto", "storage", "store", "net", "cli", "utl"]),
     (
         "bench",
         &[
             "base",
+            "platform",
             "http2",
             "proto",
             "storage",

@@ -8,6 +8,7 @@
 
 mod crates;
 mod determinism;
+mod platform;
 mod release;
 mod rust;
 mod source;

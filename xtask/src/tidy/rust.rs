@@ -1,7 +1,7 @@
 //! Checks Rust files for length, width, a module header and unfinished code.
 
 use super::source::{Line, lines};
-use super::{File, Finding, determinism, words};
+use super::{File, Finding, determinism, platform, words};
 
 /// The maximum number of lines in a file.
 const LINES_MAX: usize = 1200;
@@ -23,6 +23,7 @@ pub(super) fn check(file: &File) -> Vec<Finding> {
     let in_tests = is_test_file(&file.path);
     if !in_tests {
         findings.extend(determinism::check(file, &lines));
+        findings.extend(platform::check(file, &lines));
     }
     for (index, line) in lines.iter().enumerate() {
         if in_tests || line.is_test {

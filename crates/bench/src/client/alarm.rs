@@ -5,13 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::num::NonZeroU64;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
-
-/// The timer slack of the alarm thread, in nanoseconds. The kernel's default is 50 microseconds.
-const SLACK: NonZeroU64 = NonZeroU64::MIN;
 
 /// A thread that sleeps until the next task is due.
 pub(crate) struct Alarm(Arc<Shared>);
@@ -36,7 +32,7 @@ impl Alarm {
         let thread = std::thread::Builder::new().name("bench-alarm".to_owned());
         thread.spawn(move || {
             // If this fails, requests are only sent slightly later.
-            let _ = rustix::thread::set_current_timer_slack(Some(SLACK));
+            let _ = platform::minimize_timer_slack();
             of_thread.run();
         })?;
         Ok(Alarm(shared))

@@ -26,7 +26,6 @@ use cli::failure::{self, Failure, Outcome};
 use cli::flag::Flag;
 use cli::output::print_line;
 use proto::etcdserverpb as pb;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -136,9 +135,8 @@ async fn connect_all(
 /// Raises the soft limit on open files to the hard limit, because large loads need more than the
 /// usual 1024 descriptors.
 fn allow_many_files() {
-    let limit = getrlimit(Resource::Nofile);
     // If the limit cannot be raised, the connections report the lack of descriptors later.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let _ = platform::raise_descriptor_limit();
 }
 
 /// Generates put requests with random keys.

@@ -110,10 +110,7 @@ fn server(word: &str) -> Option<SocketAddr> {
     let Some((address, zone)) = word.split_once('%') else {
         return Some((word.parse::<IpAddr>().ok()?, PORT).into());
     };
-    let index = zone.parse().ok().or_else(|| {
-        let name = Some(zone).filter(|zone| !zone.is_empty() && !zone.contains('/'))?;
-        std::fs::read_to_string(format!("/sys/class/net/{name}/ifindex")).ok()?.trim().parse().ok()
-    });
+    let index = zone.parse().ok().or_else(|| platform::interface_index(zone));
     Some(SocketAddrV6::new(address.parse().ok()?, PORT, 0, index?).into())
 }
 

@@ -87,7 +87,7 @@ pub(super) async fn list(
     let _any: pb::MemberListRequest = wire::decode(&message)?;
     let mut members: Vec<_> = proxy.registered.lock().values().cloned().collect();
     if members.is_empty() {
-        members = vec![member(&host_name(), &proxy.advertised)];
+        members = vec![member(&platform::host_name(), &proxy.advertised)];
     }
     let response = pb::MemberListResponse { members, ..pb::MemberListResponse::default() };
     Ok(forward::unary_response(wire::frame(&response)))
@@ -96,11 +96,6 @@ pub(super) async fn list(
 fn member(name: &str, address: &str) -> pb::Member {
     let client_ur_ls = vec![address.to_owned()];
     pb::Member { name: name.to_owned(), client_ur_ls, ..pb::Member::default() }
-}
-
-fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    name.trim_end().to_owned()
 }
 
 /// Starts the background tasks for `--resolver-prefix` and `--endpoints-auto-sync-interval`.
@@ -142,7 +137,7 @@ async fn register(proxy: &Proxy, prefix: &str, ttl: i64) -> Result<i64, Status> 
     let grant = pb::LeaseGrantRequest { ttl, id: 0 };
     let granted: pb::LeaseGrantResponse =
         upstream.ask(Method::LeaseGrant, &headers, &grant, true).await?;
-    let update = Update::of(host_name(), &proxy.advertised);
+    let update = Update::of(platform::host_name(), &proxy.advertised);
     let mut put = pb::PutRequest {
         key: format!("{prefix}/{}", proxy.advertised).into(),
         value: update.text().into(),

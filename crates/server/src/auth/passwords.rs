@@ -12,15 +12,11 @@
 //!    again after a leader change do not wait.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read as _;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use node::requests::Rejected;
 use parking_lot::Mutex;
-use rustix::io::Errno;
-use rustix::rand::{GetRandomFlags, getrandom};
 use sha2::{Digest as _, Sha256};
 use store::auth::password;
 use telemetry::log;
@@ -58,16 +54,9 @@ pub(super) struct Passwords {
 
 /// Returns cryptographically secure random bytes.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
-    random_by(|bytes| getrandom(bytes, GetRandomFlags::empty()))
-}
-
-fn random_by<const N: usize>(getrandom: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> [u8; N] {
     let mut bytes = [0; N];
-    // The call may be interrupted, missing from an old kernel, or forbidden by a sandbox.
-    if getrandom(&mut bytes) != Ok(N) {
-        let read = File::open("/dev/urandom").and_then(|mut device| device.read_exact(&mut bytes));
-        read.expect("the system provides random bytes through getrandom or /dev/urandom");
-    }
+    let filled = platform::fill_random(&mut bytes);
+    filled.expect("the system provides random bytes through getrandom or /dev/urandom");
     bytes
 }
 
@@ -151,12 +140,6 @@ impl Passwords {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn random_bytes_do_not_need_the_system_call() {
-        let draw = || random_by::<16>(|_| Err(Errno::NOSYS));
-        assert_ne!(draw(), draw());
-    }
 
     #[tokio::test]
     async fn the_logins_of_one_user_do_not_hold_up_another() {

@@ -3,7 +3,6 @@
 //! *Invariants.* Every number is a real measurement. `memstats` has only the values that the OS
 //! reports. Garbage collector statistics are omitted rather than reported as zero.
 
-use std::fs;
 use std::time::Duration;
 
 use grpc::Body;
@@ -45,7 +44,7 @@ pub(super) async fn variables(api: &Api) -> Response<Body> {
 
 /// Builds `memstats` from the resident memory and its anonymous part.
 fn memory(resident: u64) -> serde_json::Value {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let status = platform::read_proc("self/status").unwrap_or_default();
     let mut stats = serde_json::json!({ "Sys": resident });
     if let Some(anonymous) = kibibytes(&status, "RssAnon:") {
         stats["HeapSys"] = (anonymous * 1024).into();

@@ -12,6 +12,8 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use platform::{Seek, lock_description, seek};
+
 use super::{Disk, File, Lock, Open};
 
 /// The real file system.
@@ -88,6 +90,7 @@ impl File for RealFile {
 
     fn unwritten(&self, offset: u64) -> io::Result<Range<u64>> {
         let len = self.len()?;
+        // Seeking moves the file position, which is harmless because all I/O uses explicit offsets.
         let Some(start) = seek(&self.0, offset, Seek::Hole)?.filter(|at| *at < len) else {
             return Ok(len..len);
         };
@@ -104,27 +107,16 @@ impl File for RealFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        match reserve(&self.0, len) {
-            // Without preallocation, fall back to a sparse file, which may run out of space later.
-            Err(error) if error.kind() == io::ErrorKind::Unsupported && self.len()? < len => {
-                self.0.set_len(len)
-            }
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
-            other => other,
-        }
+        allocate_by(&self.0, len, platform::reserve)
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }
 
-    #[cfg(target_os = "linux")]
     fn forget(&self, offset: u64, len: u64) {
-        use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-
-        let (Ok(offset), Ok(len)) = (i64::try_from(offset), i64::try_from(len)) else { return };
         // This is only a hint. If it fails, the next read comes from the kernel's cache.
-        let _refused = posix_fadvise(&self.0, offset, len, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        let _refused = platform::drop_cached(&self.0, offset, len);
     }
 
     fn try_lock(&self, lock: Lock) -> io::Result<()> {
@@ -137,69 +129,18 @@ impl File for RealFile {
     }
 }
 
-/// `fallocate` from the start to `len`, extending the file.
-#[cfg(target_os = "linux")]
-fn reserve(file: &fs::File, len: u64) -> io::Result<()> {
-    use nix::fcntl::{FallocateFlags, fallocate};
-
-    let len = i64::try_from(len).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
-    reserve_by(|| fallocate(file, FallocateFlags::empty(), 0, len))
-}
-
-#[cfg(target_os = "linux")]
-fn reserve_by(mut fallocate: impl FnMut() -> nix::Result<()>) -> io::Result<()> {
-    use nix::errno::Errno;
-
-    /// Some file systems undo an interrupted call, so frequent signals could prevent all progress.
-    const ATTEMPTS_MAX: usize = 8;
-
-    for _ in 0..ATTEMPTS_MAX {
-        match fallocate() {
-            Err(Errno::EINTR) => {}
-            Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => break,
-            result => return Ok(result?),
-        }
+/// Extends the file with `reserve`. Without preallocation, it falls back to a sparse file, which
+/// may run out of space later.
+fn allocate_by(
+    file: &fs::File,
+    len: u64,
+    reserve: impl FnOnce(&fs::File, u64) -> io::Result<()>,
+) -> io::Result<()> {
+    match reserve(file, len) {
+        Err(error) if error.kind() != io::ErrorKind::Unsupported => Err(error),
+        Err(_) if file.metadata()?.len() < len => file.set_len(len),
+        _ => Ok(()),
     }
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-#[cfg(not(target_os = "linux"))]
-fn reserve(_: &fs::File, _: u64) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-#[derive(Clone, Copy)]
-enum Seek {
-    Hole,
-    Data,
-}
-
-/// Finds the next hole or data at or after `offset`; the end of the file counts as a hole. Returns
-/// `None` if there is none or the file system cannot say. Preallocated space that was never written
-/// is a hole, except where it is in the page cache.
-#[cfg(target_os = "linux")]
-fn seek(file: &fs::File, offset: u64, what: Seek) -> io::Result<Option<u64>> {
-    use nix::errno::Errno;
-    use nix::unistd::{Whence, lseek64};
-
-    let start = i64::try_from(offset).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
-    let whence = match what {
-        Seek::Hole => Whence::SeekHole,
-        Seek::Data => Whence::SeekData,
-    };
-    // This moves the file position, which is harmless because all I/O uses explicit offsets.
-    match lseek64(file, start, whence) {
-        Ok(at) => Ok(u64::try_from(at).ok()),
-        Err(Errno::ENXIO | Errno::EINVAL | Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EPERM) => {
-            Ok(None)
-        }
-        Err(errno) => Err(errno.into()),
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn seek(_: &fs::File, _: u64, _: Seek) -> io::Result<Option<u64>> {
-    Ok(None)
 }
 
 /// Takes a lock with `lock`, or with `flock` where the system lacks or forbids that kind of lock.
@@ -224,34 +165,6 @@ fn flock(file: &fs::File, shared: bool) -> io::Result<()> {
         Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
         Err(TryLockError::Error(error)) => Err(error),
     }
-}
-
-/// Takes an open file description (OFD) lock on the entire file. Unlike a POSIX lock, it also
-/// excludes other descriptors in this process and survives when they are closed.
-#[cfg(target_os = "linux")]
-fn lock_description(file: &fs::File, shared: bool) -> io::Result<()> {
-    use nix::errno::Errno;
-    use nix::fcntl::{FcntlArg, fcntl};
-    use nix::libc;
-
-    let kind = if shared { libc::F_RDLCK } else { libc::F_WRLCK };
-    let range = libc::flock {
-        l_type: kind as libc::c_short,
-        l_whence: libc::SEEK_SET as libc::c_short,
-        l_start: 0,
-        l_len: 0,
-        l_pid: 0,
-    };
-    match fcntl(file, FcntlArg::F_OFD_SETLK(&range)) {
-        Ok(_) => Ok(()),
-        Err(Errno::EAGAIN | Errno::EACCES) => Err(io::ErrorKind::WouldBlock.into()),
-        Err(errno) => Err(errno.into()),
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn lock_description(_: &fs::File, _: bool) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]
@@ -294,16 +207,19 @@ mod tests {
         assert_eq!(lock(Errno::EAGAIN).unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
-    fn a_reservation_that_is_always_interrupted_counts_as_unsupported() {
-        use nix::errno::Errno;
+    fn other_systems_allocate_and_lock_with_the_fallbacks() {
+        use platform::portable;
 
-        let kind = |errno| reserve_by(|| Err(errno)).unwrap_err().kind();
-        assert_eq!(kind(Errno::EINTR), io::ErrorKind::Unsupported);
-        assert_eq!(kind(Errno::ENOSPC), io::ErrorKind::StorageFull);
-        let mut results = [Err(Errno::EINTR), Ok(())].into_iter();
-        reserve_by(|| results.next().unwrap()).unwrap();
+        let path = tempfile::NamedTempFile::new().unwrap();
+        let (first, second) = (path.reopen().unwrap(), path.reopen().unwrap());
+        for len in [1 << 20, 10] {
+            allocate_by(&first, len, portable::reserve).unwrap();
+            assert_eq!(first.metadata().unwrap().len(), 1 << 20);
+        }
+        let lock = |file| lock_or_flock(file, false, portable::lock_description);
+        lock(&first).unwrap();
+        assert_eq!(lock(&second).unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Reads the resource usage of this process from `/proc`.
 
-use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use platform::read_proc;
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
@@ -28,10 +28,10 @@ impl Process {
     pub fn now() -> Self {
         let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let virtual_max = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
-        let open_files = fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64);
+        let open_files = platform::open_descriptors() as u64;
         let known =
             Self { files_max, open_files, virtual_max, network: network(), ..Self::default() };
-        let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return known };
+        let Ok(stat) = read_proc("self/stat") else { return known };
         // proc(5) numbers the fields from 1, and the first field after the parenthesized name is
         // number 3.
         let tail = stat.rsplit_once(')').map_or("", |(_, tail)| tail);
@@ -51,7 +51,7 @@ impl Process {
 }
 
 fn boot_time() -> Option<f64> {
-    let uptime = fs::read_to_string("/proc/uptime").ok()?;
+    let uptime = read_proc("uptime").ok()?;
     let uptime: f64 = uptime.split_whitespace().next()?.parse().ok()?;
     Some(SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs_f64() - uptime)
 }
@@ -59,7 +59,7 @@ fn boot_time() -> Option<f64> {
 /// Returns the bytes received and sent in the network namespace, including the traffic of other
 /// processes in it.
 fn network() -> Option<(u64, u64)> {
-    let text = fs::read_to_string("/proc/self/net/netstat").ok()?;
+    let text = read_proc("self/net/netstat").ok()?;
     let mut lines = text.lines().filter_map(|line| line.strip_prefix("IpExt: "));
     let (names, values) = (lines.next()?, lines.next()?);
     let find = |wanted: &str| {

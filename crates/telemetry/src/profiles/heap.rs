@@ -15,7 +15,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
@@ -23,7 +22,6 @@ use std::time::{Duration, SystemTime};
 use grpc::Body;
 use grpc::plain::{Query, response};
 use http::{Response, StatusCode};
-use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::profile::{Builder, Kind, Symbol};
@@ -113,8 +111,8 @@ fn target() -> Result<&'static Target, Error> {
     if let Some(target) = TARGET.get() {
         return Ok(target);
     }
-    let file = File::from(memfd_create("heap", MemfdFlags::CLOEXEC).map_err(io::Error::from)?);
-    let path = format!("/proc/self/fd/{}\0", file.as_raw_fd());
+    let (file, mut path) = platform::memory_file("heap")?;
+    path.push('\0');
     Ok(TARGET.get_or_init(|| Target { file, path: path.into_bytes().leak() }))
 }
 
@@ -279,7 +277,7 @@ mod tests {
 
     #[test]
     fn the_dump_file_is_always_truncated() {
-        let file = File::from(memfd_create("test", MemfdFlags::CLOEXEC).unwrap());
+        let file = tempfile::tempfile().unwrap();
         let held = || file.metadata().unwrap().len();
         file.write_all_at(b"text", 0).unwrap();
         assert_eq!(take_text(&file, Ok(())).unwrap(), "text");

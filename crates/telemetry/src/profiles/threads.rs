@@ -1,7 +1,6 @@
 //! Lists the threads of the process, from `/proc`.
 
 use std::collections::BTreeMap;
-use std::fs;
 
 use rustix::param::clock_ticks_per_second;
 
@@ -37,13 +36,14 @@ fn read(stat: &str) -> Option<Thread> {
 
 /// Returns the number of threads, followed by one line for each thread.
 pub(super) fn listing() -> String {
-    let Ok(tasks) = fs::read_dir("/proc/self/task") else {
+    let Ok(ids) = platform::thread_ids() else {
         return "threads: cannot read /proc/self/task\n".to_owned();
     };
     let mut threads: BTreeMap<u64, (Thread, String)> = BTreeMap::new();
-    for task in tasks.flatten().take(THREADS_MAX) {
-        let number = task.file_name().to_string_lossy().parse().unwrap_or_default();
-        let read_file = |file: &str| fs::read_to_string(task.path().join(file)).unwrap_or_default();
+    for number in ids.into_iter().take(THREADS_MAX) {
+        let read_file = |file: &str| {
+            platform::read_proc(&format!("self/task/{number}/{file}")).unwrap_or_default()
+        };
         if let Some(thread) = read(&read_file("stat")) {
             // `wchan` names the kernel function in which the thread waits. It is `0` or empty for a
             // running thread.

@@ -50,7 +50,9 @@ impl Slot {
     /// Clears the woken flag. Call this before polling the future, so that later wake-ups are
     /// recorded.
     pub(super) fn reset(&self) {
-        self.is_woken.store(false, Ordering::SeqCst);
+        // A swap also acquires the writes of a waker that found the flag set and returned early.
+        // After a plain store, a weakly ordered CPU could poll the future without seeing them.
+        self.is_woken.swap(false, Ordering::SeqCst);
     }
 }
 
