@@ -147,6 +147,10 @@ fn set_discovery_fallback(config: &mut Config, text: &str) -> SetResult {
     assign(&mut config.discovery_fallback, fallback)
 }
 
+fn set_leader_priority(config: &mut Config, text: &str) -> SetResult {
+    assign(&mut config.leader_priority, text.parse().map_err(|_| "parse error".to_owned()))
+}
+
 fn set_proxy(config: &mut Config, text: &str) -> SetResult {
     let modes = [("off", ProxyMode::Off), ("on", ProxyMode::On), ("readonly", ProxyMode::ReadOnly)];
     assign(&mut config.proxy.mode, choose(text, &modes))
@@ -293,6 +297,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Clustering "strict-reconfig-check" "true" set!(bool strict_reconfig_check), "Refuse to add or remove a member if the cluster would then lack a quorum.";
     Clustering "pre-vote" "true" set!(bool pre_vote), "Poll the other members before starting an election, so that a member that reconnects cannot depose a healthy leader.";
     Clustering "auto-move-leader" "true" set!(bool auto_move_leader), "Transfer leadership when the leader's disk stalls or its network links are slow. Not in etcd.";
+    Clustering "leader-priority" "0" Effect::Value(Form::Priority, set_leader_priority), "Leadership moves to the healthy member with the highest number. With never, this member leads only while no other member can. Not in etcd.";
     Clustering "auto-compaction-retention" "0" Effect::Value(Form::Text, set_retention), "How much history to keep: hours or a duration in periodic mode, a number of revisions in revision mode (0: all).";
     Clustering "auto-compaction-mode" "periodic" set!(text auto_compaction_mode), "Whether --auto-compaction-retention is a time (periodic) or a number of revisions (revision).";
     Clustering "v2-deprecation" "write-only" Effect::Value(Form::Choice("write-only, write-only-skip-check, write-only-drop-data or gone"), set_v2_deprecation), "Set this to write-only-drop-data to delete the v2 keys that an older etcd left behind.";

@@ -41,6 +41,7 @@ use std::time::Duration;
 
 use base::limits;
 use net::Url;
+use node::Priority;
 
 pub use cluster::InitialCluster;
 pub use gates::Gate;
@@ -96,6 +97,7 @@ pub struct Config {
     pub strict_reconfig_check: bool,
     pub pre_vote: bool,
     pub auto_move_leader: bool,
+    pub leader_priority: Priority,
     pub memory_mlock: bool,
     /// The memory limit in bytes; 0 means 90 % of the cgroup's limit, if there is one.
     pub memory_limit: u64,
@@ -235,6 +237,7 @@ impl Default for Config {
             strict_reconfig_check: true,
             pre_vote: true,
             auto_move_leader: true,
+            leader_priority: Priority::default(),
             memory_mlock: false,
             memory_limit: 0,
             socket_reuse_port: false,

@@ -24,6 +24,8 @@ pub(crate) enum Form {
     Duration,
     Milliseconds,
     Seconds,
+    /// An integer, or the word `never`.
+    Priority,
     /// A YAML list of strings; only files have this form.
     List,
 }
@@ -42,6 +44,7 @@ impl Form {
             Self::Duration => "a duration with a unit, such as 500ms, 30s or 10m",
             Self::Milliseconds => "whole milliseconds, such as 500, 500ms or 2s",
             Self::Seconds => "whole seconds, such as 300, 300s or 5m",
+            Self::Priority => "a 32-bit integer, or never",
             Self::List => "a list of strings, such as [a, b]",
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Clock, MemberId};
-use node::{CommitPace, NodeConfig};
+use node::{CommitPace, NodeConfig, Priority};
 use proto::membershippb::Attributes;
 use proto::raftpb::Entry;
 use storage::datadir::DataDir;
@@ -62,6 +62,8 @@ pub struct MemberConfig {
     pub pre_vote: bool,
     /// Whether a leader with a stalled disk or slow links transfers leadership automatically.
     pub hands_over: bool,
+    /// How much this member is preferred as the leader.
+    pub priority: Priority,
     /// The number of applied entries between two raft snapshots.
     pub snapshot_count: u64,
     /// The number of applied entries that are kept in memory for slow followers.

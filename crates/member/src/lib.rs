@@ -38,7 +38,7 @@ use std::time::{Duration, Instant};
 use base::{Clock, ClusterId, MemberId, Moment, RequestId, RequestIds, Revision};
 use bytes::Bytes;
 use node::requests::Rejected;
-use node::{Finder, Input, Progress, RoundTrips, Status, Ticket};
+use node::{Candidacy, Finder, Input, Priority, Progress, RoundTrips, Status, Ticket};
 use parking_lot::Mutex;
 use peer::{Transport, TransportConfig};
 use prost::Message;
@@ -110,6 +110,7 @@ struct Inner {
     request_bytes_max: usize,
     request_timeout: Duration,
     election: Duration,
+    priority: Priority,
     tickets: AtomicU64,
     links: Arc<Links>,
     threads: Mutex<Vec<std::thread::JoinHandle<()>>>,
@@ -254,7 +255,7 @@ impl Member {
         peers.set_members(&store);
         let election = config.election();
         let request_timeout = node::node::request_timeout(election);
-        let request_bytes_max = config.request_bytes_max;
+        let (request_bytes_max, priority) = (config.request_bytes_max, config.priority);
         let parts = threads::Parts { config, node, opened, files, peers, clock, observer };
         let threads = threads::spawn(parts, Arc::clone(&ids), &links)?;
         Ok(Self(Arc::new(Inner {
@@ -266,6 +267,7 @@ impl Member {
             request_bytes_max,
             request_timeout,
             election,
+            priority,
             tickets: AtomicU64::new(0),
             links,
             threads: Mutex::new(threads),
@@ -295,6 +297,11 @@ impl Member {
     /// The member's current raft status.
     pub fn status(&self) -> Status {
         *self.0.links.status.lock()
+    }
+
+    /// How much this member is preferred as the leader.
+    pub fn priority(&self) -> Priority {
+        self.0.priority
     }
 
     /// Whether this member is a learner, which does not vote.
@@ -342,6 +349,11 @@ impl Member {
         let all = std::iter::once(own).chain(others);
         let reports = all.map(|(from, to)| RoundTrips { from, to }).collect();
         self.0.links.inbox.push(Input::RoundTrips(reports));
+    }
+
+    /// Passes the priorities of the other members that have responded to the node.
+    pub fn report_candidacies(&self, reports: Vec<Candidacy>) {
+        self.0.links.inbox.push(Input::Candidacies(reports));
     }
 
     /// Reports database corruption that a request has found. The member repairs itself or fails.
@@ -583,18 +595,21 @@ impl Member {
         }
     }
 
-    /// If this member is the leader, transfers leadership to the voter that has been connected the
-    /// longest. Waits for at most one election timeout.
+    /// If this member is the leader, transfers leadership to the voter with the highest priority
+    /// that has been connected the longest. Waits for at most one election timeout.
     pub async fn hand_over(&self) {
         if !self.is_leader() {
             return;
         }
         let is_voter =
             |id: MemberId| self.0.store.member(id).is_some_and(|member| !member.is_learner);
-        let voter = self.connected().into_iter().find(|(id, _)| is_voter(*id));
-        let Some((to, _)) = voter else { return };
+        let connected = self.connected().into_iter().map(|(id, _)| id);
+        let voters: Vec<_> = connected.filter(|id| is_voter(*id)).collect();
+        if voters.is_empty() {
+            return;
+        }
         // If the transfer fails, the other members elect a leader themselves.
-        let transfer = self.transfer_leader(to);
+        let transfer = self.ask(|ticket| Input::HandOver { voters, ticket });
         drop(tokio::time::timeout(self.0.election, transfer).await);
     }
 

@@ -12,6 +12,7 @@ use raft::{Progress, Raft, Role};
 
 use crate::effect::Completion;
 use crate::input::Ticket;
+use crate::priority::Priorities;
 use crate::requests::Rejected;
 
 /// The maximum number of callers that wait for a leadership transfer.
@@ -91,10 +92,10 @@ pub(crate) fn hand_over(raft: &mut Raft, connected: &[MemberId]) -> bool {
     true
 }
 
-/// Starts a transfer to the recently active voter with the longest log. Returns false if no
-/// transfer was started.
-pub(crate) fn hand_over_to_best(raft: &mut Raft) -> bool {
-    let candidates = active_by_log_length(raft, |_, _| true);
+/// Starts a transfer to the recently active voter with the best rank, and then the longest log.
+/// Returns false if no transfer was started.
+pub(crate) fn hand_over_to_best(raft: &mut Raft, priorities: &Priorities) -> bool {
+    let candidates = priorities.rank(active_by_log_length(raft, |_, _| true));
     hand_over(raft, &candidates)
 }
 

@@ -7,6 +7,8 @@ use base::{LogIndex, MemberId, Moment, RequestId};
 use bytes::Bytes;
 use proto::raftpb::{ConfChange, Message, Snapshot};
 
+use crate::priority::Priority;
+
 /// The context that marks a `MsgSnap` as part of a repair rather than of raft's replication.
 pub(crate) const LENT: &[u8] = b"lent";
 
@@ -22,6 +24,17 @@ pub struct RoundTrips {
     pub from: MemberId,
     /// The round-trip time to each member that responds.
     pub to: BTreeMap<MemberId, Duration>,
+}
+
+/// What a member reports about itself as a possible leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Candidacy {
+    /// The member that reports.
+    pub from: MemberId,
+    /// The member's `--leader-priority`; the default for an etcd member.
+    pub priority: Priority,
+    /// The member's [`crate::Status::can_lead`]; true for an etcd member.
+    pub can_lead: bool,
 }
 
 /// Identifies a request that the node answers itself, without an entry in the log.
@@ -85,6 +98,14 @@ pub enum Input {
         /// Identifies the request in its completion.
         ticket: Ticket,
     },
+    /// Requests a leadership transfer to the most suitable member, before a shutdown; answered by
+    /// [`crate::Completion::Transferred`].
+    HandOver {
+        /// The connected voters, longest connected first.
+        voters: Vec<MemberId>,
+        /// Identifies the request in its completion.
+        ticket: Ticket,
+    },
     /// Requests the replication progress of all members; answered by
     /// [`crate::Completion::Progress`].
     Progress {
@@ -134,6 +155,9 @@ pub enum Input {
     /// The round-trip times that the members have measured. A leader needs them as often as
     /// [`Input::MemberVersions`].
     RoundTrips(Vec<RoundTrips>),
+    /// The reports of all other members that respond. A leader needs them as often as
+    /// [`Input::MemberVersions`].
+    Candidacies(Vec<Candidacy>),
     /// Enough members are connected for an election, so a member that has just started need not
     /// wait a full election timeout.
     Connected,

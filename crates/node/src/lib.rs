@@ -23,9 +23,11 @@ mod effect;
 mod handover;
 mod held;
 mod input;
+pub mod join;
 mod leader;
 pub mod node;
 mod placement;
+mod priority;
 mod reads;
 mod report;
 pub mod requests;
@@ -35,10 +37,12 @@ mod state;
 pub use commits::CommitPace;
 pub use effect::{ApplyEffect, CommitEffect, Completion, Effects, LogEffect, SendSnapshot};
 pub use input::{
-    ApplyReceipt, CommitReceipt, Finder, Input, LogReceipt, Pending, RoundTrips, Ticket, is_lent,
+    ApplyReceipt, Candidacy, CommitReceipt, Finder, Input, LogReceipt, Pending, RoundTrips, Ticket,
+    is_lent,
 };
 pub use leader::VERSIONS_INTERVAL;
 pub use node::{Node, NodeConfig, Started};
 pub use placement::Relocation;
+pub use priority::{Priority, PriorityTransfer};
 pub use report::{DroppedChange, Progress, RepairStep, Sent, Status};
 pub use state::State;

@@ -43,6 +43,7 @@ use crate::held::{Forwarded, Held, Proposal};
 use crate::input::{CommitReceipt, Finder, Input, Ticket};
 use crate::leader::{OwnConfig, OwnProposals};
 use crate::placement::Placement;
+use crate::priority::{NEVER_DELAY_TIMEOUTS, Priorities, Priority};
 use crate::reads::{Reads, Rounds};
 use crate::report::{DroppedChange, RepairStep};
 use crate::requests::Rejected;
@@ -125,6 +126,7 @@ pub struct Node {
     logged: u64,
     stall: Stall,
     placement: Placement,
+    priorities: Priorities,
     /// The largest commit index in hard states that the log worker has written.
     written_commit: LogIndex,
     /// The largest commit index that is durable. `synced_commit <= written_commit`.
@@ -233,6 +235,7 @@ impl Node {
             logged: 0,
             stall: Stall::new(config.heartbeat, config.election_ticks),
             placement: Placement::new(election, now),
+            priorities: Priorities::new(election),
             written_commit: synced_commit,
             synced_commit,
             syncing: false,
@@ -267,6 +270,15 @@ impl Node {
             node.damaged(Finder::Apply, damage);
         }
         Ok(node)
+    }
+
+    /// Gives this member a priority other than the default.
+    #[must_use]
+    pub fn with_priority(mut self, priority: Priority) -> Self {
+        let timeouts = if priority == Priority::Never { NEVER_DELAY_TIMEOUTS } else { 0 };
+        self.raft.delay_campaigns(self.config.election_ticks.saturating_mul(timeouts));
+        self.priorities.own = priority;
+        self
     }
 
     /// The latest time at which the next [`Input::Tick`] must arrive.
@@ -308,8 +320,12 @@ impl Node {
                 self.completions.push(Completion::Progress(ticket, progress));
             }
             Input::TransferLeader { to, ticket } => self.transfer_leader(to, ticket),
+            Input::HandOver { voters, ticket } => self.hand_over_before_stop(voters, ticket),
             Input::Message(message) => self.step(*message),
-            Input::Unreachable { member } => self.raft.report_unreachable(member),
+            Input::Unreachable { member } => {
+                self.priorities.note_unreachable(member);
+                self.raft.report_unreachable(member);
+            }
             Input::SnapshotSent { member, ok } => self.snapshot_sent(member, ok),
             Input::SnapshotReceived { message } => self.snapshot_received(*message),
             Input::MemberVersions { versions } => self.own_proposals.note_versions(versions),
@@ -317,8 +333,11 @@ impl Node {
             Input::LeasesRenewed => {}
             Input::RoundTrips(reports) => {
                 if self.config.hands_over && self.leads() && self.shutdown == Shutdown::None {
-                    self.placement.judge(&mut self.raft, &reports, self.now);
+                    self.placement.judge(&mut self.raft, &reports, &self.priorities, self.now);
                 }
+            }
+            Input::Candidacies(reports) => {
+                self.priorities.note_reports(&self.raft, &reports, self.now);
             }
             Input::Connected => self.speed_up_election(),
             Input::Logged(receipt) => self.logged(receipt),
@@ -374,8 +393,15 @@ impl Node {
             return;
         }
         self.stall.tick(self.logged, !self.logging.is_empty());
+        if self.raft.status().role == Role::Leader {
+            self.priorities.check_health(&self.raft, self.now);
+        }
         if self.config.hands_over {
-            self.stall.hand_over_if_stalled(&mut self.raft, &self.placement, self.now);
+            let (placement, priorities) = (&self.placement, &self.priorities);
+            self.stall.hand_over_if_stalled(&mut self.raft, placement, priorities, self.now);
+        }
+        if self.leads() && self.shutdown == Shutdown::None {
+            self.priorities.hand_over_if_outranked(&mut self.raft, self.now);
         }
         self.raft.tick();
     }
@@ -425,10 +451,15 @@ impl Node {
                 MessageType::MsgAppResp if !message.reject() => {
                     let (from, index) = (MemberId(message.from()), LogIndex(message.index()));
                     self.placement.acknowledged(from, index, self.now);
+                    self.priorities.note_message(from, self.now);
                 }
                 MessageType::MsgTimeoutNow => {
                     self.placement.start_cooldown(self.now);
                     self.stall.back_off(self.now);
+                    self.priorities.note_transfer(&self.raft, &message, self.now);
+                }
+                MessageType::MsgHeartbeatResp => {
+                    self.priorities.note_message(MemberId(message.from()), self.now);
                 }
                 _ => {}
             }
@@ -499,6 +530,7 @@ impl Node {
             self.leader_unconfirmed_until = None;
             self.reads.leader_changed();
             self.placement.leader_changed();
+            self.priorities.leader_changed();
         }
         self.transfers.answer(self.leader, self.now, &mut self.completions);
         if status.role == Role::Leader {

@@ -14,6 +14,7 @@
 //!    leadership by a transfer.
 //! 3. A leader that received leadership by a transfer, perhaps from an operator, keeps it until its
 //!    delay has grown to [`TIMES_SHORTER`] times the initial delay.
+//! 4. A member with a lower priority than the leader's is never chosen.
 //!
 //! *Absent.* Measuring round-trip times, which come as an input. This module measures only how long
 //! each follower takes to acknowledge an append.
@@ -30,6 +31,7 @@ use raft::{Progress, ProgressState, Raft};
 
 use crate::handover::hand_over;
 use crate::input::RoundTrips;
+use crate::priority::Priorities;
 
 /// The factor by which another member's delay must be shorter than the leader's. Members spread
 /// over continents differ by less, unless one is far from all others.
@@ -136,7 +138,13 @@ impl Placement {
 
     /// Evaluates the round-trip times of all members, and transfers leadership if another member
     /// has had a much lower delay for long enough.
-    pub(crate) fn judge(&mut self, raft: &mut Raft, reports: &[RoundTrips], now: Moment) {
+    pub(crate) fn judge(
+        &mut self,
+        raft: &mut Raft,
+        reports: &[RoundTrips],
+        priorities: &Priorities,
+        now: Moment,
+    ) {
         let of = |id: MemberId| reports.iter().find(|report| report.from == id);
         let delay = of(raft.id()).and_then(|report| quorum_delay(raft, report));
         let mut found = Vec::new();
@@ -146,6 +154,7 @@ impl Placement {
             if let (Some(here), Some(there)) = (delay, there)
                 && here >= there * TIMES_SHORTER
                 && here - there >= GAIN_MIN
+                && priorities.allow(report.from)
             {
                 found.push(Relocation { to: report.from, delay: here, delay_there: there });
             }

@@ -1,6 +1,6 @@
 //! The types in which a node reports its status and its events to the rest of the member.
 
-use base::{LogIndex, MemberId, Term};
+use base::{LogIndex, MemberId, Term, limits};
 use raft::{ProgressState, Role};
 
 /// The status of a node.
@@ -29,6 +29,14 @@ pub struct Status {
     /// Whether this member is the only member, leads, and has applied an entry of its term. Its
     /// published view then has every acknowledged write, so reads need no read index.
     pub is_alone: bool,
+}
+
+impl Status {
+    /// Whether this member could serve clients at once if it became the leader.
+    pub fn can_lead(&self) -> bool {
+        let backlog = self.committed.0.saturating_sub(self.applied.0);
+        !self.is_damaged && backlog <= limits::APPLY_BACKLOG_MAX
+    }
 }
 
 /// The progress of each member's log, as the leader knows it.

@@ -19,6 +19,7 @@ use raft::quorum::Majority;
 
 use crate::handover::{active_by_log_length, hand_over};
 use crate::placement::Placement;
+use crate::priority::Priorities;
 
 /// How many times faster the other members must be. Equal disks can differ by a factor of two, when
 /// a write has to wait for the previous write.
@@ -80,6 +81,7 @@ impl Stall {
         &mut self,
         raft: &mut Raft,
         placement: &Placement,
+        priorities: &Priorities,
         now: Moment,
     ) {
         if self.ticks < self.election_ticks << self.doublings_at(now) {
@@ -90,7 +92,7 @@ impl Stall {
         let faster = active_by_log_length(raft, |id, other| {
             other.matched > own.matched && placement.ack_time(id, now) <= ack_time_max
         });
-        if is_quorum(raft, &faster) && hand_over(raft, &faster) {
+        if is_quorum(raft, &faster) && hand_over(raft, &priorities.rank(faster)) {
             self.handed_over += 1;
             self.back_off(now);
         }

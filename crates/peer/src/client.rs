@@ -162,6 +162,12 @@ pub struct Versions {
     /// members; empty for an etcd member.
     #[serde(rename = "roundTrips", default, deserialize_with = "or_default")]
     pub round_trips: BTreeMap<String, u64>,
+    /// The member's `--leader-priority`; empty for the default and for an etcd member.
+    #[serde(rename = "leaderPriority", default, deserialize_with = "or_default")]
+    pub leader_priority: String,
+    /// Whether the member is damaged, or far behind with applying entries.
+    #[serde(rename = "cannotLead", default, deserialize_with = "or_default")]
+    pub cannot_lead: bool,
 }
 
 impl Versions {

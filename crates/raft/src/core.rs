@@ -71,6 +71,11 @@ pub struct Raft {
     pub(crate) heartbeat_elapsed: u32,
     /// The value of `election_elapsed` at which an election starts. Randomized for every term.
     pub(crate) election_timeout: u32,
+    /// Ticks since this member last led or heard from a leader. Unlike `election_elapsed`, the
+    /// count continues through the failed elections of other members.
+    pub(crate) leaderless_elapsed: u32,
+    /// The ticks by which this member campaigns later than others; see [`Self::delay_campaigns`].
+    pub(crate) campaign_delay: u32,
     pub(crate) rng: Rng,
     /// Messages that may be sent at once.
     pub(crate) outbox: Vec<Message>,
@@ -117,6 +122,8 @@ impl Raft {
             election_elapsed: 0,
             heartbeat_elapsed: 0,
             election_timeout: 0,
+            leaderless_elapsed: 0,
+            campaign_delay: 0,
             outbox: Vec::new(),
             after_append: Vec::new(),
             append_due: false,

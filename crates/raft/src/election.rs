@@ -16,12 +16,31 @@ impl Raft {
     /// Advances the logical clock by one tick.
     pub fn tick(&mut self) {
         self.election_elapsed += 1;
+        self.leaderless_elapsed = self.leaderless_elapsed.saturating_add(1);
         if self.role == Role::Leader {
+            self.leaderless_elapsed = 0;
             self.tick_leader();
         } else if self.is_promotable() && self.election_elapsed >= self.election_timeout {
+            if self.is_campaign_delayed() {
+                // Like a candidate, stop forwarding requests to a leader that is probably gone.
+                self.leader = MemberId::NONE;
+                return;
+            }
             self.election_elapsed = 0;
             self.campaign();
         }
+    }
+
+    /// Makes this member wait `ticks` longer than its election timeout, so that it campaigns only
+    /// if the others fail to elect a leader. It must campaign eventually: if it alone has the
+    /// newest entries, it votes for nobody else.
+    pub fn delay_campaigns(&mut self, ticks: u32) {
+        self.campaign_delay = ticks;
+    }
+
+    fn is_campaign_delayed(&self) -> bool {
+        self.campaign_delay > 0
+            && self.leaderless_elapsed < self.election_timeout.saturating_add(self.campaign_delay)
     }
 
     fn tick_leader(&mut self) {

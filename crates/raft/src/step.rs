@@ -264,6 +264,7 @@ impl Raft {
             }
             Role::Candidate | Role::PreCandidate => self.become_follower(self.term, from),
         }
+        self.leaderless_elapsed = 0;
         match kind {
             MessageType::MsgApp => self.step_append(message, from),
             MessageType::MsgHeartbeat => self.step_heartbeat(&message, from),

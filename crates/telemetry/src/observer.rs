@@ -102,6 +102,14 @@ impl Observer for Reporter {
                     .duration("quorum-round-trip-there", relocation.delay_there)
                     .emit();
             }
+            Report::Outranked(transfer) => {
+                self.metrics.priority_transfers.increment();
+                log::info("another member has a higher priority; transferring leadership")
+                    .text("to", &transfer.to)
+                    .text("leader-priority", &transfer.priority)
+                    .text("leader-priority-there", &transfer.priority_there)
+                    .emit();
+            }
             Report::ChangeDropped(dropped) => log::warn(
                 "dropped a membership change that another member proposed: members of etcd \
                  would crash when they apply it, and again at every restart",

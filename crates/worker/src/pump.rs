@@ -26,7 +26,7 @@ use std::time::Duration;
 use base::{LeaseId, LogIndex, MemberId, Moment, Term};
 use node::{
     ApplyEffect, CommitEffect, Completion, DroppedChange, Effects, Input, LogEffect, Node,
-    Relocation, RepairStep, Status,
+    PriorityTransfer, Relocation, RepairStep, Status,
 };
 use proto::raftpb::Message;
 use storage::bolt;
@@ -67,6 +67,8 @@ pub enum Report {
     DiskStalled,
     /// This member began to transfer leadership to a member with a lower latency to a quorum.
     Relocated(Relocation),
+    /// This member began to transfer leadership to a member with a higher priority.
+    Outranked(PriorityTransfer),
     /// An invalid membership change that another member forwarded was dropped.
     ChangeDropped(DroppedChange),
     /// A log line from raft.
@@ -192,6 +194,9 @@ impl Pump {
         }
         if let Some(relocation) = self.node.take_relocation() {
             outputs.report(Report::Relocated(relocation));
+        }
+        if let Some(transfer) = self.node.take_priority_transfer() {
+            outputs.report(Report::Outranked(transfer));
         }
         if let Some(dropped) = self.node.take_dropped_change() {
             outputs.report(Report::ChangeDropped(dropped));

@@ -125,7 +125,8 @@ pub(super) fn spawn(
         wakes: Wakes::default(),
     };
     let member = node.member;
-    let core = Pump::new(Node::new(node, started, ids, Box::new(shared))?, member, exchange);
+    let node = Node::new(node, started, ids, Box::new(shared))?.with_priority(config.priority);
+    let core = Pump::new(node, member, exchange);
 
     let start = |name, run: Run| {
         start(name, run, context.clone()).map_err(|source| StartError::Directory {

@@ -52,6 +52,7 @@ fn config() -> MemberConfig {
         election_ticks: 10,
         pre_vote: true,
         hands_over: true,
+        priority: node::Priority::default(),
         snapshot_count: 50,
         catchup_entries: 20,
         commit_pace: node::CommitPace::default(),

@@ -23,9 +23,13 @@ impl Node {
             return;
         }
         let ready = self.raft.ready();
-        for message in ready.messages {
+        for mut message in ready.messages {
             match message.r#type() {
                 MessageType::MsgSnap => self.want_snapshot(message),
+                MessageType::MsgTimeoutNow => {
+                    self.priorities.label(&mut message);
+                    self.effects.send.push(message);
+                }
                 _ => {
                     self.placement.sent(&message, self.now);
                     self.effects.send.push(message);

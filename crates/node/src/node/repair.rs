@@ -140,7 +140,7 @@ impl Node {
         // interval keeps two damaged members from passing leadership back and forth constantly.
         if self.raft.status().role == Role::Leader
             && self.now >= repair.next_handover
-            && hand_over_to_best(&mut self.raft)
+            && hand_over_to_best(&mut self.raft, &self.priorities)
         {
             repair.next_handover = self.now + ASK_INTERVAL;
         }

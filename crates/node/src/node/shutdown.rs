@@ -19,7 +19,20 @@ impl Node {
         matches!(self.shutdown, Shutdown::Draining | Shutdown::Stopped)
     }
 
+    /// Starts the transfer that an operator has asked for.
     pub(super) fn transfer_leader(&mut self, to: MemberId, ticket: Ticket) {
+        self.begin_transfer(to, ticket);
+        if self.raft.transferee() == Some(to) && !self.is_stopping() {
+            self.priorities.note_request(to);
+        }
+    }
+
+    pub(super) fn hand_over_before_stop(&mut self, voters: Vec<MemberId>, ticket: Ticket) {
+        let best = self.priorities.rank(voters).first().copied();
+        self.begin_transfer(best.unwrap_or(MemberId::NONE), ticket);
+    }
+
+    fn begin_transfer(&mut self, to: MemberId, ticket: Ticket) {
         if self.is_stopping() {
             self.completions.push(Completion::TicketRefused(ticket, Rejected::Stopped));
             return;
@@ -33,7 +46,7 @@ impl Node {
         }
         self.held.refuse(&Rejected::Stopped, &mut self.completions);
         self.refuse_changes();
-        if hand_over(&mut self.raft, connected) {
+        if hand_over(&mut self.raft, &self.priorities.rank(connected.to_vec())) {
             self.shutdown = Shutdown::HandingOver(self.now + self.election());
         } else {
             self.drain();

@@ -11,6 +11,7 @@ use raft::{Raft, Role};
 
 use super::Node;
 use crate::placement::Relocation;
+use crate::priority::PriorityTransfer;
 use crate::report::{DroppedChange, Progress, Sent, Status};
 
 impl Node {
@@ -102,6 +103,11 @@ impl Node {
     /// Takes the report about a leadership transfer to a member with lower latency.
     pub fn take_relocation(&mut self) -> Option<Relocation> {
         self.placement.relocated.take()
+    }
+
+    /// Takes the report about a leadership transfer to a member with a higher priority.
+    pub fn take_priority_transfer(&mut self) -> Option<PriorityTransfer> {
+        self.priorities.transferred.take()
     }
 
     /// The raft core, read-only.

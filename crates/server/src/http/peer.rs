@@ -8,6 +8,7 @@ use base::{ClusterId, MemberId};
 use grpc::Body;
 use grpc::plain::response::{self, JSON};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
+use node::Priority;
 use node::requests::Rejected;
 use peer::Transport;
 use peer::client::{KNOWS_V2, MARKED, show_round_trips};
@@ -66,15 +67,22 @@ pub(super) fn member_list(members: &[store::Member]) -> Response<Body> {
     response::with_type(JSON, format!("[{}]\n", members.join(",")))
 }
 
-/// Serves `/version` to peers, with two extra keys that etcd ignores. Quorate members recognize
-/// each other by `quorate`, and the leader uses `roundTrips` to find a better-placed leader.
+/// Serves `/version` to peers, with extra keys that etcd ignores. Quorate members recognize each
+/// other by `quorate`, and the leader uses the other keys to decide who should lead.
 fn version(api: &Api) -> Response<Body> {
     let text = version_text(api);
     let text = text.strip_suffix('}').unwrap_or(&text);
     let capability = if api.store.is_native() { MARKED } else { KNOWS_V2 };
     let round_trips = api.member.transport().map(Transport::round_trips).unwrap_or_default();
     let round_trips = show_round_trips(&round_trips);
-    let text = format!("{text},\"quorate\":{capability},\"roundTrips\":{round_trips}}}");
+    let mut text = format!("{text},\"quorate\":{capability},\"roundTrips\":{round_trips}");
+    if api.member.priority() != Priority::default() {
+        text += &format!(",\"leaderPriority\":\"{}\"", api.member.priority());
+    }
+    if !api.member.status().can_lead() {
+        text += ",\"cannotLead\":true";
+    }
+    text.push('}');
     response::with_type(JSON, text)
 }
 

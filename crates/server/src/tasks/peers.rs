@@ -15,6 +15,7 @@ use config::Config;
 use discovery::peers::{self, Address};
 use member::Member;
 use net::Url;
+use node::Candidacy;
 use peer::client::Cluster;
 use telemetry::log;
 use tokio::sync::mpsc;
@@ -64,9 +65,9 @@ pub(super) async fn shorten_first_election(member: Member, config: Config) {
     }
 }
 
-/// While this member leads, asks the other members for their versions and round-trip times. The
-/// node derives the cluster version from the versions, and the best leader from the round-trip
-/// times.
+/// While this member leads, asks the other members for their versions, priorities and round-trip
+/// times. The node derives the cluster version from the versions, and the best leader from the
+/// rest.
 pub(super) async fn ask_versions(member: Member) {
     let Some(client) = member.peers() else { return };
     let mut ticker = Ticker::from_election(&member, node::VERSIONS_INTERVAL);
@@ -75,6 +76,12 @@ pub(super) async fn ask_versions(member: Member) {
         let others = other_members(&member);
         let reported = peers::versions(&client, &others, member.request_timeout()).await;
         let responses = || reported.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
+        let candidacies = responses().map(|(from, it)| Candidacy {
+            from,
+            priority: it.leader_priority.parse().unwrap_or_default(),
+            can_lead: !it.cannot_lead,
+        });
+        member.report_candidacies(candidacies.collect());
         member.report_round_trips(responses().map(|(id, it)| (id, it.round_trips())));
         let versions = reported
             .into_iter()

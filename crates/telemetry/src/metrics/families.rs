@@ -46,6 +46,8 @@ fn consensus(page: &mut Page, scraped: &Scraped) {
     let help = "The etcd version that this member reports, as a label.";
     info("etcd_server_version", help, "server_version", base::etcd::VERSION);
     info("etcd_server_id", "The ID of this member, as a label.", "server_id", &own.to_string());
+    let help = "The --leader-priority of this member, as a label.";
+    info("quorate_leader_priority", help, "priority", &scraped.member.priority().to_string());
     let help = "1 if this member knows the current leader, otherwise 0.";
     page.gauge("etcd_server_has_leader", help, f64::from(status.leader != MemberId::NONE));
     let help = "1 if this member is the leader, otherwise 0.";

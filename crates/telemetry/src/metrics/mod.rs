@@ -156,6 +156,8 @@ declare_metrics! {
         "quorate_disk_stalls_total" => pub disk_stalls: Counter,
         /// Leadership transfers that this member started because its network links were slow.
         "quorate_leader_relocations_total" => pub relocations: Counter,
+        /// Leadership transfers that this member started because another has a higher priority.
+        "quorate_leader_priority_transfers_total" => pub priority_transfers: Counter,
         /// Times that this member found its database corrupt and requested a copy from a peer.
         "quorate_database_damages_total" => pub damages: Counter,
         /// Times that this leader found acknowledged entries missing from a follower's log.

@@ -22,6 +22,11 @@ pub(super) fn show(page: &mut Page, scraped: &Scraped) {
         sent(page, &[("To", &remote)], &figures);
         received(page, &[("From", &remote)], &figures);
     }
+    for (id, took) in transport.round_trips() {
+        let (name, remote) = ("quorate_peer_round_trip_seconds", id.to_string());
+        let help = "Round-trip time of the latest probe of the peer; absent if the probe failed.";
+        page.sample(name, help, Kind::Gauge, &[("To", &remote)], took.as_secs_f64());
+    }
     let help = "Messages from peers that were dropped because the inbox was full.";
     page.count("quorate_peer_messages_dropped_total", help, &[], scraped.member.messages_dropped());
 }
