@@ -627,4 +627,56 @@ pub(super) const PROOFS: &[Proof] = &[
             ),
         ],
     },
+    Proof {
+        name: "arm64",
+        claim: "Built for linux/arm64 and run under QEMU, the tests of platform, raft, storage and \
+                store pass. An arm64 member works in one cluster with amd64 members, exchanges \
+                snapshots with them, and starts on their data directories. The builds are not \
+                optimized.",
+        commands: &[
+            line(".", &[], &["rustup", "target", "add", "aarch64-unknown-linux-gnu"]),
+            line(
+                ".",
+                &[],
+                &[
+                    "cargo",
+                    "test",
+                    "--config=.cargo/arm64.toml",
+                    "--package=platform",
+                    "--package=raft",
+                    "--package=storage",
+                    "--package=store",
+                ],
+            ),
+            line(".", &[], &["cargo", "build", "--config=.cargo/arm64.toml"]),
+            line(".", &[], &["cargo", "build"]),
+            line(
+                "compat",
+                &[
+                    ("COMPAT_SEED", "SEED"),
+                    ("QUORATE_BIN", "../target/debug/quorate"),
+                    ("QUORATE_ARM64_BIN", "../target/aarch64-unknown-linux-gnu/debug/quorate"),
+                ],
+                &[
+                    "go",
+                    "test",
+                    "-v",
+                    "-count=1",
+                    "-timeout=1h",
+                    "-tags=emulated",
+                    "-run=^TestArm64",
+                    ".",
+                ],
+            ),
+        ],
+    },
+    Proof {
+        name: "macos",
+        claim: "The Rust code of the binary passes the compiler's checks for macOS on arm64. \
+                Nothing is linked or run, and the C code of the TLS library is not compiled.",
+        commands: &[
+            line(".", &[], &["rustup", "target", "add", "aarch64-apple-darwin"]),
+            line(".", &[], &["cargo", "check", "--config=.cargo/macos.toml"]),
+        ],
+    },
 ];

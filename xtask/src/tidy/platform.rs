@@ -1,6 +1,6 @@
 //! Checks that only the crate `platform` uses interfaces that Linux alone has.
 //!
-//! *Absent.* A complete list of such calls. `cargo xtask cross macos` finds all of them, but it
+//! *Absent.* A complete list of such calls. `cargo xtask prove macos` finds all of them, but it
 //! compiles every dependency again.
 
 use super::source::Line;
