@@ -15,6 +15,7 @@ mod linux;
 pub mod portable;
 
 pub mod cgroup;
+pub mod others;
 
 use std::fs::File;
 use std::io::{self, Read as _};
