@@ -1,6 +1,6 @@
 # The static pod of a control plane, with the flags, mounts and probes that kubeadm writes (1.32 and
-# newer). On an existing kubeadm node, change only `image` and `securityContext` in
-# /etc/kubernetes/manifests/etcd.yaml. Update one node at a time.
+# newer). On an existing kubeadm node, change only `image` in /etc/kubernetes/manifests/etcd.yaml.
+# Update one node at a time.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -19,7 +19,9 @@ spec:
       type: RuntimeDefault
   containers:
     - name: etcd
-      image: quorate:latest
+      # Replace the repository; see docs/install.md. The tag must be the etcd version that the image
+      # announces, because `kubeadm upgrade` parses it.
+      image: registry.example/quorate/etcd:3.7.4-0
       imagePullPolicy: IfNotPresent
       # In the image, `etcd` is a link to the Quorate binary.
       command:
@@ -43,7 +45,8 @@ spec:
         - --snapshot-count=10000
         - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
         - --watch-progress-notify-interval=5s
-      # kubeadm's directories belong to root; the image's own user could not read them.
+      # kubeadm's directories belong to root. The image `etcd` runs as root anyway; the image
+      # `quorate` needs these settings.
       securityContext:
         runAsUser: 0
         runAsGroup: 0

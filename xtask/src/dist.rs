@@ -3,7 +3,7 @@
 //! *Invariants.* The binary has a debug link to the symbol file. If both are in one directory,
 //! debuggers, `perf` and the member's own profiler find the symbols.
 //!
-//! *Absent.* Archives, packages and images, which are built from these two files.
+//! *Absent.* Archives, packages and images, which `cargo xtask release` makes.
 
 use std::path::Path;
 

@@ -14,6 +14,7 @@ mod job;
 #[cfg(feature = "codegen")]
 mod jsontable;
 mod prove;
+mod release;
 mod tidy;
 mod upstream;
 
@@ -28,6 +29,8 @@ const USAGE: &str = "usage: cargo xtask TASK
   tidy                 check the project's own style rules
   cluster [MEMBERS]    run three members on 2379, 22379 and 32379, until ctrl-c
   dist                 build the release binary and its symbol file in target/dist/
+  release [FLAGS]      make archives, packages and images in target/release-artifacts/
+    --arch amd64|arm64  --profile dist|release  --relink  --binary PATH  --out DIR  --fast  --twice
   codegen              generate the Rust code of the wire messages from crates/proto/proto
   count [--write]      compare instruction counts with bench/instructions.txt; needs valgrind
   bench [FLAGS] [NAME=BINARY ...]
@@ -80,6 +83,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["cluster", members] => cluster::run(&root(), members),
         ["codegen"] => codegen(),
         ["dist"] => dist::run(&root()),
+        ["release", words @ ..] => release::run(&root(), words),
         ["count"] => count::run(&root()),
         ["count", "--write"] => count::renew(&root()),
         ["bench", words @ ..] => bench::run(&root(), words),

@@ -1,5 +1,5 @@
 //! Checks that the targeted etcd release is named in only one file, and that the comparison tests
-//! use the same release.
+//! and the example pod use the same release.
 
 use super::{File, Finding};
 
@@ -8,6 +8,9 @@ const HOME: &str = "crates/base/src/etcd.rs";
 
 /// The Go module file that selects the etcd release for the comparison tests.
 const ORACLE: &str = "compat/go.mod";
+
+/// The static pod whose image tag must be the release, because `kubeadm upgrade` parses it.
+const POD: &str = "deploy/kubernetes/etcd.yaml";
 
 /// The files that may name a release, because they record history or measurements.
 const HISTORY: [&str; 5] =
@@ -28,6 +31,12 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
                 findings
                     .push(file.finding(1, format!("require the targeted etcd release, {release}")));
             }
+        }
+        if file.path == POD {
+            if !file.text.contains(&format!("/etcd:{release}-0\n")) {
+                findings.push(file.finding(1, format!("use the image tag {release}-0")));
+            }
+            continue;
         }
         if file.path == HOME || HISTORY.iter().any(|start| file.path.starts_with(start)) {
             continue;
@@ -64,6 +73,8 @@ mod tests {
         let positions: Vec<_> =
             found.iter().map(|found| (found.file.as_str(), found.line)).collect();
         assert_eq!(positions, [(ORACLE, 1), ("a.md", 2)]);
+        let pod = |tag| check(&[home(), file(POD, &format!("image: a/etcd:{tag}\n"))]).len();
+        assert_eq!(["3.9.5-0", "3.9.4-0", "latest"].map(pod), [0, 1, 1]);
         assert_eq!(check(&[file(HOME, "")]).len(), 1);
     }
 }

@@ -1,0 +1,138 @@
+//! Lists the third-party code in a static binary, for the licence notices and the SBOM.
+//!
+//! *Absent.* Build scripts, procedural macros and their dependencies, which are not linked. The C
+//! libraries AWS-LC and jemalloc appear as the crates that contain them.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use super::{Staged, tool};
+use crate::job::cargo;
+
+/// How many levels of a crate's subdirectories are searched for licences. The crates that bundle
+/// a C library keep its licence one level down.
+const LICENCE_DEPTH_MAX: usize = 1;
+
+/// A library that is linked into the binary.
+pub(super) struct Component {
+    pub(super) name: String,
+    pub(super) version: String,
+    /// An SPDX licence expression.
+    pub(super) licence: String,
+    /// The package URL, by which scanners look up vulnerabilities.
+    pub(super) purl: String,
+    /// The files with its copyright notices and licence texts.
+    pub(super) notices: Vec<PathBuf>,
+}
+
+/// Lists the system's libraries, and then the crates in the order of their names.
+pub(super) fn list(staged: &Staged) -> Result<Vec<Component>> {
+    let mut components = vec![glibc(staged)?, standard_library(staged)?];
+    components.extend(crates(staged)?);
+    Ok(components)
+}
+
+/// Describes glibc by the package that provides it, so that its exact source can be found.
+fn glibc(staged: &Staged) -> Result<Component> {
+    let arch = staged.arch.name();
+    let (package, qualified) = match staged.arch.is_native() {
+        true => ("libc6-dev".to_owned(), format!("libc6-dev:{arch}")),
+        false => (format!("libc6-dev-{arch}-cross"), format!("libc6-dev-{arch}-cross")),
+    };
+    let query = ["--show", "--showformat=${Version}", &qualified];
+    let version = tool::output(Command::new("dpkg-query").args(query))?;
+    let system = tool::read(Path::new("/etc/os-release"))?;
+    let vendor = system.lines().find_map(|line| line.strip_prefix("ID=")).unwrap_or("debian");
+    let encoded = version.replace('+', "%2B");
+    Ok(Component {
+        name: "glibc".to_owned(),
+        purl: format!("pkg:deb/{vendor}/{package}@{encoded}?arch={arch}&upstream=glibc"),
+        version,
+        licence: "LGPL-2.1-or-later".to_owned(),
+        notices: vec![
+            format!("/usr/share/doc/{package}/copyright").into(),
+            "/usr/share/common-licenses/LGPL-2.1".into(),
+        ],
+    })
+}
+
+fn standard_library(staged: &Staged) -> Result<Component> {
+    let line = tool::output(Command::new("rustc").arg("--version").current_dir(&staged.root))?;
+    let version = line.split(' ').nth(1).context("rustc printed no version")?.to_owned();
+    Ok(Component {
+        name: "rust-std".to_owned(),
+        purl: format!("pkg:generic/rust-std@{version}"),
+        version,
+        licence: "MIT OR Apache-2.0".to_owned(),
+        notices: vec!["/usr/share/common-licenses/Apache-2.0".into()],
+    })
+}
+
+fn crates(staged: &Staged) -> Result<Vec<Component>> {
+    let target = staged.arch.target();
+    let features = if has_jemalloc(staged)? { "--features=jemalloc" } else { "--features=" };
+    let run = |words: &[&str]| {
+        let mut command = Command::new(cargo());
+        tool::output(command.args(words).args(["--locked", features]).current_dir(&staged.root))
+    };
+    // Only `tree` resolves features as a build does, and only `metadata` knows the directories.
+    let tree =
+        run(&["tree", "--edges=normal,no-proc-macro", "--prefix=none", "--target", &target])?;
+    let linked: BTreeSet<(&str, &str)> = tree.lines().filter_map(name_and_version).collect();
+    let metadata = run(&["metadata", "--format-version=1", "--filter-platform", &target])?;
+    let metadata: Value = serde_json::from_str(&metadata)?;
+    let mut components = Vec::new();
+    for package in metadata["packages"].as_array().context("cargo listed no packages")? {
+        let field = |key: &str| {
+            package[key].as_str().with_context(|| format!("{} has no {key}", package["id"]))
+        };
+        let (name, version) = (field("name")?, field("version")?);
+        // The workspace's own crates have no source.
+        if package["source"].is_null() || !linked.contains(&(name, version)) {
+            continue;
+        }
+        let directory = Path::new(field("manifest_path")?).with_file_name("");
+        components.push(Component {
+            name: name.to_owned(),
+            version: version.to_owned(),
+            // Old crates separate alternatives by a slash.
+            licence: field("license")?.replace(" / ", "/").replace('/', " OR "),
+            purl: format!("pkg:cargo/{name}@{}", version.replace('+', "%2B")),
+            notices: licence_files(&directory, LICENCE_DEPTH_MAX)?,
+        });
+    }
+    components.sort_by(|a, b| (&a.name, &a.version).cmp(&(&b.name, &b.version)));
+    Ok(components)
+}
+
+/// Parses a line of `cargo tree`, such as `bytes v1.2.3 (*)`.
+fn name_and_version(line: &str) -> Option<(&str, &str)> {
+    let mut words = line.split(' ');
+    Some((words.next()?, words.next()?.strip_prefix('v')?))
+}
+
+fn has_jemalloc(staged: &Staged) -> Result<bool> {
+    let mut nm = staged.command(&staged.arch.toolchain_program("nm"));
+    Ok(tool::output(nm.arg("--no-sort").arg(staged.binary()))?.contains(" _rjem_"))
+}
+
+fn licence_files(directory: &Path, depth: usize) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for path in tool::list(directory)? {
+        let name = path.file_name().unwrap_or_default().to_string_lossy().to_uppercase();
+        let is_notice = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"]
+            .iter()
+            .any(|start| name.starts_with(start));
+        match (path.is_dir(), is_notice) {
+            (true, true) => files.extend(tool::list(&path)?),
+            (true, false) if depth > 0 => files.extend(licence_files(&path, depth - 1)?),
+            (false, true) => files.push(path),
+            _ => {}
+        }
+    }
+    Ok(files)
+}

@@ -1,0 +1,172 @@
+//! Lays out the files of one architecture as they would be installed in `/usr`.
+//!
+//! *Invariants.* The programs are hard links to one binary. Completions, manual pages and the etcd
+//! version come from running that binary, so they cannot differ from it.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use super::{Arch, VERSION, manual, tool};
+
+/// The names under which the binary is installed.
+pub(super) const PROGRAMS: [&str; 4] = ["quorate", "etcd", "etcdctl", "etcdutl"];
+
+/// The directory of the licences and other documents, relative to [`Staged::tree`].
+pub(super) const DOCUMENTS: &str = "share/doc/quorate";
+
+/// The files from which all artifacts of one architecture are made.
+pub(super) struct Staged {
+    /// The repository.
+    pub(super) root: PathBuf,
+    /// The directory with `bin` and `share`. Packaging only reads it.
+    pub(super) tree: PathBuf,
+    pub(super) arch: Arch,
+    /// Quorate's version.
+    pub(super) version: &'static str,
+    /// The etcd release that the binary announces.
+    pub(super) etcd_version: String,
+    /// The time of all files, in seconds since 1970.
+    pub(super) epoch: u64,
+    /// Whether to compress quickly rather than well.
+    pub(super) fast: bool,
+}
+
+impl Staged {
+    /// Fills the directory `tree`. If `binary` has debugging information, that goes to `out`.
+    pub(super) fn new(
+        root: &Path,
+        tree: PathBuf,
+        arch: Arch,
+        epoch: u64,
+        fast: bool,
+        binary: &Path,
+        out: &Path,
+    ) -> Result<Staged> {
+        let (root, etcd_version) = (root.to_owned(), String::new());
+        let mut staged = Staged { root, tree, arch, version: VERSION, etcd_version, epoch, fast };
+        staged.install_binary(binary, out)?;
+        staged.etcd_version = etcd_version_of(&staged.run("etcd", &["--version"])?)
+            .with_context(|| binary.display().to_string())?;
+        staged.install_completions()?;
+        manual::write(&staged)?;
+        for name in ["LICENSE", "README.md", "CHANGELOG.md"] {
+            tool::copy(&staged.root.join(name), &staged.tree.join(DOCUMENTS).join(name))?;
+        }
+        Ok(staged)
+    }
+
+    /// The path of the installed binary.
+    pub(super) fn binary(&self) -> PathBuf {
+        self.tree.join("bin/quorate")
+    }
+
+    /// The start of the names of this architecture's artifacts.
+    pub(super) fn stem(&self) -> String {
+        format!("quorate-{}-linux-{}", self.version, self.arch.name())
+    }
+
+    /// A command whose output does not depend on the clock, the locale or the time zone.
+    pub(super) fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command.env("SOURCE_DATE_EPOCH", self.epoch.to_string()).env("LC_ALL", "C");
+        command.env("TZ", "UTC").env_remove("GZIP").env_remove("TAR_OPTIONS");
+        command
+    }
+
+    /// A `tar` command that packs `directory` into `archive` with sorted entries, fixed times and
+    /// one owner. The caller adds the names to pack.
+    pub(super) fn tar(&self, directory: &Path, archive: &Path, owner: u32) -> Command {
+        let mut tar = self.command("tar");
+        tar.args(["--create", "--format=gnu", "--sort=name", "--numeric-owner"]);
+        tar.args([format!("--owner=+{owner}"), format!("--group=+{owner}")]);
+        tar.arg(format!("--mtime=@{}", self.epoch));
+        tar.arg("--file").arg(archive).arg("--directory").arg(directory);
+        tar
+    }
+
+    /// Replaces a file by its compressed form, and returns the new path.
+    pub(super) fn gzip(&self, file: &Path) -> Result<PathBuf> {
+        let level = if self.fast { "-1" } else { "-9" };
+        tool::output(self.command("gzip").args(["--no-name", level]).arg(file))?;
+        Ok(file.with_added_extension("gz"))
+    }
+
+    /// The time of the release in the form of RFC 3339.
+    pub(super) fn timestamp(&self) -> Result<String> {
+        let date = format!("--date=@{}", self.epoch);
+        Ok(tool::output(self.command("date").args([&date, "+%FT%TZ"]))?.trim().to_owned())
+    }
+
+    /// Runs one of the [`PROGRAMS`], without the caller's `ETCD*` variables.
+    pub(super) fn run(&self, program: &str, words: &[&str]) -> Result<String> {
+        let mut command = self.arch.execute(&self.tree.join("bin").join(program));
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        tool::output(command.args(words))
+    }
+
+    /// Installs the binary without debugging information. The symbol table stays, because the
+    /// profiler reads the names of functions from it.
+    fn install_binary(&self, source: &Path, out: &Path) -> Result<()> {
+        let objcopy = || self.command(&self.arch.toolchain_program("objcopy"));
+        let mut strip = objcopy();
+        strip.arg("--strip-debug");
+        let sections = tool::output(self.command("readelf").arg("-SW").arg(source))?;
+        let has_debug_info = sections.contains(".debug_info");
+        let symbols = out.join(format!("{}.debug", self.stem()));
+        if has_debug_info {
+            tool::output(objcopy().arg("--only-keep-debug").arg(source).arg(&symbols))?;
+            strip.arg("--add-gnu-debuglink").arg(&symbols);
+        }
+        tool::directory(&self.tree.join("bin"))?;
+        tool::output(strip.arg(source).arg(self.binary()))?;
+        tool::set_mode(&self.binary(), 0o755)?;
+        if has_debug_info {
+            tool::set_mode(&self.gzip(&symbols)?, 0o644)?;
+        }
+        for name in &PROGRAMS[1..] {
+            tool::link(&self.binary(), &self.tree.join("bin").join(name))?;
+        }
+        Ok(())
+    }
+
+    fn install_completions(&self) -> Result<()> {
+        for program in ["etcdctl", "etcdutl"] {
+            for (shell, path) in [
+                ("bash", format!("share/bash-completion/completions/{program}")),
+                ("zsh", format!("share/zsh/site-functions/_{program}")),
+                ("fish", format!("share/fish/vendor_completions.d/{program}.fish")),
+            ] {
+                tool::write(&self.tree.join(path), self.run(program, &["completion", shell])?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Extracts the etcd release from the output of `--version`, which must be from this Quorate.
+fn etcd_version_of(output: &str) -> Result<String> {
+    let field = |name: &str| output.lines().find_map(|line| line.strip_prefix(name));
+    let (etcd, quorate) = field("etcd Version: ")
+        .zip(field("Git SHA: quorate-"))
+        .context("the binary is not Quorate")?;
+    ensure!(quorate == VERSION, "the binary has version {quorate}, not {VERSION}; build it again");
+    Ok(etcd.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_binary_of_this_version_is_packaged() {
+        let read = |sha: &str| {
+            etcd_version_of(&format!("etcd Version: 3.9.5\nGit SHA: {sha}\n"))
+                .unwrap_or_else(|error| error.to_string())
+        };
+        assert_eq!(read(&format!("quorate-{VERSION}")), "3.9.5");
+        assert!(read("quorate-0.0.1").contains("has version 0.0.1"));
+        assert_eq!(read("a17edfd"), "the binary is not Quorate");
+    }
+}
