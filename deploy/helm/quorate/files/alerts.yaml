@@ -1,0 +1,221 @@
+# Alerts for clusters of Quorate members, etcd members, or both.
+#
+# The rules assume one scrape job per cluster, with "etcd" or "quorate" in the job's name. If a job
+# covers several clusters, add the label that distinguishes them to every "by (job, ...)" below.
+# compat/alerts_test.go checks that each alert fires on its fault, and none on a healthy cluster.
+groups:
+  - name: members
+    rules:
+      - alert: etcdMemberDown
+        expr: up{job=~".*(etcd|quorate).*"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Member {{ $labels.instance }} of {{ $labels.job }} does not answer."
+          description: "The member is down or unreachable. The cluster keeps working while a majority is up."
+
+      - alert: etcdInsufficientMembers
+        expr: >-
+          sum by (job) (up{job=~".*(etcd|quorate).*"})
+          < (count by (job) (up{job=~".*(etcd|quorate).*"}) + 1) / 2
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has no majority: {{ $value }} members answer."
+          description: "Writes and linearizable reads fail until a majority is back; only serializable reads work."
+
+      - alert: etcdNoLeader
+        expr: etcd_server_has_leader == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Member {{ $labels.instance }} of {{ $labels.job }} sees no leader."
+          description: "The member cannot reach the others, or fewer than a majority are running."
+
+      - alert: etcdHighNumberOfLeaderChanges
+        expr: max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) >= 4
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has changed its leader {{ $value | humanize }} times in 15 minutes."
+          description: "Leaders miss their heartbeats. Check disk latency, the network and CPU usage."
+
+      - alert: etcdHeartbeatsLate
+        expr: increase(etcd_server_heartbeat_send_failures_total[15m]) > 10
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader {{ $labels.instance }} of {{ $labels.job }} sends its heartbeats too late."
+          description: "The leader lacks CPU time or waits for its disk. This can soon cause an election."
+
+      - alert: etcdMemberCommunicationSlow
+        expr: >-
+          histogram_quantile(0.9, sum by (job, instance, To, le)
+          (rate(etcd_network_peer_round_trip_time_seconds_bucket[15m]))) > 0.15
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A round trip from {{ $labels.instance }} to {{ $labels.To }} takes {{ $value | humanizeDuration }}."
+          description: "Every write of {{ $labels.job }} waits for a round trip to a majority."
+
+  - name: requests
+    rules:
+      - alert: etcdHighNumberOfFailedProposals
+        expr: increase(etcd_server_proposals_failed_total[15m]) > 5
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanize }} writes through {{ $labels.instance }} of {{ $labels.job }} have failed in 15 minutes."
+          description: "The writes timed out. Look for a missing leader, leader changes or slow disks."
+
+      - alert: etcdHighNumberOfFailedGRPCRequests
+        expr: >-
+          sum by (job, instance, grpc_service, grpc_method)
+          (increase(grpc_server_handled_total{grpc_service=~"etcdserverpb.*",
+          grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
+          / sum by (job, instance, grpc_service, grpc_method)
+          (increase(grpc_server_handled_total{grpc_service=~"etcdserverpb.*"}[5m])) > 0.05
+          and sum by (job, instance, grpc_service, grpc_method)
+          (increase(grpc_server_handled_total{grpc_service=~"etcdserverpb.*",
+          grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m])) > 10
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} fail at {{ $labels.instance }} of {{ $labels.job }}."
+          description: "Only server-side failures are counted, not invalid requests."
+
+  - name: disk
+    rules:
+      - alert: etcdHighFsyncDurations
+        expr: >-
+          histogram_quantile(0.99, sum by (job, instance, le)
+          (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizeDuration }} for a sync."
+          description: "Every write waits for a log sync, which normally takes about 10 milliseconds."
+
+      - alert: etcdHighFsyncDurations
+        expr: >-
+          histogram_quantile(0.99, sum by (job, instance, le)
+          (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizeDuration }} for a sync."
+          description: "A sync takes as long as the default election timeout, so this member cannot act as leader."
+
+      - alert: etcdHighCommitDurations
+        expr: >-
+          histogram_quantile(0.99, sum by (job, instance, le)
+          (rate(etcd_disk_backend_commit_duration_seconds_bucket[5m]))) > 0.25
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A commit of the database of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizeDuration }}."
+          description: "The disk is slow. On etcd members, requests wait for the commit."
+
+      - alert: quorateDiskStalled
+        expr: quorate_disk_stalled_seconds > 2
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} of {{ $labels.job }} has not answered for {{ $value | humanizeDuration }}."
+          description: "A write or a sync is stuck. A leader transfers leadership; the member catches up when the disk recovers."
+
+  - name: space
+    # etcd counts the database's file size against the quota; Quorate counts only the bytes in use.
+    rules:
+      - alert: etcdDatabaseQuotaLowSpace
+        expr: >-
+          (quorate_quota_used_bytes or etcd_mvcc_db_total_size_in_bytes)
+          / (etcd_server_quota_backend_bytes > 0) > 0.8
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The database of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its quota."
+          description: "Writes are rejected at the quota. Compact the history and defragment any etcd members, or raise the quota."
+
+      - alert: etcdDatabaseQuotaLowSpace
+        expr: >-
+          (quorate_quota_used_bytes or etcd_mvcc_db_total_size_in_bytes)
+          / (etcd_server_quota_backend_bytes > 0) > 0.95
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The database of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its quota."
+          description: "Writes will be rejected soon. Compact the history and defragment any etcd members, or raise the quota."
+
+      - alert: etcdNoSpaceAlarm
+        expr: max by (job, server_id) (etcd_debugging_server_alarms{alarm_type="NOSPACE"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "Member {{ $labels.server_id }} of {{ $labels.job }} is out of space: all writes are refused."
+          description: "Compact the history, defragment any etcd members, and then run etcdctl alarm disarm."
+
+      - alert: etcdDatabaseHighFragmentationRatio
+        # Quorate members are excluded: free pages do not count against their quota, and most of
+        # that space returns to the file system automatically.
+        expr: >-
+          (etcd_mvcc_db_total_size_in_bytes - etcd_mvcc_db_total_size_in_use_in_bytes > 67108864
+          and etcd_mvcc_db_total_size_in_use_in_bytes / etcd_mvcc_db_total_size_in_bytes < 0.5)
+          unless quorate_quota_used_bytes
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanize1024 }}B of the database of {{ $labels.instance }} of {{ $labels.job }} are free, and count against its quota."
+          description: "Run etcdctl defrag to release the space. An etcd member serves no requests while it defragments."
+
+      - alert: etcdFileDescriptorsLow
+        expr: >-
+          process_open_fds{job=~".*(etcd|quorate).*"}
+          / process_max_fds{job=~".*(etcd|quorate).*"} > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} has {{ $value | humanizePercentage }} of its file descriptors in use."
+          description: "At the limit, clients cannot connect. Raise LimitNOFILE, or find the client that opens the connections."
+
+  - name: data
+    rules:
+      - alert: etcdCorruptAlarm
+        expr: max by (job, server_id) (etcd_debugging_server_alarms{alarm_type="CORRUPT"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "Member {{ $labels.server_id }} of {{ $labels.job }} has data that differs from the other members."
+          description: "Requests are rejected until the alarm is cleared. Replace the member that differs, and keep its directory until the others accept writes."
+
+      - alert: etcdSnapshotTransferFailed
+        # The series first appears with a failure, so increase() would miss that failure.
+        expr: >-
+          etcd_network_snapshot_send_failures
+          - (etcd_network_snapshot_send_failures offset 15m or 0 * etcd_network_snapshot_send_failures) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} could not send a snapshot to {{ $labels.To }}."
+          description: "A member that lags far behind cannot catch up without a snapshot."
+
+      - alert: etcdDefragmentationLong
+        expr: etcd_disk_defrag_inflight > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} has been defragmenting for more than 10 minutes."
+          description: "An etcd member serves no requests while it defragments. A Quorate member keeps serving."

@@ -1,0 +1,139 @@
+{{/* Names and selector labels equal those of Bitnami's chart, so that its volumes can be reused. */}}
+{{- define "quorate.name" -}}
+{{ .Values.nameOverride | default .Chart.Name }}
+{{- end }}
+
+{{- define "quorate.fullname" -}}
+{{- $name := include "quorate.name" . }}
+{{- $joined := contains $name .Release.Name | ternary .Release.Name (print .Release.Name "-" $name) }}
+{{- $fullname := .Values.fullnameOverride | default $joined }}
+{{- if gt (len $fullname) 52 }}
+{{- fail (printf "the name %s exceeds a StatefulSet's 52 characters; set fullnameOverride" $fullname) }}
+{{- end }}
+{{- $fullname }}
+{{- end }}
+
+{{- define "quorate.releaseLabels" -}}
+app.kubernetes.io/name: {{ include "quorate.name" . | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "quorate.selectorLabels" -}}
+{{ include "quorate.releaseLabels" . }}
+app.kubernetes.io/component: etcd
+{{- end }}
+
+{{- define "quorate.labels" -}}
+{{ include "quorate.releaseLabels" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* The domain under which the headless service publishes the pods. */}}
+{{- define "quorate.domain" -}}
+{{ include "quorate.fullname" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The DNS name of a pod. The argument is a list of the root context and the pod's ordinal. */}}
+{{- define "quorate.host" -}}
+{{ include "quorate.fullname" (first .) }}-{{ last . }}.{{ include "quorate.domain" (first .) }}
+{{- end }}
+
+{{/* The maximum of replicaCount in values.schema.json. */}}
+{{- define "quorate.replicasMax" -}}
+9
+{{- end }}
+
+{{/* The URL scheme for tls.client or tls.peer. */}}
+{{- define "quorate.scheme" -}}
+{{ .enabled | ternary "https" "http" }}
+{{- end }}
+
+{{/* The number of members in the installed release; empty if Helm cannot ask the cluster. */}}
+{{- define "quorate.installedReplicas" -}}
+{{- $name := print (include "quorate.fullname" .) "-members" }}
+{{- lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "count" "" }}
+{{- end }}
+
+{{/* The fields that the containers of members and jobs share. */}}
+{{- define "quorate.container" -}}
+{{- $image := .Values.image }}
+{{- $repository := required "set image.repository to the location of Quorate's image" $image.repository }}
+{{- $tag := print ":" ($image.tag | default .Chart.AppVersion) -}}
+image: {{ print $repository (empty $image.digest | ternary $tag (print "@" $image.digest)) | quote }}
+imagePullPolicy: {{ $image.pullPolicy }}
+command:
+  - quorate
+securityContext: {{- toYaml .Values.containerSecurityContext | nindent 2 }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* The fields that the pods of members and jobs share. */}}
+{{- define "quorate.pod" -}}
+automountServiceAccountToken: false
+# A service named etcd would add variables that start with ETCD_.
+enableServiceLinks: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- range list "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" }}
+{{- if get $.Values . }}
+{{ pick $.Values . | toYaml }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The volume of a certificate. The argument is a list of the root context and "client" or "peer". */}}
+{{- define "quorate.certificateVolume" -}}
+{{- $tls := get (first .).Values.tls (last .) }}
+{{- $default := printf "%s-%s-tls" (include "quorate.fullname" (first .)) (last .) -}}
+- name: {{ last . }}-tls
+  secret:
+    secretName: {{ $tls.existingSecret | default $default | quote }}
+    defaultMode: 0440
+    items:
+      - {key: {{ quote $tls.certFilename }}, path: tls.crt}
+      - {key: {{ quote $tls.keyFilename }}, path: tls.key}
+      - {key: {{ quote $tls.caFilename }}, path: ca.crt}
+{{- end }}
+
+{{/* The volumes with which members and jobs connect to the client ports. */}}
+{{- define "quorate.clientVolumes" -}}
+- name: tmp
+  emptyDir: {}
+{{- if .Values.tls.client.enabled }}
+{{ include "quorate.certificateVolume" (list . "client") }}
+{{- end }}
+{{- with .Values.auth.existingSecret }}
+- name: root-password
+  secret:
+    secretName: {{ quote . }}
+    defaultMode: 0440
+    items:
+      - {key: {{ quote $.Values.auth.existingSecretPasswordKey }}, path: password}
+{{- end }}
+{{- end }}
+
+{{- define "quorate.clientMounts" -}}
+- {name: tmp, mountPath: /tmp}
+{{- if .Values.tls.client.enabled }}
+- {name: client-tls, mountPath: /etc/quorate/client, readOnly: true}
+{{- end }}
+{{- if .Values.auth.existingSecret }}
+- {name: root-password, mountPath: /etc/quorate/root, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{/* The variables with which etcdctl uses the client certificate. */}}
+{{- define "quorate.clientEnv" -}}
+{{- if .Values.tls.client.enabled -}}
+- {name: ETCDCTL_CACERT, value: /etc/quorate/client/ca.crt}
+- {name: ETCDCTL_CERT, value: /etc/quorate/client/tls.crt}
+- {name: ETCDCTL_KEY, value: /etc/quorate/client/tls.key}
+{{- end }}
+{{- end }}

@@ -1,0 +1,4 @@
+{{- if .Values.auth.existingSecret }}
+{{- $hooks := "post-install,post-upgrade" }}
+{{- include "quorate.job" (dict "root" . "name" "auth" "hooks" $hooks "args" (list "auth" "init")) }}
+{{- end }}

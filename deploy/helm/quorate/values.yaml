@@ -1,0 +1,151 @@
+# docs/helm.md describes the procedures. values.schema.json rejects unknown names.
+
+image:
+  # Required: the repository to which you pushed Quorate's non-root image.
+  repository: ""
+  # The default is the chart's appVersion.
+  tag: ""
+  # A digest such as sha256:... takes precedence over the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  # The names of secrets.
+  pullSecrets: []
+
+# The number of members, from 1 to 9. Lowering it removes members from the cluster.
+replicaCount: 3
+
+# These values and the namespace determine the members' peer URLs. Do not change them later.
+nameOverride: ""
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+auth:
+  # The secret with the password of the user root. If it is set, a job turns authentication on.
+  existingSecret: ""
+  existingSecretPasswordKey: password
+
+# Each certificate must be valid for server and client authentication, and for the pods' names.
+tls:
+  client:
+    enabled: false
+    # The default is FULLNAME-client-tls.
+    existingSecret: ""
+    certFilename: tls.crt
+    keyFilename: tls.key
+    caFilename: ca.crt
+    # Whether clients must present a certificate that the CA has signed.
+    requireCertificate: true
+  peer:
+    # This value is part of the members' peer URLs. Do not change it later.
+    enabled: false
+    # The default is FULLNAME-peer-tls.
+    existingSecret: ""
+    certFilename: tls.crt
+    keyFilename: tls.key
+    caFilename: ca.crt
+    # Use self-signed certificates instead of a secret. They encrypt, but do not authenticate.
+    selfSigned: false
+  certManager:
+    # With an issuer, such as {name: my-ca, kind: Issuer}, cert-manager creates the default secrets.
+    issuerRef: {}
+    # Further names in the certificate of the client port.
+    extraDnsNames: []
+
+persistence:
+  # Without volumes, the data is lost when a majority of the pods is deleted.
+  enabled: true
+  size: 8Gi
+  # The default is the cluster's default class; "-" selects no class.
+  storageClass: ""
+  accessModes:
+    - ReadWriteOnce
+  annotations: {}
+  labels: {}
+  selector: {}
+
+service:
+  type: ClusterIP
+  port: 2379
+  annotations: {}
+
+# Further flags, such as --auto-compaction-retention=1h, and variables of the members.
+extraArgs: []
+extraEnvVars: []
+extraVolumes: []
+extraVolumeMounts: []
+
+resources:
+  requests:
+    cpu: 100m
+    memory: 256Mi
+
+podLabels: {}
+podAnnotations: {}
+priorityClassName: ""
+serviceAccountName: ""
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+# "soft" prefers a separate node for each member, "hard" requires one, and "" does neither.
+podAntiAffinityPreset: soft
+# If set, this replaces podAntiAffinityPreset.
+affinity: {}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+containerSecurityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop:
+      - ALL
+
+# How long a restarted member must be ready before a rolling upgrade stops the next one.
+minReadySeconds: 10
+terminationGracePeriodSeconds: 30
+
+# A start can take long, and a restart would only repeat it, so this probe practically never fails.
+startupProbe:
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 1000000
+livenessProbe:
+  periodSeconds: 10
+  timeoutSeconds: 10
+  failureThreshold: 6
+readinessProbe:
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 3
+
+pdb:
+  # The budget lets a drain evict one member at a time.
+  create: true
+
+jobs:
+  # Whether a job removes members before replicaCount is lowered.
+  shrink: true
+  # How long a job waits for the cluster. Keep it below Helm's --timeout.
+  wait: 4m
+  podAnnotations: {}
+  resources:
+    requests:
+      cpu: 10m
+      memory: 32Mi
+
+# These objects need the Prometheus Operator.
+metrics:
+  serviceMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+  prometheusRule:
+    # The rules cover all clusters that a Prometheus scrapes, so enable them in one release only.
+    enabled: false
+    labels: {}
