@@ -54,6 +54,21 @@ impl Config {
         if discovery.endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
             return Err("--discovery-endpoints must not contain empty endpoints".to_owned());
         }
+        self.check_auto_join()
+    }
+
+    fn check_auto_join(&self) -> Result<(), String> {
+        let flags = &self.auto_join;
+        if flags.is_enabled && (self.discovers() || !self.discovery_srv.is_empty()) {
+            return Err("--auto-join cannot be combined with discovery; list all members in \
+                        --initial-cluster"
+                .to_owned());
+        }
+        if !flags.password.is_empty() && !flags.password_file.is_empty() {
+            return Err("both --auto-join-password and --auto-join-password-file are set; choose \
+                        one"
+            .to_owned());
+        }
         Ok(())
     }
 }
@@ -82,6 +97,15 @@ mod tests {
         assert_eq!(url("--initial-cluster=a=http://127.0.0.1:1"), "");
         assert_eq!(url("--discovery-srv=x.org"), "");
         assert_eq!(url("--name=a"), "http://a:1/b");
+    }
+
+    #[test]
+    fn auto_join_needs_a_fixed_list_and_one_password() {
+        assert_eq!(refusal("--auto-join --auto-join-password-file=f"), "");
+        for other in ["--discovery-srv=x.org", "--discovery=http://a:1/b"] {
+            assert!(refusal(&format!("--auto-join {other}")).contains("cannot be combined"));
+        }
+        assert!(refusal("--auto-join-password=p --auto-join-password-file=f").contains("choose"));
     }
 
     #[test]

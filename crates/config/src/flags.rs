@@ -294,6 +294,10 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Clustering "discovery" "" set!(text discovery_url), "A v2 discovery URL. The first members that register there create the cluster.";
     Clustering "discovery-proxy" "" set!(text discovery_proxy), "The HTTP proxy through which to reach the URL of --discovery.";
     Clustering "discovery-fallback" "exit" Effect::Value(Form::Choice("exit or proxy"), set_discovery_fallback), "What to do if the cluster of --discovery is already full: exit, or become a proxy for it (proxy).";
+    Clustering "auto-join" "false" set!(bool auto_join.is_enabled), "With an empty data directory, join the cluster of --initial-cluster in place of this member's former self, or create it if all its members are empty. Not in etcd.";
+    Clustering "auto-join-user" "root" set!(text auto_join.user), "The user as which --auto-join logs in if authentication is enabled. The user needs the role root. Not in etcd.";
+    Clustering "auto-join-password-file" "" set!(text auto_join.password_file), "The file with the password of --auto-join-user. Not in etcd.";
+    Clustering "auto-join-password" "" set!(text auto_join.password), "The password of --auto-join-user. Set it as ETCD_AUTO_JOIN_PASSWORD, because other users can see a command line. Not in etcd.";
     Clustering "strict-reconfig-check" "true" set!(bool strict_reconfig_check), "Refuse to add or remove a member if the cluster would then lack a quorum.";
     Clustering "pre-vote" "true" set!(bool pre_vote), "Poll the other members before starting an election, so that a member that reconnects cannot depose a healthy leader.";
     Clustering "auto-move-leader" "true" set!(bool auto_move_leader), "Transfer leadership when the leader's disk stalls or its network links are slow. Not in etcd.";

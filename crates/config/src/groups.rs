@@ -1,4 +1,4 @@
-//! Settings that belong together: TLS, the discovery service and the HTTP proxy.
+//! Settings that belong together: TLS, automatic joining, discovery and the HTTP proxy.
 
 use std::time::Duration;
 
@@ -18,6 +18,26 @@ pub struct Tls {
     pub allowed_hostnames: Vec<String>,
     pub auto_tls: bool,
     pub skip_client_san_verification: bool,
+}
+
+/// The settings of `--auto-join`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AutoJoin {
+    /// Whether a member without data founds or joins its cluster by itself.
+    pub is_enabled: bool,
+    /// The user to log in as if the cluster has authentication enabled.
+    pub user: String,
+    /// The user's password, unless `password_file` is set.
+    pub password: String,
+    /// The file with the user's password.
+    pub password_file: String,
+}
+
+impl Default for AutoJoin {
+    fn default() -> Self {
+        let (password, password_file) = (String::new(), String::new());
+        Self { is_enabled: false, user: "root".to_owned(), password, password_file }
+    }
 }
 
 /// The settings for connecting to a v3 discovery service.

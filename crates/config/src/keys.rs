@@ -29,7 +29,8 @@ pub(crate) struct ValueError {
 impl ValueError {
     fn new(key: &str, value: &Value, expected: &'static str) -> Self {
         // Credentials, and containers that may hold them, must not reach the log.
-        let is_secret = key.starts_with("discovery-config.client.auth");
+        let is_secret =
+            key.starts_with("discovery-config.client.auth") || key == "auto-join-password";
         let found = match value {
             Value::Object(_) => "{...}".to_owned(),
             Value::Array(_) => "[...]".to_owned(),

@@ -45,7 +45,7 @@ use node::Priority;
 
 pub use cluster::InitialCluster;
 pub use gates::Gate;
-pub use groups::{Discovery, Proxy, ProxyMode, Tls};
+pub use groups::{AutoJoin, Discovery, Proxy, ProxyMode, Tls};
 pub use help::{flag_listing, usage};
 pub use parse::{Notice, Outcome, Refusal, from_command_line};
 pub use reload::Reloaded;
@@ -82,6 +82,7 @@ pub struct Config {
     pub initial_cluster: String,
     pub initial_cluster_state: ClusterState,
     pub initial_cluster_token: String,
+    pub auto_join: AutoJoin,
     pub discovery: Discovery,
     /// The v2 discovery URL (`--discovery`).
     pub discovery_url: String,
@@ -226,6 +227,7 @@ impl Default for Config {
             initial_cluster: format!("{DEFAULT_NAME}={DEFAULT_PEER_URL}"),
             initial_cluster_state: ClusterState::New,
             initial_cluster_token: "etcd-cluster".to_owned(),
+            auto_join: AutoJoin::default(),
             discovery: Discovery::default(),
             discovery_url: String::new(),
             discovery_proxy: String::new(),

@@ -9,9 +9,14 @@ const SECRET_WORDS: [&str; 3] = ["PASSWORD", "SECRET", "TOKEN"];
 /// Other secret settings. The discovery user may have the form `name:password`.
 const SECRET: [&str; 1] = ["DISCOVERY_USER"];
 
-/// Settings that are not secret although their names contain `TOKEN`.
-const NOT_SECRET: [&str; 4] =
-    ["INITIAL_CLUSTER_TOKEN", "AUTH_TOKEN", "AUTH_TOKEN_TTL", "DISCOVERY_TOKEN"];
+/// Settings that are not secret although their names contain one of those words.
+const NOT_SECRET: [&str; 5] = [
+    "INITIAL_CLUSTER_TOKEN",
+    "AUTH_TOKEN",
+    "AUTH_TOKEN_TTL",
+    "DISCOVERY_TOKEN",
+    "AUTO_JOIN_PASSWORD_FILE",
+];
 
 /// The value of a flag or variable for the log: a placeholder if the value is secret.
 pub(crate) fn redact<'a>(name: &str, value: &'a str) -> &'a str {
@@ -54,6 +59,8 @@ mod tests {
             ("ETCD_DISCOVERY_USER", true),
             ("discovery-password", true),
             ("ETCD_ROOT_PASSWORD", true),
+            ("ETCD_AUTO_JOIN_PASSWORD", true),
+            ("auto-join-password-file", false),
             ("ETCD_CLIENT_SECRET_KEY", true),
             ("ETCD_API_TOKEN", true),
             ("ETCD_INITIAL_CLUSTER_TOKEN", false),

@@ -70,10 +70,7 @@ pub async fn bootstrap(
             if is_late {
                 refuse_unconfirmed_start(config, client, &cluster).await?;
             }
-            Ok(Bootstrapped {
-                beginning: found(config, &cluster),
-                known: founders(config, &cluster),
-            })
+            Ok(as_founder(config, &cluster))
         }
         ClusterState::Existing => {
             cluster.check_joining(config).map_err(|error| error.to_string())?;
@@ -85,6 +82,11 @@ pub async fn bootstrap(
             Ok(join(config, client, &cluster).await?)
         }
     }
+}
+
+/// Makes this member a founder of `cluster`, without any checks.
+pub fn as_founder(config: &Config, cluster: &InitialCluster) -> Bootstrapped {
+    Bootstrapped { beginning: found(config, cluster), known: founders(config, cluster) }
 }
 
 fn found(config: &Config, cluster: &InitialCluster) -> Beginning {
@@ -178,12 +180,9 @@ async fn join(
         let lacks_quorum = lack_quorum(&cluster.members, own);
         let within = config.request_timeout();
         let versions = peers::versions(client, &others, within).await;
-        old_peers::check_joining(&versions)?;
         let is_downgrading =
             !lacks_quorum && peers::downgrade_enabled(client, &others, within).await;
-        if !is_in_range(&versions, version_range(is_downgrading)) {
-            return Err("incompatible with current running cluster".to_owned());
-        }
+        check_versions(&versions, is_downgrading)?;
         warn_of_former(cluster, own);
         let learners = cluster.members.iter().filter(|member| member.is_learner).count() as u64;
         if learners > config.max_learners {
@@ -193,6 +192,18 @@ async fn join(
         return Ok(Bootstrapped { beginning, known });
     }
     Err(refused)
+}
+
+/// Fails unless this member may join members that have reported these versions.
+pub(crate) fn check_versions(
+    versions: &[(MemberId, Option<Versions>)],
+    is_downgrading: bool,
+) -> Result<(), String> {
+    old_peers::check_joining(versions)?;
+    if !is_in_range(versions, version_range(is_downgrading)) {
+        return Err("incompatible with current running cluster".to_owned());
+    }
+    Ok(())
 }
 
 /// Warns if this member has started before, which its published client URLs show. It may have lost

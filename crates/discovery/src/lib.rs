@@ -12,10 +12,12 @@
 //! Every wait is logged.
 //!
 //! *Absent.* Deciding whether to found or join the discovered cluster, which `bootstrap` does.
+//! The requests of `--auto-join` are in `auto_join`.
 //!
 //! *Contract.* `PeerURLsMapAndToken` in `server/embed/config.go` of etcd v3.7, and of v3.4 for
 //! `--discovery`.
 
+pub mod auto_join;
 pub mod bootstrap;
 mod keys;
 pub mod old_peers;

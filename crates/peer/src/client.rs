@@ -43,6 +43,9 @@ pub const KNOWS_V2: u64 = 2;
 /// Like [`KNOWS_V2`], and the member's data directory is marked so that etcd does not open it.
 pub const MARKED: u64 = 3;
 
+/// The path at which a member with `--auto-join` reports whether it has data. etcd answers 404.
+pub const JOIN_STATUS_PATH: &str = "/members/auto-join";
+
 /// A request to another member failed.
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -231,6 +234,11 @@ impl Client {
         let id = response.header(CLUSTER_ID.as_str()).and_then(|id| parse_uint(id, 16).ok());
         let id = id.ok_or_else(|| ClientError::Malformed("no cluster ID".to_owned()))?;
         Ok(Cluster { id: ClusterId(id), members })
+    }
+
+    /// `GET /members/auto-join`: the state of the member's data directory, as JSON.
+    pub async fn join_status(&self, url: &Url, within: Duration) -> Result<Bytes, ClientError> {
+        Ok(self.get(url, JOIN_STATUS_PATH, within).await?.body)
     }
 
     /// `GET /version`: the member's server, cluster and storage versions.

@@ -23,6 +23,7 @@ mod advertised;
 mod api;
 mod audit;
 mod auth;
+mod auto_join;
 mod capacities;
 mod cluster;
 mod command;
@@ -47,6 +48,7 @@ mod startup;
 mod tasks;
 mod v2;
 
+pub use auth::check_auth_token;
 pub use capacities::Capacities;
 pub use command::main;
 pub use config::Config;

@@ -1,7 +1,8 @@
 //! Serves the peer port: raft traffic and the other requests between members.
 //!
 //! ```text
-//!  accept ─► Shared ─┬─ not begun ─► 503, or the version while it waits for old peers
+//!  accept ─► Shared ─┬─ /members/auto-join ─► the status for `--auto-join`, if there is one
+//!                    ├─ not begun ─► 503, or the version while it waits for old peers
 //!                    ├─ /raft… ────► peer::Transport
 //!                    └─ others ────► http::serve_peer
 //! ```
@@ -28,6 +29,9 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use net::{Gate, Listener, RemoteAddress, Stream};
+use node::join::Status;
+use parking_lot::Mutex;
+use peer::client::JOIN_STATUS_PATH;
 use peer::{ConnectionTimeouts, Transport, WriteDeadline};
 use process::Acceptor;
 use telemetry::log;
@@ -46,6 +50,10 @@ pub(crate) struct PeerPort {
     member: OnceLock<Opened>,
     /// Whether `/version` is served before the member has started.
     reports_version: AtomicBool,
+    /// The response to [`JOIN_STATUS_PATH`]. Only `--auto-join` sets it.
+    join_status: Mutex<Option<String>>,
+    /// Whether a raft request has arrived before the member has started.
+    has_raft_traffic: AtomicBool,
     /// Limits the number of connections that carry requests other than raft traffic.
     other_requests: Gate,
     timeouts: ConnectionTimeouts,
@@ -60,8 +68,24 @@ struct Opened {
 
 impl PeerPort {
     pub(crate) fn new(other_requests: Gate, timeouts: ConnectionTimeouts) -> Self {
-        let reports_version = AtomicBool::new(false);
-        Self { member: OnceLock::new(), reports_version, other_requests, timeouts }
+        Self {
+            member: OnceLock::new(),
+            reports_version: AtomicBool::new(false),
+            join_status: Mutex::new(None),
+            has_raft_traffic: AtomicBool::new(false),
+            other_requests,
+            timeouts,
+        }
+    }
+
+    /// Reports this state of the data directory to other members from now on.
+    pub(crate) fn report_join_status(&self, status: &Status) {
+        *self.join_status.lock() = serde_json::to_string(status).ok();
+    }
+
+    /// Whether a raft request has arrived since the last call, while the member has not started.
+    pub(crate) fn take_raft_traffic(&self) -> bool {
+        self.has_raft_traffic.swap(false, Ordering::Relaxed)
     }
 
     /// Serves `/version` from now on. Members that replace an old cluster together wait for each
@@ -119,7 +143,15 @@ impl PeerPort {
         peer: RemoteAddress,
         permit: &OnceLock<OwnedSemaphorePermit>,
     ) -> Response<Body> {
+        if request.uri().path() == JOIN_STATUS_PATH
+            && let Some(json) = self.join_status.lock().clone()
+        {
+            return closing_json(json);
+        }
         let Some(Opened { transport, pipeline, probes }) = self.member.get() else {
+            if Transport::serves(request.uri().path()) {
+                self.has_raft_traffic.store(true, Ordering::Relaxed);
+            }
             let is_reported = self.reports_version.load(Ordering::Relaxed);
             let is_asked = request.uri().path() == "/version";
             return if is_reported && is_asked { early_version() } else { busy() };
@@ -155,9 +187,12 @@ fn busy() -> Response<Body> {
 /// The `/version` response of a member that has not opened its data directory yet.
 fn early_version() -> Response<Body> {
     let server = peer::Version::ETCD;
-    let json = format!(r#"{{"etcdserver":"{server}","etcdcluster":"not_decided"}}"#);
+    closing_json(format!(r#"{{"etcdserver":"{server}","etcdcluster":"not_decided"}}"#))
+}
+
+/// A JSON response that closes the connection, which holds no permit for non-raft traffic.
+fn closing_json(json: String) -> Response<Body> {
     let mut response = response::with_type(JSON, json).map(Either::Right);
-    // Close the connection, because it holds no permit for non-raft traffic.
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }

@@ -37,6 +37,7 @@ use worker::bootstrap::StartError as OpenError;
 
 use crate::acceptor::Acceptor;
 use crate::api::{Api, Guards};
+use crate::auto_join::{AutoJoin, liveness};
 use crate::connection::Service;
 use crate::core::{Core, Notifications, Options, Phase};
 use crate::damage::DamageReporter;
@@ -102,25 +103,17 @@ pub(crate) async fn serve(
     capacities: Capacities,
     mut control: Control<'_>,
 ) -> Result<Ended, StartError> {
-    let prepared = tokio::select! {
+    let mut prepared = tokio::select! {
         prepared = Prepared::prepare(config) => prepared?,
         _ = &mut control.stop => return Ok(Ended::Stopped),
     };
     let config = &*config;
     let client = peer::Client::new(Arc::clone(&prepared.network.dial), config.peer_dial_timeout());
-    let bootstrap = bootstrap::bootstrap(config, &client, prepared.is_initialized);
     let bootstrapped = tokio::select! {
-        bootstrapped = bootstrap => match bootstrapped {
-            Ok(bootstrapped) => bootstrapped,
-            Err(NotJoined::Full(_)) if config.discovery_fallback == "proxy" => {
-                return Ok(Ended::Proxy);
-            }
-            Err(NotJoined::Full(reason) | NotJoined::Failed(reason)) => {
-                return Err(StartError::Discovery(reason));
-            }
-        },
+        bootstrapped = prepared.bootstrap(config, &client) => bootstrapped?,
         _ = &mut control.stop => return Ok(Ended::Stopped),
     };
+    let Some(bootstrapped) = bootstrapped else { return Ok(Ended::Proxy) };
     (control.report)(Stage::Bootstrapped);
     let live = Arc::clone(&prepared.live);
     let starting = prepared.start(config, &capacities, bootstrapped, &client, &mut control.stop);
@@ -135,6 +128,7 @@ pub(crate) async fn serve(
 struct Prepared {
     directory: DataDir,
     is_initialized: bool,
+    auto_join: Option<AutoJoin>,
     live: Arc<Live>,
     guards: Guards,
     /// Limits the number of client connections.
@@ -189,6 +183,7 @@ impl Prepared {
         Ok(Self {
             directory,
             is_initialized,
+            auto_join: AutoJoin::new(config, &tls, &peer_port)?,
             live,
             guards,
             gate: gates.clients,
@@ -200,6 +195,34 @@ impl Prepared {
             failed,
             failures,
         })
+    }
+
+    /// Finds the member's cluster. Returns `None` if the process must run as a proxy instead.
+    async fn bootstrap(
+        &mut self,
+        config: &Config,
+        client: &peer::Client,
+    ) -> Result<Option<Bootstrapped>, StartError> {
+        let Some(auto_join) = &mut self.auto_join else {
+            return match bootstrap::bootstrap(config, client, self.is_initialized).await {
+                Ok(bootstrapped) => Ok(Some(bootstrapped)),
+                Err(NotJoined::Full(_)) if config.discovery_fallback == "proxy" => Ok(None),
+                Err(NotJoined::Full(reason) | NotJoined::Failed(reason)) => {
+                    Err(StartError::Discovery(reason))
+                }
+            };
+        };
+        let (gate, executors) = (self.gate.clone(), Arc::clone(&self.peer_executors));
+        let acceptor = process::Acceptor { gate, executors, endpoint: Endpoint::Client };
+        tokio::select! {
+            // A member that has data does not wait, and so leaves all probes to its real handlers.
+            biased;
+            result = auto_join.bootstrap(config, client, self.is_initialized) => result.map(Some),
+            error = liveness::serve(config, &self.clients, &acceptor) => {
+                Err(StartError::Listen(format!("accept on a metrics port: {error}")))
+            }
+            Some(line) = self.failures.recv() => Err(StartError::Listen(line)),
+        }
     }
 
     /// Starts the member and its background tasks. Returns `None` if a stop was requested first.
@@ -264,6 +287,9 @@ impl Prepared {
             let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
             return Err(classify(StartError::DataDir)(reason));
         }
+        if let Some(auto_join) = self.auto_join {
+            auto_join.promote_when_ready(member.clone(), config);
+        }
         if self.is_initialized {
             let failed = self.failed.clone();
             tokio::spawn(tasks::peers::detect_foreign_cluster(member, config.clone(), failed));
@@ -314,7 +340,7 @@ pub(crate) fn classify<E: ToString>(variant: fn(String) -> StartError) -> impl F
 }
 
 /// Classifies a failure to open the data directory. `is_forced` is `--force-new-cluster`.
-fn open_error(error: &OpenError, is_forced: bool) -> StartError {
+pub(crate) fn open_error(error: &OpenError, is_forced: bool) -> StartError {
     let text = error.to_string();
     match error {
         OpenError::Log(wal::Error::Locked { .. })

@@ -37,6 +37,8 @@ const ARROWS: [(&str, &[&str]); 30] = [
         &[
             "base",
             "proto",
+            "store",
+            "node",
             "worker",
             "net",
             "peer",

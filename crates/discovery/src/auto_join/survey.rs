@@ -1,0 +1,72 @@
+//! Asks the peer ports of the listed members about their data directories and their cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use net::Url;
+use node::join::{Answer, Failure, Membership, Settings, Status};
+use peer::Client;
+use peer::client::{self, ClientError};
+use store::Member;
+use tokio::task::JoinSet;
+
+use crate::{bootstrap, peers};
+
+/// Asks all listed peer URLs in parallel. Each request has the timeout `within`.
+pub async fn ask_all(
+    client: &Client,
+    settings: &Settings,
+    within: Duration,
+) -> BTreeMap<String, Answer> {
+    let mut asked = JoinSet::new();
+    for url in settings.urls().cloned() {
+        let client = client.clone();
+        asked.spawn(async move {
+            let answer = ask(&client, &url, within).await;
+            (url, answer.unwrap_or_else(Answer::Unreachable))
+        });
+    }
+    asked.join_all().await.into_iter().collect()
+}
+
+async fn ask(client: &Client, url: &str, within: Duration) -> Result<Answer, String> {
+    let url = Url::parse(url).map_err(|error| error.to_string())?;
+    let status = match client.join_status(&url, within).await {
+        Ok(body) => {
+            serde_json::from_slice(&body).map_err(|error| format!("invalid response: {error}"))?
+        }
+        // etcd, and Quorate without the flag, serve their peer ports only when they have data.
+        Err(ClientError::Refused { status: 404, .. }) => Status::HasData { founders: None },
+        Err(ClientError::Refused { status, .. }) => return Err(format!("HTTP status {status}")),
+        Err(error) => return Err(error.to_string()),
+    };
+    let cluster = match status {
+        Status::Empty { .. } => None,
+        Status::HasData { .. } => client.members(&url, within).await.ok(),
+    };
+    let membership = cluster.map(|cluster| Membership {
+        cluster: cluster.id,
+        members: cluster.members.into_iter().map(from_peer).collect(),
+    });
+    Ok(Answer::Reached { status, membership })
+}
+
+fn from_peer(member: client::Member) -> Member {
+    let client::Member { id, peer_urls, is_learner, name, client_urls } = member;
+    Member { id, peer_urls, is_learner, name, client_urls }
+}
+
+/// Fails if this member cannot work with the versions of the other members. The check precedes the
+/// first membership change, so that an incompatible cluster is left as it is.
+pub async fn check_versions(
+    client: &Client,
+    membership: &Membership,
+    within: Duration,
+) -> Result<(), Failure> {
+    let mut members: Vec<_> =
+        membership.members.iter().map(|member| (member.id, member.peer_urls.clone())).collect();
+    let versions = peers::ask_versions(client, &members, within, false).await;
+    members.retain(|(id, _)| versions.iter().any(|(other, it)| other == id && it.is_some()));
+    let is_downgrading = peers::downgrade_enabled(client, &members, within).await;
+    bootstrap::check_versions(&versions, is_downgrading).map_err(Failure::Other)
+}

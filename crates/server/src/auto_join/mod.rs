@@ -1,0 +1,203 @@
+//! Executes the decisions of `node::join` for a member that runs with `--auto-join`.
+//!
+//! ```text
+//!  no WAL ─► steps of the Joiner ─► the WAL is created ─┐
+//!  a WAL ───────────────────────────────────────────────┴─► nonce erased ─► start ─► promotion
+//! ```
+//!
+//! *Invariants.* The peer port reports a status only after its record is durable. The future of
+//! [`AutoJoin::bootstrap`] may be dropped at any point, just as the process may crash.
+//!
+//! *Absent.* Decisions (`node::join`) and requests to other members (`discovery::auto_join`).
+
+pub(crate) mod liveness;
+mod promotion;
+mod wait_log;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::Rng;
+use config::{Config, InitialCluster};
+use discovery::auto_join::{Admin, ask_all, check_versions};
+use discovery::bootstrap::{self, Bootstrapped};
+use member::{Beginning, Member};
+use net::Url;
+use node::join::{Joiner, Outcome, Record, Request, Settings, Status, Step, Survey};
+use process::tls::Tls;
+use storage::datadir::DataDir;
+use storage::disk::{Disk, Real};
+use telemetry::log;
+use worker::bootstrap::{Identity, StartError as OpenError};
+use worker::join_record;
+
+use crate::library::StartError;
+use crate::peer_port::PeerPort;
+use crate::run::{classify, open_error};
+use crate::startup;
+use wait_log::WaitLog;
+
+/// The resources of `--auto-join`.
+pub(crate) struct AutoJoin {
+    admin: Admin,
+    directory: DataDir,
+    peer_port: Arc<PeerPort>,
+}
+
+impl AutoJoin {
+    /// Returns `None` without the flag.
+    pub(crate) fn new(
+        config: &Config,
+        tls: &Tls,
+        peer_port: &Arc<PeerPort>,
+    ) -> Result<Option<Self>, StartError> {
+        if !config.auto_join.is_enabled {
+            return Ok(None);
+        }
+        let admin = Admin::new(config, tls.dial_clients(&["h2"]).map_err(StartError::Tls)?);
+        let (directory, peer_port) = (startup::directory(config), Arc::clone(peer_port));
+        Ok(Some(Self { admin, directory, peer_port }))
+    }
+
+    /// Founds or joins a cluster, unless the member has a WAL (`is_initialized`). Waits for as long
+    /// as neither is safe. Afterwards the member has a complete WAL.
+    pub(crate) async fn bootstrap(
+        &mut self,
+        config: &Config,
+        client: &peer::Client,
+        is_initialized: bool,
+    ) -> Result<Bootstrapped, StartError> {
+        let record = join_record::read(&Real, &self.directory).map_err(file_error)?;
+        let Bootstrapped { beginning, known } = match is_initialized {
+            false => self.decide(config, client, record).await?,
+            true if record.is_founding() => bootstrap::as_founder(config, &listed(config)?),
+            true => Bootstrapped { beginning: Beginning::Resume, known: Vec::new() },
+        };
+        self.admin.disconnect();
+        let disk: Arc<dyn Disk> = Arc::new(Real);
+        let (directory, files) = (&self.directory, &startup::files(config));
+        match beginning {
+            Beginning::Found { members, token } => {
+                worker::bootstrap::create(&disk, directory, &config.name, &members, &token, files)
+            }
+            Beginning::Join(identity) => worker::bootstrap::join(&disk, directory, identity, files),
+            Beginning::Resume => Ok(()),
+        }
+        .map_err(file_error)?;
+        let founders = join_record::erase_nonce(&Real, directory).map_err(file_error)?.founders;
+        self.peer_port.report_join_status(&Status::HasData { founders });
+        Ok(Bootstrapped { beginning: Beginning::Resume, known })
+    }
+
+    /// Starts the task that has this member promoted if it is a learner.
+    pub(crate) fn promote_when_ready(self, member: Member, config: &Config) {
+        tokio::spawn(promotion::run(member, self.admin, election_timeout(config)));
+    }
+
+    async fn decide(
+        &mut self,
+        config: &Config,
+        client: &peer::Client,
+        record: Record,
+    ) -> Result<Bootstrapped, StartError> {
+        let listed = listed(config)?;
+        listed.check_founding(config).map_err(classify(StartError::Discovery))?;
+        let settings = settings(config, &listed);
+        let mut seed = [0; 8];
+        platform::fill_random(&mut seed).map_err(classify(StartError::System))?;
+        let rng = Rng::new(u64::from_le_bytes(seed));
+        let (mut joiner, mut step) = Joiner::new(settings.clone(), record, rng);
+        let mut wait_log = WaitLog::new(
+            "auto-join: waiting to found or join the cluster",
+            settings.election_timeout,
+        );
+        log::info("auto-join: the data directory is empty, so this member asks the others").emit();
+        loop {
+            let outcome = match step {
+                Step::Store(record) => {
+                    join_record::write(&Real, &self.directory, &record).map_err(file_error)?;
+                    self.peer_port.report_join_status(&record.status(settings.fingerprint()));
+                    Outcome::Done
+                }
+                Step::Survey => {
+                    let answers = ask_all(client, &settings, config.peer_dial_timeout()).await;
+                    let has_raft_traffic = self.peer_port.take_raft_traffic();
+                    Outcome::Surveyed(Survey { answers, has_raft_traffic })
+                }
+                Step::Send(endpoint, request) => {
+                    self.send(config, client, &endpoint, request, settings.own_urls()).await
+                }
+                Step::Pause(pause, waiting) => {
+                    waiting.iter().for_each(|reason| wait_log.report(reason));
+                    tokio::time::sleep(pause).await;
+                    Outcome::Done
+                }
+                Step::Found => {
+                    log::info("auto-join: founding a new cluster, because all members were empty")
+                        .field("initial-cluster", &config.initial_cluster)
+                        .emit();
+                    return Ok(bootstrap::as_founder(config, &listed));
+                }
+                Step::Join(member, membership) => {
+                    log::info("auto-join: joined the cluster as a learner")
+                        .text("local-member-id", &member)
+                        .text("cluster-id", &membership.cluster)
+                        .emit();
+                    let identity = Identity { member, cluster: membership.cluster };
+                    let known = membership.members.into_iter().map(|it| (it.id, it.peer_urls));
+                    let beginning = Beginning::Join(identity);
+                    return Ok(Bootstrapped { beginning, known: known.collect() });
+                }
+            };
+            step = joiner.next(outcome);
+        }
+    }
+
+    async fn send(
+        &mut self,
+        config: &Config,
+        client: &peer::Client,
+        endpoint: &str,
+        request: Request,
+        own_urls: &[String],
+    ) -> Outcome {
+        let outcome = self.admin.send(endpoint, request, own_urls).await;
+        match (&outcome, request) {
+            (Outcome::Listed(membership), _) => {
+                let checked = check_versions(client, membership, config.peer_dial_timeout()).await;
+                return checked.map_or_else(Outcome::Failed, |()| outcome);
+            }
+            (Outcome::Done, Request::Remove(id)) => {
+                log::warn("auto-join: removed the former member with this member's peer URLs")
+                    .text("removed-member-id", &id)
+                    .emit();
+            }
+            _ => {}
+        }
+        outcome
+    }
+}
+
+fn listed(config: &Config) -> Result<InitialCluster, StartError> {
+    InitialCluster::parse(&config.initial_cluster).map_err(|error| {
+        StartError::Discovery(config.locate("initial-cluster", &error.to_string()))
+    })
+}
+
+fn settings(config: &Config, listed: &InitialCluster) -> Settings {
+    let texts = |urls: &[Url]| urls.iter().map(Url::to_string).collect();
+    Settings {
+        name: config.name.clone(),
+        members: listed.members().map(|(name, urls)| (name.to_owned(), texts(urls))).collect(),
+        token: config.initial_cluster_token.clone(),
+        election_timeout: election_timeout(config),
+    }
+}
+
+const fn election_timeout(config: &Config) -> Duration {
+    Duration::from_millis(config.election_timeout_ms)
+}
+
+fn file_error(error: OpenError) -> StartError {
+    open_error(&error, false)
+}
