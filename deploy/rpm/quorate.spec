@@ -1,0 +1,91 @@
+# Packages the files that "cargo xtask release" has staged. It defines the quorate_* macros.
+
+# The binary is final, and may be for another architecture: do not strip or inspect it.
+%global debug_package %{nil}
+%global __os_install_post %{nil}
+%global _build_id_links none
+
+Name: quorate
+Version: %{quorate_version}
+Release: 1
+Summary: Consistent key-value store that replaces etcd
+License: Apache-2.0
+AutoReqProv: no
+Requires(pre): /usr/sbin/groupadd /usr/sbin/useradd
+Requires(posttrans): coreutils
+Provides: etcd = %{quorate_etcd_version}
+# With Obsoletes, a routine system upgrade would replace etcd without being asked to.
+Conflicts: etcd
+
+%description
+Quorate implements etcd's API, flags, data directory and peer protocol.
+
+This package contains the server, the commands etcd, etcdctl and etcdutl, and
+the systemd unit etcd.service. It takes over the configuration and the data
+of the package etcd.
+
+%install
+cp -a "%{quorate_files}/." "%{buildroot}"
+
+%pre
+getent group etcd >/dev/null || groupadd --system etcd
+getent passwd etcd >/dev/null ||
+    useradd --system --gid etcd --home-dir /var/lib/etcd --shell /sbin/nologin etcd
+
+%post
+if [ "$1" -gt 1 ]; then
+    echo 'Quorate was not restarted. Run "systemctl restart etcd" on one member at a time.'
+elif [ -n "$(ls -A /var/lib/etcd 2>/dev/null)" ]; then
+    cat <<'END'
+
+Quorate found the data of an earlier etcd, and has not changed it.
+QUORATE HAS NOT BEEN STARTED. Removing the package etcd stops and disables this member.
+
+  1. Copy the data directory. An older etcd may reject it after Quorate's start.
+  2. Check it (use your own path if you have changed ETCD_DATA_DIR):
+       quorate preflight /var/lib/etcd/default.etcd --env-file /etc/etcd/etcd.conf
+  3. Start the member:
+       systemctl enable --now --no-block etcd
+
+In a cluster of etcd 3.5 or later, finish one member before you begin the next.
+etcd 3.4 or older cannot share a cluster with Quorate, which refuses to start
+beside it. Install this package on ALL members, and then start them all. The
+cluster is unavailable in between.
+
+END
+else
+    echo 'To start Quorate, edit /etc/etcd/etcd.conf and run "systemctl enable --now etcd".'
+fi
+
+%preun
+if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then
+    systemctl --no-reload disable --now etcd.service || true
+fi
+
+%postun
+if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then
+    systemctl daemon-reload || true
+fi
+
+%posttrans
+# The package does not own the data directory, so that an existing one keeps its owner and mode.
+# It is created last, because erasing the package etcd removes the directory if it is empty.
+if [ ! -e /var/lib/etcd ]; then
+    install -d -m 700 -o etcd -g etcd /var/lib/etcd
+fi
+if [ -d /run/systemd/system ]; then
+    systemctl daemon-reload || true
+fi
+
+%files
+%defattr(-, root, root, -)
+# The directory is not owned, so that an existing one with private keys keeps its mode.
+%config(noreplace) /etc/etcd/etcd.conf
+/usr/bin/*
+/usr/lib/systemd/system/etcd.service
+/usr/share/bash-completion/completions/*
+/usr/share/fish/vendor_completions.d/*
+/usr/share/zsh/site-functions/*
+%doc /usr/share/doc/quorate
+%doc /usr/share/man/man1/*
+%license /usr/share/licenses/quorate
