@@ -35,6 +35,7 @@ mod snapshot;
 mod v2;
 
 pub use snapshot::Directory;
+pub use v2::Overlay;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

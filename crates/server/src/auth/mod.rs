@@ -21,6 +21,8 @@ mod passwords;
 mod signed;
 mod throttle;
 
+pub use signed::check_auth_token;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -65,6 +65,10 @@ impl Options {
         Ok(Self { method, public, private, ttl })
     }
 
+    fn read_at_start(&self) -> Result<Keys, String> {
+        self.read().map_err(|why| format!("--auth-token: {why}"))
+    }
+
     fn read(&self) -> Result<Keys, String> {
         let read = |path: &str| match path {
             "" => Ok(Vec::new()),
@@ -84,6 +88,14 @@ impl Options {
     }
 }
 
+/// Checks the value of `--auth-token`, and the keys that it names, as a starting member does.
+pub fn check_auth_token(value: &str) -> Result<(), String> {
+    match value.split_once(',').unwrap_or((value, "")) {
+        ("jwt", options) => Options::parse(options)?.read_at_start().map(drop),
+        _ => Ok(()),
+    }
+}
+
 /// A cache of verified tokens, each with its user and its claims.
 type Verified = BTreeMap<Box<str>, (Arc<str>, Claims)>;
 
@@ -99,7 +111,7 @@ impl Signed {
     /// Reads the keys, and starts a task that reloads them when their files change.
     pub(super) fn start(options: &str) -> Result<Arc<Self>, String> {
         let options = Options::parse(options)?;
-        let keys = options.read().map_err(|why| format!("--auth-token: {why}"))?;
+        let keys = options.read_at_start()?;
         let keys = RwLock::new(Arc::new(keys));
         let paths = vec![options.public.clone(), options.private.clone()];
         let signed = Arc::new(Self { options, keys, verified: RwLock::default() });

@@ -31,10 +31,10 @@ use worker::bootstrap::{self, FileOptions, Identity, Opened, Role, StartError};
 use crate::files::{check_exists, data_dir, retry_while_locked};
 use crate::snapshot::VERSION_MAX;
 use crate::{fail, spinner};
-use overlay::Overlay;
 
 pub(super) use exit::NATIVE_EXIT;
 pub(super) use export::V2_TO_V3;
+pub use overlay::Overlay;
 
 pub(super) const DATA_DIR: Flag =
     Flag::text("data-dir", "", "Data directory of the stopped member (required)").required();

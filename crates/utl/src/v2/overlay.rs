@@ -1,7 +1,8 @@
 //! A copy-on-write view of the real file system, for trying a command without changing any file.
 //!
 //! *Invariants.* Real files are only opened for reading; all changes stay in memory. Locks are
-//! taken on the real files, in shared mode, so a running member is still detected.
+//! taken on the real files, in shared mode, so a running member is still detected;
+//! [`Overlay::without_locks`] takes none.
 //!
 //! *Absent.* Renaming directories, which only the creation of a new member needs.
 
@@ -18,9 +19,10 @@ const BLOCK_BYTES: u64 = 4096;
 
 /// The real file system plus in-memory changes.
 #[derive(Default)]
-pub(super) struct Overlay {
+pub struct Overlay {
     /// The paths that were opened, created or removed. All other paths are as on the real disk.
     nodes: Mutex<BTreeMap<PathBuf, Node>>,
+    skips_locks: bool,
 }
 
 enum Node {
@@ -45,6 +47,7 @@ struct Contents {
 struct Handle {
     real: Option<Arc<dyn File>>,
     contents: Arc<Mutex<Contents>>,
+    skips_locks: bool,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -52,6 +55,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Overlay {
+    /// An overlay that locks no real file, so that it never keeps a member from starting.
+    pub fn without_locks() -> Self {
+        Self { skips_locks: true, ..Self::default() }
+    }
+
     /// The contents of an existing file.
     fn contents(&self, path: &Path) -> io::Result<Arc<Mutex<Contents>>> {
         match lock(&self.nodes).get(path) {
@@ -78,7 +86,7 @@ impl Disk for Overlay {
         let real_path = lock(&contents).real_path.clone();
         let real = real_path.map(|path| Real.open(&path, Open::Read)).transpose()?;
         self.set(path, Node::File(Arc::clone(&contents)));
-        Ok(Arc::new(Handle { real, contents }))
+        Ok(Arc::new(Handle { real, contents, skips_locks: self.skips_locks }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -214,7 +222,8 @@ impl File for Handle {
             Lock::Ofd | Lock::OfdShared => Lock::OfdShared,
             Lock::Flock | Lock::FlockShared => Lock::FlockShared,
         };
-        self.real.as_ref().map_or(Ok(()), |real| real.try_lock(shared))
+        let real = self.real.as_ref().filter(|_| !self.skips_locks);
+        real.map_or(Ok(()), |real| real.try_lock(shared))
     }
 }
 
