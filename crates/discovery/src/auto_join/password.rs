@@ -40,7 +40,7 @@ pub(super) struct Password {
 }
 
 impl Password {
-    /// Warns if the password file is unusable, which would otherwise show only after a disk is lost.
+    /// Warns of an unusable password file, which would otherwise show only after a disk is lost.
     pub(super) fn new(config: &Config) -> Self {
         let clients = Protection::weakest(&config.advertise_client_urls, &config.client_tls);
         let peers = match Protection::weakest(&config.initial_advertise_peer_urls, &config.peer_tls)
