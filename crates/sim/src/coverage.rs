@@ -15,6 +15,9 @@ macro_rules! marks {
             /// All marks.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
+            /// The marks that runs without `--auto-join` can have. They come first.
+            pub const ORDINARY: &'static [Self] = Self::ALL.split_at(Self::Founded as usize).0;
+
             /// The mark's label in reports.
             pub const fn text(self) -> &'static str {
                 match self {
@@ -132,6 +135,40 @@ marks! {
     Refused => "calls refused",
     /// A majority made progress without the others.
     MajorityAlone => "majorities that progressed without the minority",
+    /// An empty machine decided to take a founder's ID.
+    Founded => "members that founded a cluster",
+    /// An empty machine became a learner.
+    Joined => "members that joined as learners",
+    /// An empty machine removed the member with its peer URL.
+    FormerSelfRemoved => "former members removed by their successors",
+    /// A learner was promoted at its own request.
+    Promoted => "learners promoted at their own request",
+    /// A removal or an add took effect after its sender had given up or crashed.
+    ChangedLate => "changes applied after their sender gave up",
+    /// A disk was lost for good.
+    DiskLost => "disks lost for good",
+    /// A disk was lost before the first election.
+    DiskLostWhileFounding => "disks lost before the first election",
+    /// A disk was lost while another machine was joining.
+    DiskLostWhileAnotherJoins => "disks lost while another member joined",
+    /// A learner lost its disk.
+    DiskLostByLearner => "disks lost by learners",
+    /// A disk was lost that the quorum may have needed.
+    DiskLostBeyondQuorum => "disks lost that the quorum may have needed",
+    /// A machine crashed before its member started.
+    CrashWhileJoining => "crashes of empty members",
+    /// A machine crashed while it stored its record or created its WAL.
+    CrashWhileStoring => "crashes while preparing a directory",
+    /// A question, a request or a response of a joining machine was lost.
+    JoinMessageLost => "messages of joining members lost",
+    /// A question, a request or a response of a joining machine was late.
+    JoinMessageLate => "messages of joining members delayed",
+    /// Some machines could not open connections to others.
+    RequestsBlocked => "periods of blocked requests",
+    /// A run ended with a voter on every machine.
+    FullStrength => "runs that ended at full strength",
+    /// A run that had lost too many disks did not return to full strength.
+    EndedWithoutQuorum => "runs that ended short after too many losses",
 }
 
 /// How often each mark occurred.

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use sim::coverage::Coverage;
-use sim::run::{Report, run};
+use sim::run::{Mode, Report};
 use sim::runner::{self, Seeds};
 use sim::scenarios;
 use sim::tally::Tally;
@@ -18,13 +18,14 @@ use sim::world::Failure;
 const USAGE: &str = "usage: sim SEED [--story]          run one seed; --story prints a trace
        sim --seeds A..B [-j N]     run a range of seeds, N at a time
        sim --for 60s [-j N]        run fresh seeds for the given time
+       sim --auto-join ...         as above, with members that join by themselves and lose disks
        sim scenario NAME|ISSUE|all run scripted scenarios
        sim scenarios               list the scenarios
        sim mutants [--sample]      check that deliberate bugs are found (needs --features mutants)";
 
 /// The command to run.
 enum Command {
-    One { seed: u64, with_trace: bool },
+    One { mode: Mode, seed: u64, with_trace: bool },
     Many { seeds: Seeds, demands_coverage: bool },
     Scenario(String),
     Scenarios,
@@ -43,7 +44,7 @@ fn main() -> ExitCode {
     // Suppress the default panic output, because the report includes a member's panic.
     std::panic::set_hook(Box::new(|_| {}));
     match command {
-        Command::One { seed, with_trace } => one(seed, with_trace),
+        Command::One { mode, seed, with_trace } => one(mode, seed, with_trace),
         Command::Many { seeds, demands_coverage } => many(seeds, demands_coverage),
         Command::Scenario(name) => scenario(&name),
         Command::Scenarios => {
@@ -60,6 +61,7 @@ fn parse(words: &[String]) -> Result<Command, String> {
     let mut words = words.iter().map(String::as_str);
     let (mut seed, mut range, mut within, mut with_trace) = (None, None, None, false);
     let (mut jobs, mut is_hunt, mut is_sample) = (1, false, false);
+    let mut mode = Mode::Ordinary;
     while let Some(word) = words.next() {
         let mut value = |what: &str| words.next().ok_or(format!("{word} needs {what}"));
         match word {
@@ -70,6 +72,7 @@ fn parse(words: &[String]) -> Result<Command, String> {
             "--seeds" => range = Some(range_of(value("A..B")?)?),
             "--for" => within = Some(seconds_of(value("a time, as in 60s")?)?),
             "-j" => jobs = number_of(value("a number")?)?,
+            "--auto-join" => mode = Mode::AutoJoin,
             "--story" => with_trace = true,
             number => seed = Some(number_of(number)?),
         }
@@ -79,14 +82,14 @@ fn parse(words: &[String]) -> Result<Command, String> {
         return Ok(Command::Mutants { is_sample, jobs });
     }
     if let Some(seed) = seed {
-        return Ok(Command::One { seed, with_trace });
+        return Ok(Command::One { mode, seed, with_trace });
     }
     let (first, end) = match (range, within) {
         (Some(range), _) => range,
         (None, Some(_)) => (fresh_seed(), u64::MAX),
         (None, None) => return Err("give a seed, --seeds or --for".to_owned()),
     };
-    let seeds = Seeds { first, end, within, jobs, stops_at_failure: within.is_some() };
+    let seeds = Seeds { mode, first, end, within, jobs, stops_at_failure: within.is_some() };
     Ok(Command::Many { seeds, demands_coverage: true })
 }
 
@@ -124,9 +127,17 @@ fn code_of(failure: &Failure) -> ExitCode {
     })
 }
 
-fn one(seed: u64, with_trace: bool) -> ExitCode {
-    println!("cargo run --release -p sim -- {seed}");
-    let report = run(seed, with_trace);
+/// The beginning of the command that repeats runs of this kind.
+fn command_of(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Ordinary => "cargo run --release -p sim --",
+        Mode::AutoJoin => "cargo run --release -p sim -- --auto-join",
+    }
+}
+
+fn one(mode: Mode, seed: u64, with_trace: bool) -> ExitCode {
+    println!("{} {seed}", command_of(mode));
+    let report = mode.run(seed, with_trace);
     for line in &report.trace {
         println!("{line}");
     }
@@ -150,13 +161,14 @@ fn print_summary(report: &Report) {
 }
 
 fn many(seeds: Seeds, demands_coverage: bool) -> ExitCode {
-    let Seeds { first, end, within, jobs, .. } = seeds;
+    let Seeds { mode, first, end, within, jobs, .. } = seeds;
+    let command = command_of(mode);
     match within {
-        None => println!("cargo run --release -p sim -- --seeds {first}..{end} -j {jobs}"),
-        Some(_) => println!("first seed {first}; repeat with: cargo run --release -p sim -- SEED"),
+        None => println!("{command} --seeds {first}..{end} -j {jobs}"),
+        Some(_) => println!("first seed {first}; repeat with: {command} SEED"),
     }
     let begun = Instant::now();
-    let mut tally = Tally::default();
+    let mut tally = Tally::new(mode);
     let mut code = None;
     runner::go(seeds, |report| {
         if let Some(failure) = &report.failure {

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use base::mutant::{self, Mutant};
 
-use crate::run::{self, Report};
+use crate::run::{Mode, Report};
 use crate::world::Failure;
 use crate::{runner, scenarios};
 
@@ -77,6 +77,11 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::MetaBeforePages, 400),
     (Mutant::TrustCacheOfLog, 1_500),
     (Mutant::StreamSendsLastAsCommit, 20),
+    (Mutant::JoinKeepsOldId, 20),
+    (Mutant::FoundWithoutAll, 100),
+    (Mutant::FoundAfterOneRound, 20),
+    (Mutant::JoinAdoptsEntry, 20),
+    (Mutant::FoundAfterRemove, 20),
 ];
 
 /// The mutants that random runs find too rarely, each with the scenario that finds it.
@@ -86,7 +91,13 @@ const SCENARIOS: &[(Mutant, &str)] = &[
     (Mutant::StopAwaitsElection, "a member alone ends at once when it is told to"),
     (Mutant::RenewalKeepsCheckpoint, "a lease outlives a long loss of the quorum"),
     (Mutant::RestartLeases, "with checkpoints, leases keep their time when the leader changes"),
+    (Mutant::FoundAfterOneRound, "a slow survey does not count a new disk as a founder"),
+    (Mutant::FoundAfterRemove, "a founder that has removed its own ID does not take it later"),
 ];
+
+/// The mutants that random runs with `--auto-join` find.
+const OF_AUTO_JOIN: &[Mutant] =
+    &[Mutant::JoinKeepsOldId, Mutant::FoundWithoutAll, Mutant::JoinAdoptsEntry];
 
 /// The result of searching for one mutant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,7 +121,9 @@ impl Hunted {
 
 /// Runs seeds with a bug until one fails.
 pub fn hunt(mutant: Mutant, seeds: Range<u64>) -> Option<(u64, Failure)> {
-    let run = scenario_of(mutant).unwrap_or(|seed| run::run(seed, false));
+    let mode = if OF_AUTO_JOIN.contains(&mutant) { Mode::AutoJoin } else { Mode::Ordinary };
+    let scenario = scenario_of(mutant);
+    let run = |seed| scenario.map_or_else(|| mode.run(seed, false), |scenario| scenario(seed));
     mutant::with(mutant, || seeds.into_iter().find_map(|seed| Some((seed, run(seed).failure?))))
 }
 
@@ -145,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_run_fails_with_a_mutant_and_not_without_it() {
-        assert_eq!(run::run(FIRST_SEED, false).failure, None);
+        assert_eq!(Mode::Ordinary.run(FIRST_SEED, false).failure, None);
         let seeds = FIRST_SEED..FIRST_SEED + 3;
         let drawn = [Mutant::ForgetVote, Mutant::ForwardTwice, Mutant::RevokeLeavesRow];
         let hunted =

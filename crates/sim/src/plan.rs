@@ -6,12 +6,29 @@
 use std::time::Duration;
 
 use base::{MemberId, Rng};
+use node::Priority;
 use storage::{bolt, wal};
 use store::StoreOptions;
 use worker::bootstrap::FileOptions;
 
 /// The initial cluster sizes to choose from. Repeated sizes are more likely.
 const FOUNDERS: [u64; 12] = [1, 2, 3, 3, 3, 3, 3, 3, 3, 5, 5, 7];
+
+/// The numbers of founders and of all machines to choose from with `--auto-join`.
+const FLEETS: [(u64, usize); 12] = [
+    (1, 1),
+    (1, 3),
+    (2, 2),
+    (2, 3),
+    (3, 3),
+    (3, 3),
+    (3, 3),
+    (3, 3),
+    (3, 5),
+    (4, 4),
+    (5, 5),
+    (5, 5),
+];
 
 /// The settings of a member. They are small, so that snapshots and new segments are frequent.
 #[derive(Debug, Clone)]
@@ -210,6 +227,23 @@ impl Load {
     }
 }
 
+/// The machines of a run with `--auto-join`, and their faults. The default has no faults.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Joining {
+    /// The number of machines. Those beyond the founders make the cluster grow.
+    pub machines: usize,
+    /// The time within which the founders start; `None` if a scenario starts the machines.
+    pub starts_within: Option<Duration>,
+    /// The mean time between two losses of a disk.
+    pub loss: Option<Duration>,
+    /// Whether disks are lost even if the quorum may need them.
+    pub may_lose_quorum: bool,
+    /// The mean time between two crashes of empty machines or changes of blocked requests.
+    pub upset: Option<Duration>,
+    /// One in this many questions, requests and responses is lost or late; 0 for none.
+    pub unreliable_one_in: u64,
+}
+
 /// The plan of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -235,6 +269,10 @@ pub struct Plan {
     pub network: Network,
     /// The client load.
     pub load: Load,
+    /// The leader priorities that are assigned to members in turn.
+    pub priorities: Vec<Priority>,
+    /// Set if the members start with `--auto-join`.
+    pub joining: Option<Joining>,
 }
 
 /// The length of a tick.
@@ -260,6 +298,34 @@ impl Plan {
             faults: Self::draw_faults(rng),
             network: if rng.one_in(4) { Network::QUIET } else { Network::draw(rng) },
             load: Load::draw(rng),
+            priorities: vec![Priority::default()],
+            joining: None,
+        }
+    }
+
+    /// Generates the plan for `seed` in which the members start with `--auto-join`. Its clients are
+    /// slower, so that their calls are spread over several replacements.
+    pub fn draw_joining(seed: u64) -> Self {
+        let plan = Self::draw(seed);
+        let rng = &mut Rng::new(!plan.seed);
+        let (founders, machines) = *rng.pick(&FLEETS);
+        let joining = Joining {
+            machines,
+            starts_within: Some(Duration::from_millis(*rng.pick(&[10, 500, 3_000]))),
+            loss: Some(Duration::from_secs(*rng.pick(&[2, 4, 8]))),
+            may_lose_quorum: rng.one_in(4),
+            upset: rng.pick(&[None, Some(2), Some(5)]).map(Duration::from_secs),
+            unreliable_one_in: *rng.pick(&[0, 60, 20]),
+        };
+        let think = Duration::from_millis(600);
+        Self {
+            founders,
+            election_ticks: 5,
+            // No operator is there to change the membership or to replace a damaged disk.
+            faults: Faults { change: None, corruption: None, ..plan.faults },
+            load: Load { clients: 3, watchers: 1, keepers: 0, think, ..plan.load },
+            joining: Some(joining),
+            ..plan
         }
     }
 
@@ -314,6 +380,8 @@ impl Plan {
                 has_tree: false,
                 ..Load::draw(rng)
             },
+            priorities: vec![Priority::default()],
+            joining: None,
         }
     }
 }

@@ -13,6 +13,29 @@ const FAULT_PHASE_TIME_MAX: Duration = Duration::from_secs(90);
 /// The maximum number of events in the phase with faults.
 const FAULT_PHASE_EVENTS_MAX: u64 = 1_500_000;
 
+/// The simulated duration of the phase with faults in a run with `--auto-join`.
+const JOINING_FAULT_PHASE_TIME: Duration = Duration::from_secs(25);
+
+/// The kinds of random runs. A seed means a different run in each.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// The founders start together, and an operator changes the membership.
+    #[default]
+    Ordinary,
+    /// Members start with `--auto-join`, and disks are lost for good.
+    AutoJoin,
+}
+
+impl Mode {
+    /// Executes the run of a seed; records a trace on request.
+    pub fn run(self, seed: u64, with_trace: bool) -> Report {
+        match self {
+            Self::Ordinary => run(seed, with_trace),
+            Self::AutoJoin => run_joining(seed, with_trace),
+        }
+    }
+}
+
 /// The result of a run.
 #[derive(Debug, Clone)]
 pub struct Report {
@@ -34,11 +57,20 @@ pub struct Report {
     pub trace: Vec<String>,
 }
 
-/// Executes the run of a seed; records a trace on request.
+/// Executes the ordinary run of a seed; records a trace on request.
 pub fn run(seed: u64, with_trace: bool) -> Report {
     let mut world = World::new(Plan::draw(seed));
     world.trace = with_trace.then(Vec::new);
     judge(seed, world, run_to_end)
+}
+
+fn run_joining(seed: u64, with_trace: bool) -> Report {
+    let mut world = World::new(Plan::draw_joining(seed));
+    world.trace = with_trace.then(Vec::new);
+    judge(seed, world, |world| {
+        world.run_for(JOINING_FAULT_PHASE_TIME)?;
+        world.finish_joining()
+    })
 }
 
 fn run_to_end(world: &mut World) -> Result<(), Failure> {

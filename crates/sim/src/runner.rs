@@ -8,11 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use crate::run::{Report, run};
+use crate::run::{Mode, Report};
 
 /// The runs to execute.
 #[derive(Debug, Clone, Copy)]
 pub struct Seeds {
+    /// The kind of the runs.
+    pub mode: Mode,
     /// The first seed.
     pub first: u64,
     /// The exclusive end of the seed range; `u64::MAX` for no limit.
@@ -36,7 +38,7 @@ pub fn go(seeds: Seeds, mut take: impl FnMut(Report)) {
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) && !is_over() {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end || send.send(run(seed, false)).is_err() {
+                    if seed >= seeds.end || send.send(seeds.mode.run(seed, false)).is_err() {
                         return;
                     }
                 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use crate::coverage::{Coverage, Mark};
-use crate::run::Report;
+use crate::run::{Mode, Report};
 
 /// The minimum number of runs for checking coverage rates.
 const RUNS_MIN: u64 = 200;
@@ -53,9 +53,38 @@ const PER_THOUSAND_MIN: &[(Mark, u64)] = &[
 /// The minimum number of acknowledged calls in the median run.
 const ACKNOWLEDGED_MEDIAN_MIN: u64 = 500;
 
+/// As [`PER_THOUSAND_MIN`], for runs with `--auto-join`.
+const JOINING_PER_THOUSAND_MIN: &[(Mark, u64)] = &[
+    (Mark::Killed, 1),
+    (Mark::PowerLost, 1),
+    (Mark::LeaderChanged, 1),
+    (Mark::SnapshotInstalled, 1),
+    (Mark::Founded, 1),
+    (Mark::Joined, 1),
+    (Mark::FormerSelfRemoved, 1),
+    (Mark::Promoted, 1),
+    (Mark::ChangedLate, 1),
+    (Mark::DiskLost, 1),
+    (Mark::DiskLostWhileFounding, 1),
+    (Mark::DiskLostWhileAnotherJoins, 1),
+    (Mark::DiskLostByLearner, 1),
+    (Mark::DiskLostBeyondQuorum, 1),
+    (Mark::CrashWhileJoining, 1),
+    (Mark::CrashWhileStoring, 1),
+    (Mark::JoinMessageLost, 1),
+    (Mark::JoinMessageLate, 1),
+    (Mark::RequestsBlocked, 1),
+    (Mark::FullStrength, 1),
+    (Mark::EndedWithoutQuorum, 1),
+];
+
+/// As [`ACKNOWLEDGED_MEDIAN_MIN`], for runs with `--auto-join`.
+const JOINING_ACKNOWLEDGED_MEDIAN_MIN: u64 = 80;
+
 /// The sum of many runs.
 #[derive(Debug, Default)]
 pub struct Tally {
+    mode: Mode,
     coverage: Coverage,
     acknowledged: Vec<u64>,
     simulated: Duration,
@@ -63,6 +92,21 @@ pub struct Tally {
 }
 
 impl Tally {
+    /// Creates an empty sum of runs of one kind.
+    pub fn new(mode: Mode) -> Self {
+        Self { mode, ..Self::default() }
+    }
+
+    /// The marks that are reported, their required rates, and the required median of calls.
+    fn requirements(&self) -> (&'static [Mark], &'static [(Mark, u64)], u64) {
+        match self.mode {
+            Mode::Ordinary => (Mark::ORDINARY, PER_THOUSAND_MIN, ACKNOWLEDGED_MEDIAN_MIN),
+            Mode::AutoJoin => {
+                (Mark::ALL, JOINING_PER_THOUSAND_MIN, JOINING_ACKNOWLEDGED_MEDIAN_MIN)
+            }
+        }
+    }
+
     /// Counts a run.
     pub fn add(&mut self, report: &Report) {
         self.coverage.merge(&report.coverage);
@@ -87,10 +131,11 @@ impl Tally {
             "evidence: | event | total | per 1000 runs | required per 1000 runs |\n\
              evidence: |---|---|---|---|\n",
         );
-        for mark in Mark::ALL {
+        let (marks, rates, _) = self.requirements();
+        for mark in marks {
             let count = self.coverage.count(*mark);
             let rate = count * 1000 / self.runs().max(1);
-            let least = PER_THOUSAND_MIN.iter().find(|(of, _)| of == mark);
+            let least = rates.iter().find(|(of, _)| of == mark);
             let least = least.map_or(String::new(), |(_, least)| least.to_string());
             let text = mark.text();
             // Writing to a string cannot fail.
@@ -119,7 +164,8 @@ impl Tally {
         if runs < RUNS_MIN {
             return Vec::new();
         }
-        let mut missing: Vec<String> = PER_THOUSAND_MIN
+        let (_, rates, median_min) = self.requirements();
+        let mut missing: Vec<String> = rates
             .iter()
             .filter(|(mark, least)| {
                 // Allow two standard deviations, because the counts of rare marks vary by chance.
@@ -132,7 +178,7 @@ impl Tally {
             })
             .collect();
         let median = self.median();
-        if median < ACKNOWLEDGED_MEDIAN_MIN {
+        if median < median_min {
             missing.push(format!("{median} calls acknowledged in the median run"));
         }
         missing

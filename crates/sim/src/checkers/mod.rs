@@ -9,6 +9,7 @@
 //! *Absent.* Liveness: the world checks progress itself.
 
 pub mod bounds;
+pub mod identities;
 pub mod leases;
 pub mod linearizable;
 pub mod model;

@@ -21,7 +21,9 @@ use std::time::Duration;
 
 use base::{Clock, LogIndex, MemberId, Moment, RequestId, RequestIds, Rng};
 use node::requests::Rejected;
-use node::{ApplyEffect, Input, LogEffect, Node, NodeConfig, Relocation, Started, Status, Ticket};
+use node::{
+    ApplyEffect, Input, LogEffect, Node, NodeConfig, Priority, Relocation, Started, Status, Ticket,
+};
 use proto::membershippb::Attributes;
 use proto::raftpb::{Entry, Message};
 use storage::datadir::DataDir;
@@ -44,6 +46,11 @@ const SCRUB_EVERY: u64 = 8;
 
 /// The member's directory on its disk.
 pub(crate) const ROOT: &str = "/default.etcd";
+
+/// The client URL that a member publishes.
+pub(crate) fn client_url(id: MemberId) -> String {
+    format!("http://{id}:2379")
+}
 
 /// A task of a member. In a server, these run on separate threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,6 +125,8 @@ pub struct Setup {
     pub election_ticks: u32,
     /// Whether the member holds a pre-vote before an election.
     pub pre_vote: bool,
+    /// How much the member is preferred as the leader.
+    pub priority: Priority,
 }
 
 /// A running member.
@@ -217,10 +226,7 @@ impl Member {
         let id = opened.identity.member;
         let config = NodeConfig {
             member: id,
-            attributes: Attributes {
-                name: format!("m{id}"),
-                client_urls: vec![format!("http://{id}:2379")],
-            },
+            attributes: Attributes { name: format!("m{id}"), client_urls: vec![client_url(id)] },
             heartbeat: HEARTBEAT,
             election_ticks: setup.election_ticks,
             pre_vote: setup.pre_vote,
@@ -240,7 +246,8 @@ impl Member {
         let database = opened.store.applied().0;
         let now = clock.now();
         let started = Started { restored: opened.restored, database, damage: opened.damage, now };
-        let node = Node::new(config, started, Arc::clone(&ids), Box::new(shared))?;
+        let node = Node::new(config, started, Arc::clone(&ids), Box::new(shared))?
+            .with_priority(setup.priority);
         let options = ApplyOptions {
             member: id,
             ids: Arc::clone(&ids),

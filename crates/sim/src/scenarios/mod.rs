@@ -9,10 +9,12 @@
 
 mod compaction;
 mod crashes;
+mod joining;
 mod leaders;
 mod leases;
 mod links;
 mod membership;
+mod priority;
 mod quota;
 mod reads;
 mod repair;
@@ -60,6 +62,8 @@ pub const ALL: &[&[Scenario]] = &[
     quota::ALL,
     leaders::ALL,
     links::ALL,
+    priority::ALL,
+    joining::ALL,
 ];
 
 /// Iterates over all scenarios.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base::MemberId;
 use node::Input;
+use node::requests::Rejected;
 use node::requests::membership::{self, Sight};
 use proto::raftpb::ConfChange;
 
@@ -57,20 +58,17 @@ impl World {
     pub fn ask_change(&mut self, by: MemberId, change: ConfChange) -> Result<(), Failure> {
         let Some(member) = self.member_ref(by) else { return Ok(()) };
         let members = member.shared().members();
-        let reachable = self.reachable(by);
-        let connected = |id: MemberId| reachable.contains(&id).then_some(CONNECTED);
-        let sight = Sight { members: &members, own: by, connected: &connected };
         let id = MemberId(change.node_id());
         let is_known = members.iter().any(|one| one.id == id);
         let context = change.context.as_deref().unwrap_or_default();
         let is_learner = store::Member::from_json(context).is_ok_and(|added| added.is_learner);
-        let allowed = match (change.r#type(), is_known) {
+        let allowed = self.judge(by, |sight| match (change.r#type(), is_known) {
             (proto::raftpb::ConfChangeType::ConfChangeRemoveNode, _) => {
-                membership::may_remove(&sight, id)
+                membership::may_remove(sight, id)
             }
-            (_, true) => membership::may_promote(&sight).and_then(|()| self.is_ready(id)),
-            (_, false) => membership::may_add(&sight, is_learner),
-        };
+            (_, true) => membership::may_promote(sight).and_then(|()| self.is_ready(id)),
+            (_, false) => membership::may_add(sight, is_learner),
+        });
         self.coverage.add(if allowed.is_ok() { Mark::ChangeAsked } else { Mark::ChangeForbidden });
         if allowed.is_err() {
             return Ok(());
@@ -78,10 +76,21 @@ impl World {
         self.propose_change(by, change)
     }
 
+    /// Runs a strict check on the cluster as `by` sees it.
+    pub(super) fn judge(
+        &self,
+        by: MemberId,
+        check: impl FnOnce(&Sight<'_>) -> Result<(), Rejected>,
+    ) -> Result<(), Rejected> {
+        let (members, reachable) = (self.members_of(by), self.reachable(by));
+        let connected = |id: MemberId| reachable.contains(&id).then_some(CONNECTED);
+        check(&Sight { members: &members, own: by, connected: &connected })
+    }
+
     /// Whether a learner has caught up, in its leader's view.
-    fn is_ready(&self, learner: MemberId) -> Result<(), node::requests::Rejected> {
+    pub(super) fn is_ready(&self, learner: MemberId) -> Result<(), Rejected> {
         let leader = self.leader().and_then(|leader| self.member_ref(leader));
-        let leader = leader.ok_or(node::requests::Rejected::NoLeader)?;
+        let leader = leader.ok_or(Rejected::NoLeader)?;
         let last = leader.node().raft().log().last().index;
         let progress = leader.node().raft().tracker().progress(learner);
         membership::is_learner_ready(last, progress.map(|progress| progress.matched))
@@ -119,8 +128,10 @@ impl World {
             }
             return;
         }
-        self.add_slot(id);
-        self.plan_start(id, Duration::from_millis(20));
+        if self.plan.joining.is_none() {
+            self.add_slot(id);
+            self.plan_start(id, Duration::from_millis(20));
+        }
     }
 
     /// Starts members that were added although the response was lost, as an operator would.

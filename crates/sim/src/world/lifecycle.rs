@@ -15,7 +15,7 @@ use crate::clock::Skewed;
 use crate::coverage::Mark;
 use crate::member::{Found, Member, ROOT, Setup};
 
-const TOKEN: &str = "cluster";
+pub(super) const TOKEN: &str = "cluster";
 
 /// The maximum downtime of a member before it restarts.
 const DOWN_MAX: Duration = Duration::from_secs(3);
@@ -34,6 +34,13 @@ pub(super) fn found(count: u64) -> (Vec<InitialMember>, Vec<MemberId>, Identity)
     (founders, ids, identity)
 }
 
+/// Returns a random state that a power loss could leave on `disk`.
+pub(super) fn after_power_loss(disk: &SimDisk, rng: &mut Rng) -> Result<SimDisk, Failure> {
+    let image = disk.image(rng);
+    let disk = SimDisk::from_image(&image, rng.next_u64());
+    disk.map_err(|error| Failure::Crash(format!("invalid disk image: {error}")))
+}
+
 impl World {
     /// Makes a slot for a member, with an empty disk.
     pub(super) fn add_slot(&mut self, id: MemberId) {
@@ -49,6 +56,7 @@ impl World {
             clock: Arc::new(Skewed::new(&self.time, ahead, drift_ppm)),
             election_ticks: self.plan.election_ticks,
             pre_vote: self.plan.pre_vote,
+            priority: self.plan.priorities[pick(self.plan.priorities.len())],
         };
         let disk = SimDisk::new(self.rng.next_u64());
         self.slots.insert(id, Slot::new(disk, setup));
@@ -67,15 +75,8 @@ impl World {
             return Ok(());
         }
         slot.begin_life();
-        let disk = Arc::new(slot.disk.clone()) as Arc<dyn Disk>;
-        let (dir, files) = (DataDir::new(ROOT), slot.setup.settings.files());
-        let own =
-            self.founders.iter().find(|one| bootstrap::member_id(&one.peer_urls, TOKEN) == id);
-        let made = match own {
-            Some(own) => bootstrap::create(&disk, &dir, &own.name, &self.founders, TOKEN, &files),
-            None => bootstrap::join(&disk, &dir, Identity { member: id, ..self.identity }, &files),
-        };
-        drop(disk);
+        let made = self.prepare_joined(id).unwrap_or_else(|| self.prepare(id));
+        let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
         let found = made.and_then(|()| Found::open(&slot.disk, &slot.setup));
         if slot.disk.crashed() {
             drop(found);
@@ -99,6 +100,19 @@ impl World {
         self.coverage.add(Mark::Started);
         self.trace(|| format!("{id} starts"));
         self.follow(id)
+    }
+
+    /// Creates the directory of a founder or of a member that was added, unless it exists.
+    fn prepare(&self, id: MemberId) -> Result<(), StartError> {
+        let slot = &self.slots[&id];
+        let disk = Arc::new(slot.disk.clone()) as Arc<dyn Disk>;
+        let (dir, files) = (DataDir::new(ROOT), slot.setup.settings.files());
+        let own =
+            self.founders.iter().find(|one| bootstrap::member_id(&one.peer_urls, TOKEN) == id);
+        match own {
+            Some(own) => bootstrap::create(&disk, &dir, &own.name, &self.founders, TOKEN, &files),
+            None => bootstrap::join(&disk, &dir, Identity { member: id, ..self.identity }, &files),
+        }
     }
 
     /// Handles a failed start, which is legitimate only if the member's disk failed or is damaged.
@@ -273,6 +287,11 @@ impl Slot {
         }
     }
 
+    /// Ends the process, and forgets everything about the previous disk.
+    pub(super) fn replace_disk(&mut self, disk: SimDisk, absence: Absence) {
+        *self = Self { life: self.life + 1, absence, ..Self::new(disk, self.setup.clone()) };
+    }
+
     fn begin_life(&mut self) {
         self.life += 1;
         self.planned = [false; 5];
@@ -303,9 +322,7 @@ impl Slot {
 
     /// Replaces the disk with a random state that a power loss could leave.
     fn lose_power(&mut self, rng: &mut Rng) -> Result<(), Failure> {
-        let image = self.disk.image(rng);
-        let disk = SimDisk::from_image(&image, rng.next_u64());
-        self.disk = disk.map_err(|error| Failure::Crash(format!("invalid disk image: {error}")))?;
+        self.disk = after_power_loss(&self.disk, rng)?;
         self.errors = 0;
         Ok(())
     }

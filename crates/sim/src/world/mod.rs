@@ -15,6 +15,7 @@
 mod change;
 mod corruption;
 mod faults;
+mod joining;
 mod lifecycle;
 mod network;
 mod recovery;
@@ -45,6 +46,7 @@ use crate::member::{Member, Notification, Sent, Setup, Shown, Task};
 use crate::plan::{Faults, Network, Plan};
 use corruption::Corruption;
 use faults::Fault;
+use joining::Fleet;
 
 /// How often leaders receive the other members' versions and round-trip times.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(500);
@@ -99,6 +101,7 @@ enum Event {
     Fault(Fault),
     Housekeeping,
     Client(clients::Event),
+    Joining(Box<joining::Event>),
 }
 
 /// Why a slot has no running member.
@@ -108,6 +111,8 @@ enum Absence {
     Down,
     /// The member's disk is unusable, so the cluster must remove it.
     Lost,
+    /// The machine of a member with `--auto-join` has no data under this ID.
+    Empty,
     /// The member was removed and has exited.
     Gone,
 }
@@ -164,6 +169,7 @@ pub struct World {
     identity: Identity,
     founders: Vec<InitialMember>,
     next_member: u64,
+    fleet: Fleet,
     observer: Observer,
     fingerprints: Fingerprints,
     pub(crate) clients: Clients,
@@ -215,6 +221,7 @@ impl World {
             identity,
             founders,
             next_member: 1,
+            fleet: Fleet::default(),
             observer: Observer::default(),
             fingerprints: Fingerprints::default(),
             digest: Digest::default(),
@@ -225,9 +232,13 @@ impl World {
             killed: None,
             plan,
         };
-        for id in ids {
-            world.add_slot(id);
-            world.plan_start(id, Duration::from_millis(1));
+        if let Some(joining) = world.plan.joining {
+            world.add_machines(joining, &ids);
+        } else {
+            for id in ids {
+                world.add_slot(id);
+                world.plan_start(id, Duration::from_millis(1));
+            }
         }
         world.agenda.plan(world.time.now() + HOUSEKEEPING_INTERVAL, Event::Housekeeping);
         world.plan_faults();
@@ -275,6 +286,7 @@ impl World {
             Event::Fault(fault) => self.inject(fault)?,
             Event::Housekeeping => self.housekeeping()?,
             Event::Client(event) => self.client(event)?,
+            Event::Joining(event) => self.joining(*event)?,
         }
         Ok(true)
     }
@@ -410,6 +422,7 @@ impl World {
     }
 
     fn notified(&mut self, id: MemberId, notification: Notification) -> Result<(), Failure> {
+        self.notify_machines(id, &notification);
         match notification {
             Notification::Applied(request, result) => {
                 self.observer.answers(request, &result, &mut self.history.log)?;
@@ -440,13 +453,16 @@ impl World {
     /// Runs the periodic background tasks of each server.
     fn housekeeping(&mut self) -> Result<(), Failure> {
         self.agenda.plan(self.now() + HOUSEKEEPING_INTERVAL, Event::Housekeeping);
-        self.start_forgotten();
+        if self.plan.joining.is_none() {
+            self.start_forgotten();
+        }
         for id in self.ids() {
             let connected = self.reachable(id);
             let version = |other: &MemberId| {
                 Some(base::etcd::VERSION.to_owned()).filter(|_| connected.contains(other))
             };
             let round_trips = self.round_trips(id, &connected);
+            let candidacies = self.candidacies(&connected);
             let Some(member) = self.member(id) else { continue };
             let others: Vec<MemberId> = member
                 .shared()
@@ -458,6 +474,7 @@ impl World {
             if member.leads() {
                 let versions = others.iter().map(|other| (*other, version(other))).collect();
                 member.inbox.push_back(Input::MemberVersions { versions });
+                member.inbox.extend(candidacies.map(Input::Candidacies));
                 member.inbox.push_back(Input::RoundTrips(round_trips));
             }
             if connected.len() > 1 && member.status().leader == MemberId::NONE {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::MemberId;
-use node::{Input, RoundTrips};
+use node::{Candidacy, Input, Priority, RoundTrips};
 use proto::raftpb::{Message, MessageType};
 
 use super::{Event, Failure, World, within};
@@ -171,6 +171,22 @@ impl World {
     pub fn restore_links(&mut self) {
         self.cut.clear();
         self.slow.clear();
+    }
+
+    /// The leader priority of a member.
+    pub fn priority(&self, id: MemberId) -> Priority {
+        self.slots.get(&id).map(|slot| slot.setup.priority).unwrap_or_default()
+    }
+
+    /// What the connected members would report about themselves as leaders, or `None` if the plan
+    /// sets no priorities.
+    pub(super) fn candidacies(&self, connected: &[MemberId]) -> Option<Vec<Candidacy>> {
+        let report = |from: &MemberId| {
+            let can_lead = self.member_ref(*from)?.status().can_lead();
+            Some(Candidacy { from: *from, priority: self.priority(*from), can_lead })
+        };
+        let is_used = self.plan.priorities.iter().any(|priority| *priority != Priority::default());
+        is_used.then(|| connected.iter().filter_map(report).collect())
     }
 
     /// The round-trip times that a member and its connected peers would measure with probes.

@@ -277,19 +277,26 @@ impl World {
         for pair in members.windows(2) {
             state::compare_all(&pair[0], &pair[1])?;
         }
-        let truth = model::Truth::of(&self.history.log)?;
+        let truth = self.check_history()?;
         let history = &self.history;
         if let Some(shared) = members.first() {
             state::compare_with_truth(shared, &truth)?;
         }
-        revisions::check_with(history, &truth)?;
-        linearizable::check(history)?;
-        watch::check_with(history, &truth)?;
-        leases::check(history)?;
         let remaining = members.first().map(|shared| shared.lessor().leases()).unwrap_or_default();
         leases::check_expired(history, self.time.now(), self.fault_free_since, &remaining)?;
         self.count_expired();
         Ok(())
+    }
+
+    /// Runs the checkers that need only the history, and returns the model of the log.
+    pub(super) fn check_history(&self) -> Result<model::Truth, Failure> {
+        let history = &self.history;
+        let truth = model::Truth::of(&history.log)?;
+        revisions::check_with(history, &truth)?;
+        linearizable::check(history)?;
+        watch::check_with(history, &truth)?;
+        leases::check(history)?;
+        Ok(truth)
     }
 
     fn count_expired(&mut self) {

@@ -47,6 +47,16 @@ fn the_same_seed_is_the_same_run() {
 }
 
 #[test]
+fn the_same_seed_is_the_same_run_with_auto_join() {
+    let run = || {
+        let report = sim::run::Mode::AutoJoin.run(1, false);
+        assert_eq!(report.failure, None);
+        (report.digest, report.events, report.coverage)
+    };
+    assert_eq!(run(), run());
+}
+
+#[test]
 fn scenarios_repeat_as_well() {
     // Use two short scenarios.
     for scenario in scenarios::all().filter(|scenario| scenario.name.contains("removed member")) {
