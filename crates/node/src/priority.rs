@@ -102,7 +102,7 @@ struct Peer {
     /// Whether the member answered this leader's last poll, and said that it can lead.
     can_lead: bool,
     /// When the member's last message arrived.
-    heard_at: Option<Moment>,
+    received_at: Option<Moment>,
     /// Since when the member has passed every check of its health.
     healthy_since: Option<Moment>,
     /// The number of recent transfers between the two members. It counts as 0 from `reset_at` on.
@@ -198,13 +198,13 @@ impl Priorities {
 
     pub(crate) fn note_message(&mut self, from: MemberId, now: Moment) {
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.heard_at = Some(now);
+            peer.received_at = Some(now);
         }
     }
 
     pub(crate) fn note_unreachable(&mut self, id: MemberId) {
         if let Some(peer) = self.peers.get_mut(&id) {
-            (peer.heard_at, peer.healthy_since) = (None, None);
+            (peer.received_at, peer.healthy_since) = (None, None);
         }
     }
 
@@ -255,7 +255,7 @@ impl Priorities {
                     && progress.state == ProgressState::Replicate
                     && progress.matched >= self.required
             });
-            let is_connected = peer.heard_at.is_some_and(|at| now - at < self.election);
+            let is_connected = peer.received_at.is_some_and(|at| now - at < self.election);
             let is_healthy = peer.can_lead && is_connected && is_caught_up;
             peer.healthy_since = is_healthy.then(|| peer.healthy_since.unwrap_or(now));
         }
