@@ -22,6 +22,7 @@ jobs:
         with:
           go-version-file: compat/go.mod
           cache-dependency-path: compat/go.sum
+      - uses: mamba-org/setup-micromamba@v2
       - name: Allow the network namespaces that isolate the fuzzers
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run

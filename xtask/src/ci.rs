@@ -10,6 +10,7 @@
 mod background;
 mod comparison;
 mod lint;
+mod packaging;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -50,7 +51,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     if has_go(root) {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 7] = [
+    let steps: [Step<'_>; 8] = [
         ("build", &build),
         ("test", &|root| test(root, &release_builds)),
         ("fuzz", &fuzz),
@@ -58,6 +59,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         ("sim", &|root| sim(root, &release_builds)),
         ("count", &count_instructions),
         ("compat", &|root| compat(root, &go_builds)),
+        ("package", &packaging::run),
     ];
     run_steps(root, &steps)
 }

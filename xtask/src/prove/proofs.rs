@@ -679,4 +679,27 @@ pub(super) const PROOFS: &[Proof] = &[
             line(".", &[], &["cargo", "check", "--config=.cargo/macos.toml"]),
         ],
     },
+    Proof {
+        name: "release",
+        claim: "Two builds of a release from different directories have equal checksums. The \
+                archives, packages and images can be installed, and serve a key.",
+        commands: &[
+            line(".", &[], &["rustup", "target", "add", "aarch64-unknown-linux-gnu"]),
+            line(".", &[], &["cargo", "xtask", "release", "--twice"]),
+            line(
+                "compat",
+                &[("QUORATE_ARTIFACTS", "../../target/release-artifacts")],
+                &[
+                    "go",
+                    "test",
+                    "-v",
+                    "-count=1",
+                    "-timeout=1h",
+                    "-tags=packaging,full",
+                    "-exec=../../scripts/as-root",
+                    "./packaging",
+                ],
+            ),
+        ],
+    },
 ];

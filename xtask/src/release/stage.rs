@@ -80,7 +80,7 @@ impl Staged {
     pub(super) fn tar(&self, directory: &Path, archive: &Path, owner: u32) -> Command {
         let mut tar = self.command("tar");
         tar.args(["--create", "--format=gnu", "--sort=name", "--numeric-owner"]);
-        tar.args([format!("--owner=+{owner}"), format!("--group=+{owner}")]);
+        tar.args([format!("--owner=:{owner}"), format!("--group=:{owner}")]);
         tar.arg(format!("--mtime=@{}", self.epoch));
         tar.arg("--file").arg(archive).arg("--directory").arg(directory);
         tar
