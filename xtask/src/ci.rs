@@ -189,8 +189,13 @@ fn sim(root: &Path, release_builds: &Background) -> Result<Outcome> {
     let mut counts = Job::cargo(&[&["test"], &INTERLEAVE[..]].concat()).run(root)?;
     release_builds.wait()?;
     let simulator = root.join("target/release/sim");
-    for words in [["--for", SIM_TIME, "-j", "2"], ["mutants", "--sample", "-j", "2"]] {
-        counts.add(&Job::new(&simulator.to_string_lossy(), &words).run(root)?);
+    let commands: [&[&str]; 3] = [
+        &["--for", SIM_TIME, "-j", "2"],
+        &["--auto-join", "--seeds", "1..201", "-j", "2"],
+        &["mutants", "--sample", "-j", "2"],
+    ];
+    for words in commands {
+        counts.add(&Job::new(&simulator.to_string_lossy(), words).run(root)?);
     }
     Ok(Outcome::Done(counts))
 }

@@ -92,7 +92,8 @@ pub(super) const PROOFS: &[Proof] = &[
     Proof {
         name: "stress",
         claim: "In forty random fault schedules, clients of Quorate do no worse than clients of \
-                etcd, are served again within ten seconds, and see linearizable histories.",
+                etcd, are served again within ten seconds, and see linearizable histories. In eight \
+                of the schedules members lose their volumes, and --auto-join replaces them.",
         commands: &[
             BUILD,
             line(
@@ -571,6 +572,14 @@ pub(super) const PROOFS: &[Proof] = &[
             sim!("--", "scenario", "all"),
             sim!("--", "--seeds", "1..20001/1..301", "-j", "2"),
         ],
+    },
+    Proof {
+        name: "auto-join",
+        claim: "In 10,000 simulated clusters of one to five members that start with --auto-join \
+                and lose disks for good, no acknowledged write is lost, no second cluster forms, \
+                and no member ID is used twice. Whenever a quorum of disks survives, the cluster \
+                returns to full strength without an operator.",
+        commands: &[sim!("--", "--auto-join", "--seeds", "1..10001/1..201", "-j", "2")],
     },
     Proof {
         name: "mutants",
