@@ -658,12 +658,12 @@ pub(super) const PROOFS: &[Proof] = &[
                 ],
             ),
             line(".", &[], &["cargo", "build", "--config=.cargo/arm64.toml"]),
-            line(".", &[], &["cargo", "build"]),
+            line(".", &[], &["cargo", "build", "--profile=edit"]),
             line(
                 "compat",
                 &[
                     ("COMPAT_SEED", "SEED"),
-                    ("QUORATE_BIN", "../target/debug/quorate"),
+                    ("QUORATE_BIN", "../target/edit/quorate"),
                     ("QUORATE_ARM64_BIN", "../target/aarch64-unknown-linux-gnu/debug/quorate"),
                 ],
                 &[
