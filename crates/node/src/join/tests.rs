@@ -1,1 +1,176 @@
-//! Tests of the decisions of an empty member.
+//! Tests of the decisions of an empty member. The simulator tests entire clusters.
+
+use super::*;
+
+const CLUSTER: ClusterId = ClusterId(9);
+
+fn url(name: &str) -> String {
+    format!("http://{name}:2380")
+}
+
+/// The settings of member `a` in a cluster of three.
+fn settings() -> Settings {
+    Settings {
+        name: "a".to_owned(),
+        members: ["a", "b", "c"].map(|name| (name.to_owned(), vec![url(name)])).into(),
+        token: "token".to_owned(),
+        election_timeout: Duration::from_secs(1),
+    }
+}
+
+/// Member `a` with nonce 1, waiting for the result of its first survey.
+fn joiner() -> Joiner {
+    let record = Record { nonce: Some(Nonce(1)), founders: None };
+    let (mut joiner, step) = Joiner::new(settings(), record.clone(), Rng::new(0));
+    assert_eq!(step, Step::Store(record));
+    assert_eq!(joiner.next(Outcome::Done), Step::Survey);
+    joiner
+}
+
+fn empty(nonce: u64) -> Answer {
+    let status = Status::Empty { nonce: Nonce(nonce), fingerprint: settings().fingerprint() };
+    Answer::Reached { status, membership: None }
+}
+
+fn down() -> Answer {
+    Answer::Unreachable("refused".to_owned())
+}
+
+fn founders(nonces: [u64; 3]) -> Founders {
+    Founders { fingerprint: settings().fingerprint(), nonces: nonces.map(Nonce).into() }
+}
+
+fn membership(names: &[&str]) -> Membership {
+    let member = |name: &&str| Member {
+        id: member_id(&[url(name)], "token"),
+        peer_urls: vec![url(name)],
+        name: (*name).to_owned(),
+        client_urls: vec![format!("http://{name}:2379")],
+        is_learner: false,
+    };
+    Membership { cluster: CLUSTER, members: names.iter().map(member).collect() }
+}
+
+fn running(founders: Option<Founders>, membership: Membership) -> Answer {
+    Answer::Reached { status: Status::HasData { founders }, membership: Some(membership) }
+}
+
+fn survey(answers: [Answer; 3]) -> Survey {
+    let answers = ["a", "b", "c"].map(url).into_iter().zip(answers).collect();
+    Survey { answers, has_raft_traffic: false }
+}
+
+fn surveyed(joiner: &mut Joiner, answers: [Answer; 3]) -> Step {
+    joiner.next(Outcome::Surveyed(survey(answers)))
+}
+
+fn reason(step: Step) -> String {
+    match step {
+        Step::Pause(_, Some(waiting)) => waiting.to_string(),
+        step => panic!("expected an obstacle, not {step:?}"),
+    }
+}
+
+fn to_b(request: Request) -> Step {
+    Step::Send("http://b:2379".to_owned(), request)
+}
+
+/// A member that has found a cluster in which it was a founder under another nonce.
+fn replacing() -> Joiner {
+    let mut joiner = joiner();
+    let other = running(Some(founders([7, 2, 3])), membership(&["a", "b", "c"]));
+    assert_eq!(surveyed(&mut joiner, [empty(1), other, down()]), to_b(Request::List));
+    joiner
+}
+
+#[test]
+fn a_cluster_is_founded_after_two_equal_surveys_in_a_row() {
+    let mut joiner = joiner();
+    for third in [empty(3), empty(4), down(), empty(4)] {
+        assert!(matches!(surveyed(&mut joiner, [empty(1), empty(2), third]), Step::Pause(..)));
+        assert_eq!(joiner.next(Outcome::Done), Step::Survey);
+    }
+    let record = Record { nonce: Some(Nonce(1)), founders: Some(founders([1, 2, 4])) };
+    assert_eq!(surveyed(&mut joiner, [empty(1), empty(2), empty(4)]), Step::Store(record.clone()));
+    assert_eq!(joiner.next(Outcome::Done), Step::Found);
+    // The decision survives a restart.
+    let (mut restarted, step) = Joiner::new(settings(), record.clone(), Rng::new(0));
+    assert_eq!((step, restarted.next(Outcome::Done)), (Step::Store(record), Step::Found));
+}
+
+#[test]
+fn a_founder_that_has_lost_only_its_wal_is_a_new_member() {
+    let record = Record { nonce: None, founders: Some(founders([1, 2, 3])) };
+    let (mut joiner, step) = Joiner::new(settings(), record, Rng::new(0));
+    assert!(matches!(step, Step::Store(Record { nonce: Some(Nonce(4..)), founders: None })));
+    assert_eq!(joiner.next(Outcome::Done), Step::Survey);
+}
+
+#[test]
+fn a_late_founder_keeps_its_id_unless_it_was_removed() {
+    let step = |names| {
+        let other = running(Some(founders([1, 2, 3])), membership(names));
+        surveyed(&mut joiner(), [empty(1), other, down()])
+    };
+    assert!(matches!(step(&["a", "b", "c"]), Step::Store(Record { founders: Some(_), .. })));
+    assert_eq!(step(&["b", "c"]), to_b(Request::List));
+}
+
+#[test]
+fn every_doubt_means_waiting() {
+    let ours = || running(None, membership(&["a", "b", "c"]));
+    let second = running(None, Membership { cluster: ClusterId(8), ..membership(&["c"]) });
+    let reached = |status| Answer::Reached { status, membership: None };
+    let other_list = reached(Status::Empty { nonce: Nonce(3), fingerprint: Fingerprint(0) });
+    for (answers, expected) in [
+        ([empty(1), empty(2), down()], "cannot reach c at http://c:2380: refused"),
+        ([down(), ours(), ours()], "cannot reach its own peer URL"),
+        ([ours(), ours(), ours()], "another process answers"),
+        ([empty(5), empty(2), empty(3)], "another process answers"),
+        ([empty(1), empty(2), empty(2)], "member c is the same process"),
+        ([empty(1), empty(2), other_list], "member c has a different --initial-cluster"),
+        ([empty(1), empty(2), reached(Status::HasData { founders: None })], "not started yet"),
+        ([empty(1), empty(2), running(None, membership(&["x"]))], "none of the peer URLs"),
+        ([empty(1), ours(), second], "different clusters"),
+    ] {
+        let reason = reason(surveyed(&mut joiner(), answers));
+        assert!(reason.contains(expected), "{reason}");
+    }
+    let contacted = Survey { has_raft_traffic: true, ..survey([empty(1), empty(2), empty(3)]) };
+    assert!(reason(joiner().next(Outcome::Surveyed(contacted))).contains("keeps contacting"));
+}
+
+#[test]
+fn the_former_self_is_replaced_after_the_nonce_has_changed() {
+    let (mut joiner, all) = (replacing(), membership(&["a", "b", "c"]));
+    let step = joiner.next(Outcome::Listed(all.clone()));
+    assert!(matches!(step, Step::Store(Record { nonce: Some(Nonce(4..)), founders: None })));
+    assert_eq!(joiner.next(Outcome::Done), to_b(Request::Remove(all.members[0].id)));
+    assert_eq!(joiner.next(Outcome::Done), to_b(Request::AddLearner));
+    let added = joiner.next(Outcome::Added(MemberId(5), all.clone()));
+    assert_eq!(added, Step::Join(MemberId(5), all));
+}
+
+#[test]
+fn a_failed_removal_leads_to_a_new_survey_and_another_client_url() {
+    let (mut joiner, all) = (replacing(), membership(&["a", "b", "c"]));
+    let Step::Store(record) = joiner.next(Outcome::Listed(all.clone())) else { panic!("no nonce") };
+    joiner.next(Outcome::Done);
+    let failed = joiner.next(Outcome::Failed(Failure::Unavailable("timeout".to_owned())));
+    assert!(reason(failed).starts_with("cannot remove the former member"));
+    assert_eq!(joiner.next(Outcome::Done), Step::Survey);
+    let step = surveyed(&mut joiner, [empty(record.nonce.unwrap().0), running(None, all), down()]);
+    assert_eq!(step, Step::Send("http://c:2379".to_owned(), Request::List));
+}
+
+#[test]
+fn other_members_and_other_clusters_are_never_changed() {
+    let listed = |change: fn(&mut Membership)| {
+        let mut all = membership(&["a", "b", "c"]);
+        change(&mut all);
+        reason(replacing().next(Outcome::Listed(all)))
+    };
+    assert!(listed(|all| all.members[0].peer_urls = vec![url("x")]).contains("member remove"));
+    assert!(listed(|all| all.members[0].peer_urls.push(url("x"))).contains("member remove"));
+    assert!(listed(|all| all.cluster = ClusterId(8)).contains("belongs to cluster 8"));
+}
