@@ -8,6 +8,7 @@
 //! comparison with etcd.
 
 mod background;
+mod chart;
 mod comparison;
 mod lint;
 mod packaging;
@@ -51,7 +52,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     if has_go(root) {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 8] = [
+    let steps: [Step<'_>; 9] = [
         ("build", &build),
         ("test", &|root| test(root, &release_builds)),
         ("fuzz", &fuzz),
@@ -60,6 +61,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         ("count", &count_instructions),
         ("compat", &|root| compat(root, &go_builds)),
         ("package", &packaging::run),
+        ("chart", &chart::run),
     ];
     run_steps(root, &steps)
 }

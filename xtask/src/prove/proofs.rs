@@ -711,4 +711,28 @@ pub(super) const PROOFS: &[Proof] = &[
             ),
         ],
     },
+    Proof {
+        name: "chart",
+        claim: "kube-apiserver accepts the Helm chart. Its pods lose no acknowledged write through \
+                lost volumes, kills, scaling, upgrades and a takeover from etcd.",
+        commands: &[
+            BUILD,
+            line(".", &[], &["cargo", "xtask", "release", "--relink", "--fast"]),
+            line(
+                "compat",
+                &[("QUORATE_ARTIFACTS", "../../target/release-artifacts")],
+                &[
+                    "go",
+                    "test",
+                    "-v",
+                    "-count=1",
+                    "-timeout=1h",
+                    "-parallel=4",
+                    "-tags=chart,full",
+                    "-exec=../../scripts/as-root",
+                    "./chart",
+                ],
+            ),
+        ],
+    },
 ];

@@ -2,7 +2,10 @@
 {{- $host := print "$(POD_NAME)." (include "quorate.domain" .) }}
 {{- $client := .Values.tls.client }}
 {{- $peer := .Values.tls.peer }}
-{{- $hasPeerSecret := and $peer.enabled (not $peer.selfSigned) -}}
+{{- $hasPeerSecret := and $peer.enabled (not $peer.selfSigned) }}
+{{- if and $hasPeerSecret .Values.auth.existingSecret (not $client.enabled) }}
+{{- fail "with peer certificates, a joining member sends the root password only over TLS; set tls.client.enabled" }}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,0 +1,76 @@
+//go:build chart
+
+package chart
+
+import (
+	"fmt"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+)
+
+func TestLint(t *testing.T) {
+	t.Parallel()
+	for _, chart := range [][]string{ours(), ours(everything...), takeover()} {
+		run(t, append([]string{"helm", "lint", "--strict"}, chart...)...)
+	}
+}
+
+func TestBadValuesAreRejected(t *testing.T) {
+	t.Parallel()
+	for value, reason := range map[string]string{
+		"image.repository=": "set image.repository",
+		"replicaCount=0":    "replicaCount",
+		"replicaCount=10":   "replicaCount",
+		"tls.peer.enabled=true,auth.existingSecret=s": "set tls.client.enabled",
+		"auth.rbac.create=true":                       "rbac",
+		"fullnameOverride=" + strings.Repeat("n", 53): "52 characters",
+	} {
+		_, err := output(append([]string{"helm", "template", releaseName}, ours(value)...)...)
+		// The first line of the error repeats the command.
+		if _, message, _ := strings.Cut(fmt.Sprint(err), "\n"); !strings.Contains(message, reason) {
+			t.Errorf("%s: got %v, want an error about %s", value, err, reason)
+		}
+	}
+}
+
+func TestVersionIsTheWorkspaceVersion(t *testing.T) {
+	t.Parallel()
+	var chart struct{ Version, AppVersion string }
+	text, err := os.ReadFile(chartPath + "/Chart.yaml")
+	must(t, err)
+	must(t, yaml.Unmarshal(text, &chart))
+	cargo, err := os.ReadFile("../../Cargo.toml")
+	must(t, err)
+	line := fmt.Sprintf("[workspace.package]\nversion = %q\n", chart.Version)
+	if chart.AppVersion != chart.Version || !strings.Contains(string(cargo), line) {
+		t.Errorf("Chart.yaml has %+v; set both to the version in Cargo.toml", chart)
+	}
+}
+
+func TestRulesEqualTheTestedAlerts(t *testing.T) {
+	t.Parallel()
+	var want any
+	text, err := os.ReadFile("../../deploy/prometheus/alerts.yaml")
+	must(t, err)
+	must(t, yaml.Unmarshal(text, &want))
+	rule := render(t, ours(everything...)).all("PrometheusRule")[0]
+	if !reflect.DeepEqual(rule.whole["spec"], want) {
+		t.Error("the rules differ; copy deploy/prometheus/alerts.yaml to deploy/helm/quorate/files/")
+	}
+}
+
+func TestServicesDoNotSelectJobs(t *testing.T) {
+	t.Parallel()
+	objects := render(t, ours(everything...))
+	for _, service := range objects.all("Service") {
+		for _, owner := range append(objects.all("Job"), objects.all("StatefulSet")...) {
+			if got := service.selects(owner.Spec.Template.Metadata.Labels); got != (owner.Kind == "StatefulSet") {
+				t.Errorf("%s selects the pods of %s: %v", service.Metadata.Name, owner.Metadata.Name, got)
+			}
+		}
+	}
+}

@@ -1,0 +1,67 @@
+{{- $name := print .Release.Name "-etcd" }}
+{{- $domain := printf "%s-headless.%s.svc.cluster.local" $name .Release.Namespace }}
+{{- $labels := dict "app.kubernetes.io/name" "etcd" "app.kubernetes.io/component" "etcd" }}
+{{- $_ := set $labels "app.kubernetes.io/instance" .Release.Name }}
+{{- $members := list }}
+{{- range until 3 }}
+{{- $members = append $members (printf "%s-%d=http://%s-%d.%s:2380" $name . $name . $domain) }}
+{{- end -}}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-headless
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{ toJson $labels }}
+  ports:
+    - {name: client, port: 2379, targetPort: client}
+    - {name: peer, port: 2380, targetPort: peer}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+spec:
+  replicas: 3
+  serviceName: {{ $name }}-headless
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{ toJson $labels }}
+  template:
+    metadata:
+      labels: {{ toJson $labels }}
+    spec:
+      securityContext: {runAsUser: 1001, runAsGroup: 1001, fsGroup: 1001}
+      containers:
+        - name: etcd
+          image: etcd
+          command: [etcd]
+          env:
+            - name: MY_POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: ETCD_NAME, value: $(MY_POD_NAME)}
+            - {name: ETCD_DATA_DIR, value: /bitnami/etcd/data}
+            - {name: ETCD_LISTEN_CLIENT_URLS, value: "http://0.0.0.0:2379"}
+            - {name: ETCD_LISTEN_PEER_URLS, value: "http://0.0.0.0:2380"}
+            - name: ETCD_ADVERTISE_CLIENT_URLS
+              value: http://$(MY_POD_NAME).{{ $domain }}:2379,http://{{ $name }}.{{ .Release.Namespace }}.svc.cluster.local:2379
+            - name: ETCD_INITIAL_ADVERTISE_PEER_URLS
+              value: http://$(MY_POD_NAME).{{ $domain }}:2380
+            - {name: ETCD_INITIAL_CLUSTER_TOKEN, value: etcd-cluster-k8s}
+            - {name: ETCD_INITIAL_CLUSTER, value: {{ join "," $members | quote }}}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+          readinessProbe:
+            httpGet: {path: /health, port: client}
+          volumeMounts:
+            - {name: data, mountPath: /bitnami/etcd}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 8Gi
