@@ -44,6 +44,8 @@ type deployment struct {
 	certFile  string
 	keyFile   string
 	proxy     *harness.Member // a process only, not a member of the cluster
+
+	joinsItself bool // the members run with --auto-join
 }
 
 // deploy starts the members and does not wait for them.
@@ -69,6 +71,9 @@ func deploy(t testing.TB, product harness.Kind, s settings, flags ...string) *de
 	}
 	if s.guards && product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == "" {
 		d.enableGuards(t)
+	}
+	if s.autoJoin && product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == "" {
+		d.enableAutoJoin(t)
 	}
 	if s.tls {
 		d.enableTLS(t)

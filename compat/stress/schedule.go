@@ -16,6 +16,7 @@ type settings struct {
 	proxy       bool   // the product's own gRPC proxy serves a part of the clients
 	shortLog    bool   // a member that was away needs a snapshot
 	guards      bool   // Quorate only: limits and an audit log; with users, one of them exceeds its rate
+	autoJoin    bool   // members lose their volumes; Quorate runs with --auto-join, and etcd has an operator
 }
 
 // target selects members by their roles at the start of a condition.
@@ -86,6 +87,9 @@ var kinds = []*kind{
 	{"busy CPUs", 1, 0, nil, [2]int{2, 3}, "", nil, busyCPUs},
 }
 
+// volumeLoss is not drawn like the other kinds, because it needs the setting autoJoin.
+var volumeLoss = &kind{"lost volume", 0, processes, oneMember, [2]int{1, 6}, "", nil, lostVolume}
+
 // A condition is a kind with its parameters.
 type condition struct {
 	*kind
@@ -116,15 +120,20 @@ func drawSchedule(seed int64, episodes int) schedule {
 		tokens: pick(random, []string{"", "simple", "jwt"}),
 		tls:    random.Intn(2) == 0, memoryLimit: random.Intn(3) == 0,
 		proxy: random.Intn(3) == 0, shortLog: random.Intn(2) == 0,
-		guards: seed%2 == 1,
+		guards: seed%2 == 1, autoJoin: seed%5 == 2,
 	}}
-	for range episodes {
-		s.episodes = append(s.episodes, drawEpisode(random))
+	for i := range episodes {
+		var first *kind
+		if s.settings.autoJoin && i%2 == 0 {
+			first = volumeLoss
+		}
+		s.episodes = append(s.episodes, drawEpisode(random, first))
 	}
 	return s
 }
 
-func drawEpisode(random *rand.Rand) episode {
+// drawEpisode begins the episode with a condition of the kind first, unless that is nil.
+func drawEpisode(random *rand.Rand, first *kind) episode {
 	var e episode
 	for range 1 + random.Intn(conditionsMax) {
 		var candidates []*kind
@@ -135,6 +144,9 @@ func drawEpisode(random *rand.Rand) episode {
 			}
 		}
 		k := pick(random, candidates)
+		if len(e) == 0 && first != nil {
+			k = first
+		}
 		c := condition{kind: k, target: pick(random, k.targets), amount: pick(random, k.amounts)}
 		c.duration = time.Duration(k.seconds[0]+random.Intn(k.seconds[1]-k.seconds[0]+1)) * time.Second
 		if len(e) > 0 {
@@ -193,6 +205,7 @@ func (s settings) String() string {
 	add(s.proxy, "gRPC proxy")
 	add(s.shortLog, "short log")
 	add(s.guards, "limits and audit log")
+	add(s.autoJoin, "automatic joining")
 	return strings.Join(parts, ", ")
 }
 

@@ -113,7 +113,7 @@ func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
 		}
 	})
 	for random := rand.New(rand.NewSource(seed)); ctx.Err() == nil && !r.isBroken(); {
-		e := drawEpisode(random)
+		e := drawEpisode(random, nil)
 		r.play(e)
 		t.Logf("episode %d, until %s: %s", len(r.tallies), r.now().Round(time.Second), e)
 		if seconds := r.tally().value(recovery); seconds > recoveryLimit.Seconds() {
