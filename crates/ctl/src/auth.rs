@@ -4,16 +4,18 @@ use cli::command::{Arg, Call, Command, Group};
 use cli::failure::Outcome;
 use proto::etcdserverpb as pb;
 
+use super::auth_init::INIT;
 use super::client::Client;
 use super::global;
 use super::print::{AuthOutput, Output, print};
+use super::unattended::ROOT;
 use super::why::WHY;
 
 pub(crate) static AUTH: Command = Command {
     name: "auth",
     short: "Turn authentication on or off, and explain permissions",
     group: Group::Authentication,
-    commands: &[&DISABLE, &ENABLE, &STATUS, &WHY],
+    commands: &[&DISABLE, &ENABLE, &INIT, &STATUS, &WHY],
     ..Command::EMPTY
 };
 
@@ -44,8 +46,6 @@ static STATUS: Command = Command {
     ..Command::EMPTY
 };
 
-/// The name of the superuser, and of the role that it must have.
-const ROOT: &str = "root";
 const ROOT_HAS_NO_ROLE: &str = "etcdserver: root user does not have root role";
 
 async fn connect(call: &mut Call, name: &str) -> Outcome<Client> {

@@ -18,10 +18,13 @@
 
 mod alarm;
 mod auth;
+mod auth_init;
 mod check;
 mod client;
+mod cluster;
 mod common_passwords;
 mod compaction;
+mod connection;
 mod defrag;
 mod del;
 mod downgrade;
@@ -47,6 +50,7 @@ mod session;
 mod snapshot;
 mod snapshot_legacy;
 mod txn;
+mod unattended;
 mod user;
 mod version;
 mod watch;
@@ -60,6 +64,7 @@ use cli::command::{Command, Group};
 use cli::failure::Failure;
 use cli::{completion, help, tool};
 
+pub use connection::{Connection, GLOBAL_FLAGS};
 use print::print;
 
 static ROOT: Command = Command {
@@ -83,6 +88,7 @@ static ROOT: Command = Command {
         &defrag::DEFRAG,
         &downgrade::DOWNGRADE,
         &endpoint::ENDPOINT,
+        &cluster::CLUSTER,
         &watch::WATCH,
         &version::VERSION,
         &lease::LEASE,

@@ -143,7 +143,8 @@ async fn fetch(endpoint: &str, tls: &TlsOptions) -> Result<String, String> {
     let failed =
         |reason: String| format!("fetch error: Get {}: {reason}", go::quote(page.as_bytes()));
     let url = Url::parse(&base).map_err(|error| failed(error.to_string()))?;
-    let dialer = dialer(tls).map_err(|error| format!("client certificate error: {error}"))?;
+    let dialer =
+        metrics_dialer(tls).map_err(|error| format!("client certificate error: {error}"))?;
     let host = url.authority();
     let fetch = async {
         let dialled = dialer.dial(&url, METRICS_TIME_MAX).await.map_err(|error| {
@@ -165,7 +166,7 @@ async fn fetch(endpoint: &str, tls: &TlsOptions) -> Result<String, String> {
 }
 
 /// Builds the dialer for `/metrics`, with the same certificates as the gRPC connections.
-fn dialer(tls: &TlsOptions) -> Result<Dialer, TlsError> {
+pub(crate) fn metrics_dialer(tls: &TlsOptions) -> Result<Dialer, TlsError> {
     let report: Report = Arc::new(|_| ());
     let settings = net::tls::Settings {
         cert_file: tls.cert.clone(),

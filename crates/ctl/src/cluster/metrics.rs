@@ -1,0 +1,136 @@
+//! Fetches a member's `/metrics`, and reads latencies from them.
+
+use std::time::Duration;
+
+use rpc::Target;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::check::metrics_dialer;
+use crate::global::Settings;
+
+/// The size limit of the response.
+const PAGE_BYTES_MAX: u64 = 64 << 20;
+
+const WAL_SYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
+/// etcd's histogram of round-trip times, which gets only one sample in 30 seconds.
+const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
+/// Quorate's gauge of the latest round-trip time.
+const LATEST_ROUND_TRIP: &str = "quorate_peer_round_trip_seconds";
+
+/// A measured latency.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Latency {
+    pub(super) time: Duration,
+    /// False if the value is the average since the member started.
+    pub(super) is_recent: bool,
+}
+
+impl Latency {
+    /// `None` unless `seconds` is a positive duration. A mean of no samples is not a number.
+    fn new(seconds: f64, is_recent: bool) -> Option<Self> {
+        let time = Duration::try_from_secs_f64(seconds).ok().filter(|time| !time.is_zero())?;
+        Some(Self { time, is_recent })
+    }
+}
+
+/// A response in the text format of Prometheus.
+pub(super) struct Page(String);
+
+/// Fetches the metrics within the command timeout. `None` if the endpoint does not serve them.
+pub(super) async fn fetch(settings: &Settings, endpoint: &str) -> Option<Page> {
+    let dialer = match settings.tls.dialer(&[endpoint.to_owned()]).ok()? {
+        Some(_) => Some(metrics_dialer(&settings.tls).ok()?),
+        None => None,
+    };
+    let target = Target::new(endpoint, dialer);
+    let exchange = async {
+        let mut stream = target.connect().await.ok()?;
+        // An HTTP/1.0 response is not chunked and ends when the connection closes.
+        let request = format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", target.authority());
+        stream.write_all(request.as_bytes()).await.ok()?;
+        let mut page = String::new();
+        stream.take(PAGE_BYTES_MAX).read_to_string(&mut page).await.ok()?;
+        Some(Page(page))
+    };
+    tokio::time::timeout(settings.command_timeout, exchange).await.ok()?
+}
+
+impl Page {
+    /// The value of a metric that has no labels.
+    pub(super) fn number(&self, name: &str) -> Option<f64> {
+        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    }
+
+    /// The label values and sample values of a metric whose only label is `label`.
+    fn series(&self, name: &str, label: &str) -> Vec<(&str, f64)> {
+        let prefix = format!("{name}{{{label}=\"");
+        let samples =
+            self.0.lines().filter_map(|line| line.strip_prefix(&prefix)?.split_once("\"} "));
+        samples.filter_map(|(label, value)| Some((label, value.parse().ok()?))).collect()
+    }
+
+    /// The text of a metric that carries its information in a label.
+    pub(super) fn label(&self, name: &str, label: &str) -> Option<&str> {
+        self.series(name, label).first().map(|(text, _)| *text)
+    }
+
+    /// The mean duration of the log syncs since `earlier`, or since the start if there were none.
+    pub(super) fn disk_latency(&self, earlier: &Page) -> Option<Latency> {
+        let totals = |page: &Page| {
+            page.number(&format!("{WAL_SYNC}_sum")).zip(page.number(&format!("{WAL_SYNC}_count")))
+        };
+        let ((sum, count), (earlier_sum, earlier_count)) = (totals(self)?, totals(earlier)?);
+        match count > earlier_count {
+            true => Latency::new((sum - earlier_sum) / (count - earlier_count), true),
+            false => Latency::new(sum / count, false),
+        }
+    }
+
+    /// The round-trip times to other members: the latest ones if there are any, or else the means.
+    pub(super) fn round_trips(&self) -> Vec<(u64, Latency)> {
+        let entry = |id: &str, seconds, is_recent| {
+            u64::from_str_radix(id, 16).ok().zip(Latency::new(seconds, is_recent))
+        };
+        let latest = self.series(LATEST_ROUND_TRIP, "To");
+        if !latest.is_empty() {
+            return latest.into_iter().filter_map(|(id, took)| entry(id, took, true)).collect();
+        }
+        let counts = self.series(&format!("{ROUND_TRIPS}_count"), "To");
+        let mean = |(id, sum): (&str, f64)| {
+            let (_, count) = counts.iter().find(|(counted, _)| *counted == id)?;
+            entry(id, sum / count, false)
+        };
+        self.series(&format!("{ROUND_TRIPS}_sum"), "To").into_iter().filter_map(mean).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn millis(millis: u64, is_recent: bool) -> Latency {
+        Latency { time: Duration::from_millis(millis), is_recent }
+    }
+
+    #[test]
+    fn disk_latency_is_recent_only_if_there_were_syncs() {
+        let page = |sum, count| Page(format!("{WAL_SYNC}_sum {sum}\n{WAL_SYNC}_count {count}\n"));
+        assert_eq!(page("2", 1002).disk_latency(&page("1", 1000)), Some(millis(500, true)));
+        assert_eq!(page("1", 1000).disk_latency(&page("1", 1000)), Some(millis(1, false)));
+        assert_eq!(page("0", 0).disk_latency(&page("0", 0)), None);
+        assert_eq!(page("+Inf", 1).disk_latency(&page("0", 0)), None);
+        let missing = Page("HTTP/1.0 404 Not Found\r\n\r\n".to_owned());
+        assert_eq!(missing.disk_latency(&missing), None);
+    }
+
+    #[test]
+    fn the_latest_round_trips_are_preferred_to_means() {
+        let etcd = format!(
+            "{ROUND_TRIPS}_sum{{To=\"a\"}} 0.5\n{ROUND_TRIPS}_count{{To=\"a\"}} 2\n\
+             {ROUND_TRIPS}_sum{{To=\"b\"}} 0\n{ROUND_TRIPS}_count{{To=\"b\"}} 2\n"
+        );
+        assert_eq!(Page(etcd.clone()).round_trips(), [(10, millis(250, false))]);
+        let quorate = Page(format!("{etcd}{LATEST_ROUND_TRIP}{{To=\"a\"}} 2e-03\n"));
+        assert_eq!(quorate.round_trips(), [(10, millis(2, true))]);
+    }
+}

@@ -1,0 +1,18 @@
+//! `cluster`: commands that concern all members at once. etcdctl does not have them.
+
+mod metrics;
+mod probe;
+mod render;
+mod shrink;
+mod status;
+mod summary;
+
+use cli::command::{Command, Group};
+
+pub(crate) static CLUSTER: Command = Command {
+    name: "cluster",
+    short: "Inspect or shrink the cluster as a whole",
+    group: Group::Maintenance,
+    commands: &[&shrink::SHRINK, &status::STATUS],
+    ..Command::EMPTY
+};

@@ -1,0 +1,136 @@
+//! `cluster status`: shows every member, and how many more members may fail.
+//!
+//! ```text
+//!  member list ─► probe each member, in parallel ─► summary ─► render, exit code
+//! ```
+//!
+//! *Invariants.* Every request has a deadline. A member that does not answer changes only its own
+//! row, and counts as failed.
+
+use std::rc::Rc;
+
+use cli::command::{Call, Command};
+use cli::failure::{self, Failure, Outcome};
+use cli::output::{Format, print};
+use proto::etcdserverpb as pb;
+use rpc::status::LEARNER;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::probe::{self, Probed};
+use super::summary::Summary;
+use super::{metrics, render};
+use crate::client::Client;
+use crate::global::{self, Settings};
+
+pub(super) static STATUS: Command = Command {
+    name: "status",
+    short: "Show each member's role, lag and latencies, and how many more members may fail",
+    long: "Show each member's role, lag and latencies, and how many more members may fail.\n\n\
+           One endpoint is enough, because the other members are found in the member list.\n\
+           The exit code is 0 if the cluster has a quorum, 1 if no member confirms a quorum,\n\
+           and 2 if the member list cannot be read.",
+    example: "{tool} cluster status\n\
+              {tool} cluster status -w json",
+    run: Some(|call| Box::pin(run(call))),
+    ..Command::EMPTY
+};
+
+async fn run(call: &mut Call) -> Outcome {
+    let settings = Rc::new(global::settings(call)?);
+    let render = match Format::of(&call.values)? {
+        Format::Simple | Format::Table => render::table,
+        Format::Json => render::json,
+        Format::Fields | Format::Protobuf => {
+            let reason = "cluster status supports only -w simple, table and json";
+            return Err(Failure::new(failure::BAD_FEATURE, reason));
+        }
+    };
+    let (endpoint, list) = first_member_list(&settings).await?;
+    let source = list.header.unwrap_or_default().member_id;
+    let mut probed = probe_all(&settings, list.members, (source, &endpoint)).await;
+    // The first list is outdated if it came from a member that is cut off from the others.
+    if let Some(current) = probed.iter().find_map(|it| it.confirmed.clone())
+        && !has_same_members(&current, &probed)
+    {
+        probed = probe_all(&settings, current, (source, &endpoint)).await;
+    }
+    let summary = Summary::of(probed);
+    print(render(&summary).as_bytes())?;
+    if summary.has_quorum { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
+}
+
+fn has_same_members(list: &[pb::Member], probed: &[Probed]) -> bool {
+    list.len() == probed.len() && probed.iter().all(|it| list.contains(&it.member))
+}
+
+/// Asks all endpoints for their local member list, and returns the first answer with its endpoint.
+async fn first_member_list(settings: &Rc<Settings>) -> Outcome<(String, pb::MemberListResponse)> {
+    let mut tasks = JoinSet::new();
+    for endpoint in settings.endpoints.iter().cloned() {
+        let deadline = Instant::now() + settings.command_timeout;
+        let client = Client::begin(settings, std::slice::from_ref(&endpoint), Some(deadline))?;
+        let settings = Rc::clone(settings);
+        tasks.spawn_local(async move {
+            let list = member_list(&settings, &client, &endpoint).await;
+            (endpoint, list)
+        });
+    }
+    let mut reasons = Vec::new();
+    while let Some(result) = tasks.join_next().await {
+        match result.map_err(failure::fail)? {
+            (endpoint, Ok(list)) => return Ok((endpoint, list)),
+            (endpoint, Err(reason)) => reasons.push(format!("{endpoint}: {reason}")),
+        }
+    }
+    reasons.sort();
+    let reason = format!("cannot read the member list: {}", reasons.join("; "));
+    Err(Failure::new(failure::BAD_CONNECTION, reason))
+}
+
+/// Reads one endpoint's member list. The error explains why that failed.
+async fn member_list(
+    settings: &Settings,
+    client: &Client,
+    endpoint: &str,
+) -> Result<pb::MemberListResponse, String> {
+    let request = pb::MemberListRequest { linearizable: false };
+    let listed = async {
+        client.log_in().await?;
+        client.send(&rpc::cluster::MEMBER_LIST, &request).await
+    };
+    let error = match listed.await {
+        Ok(list) if list.members.is_empty() => return Err("it has not joined yet".to_owned()),
+        Ok(list) => return Ok(list),
+        Err(error) => error,
+    };
+    if error.message() == LEARNER {
+        return Err("a learner does not list members; name a voter in --endpoints".to_owned());
+    }
+    if error.is_unavailable()
+        && settings.credentials.is_some()
+        && let Some(page) = metrics::fetch(settings, endpoint).await
+        && page.number("etcd_server_has_leader") == Some(0.0)
+    {
+        return Err("the member has no leader, and logging in needs a quorum".to_owned());
+    }
+    Err(error.to_string())
+}
+
+/// Probes all members. `source` is the member that sent the list, and the endpoint that reached it,
+/// which may be a tunnel or a load balancer rather than an advertised URL.
+async fn probe_all(
+    settings: &Rc<Settings>,
+    members: Vec<pb::Member>,
+    source: (u64, &str),
+) -> Vec<Probed> {
+    let mut tasks = JoinSet::new();
+    for member in members {
+        let mut endpoints = member.client_ur_ls.clone();
+        if member.id == source.0 && !endpoints.iter().any(|url| url == source.1) {
+            endpoints.insert(0, source.1.to_owned());
+        }
+        tasks.spawn_local(probe::member(Rc::clone(settings), member, endpoints));
+    }
+    tasks.join_all().await
+}

@@ -1,0 +1,116 @@
+//! Shared parts of the commands that jobs run without an operator: the root password from a file,
+//! and retries while the cluster is starting or changing.
+
+use std::io::Read as _;
+use std::time::Duration;
+
+use cli::command::Call;
+use cli::failure::{Outcome, bad_args, fail};
+use cli::flag::{Flag, Kind};
+use cli::output::report;
+use rpc::Credentials;
+use rpc::status::{LEARNER, USER_EMPTY};
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::client::{Client, RequestError};
+use super::global::{self, Settings};
+
+/// The name of the superuser, and of the role that it must have.
+pub(crate) const ROOT: &str = "root";
+
+pub(crate) const PASSWORD_FILE: Flag =
+    Flag::text("password-file", "", "File with the password of the user root");
+
+pub(crate) const WAIT: Flag =
+    Flag::new("wait", Kind::Duration, "2m0s", "How long to retry while the cluster is not ready");
+
+/// The pause between two attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum size of a password file.
+const PASSWORD_BYTES_MAX: usize = 64 << 10;
+
+/// The reason why an attempt did not finish the command.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// A later attempt may succeed.
+    Temporary(String),
+    /// The operator must change something first.
+    Permanent(String),
+}
+
+impl From<RequestError> for Obstacle {
+    fn from(error: RequestError) -> Obstacle {
+        let is_denied = matches!(&error, RequestError::Status(status)
+            if matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied));
+        // Authentication may have been enabled after the login, so `USER_EMPTY` can pass.
+        match is_denied && ![USER_EMPTY, LEARNER].contains(&error.message()) {
+            true => Obstacle::Permanent(format!("{error}; this command needs root's credentials")),
+            false => Obstacle::Temporary(error.to_string()),
+        }
+    }
+}
+
+/// The connection settings. With `--password-file`, they log in as root.
+pub(crate) fn settings(call: &mut Call) -> Outcome<Settings> {
+    let mut settings = global::settings(call)?;
+    let path = call.values.text(PASSWORD_FILE.name);
+    if !path.is_empty() {
+        let password = read_password(path)
+            .map_err(|reason| bad_args(format!("cannot use --password-file {path}: {reason}")))?;
+        settings.credentials = Some(Credentials::Password { user: ROOT.to_owned(), password });
+    }
+    Ok(settings)
+}
+
+/// Reads a password, without the line break that editors and `echo` add.
+fn read_password(path: &str) -> std::io::Result<String> {
+    let mut text = String::new();
+    std::fs::File::open(path)?.take(PASSWORD_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
+    if text.len() > PASSWORD_BYTES_MAX {
+        return Err(std::io::Error::other(format!("it exceeds {PASSWORD_BYTES_MAX} bytes")));
+    }
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(std::io::Error::other("it is empty")),
+        password => Ok(password.to_owned()),
+    }
+}
+
+/// Connects to `endpoints` and logs in. The client's deadline is `--command-timeout` from now.
+pub(crate) async fn connect(settings: &Settings, endpoints: &[String]) -> Result<Client, Obstacle> {
+    let deadline = Instant::now() + settings.command_timeout;
+    let client = Client::begin(settings, endpoints, Some(deadline))
+        .map_err(|failure| Obstacle::Permanent(failure.reason().to_owned()))?;
+    client.log_in().await?;
+    Ok(client)
+}
+
+/// Bounds the attempts of a command by `--wait`.
+pub(crate) struct Retries {
+    started: Instant,
+    limit: Duration,
+    /// The last reason that was reported, which is not reported again.
+    reported: String,
+}
+
+impl Retries {
+    pub(crate) fn new(call: &Call) -> Retries {
+        let limit = call.values.duration(WAIT.name);
+        Retries { started: Instant::now(), limit, reported: String::new() }
+    }
+
+    /// Pauses before the next attempt, or fails if there must be no further attempt.
+    pub(crate) async fn pause(&mut self, obstacle: Obstacle) -> Outcome {
+        match obstacle {
+            Obstacle::Temporary(reason) if self.started.elapsed() < self.limit => {
+                if reason != self.reported {
+                    report(format!("Waiting: {reason}"));
+                    self.reported = reason;
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                Ok(())
+            }
+            Obstacle::Temporary(reason) | Obstacle::Permanent(reason) => Err(fail(reason)),
+        }
+    }
+}
