@@ -69,8 +69,12 @@ func debOverEtcdServer(t *testing.T, m *machine, install string) {
 	installEtcdServer(t, m)
 	m.shell(t, "chown root:etcd "+debSettings+"; chmod 640 "+debSettings)
 
-	requireText(t, m.shell(t, install), notStarted)
+	message := m.shell(t, install)
+	requireText(t, message, notStarted)
 	m.requireServiceActions(t, "stop")
+	const preflight = "quorate preflight /var/lib/etcd/default --env-file " + debSettings
+	requireText(t, message, preflight)
+	m.shell(t, preflight)
 	m.shell(t, "apt-get autoremove -y --purge; dpkg --purge etcd-server etcd-client")
 	m.requireServiceActions(t)
 
