@@ -20,15 +20,17 @@ enum Product {
     Ctl,
     Utl,
     Bench,
+    Preflight,
     Gateway,
     GrpcProxy,
 }
 
 /// The first argument that selects each program, and etcd's name for it if it is a separate binary.
-const PROGRAMS: [(Product, &str, Option<&str>); 5] = [
+const PROGRAMS: [(Product, &str, Option<&str>); 6] = [
     (Product::Ctl, "ctl", Some("etcdctl")),
     (Product::Utl, "utl", Some("etcdutl")),
     (Product::Bench, "bench", Some("benchmark")),
+    (Product::Preflight, "preflight", None),
     (Product::Gateway, "gateway", None),
     (Product::GrpcProxy, "grpc-proxy", None),
 ];
@@ -55,6 +57,7 @@ fn main() -> ExitCode {
         Product::Ctl => ctl::main(words.into_iter()),
         Product::Utl => utl::main(words.into_iter()),
         Product::Bench => bench::main(words.into_iter()),
+        Product::Preflight => preflight::main(words.into_iter()),
         Product::Gateway => match gateway::read(words.into_iter()) {
             Ok(settings) => {
                 let code = proxies::tcpproxy::run(&settings);
@@ -124,7 +127,7 @@ fn choose(name: &str, mut words: Vec<OsString>) -> (Product, String, Vec<OsStrin
     }
     match PROGRAMS.iter().find(|(_, word, _)| words.first().is_some_and(|first| first == word)) {
         Some((product, word, Some(_))) => (*product, format!("{name} {word}"), words.split_off(1)),
-        // The proxies parse their own name as a command.
+        // The other programs parse their own name as a command.
         Some((product, _, None)) => (*product, name.to_owned(), words),
         None => (Product::Server, name.to_owned(), words),
     }
@@ -174,6 +177,7 @@ mod tests {
             ("etcdutl", "ctl", Product::Utl, "etcdutl | ctl"),
             ("quorate", "bench", Product::Bench, "quorate bench |"),
             ("benchmark", "put", Product::Bench, "benchmark | put"),
+            ("quorate", "preflight d", Product::Preflight, "quorate | preflight d"),
             ("etcd", "gateway", Product::Gateway, "etcd | gateway"),
             ("quorate", "grpc-proxy", Product::GrpcProxy, "quorate | grpc-proxy"),
             ("etcd", "--name=a", Product::Server, "etcd | --name=a"),

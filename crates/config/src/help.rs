@@ -35,6 +35,7 @@ pub fn usage(program: &str) -> String {
 Commands:
   ctl          Read and write keys, and manage a running cluster (replaces etcdctl)
   utl          Restore snapshots and inspect the files of a stopped member (replaces etcdutl)
+  preflight    Check whether Quorate can replace an etcd member, and how
   bench        Generate load and measure a cluster (replaces etcd's benchmark)
   gateway      Forward TCP connections to the members of a cluster
   grpc-proxy   Run a proxy that caches reads and shares watches

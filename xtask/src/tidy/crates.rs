@@ -6,7 +6,7 @@
 use super::{File, Finding};
 
 /// Our crates from the bottom up, each with the crates of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 30] = [
+const ARROWS: [(&str, &[&str]); 31] = [
     ("base", &[]),
     ("fuzz", &["base"]),
     ("http2", &[]),
@@ -93,6 +93,13 @@ const ARROWS: [(&str, &[&str]); 30] = [
     ("utl", &["base", "proto", "storage", "store", "worker", "net", "telemetry", "cli"]),
     ("ctl", &["base", "platform", "proto", "net", "rpc", "telemetry", "cli", "utl"]),
     ("ctl2", &["base", "proto", "storage", "store", "net", "cli", "utl"]),
+    (
+        "preflight",
+        &[
+            "base", "platform", "proto", "storage", "store", "worker", "net", "peer", "rpc",
+            "config", "server", "cli", "utl", "ctl",
+        ],
+    ),
     (
         "bench",
         &[

@@ -1,0 +1,208 @@
+//! Checks certificates, keys and cipher suites by loading them as the server does, and by running
+//! TLS handshakes between two ends in this process.
+//!
+//! *Absent.* The certificates of `--auto-tls`, which the server generates if they are missing.
+
+use std::sync::Arc;
+
+use config::Config;
+use net::tls::{self, Algorithms, Client, Server, TlsError, Version};
+use net::{Dialer, RemoteAddress, Stream, Url};
+use rpc::TlsOptions;
+use tokio::net::UnixStream;
+
+use crate::report::{Report, Topic};
+use crate::settings::Settings;
+
+/// The remedy for a certificate that Quorate refuses, although some releases of etcd accept it.
+pub(crate) const REISSUE: &str = "Issue a new certificate: with subject alternative names, without \
+                                  SHA-1, and with an EC key or an RSA key of at least 2048 bits.";
+
+/// Checks the member's TLS settings, and the client certificate that this command was given.
+/// Returns the dialer with which the member would connect to its peers.
+pub(crate) async fn check(
+    settings: Option<&Settings>,
+    client: &TlsOptions,
+    report: &mut Report,
+) -> Option<Dialer> {
+    let Settings { config, are_keys_visible } = settings?;
+    let algorithms = check_algorithms(config, report)?;
+    if !are_keys_visible {
+        let message = "a certificate or key is in no hostPath volume";
+        report.unchecked(Topic::Tls, message, "Use --pid while the member is running.");
+        return None;
+    }
+    if let Err(why) = server::check_auth_token(&config.auth_token) {
+        let remedy = "Correct the option; an RSA key needs at least 2048 bits.";
+        report.refused(Topic::Settings, why, remedy);
+    }
+    check_client_ports(config, &algorithms, client, report).await;
+    check_peer_port(config, &algorithms, report).await
+}
+
+/// A dialer for peers that use no TLS.
+pub(crate) fn plain_dialer() -> Option<Dialer> {
+    let settings = tls::Settings { trusts_any_server: true, ..tls::Settings::default() };
+    let client = new_client(&settings, &Algorithms::new(&[], None, None).ok()?);
+    Some(Dialer::new(Arc::new(client.ok()?), None))
+}
+
+fn check_algorithms(config: &Config, report: &mut Report) -> Option<Algorithms> {
+    let remedy = "List a suite with ECDHE and GCM, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, \
+                  or remove --cipher-suites.";
+    let suites = &config.cipher_suites;
+    let parse = || {
+        let min = Version::parse(&config.tls_min_version)?;
+        Algorithms::new(suites, min, Version::parse(&config.tls_max_version)?)
+    };
+    let algorithms = parse().inspect_err(|error| report.blocked(Topic::Tls, error, remedy)).ok()?;
+    let ignored = tls::check_ciphers(suites).unwrap_or_default();
+    if !ignored.is_empty() {
+        let message = format!("Quorate ignores the cipher suites {}", ignored.join(", "));
+        if ignored.len() == suites.len() {
+            report.warning(Topic::Tls, format!("{message}, so it offers only TLS 1.3"), remedy);
+        } else {
+            report.warning(Topic::Tls, message, "Make sure that no client depends on them.");
+        }
+    }
+    Some(algorithms)
+}
+
+async fn check_client_ports(
+    config: &Config,
+    algorithms: &Algorithms,
+    client: &TlsOptions,
+    report: &mut Report,
+) {
+    let urls =
+        [&config.listen_client_urls, &config.listen_client_http_urls, &config.listen_metrics_urls];
+    if !urls.into_iter().flatten().any(is_tls) || is_generated(&config.client_tls) {
+        return;
+    }
+    let settings = tls_settings(&config.client_tls);
+    let Some(server) = new_server(&settings, algorithms, "--cert-file", report) else { return };
+    if !settings.demands_certificates() {
+        return;
+    }
+    if client.cert.is_empty() {
+        let message = "the certificates of clients were not checked";
+        return report.skipped(Topic::Tls, message, "Add --cert and --key to check one of them.");
+    }
+    let presented = tls::Settings {
+        cert_file: client.cert.clone(),
+        key_file: client.key.clone(),
+        trusts_any_server: true,
+        ..tls::Settings::default()
+    };
+    match handshake(&server, &presented, algorithms, "localhost").await {
+        Ok(()) => report.info(Topic::Tls, format!("Quorate accepts the client {}", client.cert)),
+        Err(why) => {
+            let message = format!("Quorate refuses the client {}: {why}", client.cert);
+            report.refused(Topic::Tls, message, REISSUE);
+        }
+    }
+}
+
+async fn check_peer_port(
+    config: &Config,
+    algorithms: &Algorithms,
+    report: &mut Report,
+) -> Option<Dialer> {
+    let mut settings = tls_settings(&config.peer_tls);
+    if is_generated(&config.peer_tls) {
+        settings = tls::Settings { trusts_any_server: true, ..tls::Settings::default() };
+    } else if config.listen_peer_urls.iter().any(is_tls) {
+        // The other members will run the same checks on this certificate once they run Quorate.
+        // Their allow lists need not contain this member's own name.
+        let own =
+            tls::Settings { allowed_cns: vec![], allowed_hostnames: vec![], ..settings.clone() };
+        let server = new_server(&own, algorithms, "--peer-cert-file", report)?;
+        for url in config.initial_advertise_peer_urls.iter().filter(|url| is_tls(url)) {
+            if let Err(why) = handshake(&server, &own, algorithms, url.host()).await {
+                let file = &settings.cert_file;
+                let message = format!("Quorate members refuse {file} at {url}: {why}");
+                report.refused(Topic::Tls, message, REISSUE);
+            }
+        }
+    }
+    let client = new_client(&settings, algorithms).inspect_err(|error| {
+        report.refused(Topic::Tls, format!("--peer-cert-file: {error}"), REISSUE);
+    });
+    Some(Dialer::new(Arc::new(client.ok()?), None))
+}
+
+fn is_tls(url: &Url) -> bool {
+    url.scheme().is_tls()
+}
+
+/// Whether the server generates a self-signed certificate for these flags.
+fn is_generated(flags: &config::Tls) -> bool {
+    flags.auto_tls && flags.cert_file.is_empty() && flags.key_file.is_empty()
+}
+
+/// The settings of a port. The address of a client is not checked, because the handshakes here have
+/// none.
+fn tls_settings(flags: &config::Tls) -> tls::Settings {
+    tls::Settings {
+        cert_file: flags.cert_file.clone(),
+        key_file: flags.key_file.clone(),
+        client_cert_file: flags.client_cert_file.clone(),
+        client_key_file: flags.client_key_file.clone(),
+        client_cert_auth: flags.client_cert_auth,
+        trusted_ca_file: flags.trusted_ca_file.clone(),
+        crl_file: flags.crl_file.clone(),
+        allowed_cns: flags.allowed_cns.clone(),
+        allowed_hostnames: flags.allowed_hostnames.clone(),
+        ..tls::Settings::default()
+    }
+}
+
+/// Loads the files of a port. `flag` names its certificate in a finding.
+fn new_server(
+    settings: &tls::Settings,
+    algorithms: &Algorithms,
+    flag: &str,
+    report: &mut Report,
+) -> Option<Server> {
+    let file = &settings.cert_file;
+    let loaded = Server::new(settings, algorithms, &[], tls::HANDSHAKES_MAX, &ignore_notes());
+    match &loaded {
+        Ok(_) => report.info(Topic::Tls, format!("Quorate loads {flag}={file} and its key")),
+        Err(error) => {
+            let remedy =
+                "Correct the path, or replace the file. An RSA key needs at least 2048 bits.";
+            report.refused(Topic::Tls, format!("{flag}={file}: {error}"), remedy);
+        }
+    }
+    loaded.ok()
+}
+
+fn new_client(settings: &tls::Settings, algorithms: &Algorithms) -> Result<Client, TlsError> {
+    Client::new(settings, algorithms, &[], &ignore_notes())
+}
+
+/// The notes concern files that change later, which do not matter to a short command.
+fn ignore_notes() -> tls::Report {
+    Arc::new(|_| ())
+}
+
+/// Connects a client with the settings `client` to `server`, which it expects to be `host`.
+async fn handshake(
+    server: &Server,
+    client: &tls::Settings,
+    algorithms: &Algorithms,
+    host: &str,
+) -> Result<(), String> {
+    let client = new_client(client, algorithms).map_err(|error| error.to_string())?;
+    let (near, far) = UnixStream::pair().map_err(|error| error.to_string())?;
+    let (connected, accepted) = tokio::join!(
+        client.connect(Stream::Unix(near), host),
+        server.accept(Stream::Unix(far), RemoteAddress::Unix)
+    );
+    // The end that refuses knows the reason, whereas the other end only receives an alert.
+    match (connected, accepted) {
+        (Err(error), _) if !error.to_string().starts_with("remote error") => Err(error.to_string()),
+        (_, Err(refused)) => Err(refused.text),
+        (connected, Ok(_)) => connected.map(drop).map_err(|error| error.to_string()),
+    }
+}

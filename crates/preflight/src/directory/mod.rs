@@ -1,0 +1,171 @@
+//! Checks a member's data directory, whether or not the member is running.
+//!
+//! The log and the snapshot files are only appended to or replaced, so `log` can always read them.
+//! The database of a running member changes under a reader, so `rehearsal` runs only if the member
+//! is stopped.
+
+mod log;
+mod rehearsal;
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use base::MemberId;
+use base::go::error_text;
+use config::Config;
+use storage::datadir::DataDir;
+use storage::disk::Real;
+use storage::wal;
+use store::v2::Census;
+use worker::bootstrap::StartError;
+
+use crate::procedure::{Line, show};
+use crate::report::{Report, Topic};
+
+/// How often the log of a running member is read. A read fails if it meets a new snapshot or a
+/// record that is being written.
+const READS_MAX: usize = 3;
+
+const REPAIR: &str = "Check the directory with `quorate utl inspect`, or replace the member.";
+const KEEP_OR_DROP_V2: &str = "Serve, convert or delete the keys; see \"v2 keys\" in the migration \
+                               guide. --v2-deprecation=write-only-drop-data deletes them.";
+
+/// What a data directory records about its member and its cluster.
+pub(crate) struct Member {
+    pub(crate) id: MemberId,
+    /// The cluster version, unless it is undecided.
+    pub(crate) cluster_version: Option<Line>,
+    /// All members of the cluster, including this one.
+    pub(crate) members: Vec<store::Member>,
+}
+
+/// Checks `given`, or else the directory that the settings name.
+pub(crate) fn check(
+    given: Option<&Path>,
+    config: Option<&Config>,
+    report: &mut Report,
+) -> Option<Member> {
+    let default = Config::default();
+    let config = config.unwrap_or(&default);
+    let root = given.unwrap_or(Path::new(&config.data_dir));
+    if root.as_os_str().is_empty() {
+        let remedy = "Name the member's data directory as an argument.";
+        report.skipped(Topic::Directory, "the data directory was not checked", remedy);
+        return None;
+    }
+    let dir = DataDir::new(root);
+    let dir = if config.wal_dir.is_empty() { dir } else { dir.with_wal(&config.wal_dir) };
+    let is_running = match wal::exists(&Real, dir.wal()) {
+        Ok(true) => is_locked(dir.wal()),
+        Ok(false) => {
+            report_missing_log(&dir, report);
+            return None;
+        }
+        Err(error) => Err(error),
+    };
+    let is_running = is_running
+        .inspect_err(|error| {
+            let message = format!("{}: {}", dir.wal().display(), error_text(error));
+            report.refused(Topic::Directory, message, "Check the path of the data directory.");
+        })
+        .ok()?;
+    if root.join("proxy").exists() {
+        let message = format!("{} has both a member and a proxy directory", root.display());
+        report.blocked(Topic::Directory, message, "Remove the directory named proxy.");
+    }
+    let member = match is_running {
+        true => check_running(&dir, config, report),
+        false => check_stopped(&dir, config, report),
+    }?;
+    let state = if is_running { "running" } else { "stopped" };
+    let version = member.cluster_version.map_or("undecided".to_owned(), show);
+    let (id, count) = (member.id, member.members.len());
+    let message = format!("member {id} of {count}, {state}, cluster version {version}");
+    report.info(Topic::Directory, format!("{}: {message}", root.display()));
+    Some(member)
+}
+
+fn report_missing_log(dir: &DataDir, report: &mut Report) {
+    let root = dir.root().display();
+    if dir.database().exists() {
+        let message = format!("{root} has a database, but {} has no log", dir.wal().display());
+        let remedy = "Name the member's settings if they have --wal-dir, or replace the member.";
+        report.blocked(Topic::Directory, message, remedy);
+    } else {
+        let message = format!("{root} has no member's data, so Quorate would start a new member");
+        let remedy = "Name the member's --data-dir, which has a subdirectory named member.";
+        report.unchecked(Topic::Directory, message, remedy);
+    }
+}
+
+/// Whether a process holds the lock of a log segment. The lock is only queried, because taking it
+/// even briefly could make a starting etcd fail.
+fn is_locked(wal_dir: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(wal_dir)? {
+        let path = entry?.path();
+        if path.extension().is_none_or(|extension| extension != "wal") {
+            continue;
+        }
+        let file = match File::open(&path) {
+            // A running member has just removed an old segment.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        if platform::others::is_locked(&file)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn check_running(dir: &DataDir, config: &Config, report: &mut Report) -> Option<Member> {
+    let read = (1..READS_MAX).fold(log::read(dir), |read, _| read.or_else(|_| log::read(dir)));
+    let remedy = "Check again after you have stopped the member.";
+    let (member, census) =
+        read.inspect_err(|why| report.unchecked(Topic::Directory, why, remedy)).ok()?;
+    report.skipped(Topic::Directory, "the database of a running member cannot be read", remedy);
+    let is_alone = member.members.len() <= 1 || config.force_new_cluster;
+    let dir = dir.root().to_owned();
+    match config.enable_v2 {
+        _ if census.is_empty() => {}
+        true if is_alone => report_imported_v2(census, report),
+        true => report_refusal(&StartError::KeysOfSeveral { dir, census }, report),
+        false if config.drops_v2_data => report_dropped_v2(census, report),
+        false => report_refusal(&StartError::KeysNotServed { dir, census }, report),
+    }
+    Some(member)
+}
+
+fn check_stopped(dir: &DataDir, config: &Config, report: &mut Report) -> Option<Member> {
+    let rehearsed = rehearsal::run(dir, config, report);
+    let member = rehearsed.inspect_err(|error| report_refusal(error, report)).ok();
+    // The log still shows which procedure applies if the directory is refused or damaged.
+    match member {
+        Some(member) if member.cluster_version.is_some() => Some(member),
+        member => log::read(dir).ok().map(|(member, _)| member).or(member),
+    }
+}
+
+fn report_refusal(error: &StartError, report: &mut Report) {
+    match error {
+        StartError::KeysNotServed { .. } | StartError::KeysOfSeveral { .. } => {
+            report.blocked(Topic::V2, error, KEEP_OR_DROP_V2);
+        }
+        StartError::State(store::OpenError::Version { .. }) => {
+            report.blocked(Topic::Version, error, "Start etcd again, and downgrade the cluster.");
+        }
+        _ => report.refused(Topic::Directory, error, REPAIR),
+    }
+}
+
+fn report_imported_v2(census: Census, report: &mut Report) {
+    let message =
+        format!("Quorate will import the v2 data ({census}); etcd cannot open the directory then");
+    report.warning(Topic::V2, message, "Copy the directory after you have stopped etcd.");
+}
+
+fn report_dropped_v2(census: Census, report: &mut Report) {
+    let message = format!("Quorate will delete the v2 data ({census})");
+    report.warning(Topic::V2, message, "Remove --v2-deprecation unless you intend that.");
+}

@@ -1,0 +1,217 @@
+//! Chooses the migration procedure from the versions of the cluster and of its members.
+//!
+//! *Contract.* The rules are those of `discovery::old_peers` and of `docs/migration.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::MemberId;
+use base::etcd::LINE;
+use base::limits::PEER_VERSION_MIN;
+
+use crate::directory::Member;
+use crate::report::{Report, Topic};
+
+/// A release line of etcd: its major and minor version.
+pub(crate) type Line = (u64, u64);
+
+/// The first release that has no v2 keys.
+pub(crate) const FIRST_WITHOUT_V2: Line = (3, 6);
+
+/// How the members of a cluster are replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Procedure {
+    InPlace,
+    AllStopped,
+    UpgradeFirst,
+    DowngradeFirst,
+}
+
+impl Procedure {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::InPlace => "in-place",
+            Self::AllStopped => "all-stopped",
+            Self::UpgradeFirst => "upgrade-first",
+            Self::DowngradeFirst => "downgrade-first",
+        }
+    }
+
+    pub(crate) const fn steps(self) -> &'static str {
+        match self {
+            Self::InPlace => {
+                "Save a snapshot. On one member at a time, the leader last, stop etcd and start \
+                 Quorate with the same settings."
+            }
+            Self::AllStopped => {
+                "Save a snapshot, stop etcd on all members, and then start Quorate on all of them. \
+                 To avoid the downtime, upgrade the cluster to etcd 3.5 first."
+            }
+            Self::UpgradeFirst => "Finish the upgrade to etcd 3.5, and then check again.",
+            Self::DowngradeFirst => "Downgrade the cluster, and then check again.",
+        }
+    }
+}
+
+/// What the directory, the peer ports and the endpoints have shown about the cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Observed {
+    /// The member whose directory was read.
+    pub(crate) own: Option<MemberId>,
+    pub(crate) cluster_version: Option<Line>,
+    pub(crate) members: BTreeSet<MemberId>,
+    /// The release of each member that responded.
+    pub(crate) running: BTreeMap<MemberId, Line>,
+    /// The members whose peer port could not be asked for lack of TLS settings.
+    pub(crate) not_asked: BTreeSet<MemberId>,
+}
+
+impl Observed {
+    pub(crate) fn add_directory(&mut self, member: &Member) {
+        self.own = Some(member.id);
+        self.cluster_version = member.cluster_version;
+        self.members.extend(member.members.iter().map(|member| member.id));
+    }
+
+    /// The members that would run beside the first Quorate member.
+    fn others(&self) -> Vec<MemberId> {
+        let is_other = |id: &MemberId| self.members.len() > 1 && Some(*id) != self.own;
+        self.members.iter().copied().filter(is_other).collect()
+    }
+}
+
+/// Formats a release line as `3.5`.
+pub(crate) fn show((major, minor): Line) -> String {
+    format!("{major}.{minor}")
+}
+
+/// Sets the procedure, and reports the versions that stand in its way. `serves_v2` is the member's
+/// `--enable-v2`.
+pub(crate) fn choose(observed: &Observed, serves_v2: bool, report: &mut Report) {
+    let oldest_running = observed.running.values().copied().min();
+    let Some(version) = observed.cluster_version.or(oldest_running) else { return };
+    if version > LINE {
+        let message = format!("the cluster version {} is newer than Quorate's", show(version));
+        let remedy = format!("Run `etcdctl downgrade enable {}` first.", show(LINE));
+        report.blocked(Topic::Version, message, &remedy);
+        report.procedure = Some(Procedure::DowngradeFirst);
+        return;
+    }
+    report.procedure = Some(check_old_members(observed, version, report));
+    let is_running = |line| observed.running.values().any(|running| *running == line);
+    if is_running(PEER_VERSION_MIN) && is_running(FIRST_WITHOUT_V2) {
+        let message = "the members run both etcd 3.5 and etcd 3.6";
+        report.warning(Topic::Version, message, "Finish that upgrade or downgrade first.");
+    }
+    if version < FIRST_WITHOUT_V2 {
+        check_v2(observed, serves_v2, report);
+    }
+    if version < LINE {
+        let remedy = match version < PEER_VERSION_MIN {
+            true => "Save a snapshot first; it is the only way back to this release.",
+            false => "Keep one etcd member until you are sure that you will not go back.",
+        };
+        let message = format!(
+            "once all members run Quorate, the cluster version rises from {} to {}, and the old \
+             release no longer starts on the data",
+            show(version),
+            show(LINE)
+        );
+        report.warning(Topic::Version, message, remedy);
+    }
+    if observed.members.len() == 1 {
+        report
+            .info(Topic::Cluster, "the cluster has one member, so clients wait while it restarts");
+    }
+}
+
+/// Reports the members that run, or may run, a release that cannot share a cluster with Quorate.
+fn check_old_members(observed: &Observed, version: Line, report: &mut Report) -> Procedure {
+    let list =
+        |ids: &[MemberId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let (mut old, silent): (Vec<_>, Vec<_>) =
+        observed.others().into_iter().partition(|id| observed.running.contains_key(id));
+    old.retain(|id| observed.running[id] < PEER_VERSION_MIN);
+    if !old.is_empty() {
+        let message = format!(
+            "Quorate refuses to start while other members run etcd 3.4 or older: {}",
+            list(&old)
+        );
+        let remedy = "Upgrade all members to etcd 3.5, or stop all members and check again.";
+        report.blocked(Topic::Version, message, remedy);
+        let is_upgrading = observed.running.values().any(|line| *line == PEER_VERSION_MIN);
+        return if is_upgrading { Procedure::UpgradeFirst } else { Procedure::AllStopped };
+    }
+    if version >= PEER_VERSION_MIN || silent.is_empty() {
+        return Procedure::InPlace;
+    }
+    if silent.iter().any(|id| observed.not_asked.contains(id)) {
+        let message = format!("other members may run etcd {}: {}", show(version), list(&silent));
+        let remedy = "Name the member's settings, so that its peer certificate can be used.";
+        report.unchecked(Topic::Version, message, remedy);
+    } else {
+        let message = format!(
+            "other members do not respond and may return as etcd {}, so Quorate waits for them: {}",
+            show(version),
+            list(&silent)
+        );
+        report.warning(Topic::Version, message, "Start Quorate on all members within ten minutes.");
+    }
+    Procedure::AllStopped
+}
+
+/// Reports what is unknown or unsafe about the v2 API of a cluster before 3.6.
+fn check_v2(observed: &Observed, serves_v2: bool, report: &mut Report) {
+    if observed.own.is_none() {
+        let message = "the cluster may have v2 keys, which only a data directory shows";
+        report.unchecked(Topic::V2, message, "Run this command on a member, with its directory.");
+    }
+    if serves_v2 && observed.members.len() > 1 {
+        let message = "--enable-v2 is set; a v2 write to an etcd member stops all Quorate members";
+        let remedy = "Turn off --enable-v2 on all etcd members before you replace the first one.";
+        report.warning(Topic::V2, message, remedy);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Procedure::{AllStopped, DowngradeFirst, InPlace, UpgradeFirst};
+    use super::*;
+    use crate::report::Verdict::{Blocked, Ready, Unchecked};
+
+    #[test]
+    fn versions_decide_the_procedure() {
+        const DOWN: u64 = 0;
+        const NOT_ASKED: u64 = 1;
+        // The minor version of the cluster, and that of each member besides the one being checked.
+        for (cluster, others, procedure, verdict) in [
+            (3, &[][..], InPlace, Ready),
+            (4, &[4, 4], AllStopped, Blocked),
+            (4, &[4, 5], UpgradeFirst, Blocked),
+            (4, &[5, 5], InPlace, Ready),
+            (4, &[7, DOWN], AllStopped, Ready),
+            (4, &[NOT_ASKED, NOT_ASKED], AllStopped, Unchecked),
+            (5, &[NOT_ASKED, DOWN], InPlace, Ready),
+            (7, &[8, 8], InPlace, Ready),
+            (8, &[8, 8], DowngradeFirst, Blocked),
+        ] {
+            let mut observed = Observed {
+                own: Some(MemberId(1)),
+                cluster_version: Some((3, cluster)),
+                members: BTreeSet::from([MemberId(1)]),
+                ..Observed::default()
+            };
+            for (id, minor) in (2..).map(MemberId).zip(others) {
+                observed.members.insert(id);
+                if *minor == NOT_ASKED {
+                    observed.not_asked.insert(id);
+                } else if *minor != DOWN {
+                    observed.running.insert(id, (3, *minor));
+                }
+            }
+            let mut report = Report::default();
+            choose(&observed, false, &mut report);
+            let result = (report.procedure, report.verdict());
+            assert_eq!(result, (Some(procedure), verdict), "{cluster} {others:?}");
+        }
+    }
+}

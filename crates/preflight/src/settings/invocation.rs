@@ -1,0 +1,141 @@
+//! How a member is started: its flags, its variables, and its view of the file system.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use base::go::error_text;
+use config::Config;
+
+/// The flags and variables of a member, which may run in a container.
+#[derive(Debug)]
+pub(super) struct Invocation {
+    pub(super) flags: Vec<String>,
+    pub(super) variables: Vec<(String, String)>,
+    /// Each directory that the member sees, with its path for this process if it has one.
+    pub(super) mounts: Vec<(PathBuf, Option<PathBuf>)>,
+    /// The path of the member's working directory for this process, if it has one.
+    pub(super) working_dir: Option<PathBuf>,
+}
+
+impl Invocation {
+    /// A member that sees the same files as this process.
+    pub(super) fn local(flags: Vec<String>, variables: Vec<(String, String)>) -> Self {
+        let mounts = vec![("/".into(), Some("/".into()))];
+        Self { flags, variables, mounts, working_dir: Some(PathBuf::new()) }
+    }
+
+    /// Reads the invocation of a running process from `/proc`.
+    pub(super) fn of_process(pid: i64) -> Result<Self, String> {
+        let process = platform::others::process_dir(pid);
+        let words = |name: &str| -> Result<Vec<String>, String> {
+            let path = process.join(name);
+            let bytes = fs::read(&path).map_err(|error| {
+                let (path, error) = (path.display(), error_text(&error));
+                format!("--pid {pid}: {path}: {error}; the process must run, and you must be root")
+            })?;
+            Ok(String::from_utf8_lossy(&bytes).split_terminator('\0').map(str::to_owned).collect())
+        };
+        let mut flags = words("cmdline")?;
+        let program = if flags.is_empty() { String::new() } else { flags.remove(0) };
+        let name = program.rsplit('/').next().unwrap_or_default();
+        if !name.contains("etcd") && !name.contains("quorate") {
+            return Err(format!("--pid {pid}: the process runs {program:?}, not etcd"));
+        }
+        let pair = |word: &String| {
+            word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
+        };
+        let variables = words("environ")?.iter().filter_map(pair).collect();
+        let (root, working_dir) = (process.join("root"), process.join("cwd"));
+        let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+        let root = if identity(&root) == identity(Path::new("/")) { "/".into() } else { root };
+        let mounts = vec![("/".into(), Some(root))];
+        Ok(Self { flags, variables, mounts, working_dir: Some(working_dir) })
+    }
+
+    /// The path at which this process finds the member's `path`; `None` if it is out of reach.
+    pub(super) fn locate(&self, path: &str) -> Option<String> {
+        let path = Path::new(path);
+        let located = if path.is_relative() {
+            self.working_dir.as_ref()?.join(path)
+        } else {
+            let mounts = self.mounts.iter().filter(|(inside, _)| path.starts_with(inside));
+            let (inside, outside) = mounts.max_by_key(|(inside, _)| inside.components().count())?;
+            outside.as_ref()?.iter().chain(path.strip_prefix(inside).ok()?).collect()
+        };
+        Some(located.to_string_lossy().into_owned())
+    }
+
+    /// Removes the first occurrence of a flag, with its value. Returns whether there was one.
+    pub(super) fn remove_flag(&mut self, name: &str) -> bool {
+        let Some(at) = self.position(name) else { return false };
+        let has_value = self.flags.remove(at).contains('=');
+        if !has_value && self.flags.get(at).is_some_and(|word| !word.starts_with('-')) {
+            self.flags.remove(at);
+        }
+        true
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
+        self.flags.iter().position(|word| {
+            word.starts_with('-') && word.trim_start_matches('-').split('=').next() == Some(name)
+        })
+    }
+
+    /// Points `--config-file` at the path where this process finds the member's file.
+    pub(super) fn translate_config_file(&mut self) -> Result<(), String> {
+        let flag =
+            self.position("config-file").and_then(|at| match self.flags[at].split_once('=') {
+                Some((_, path)) => Some(path),
+                None => self.flags.get(at + 1).map(String::as_str),
+            });
+        let variable = self.variables.iter().find(|(name, _)| name == "ETCD_CONFIG_FILE");
+        let path = flag.or(variable.map(|(_, path)| path.as_str()));
+        let Some(path) = path.filter(|path| !path.is_empty()) else { return Ok(()) };
+        let located =
+            self.locate(path).ok_or_else(|| format!("{path} is in no hostPath volume"))?;
+        self.remove_flag("config-file");
+        self.flags.insert(0, format!("--config-file={located}"));
+        Ok(())
+    }
+
+    /// Replaces the paths in `config` by those of this process. A directory that is out of reach
+    /// becomes empty. Returns whether all certificates and keys are within reach.
+    pub(super) fn translate(&self, config: &mut Config) -> bool {
+        let mut is_complete = true;
+        let mut translate = |path: &str| {
+            let located = if path.is_empty() { Some(String::new()) } else { self.locate(path) };
+            is_complete &= located.is_some();
+            located.unwrap_or_default()
+        };
+        for tls in [&mut config.client_tls, &mut config.peer_tls] {
+            for path in [
+                &mut tls.cert_file,
+                &mut tls.key_file,
+                &mut tls.client_cert_file,
+                &mut tls.client_key_file,
+                &mut tls.trusted_ca_file,
+                &mut tls.crl_file,
+            ] {
+                *path = translate(path);
+            }
+        }
+        let options = config.auth_token.split(',').map(|option| match option.split_once('=') {
+            Some((name @ ("pub-key" | "priv-key"), path)) => format!("{name}={}", translate(path)),
+            _ => option.to_owned(),
+        });
+        config.auth_token = options.collect::<Vec<_>>().join(",");
+
+        if config.data_dir.is_empty() {
+            // The default depends on the working directory, so use it only if it exists.
+            let default = self.locate(&format!("{}.etcd", config.name));
+            config.data_dir = default.filter(|path| Path::new(path).exists()).unwrap_or_default();
+        } else {
+            config.data_dir = self.locate(&config.data_dir).unwrap_or_default();
+        }
+        if !config.wal_dir.is_empty() {
+            config.wal_dir = self.locate(&config.wal_dir).unwrap_or_default();
+        }
+        is_complete
+    }
+}
