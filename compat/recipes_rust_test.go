@@ -154,6 +154,7 @@ func TestRustRecipes(t *testing.T) {
 			{"lock", sharedLock}, {"election", sharedElection}, {"queue", sharedQueue},
 			{"priority queue", sharedPriorityQueue}, {"barrier", sharedBarrier},
 			{"double barrier", sharedDoubleBarrier}, {"read-write lock", sharedRWMutex}, {"service", sharedService},
+			{"conditional queue", sharedConditionalQueue},
 		} {
 			t.Run(fmt.Sprint(kind, "/", one.name), func(t *testing.T) { one.run(&recipeFixture{t, m, client}) })
 		}
@@ -256,6 +257,28 @@ func sharedElection(p *recipeFixture) {
 	p.must(candidate.Proclaim(p.Context(), "four"))
 	observer.expectLine("four")
 	p.must(candidate.Resign(p.Context()))
+}
+
+// sharedConditionalQueue lets Go fill a queue and hold a barrier, while Rust consumers wait for their conditions.
+func sharedConditionalQueue(p *recipeFixture) {
+	queue, task := recipe.NewQueue(p.client, "cq"), recipe.NewBarrier(p.client, "cq-task")
+	p.must(task.Hold())
+	p.must(queue.Enqueue("a"))
+	rust := p.rust("conditional_queue", "cq", "absent=cq-task", "take", "1")
+	time.Sleep(200 * time.Millisecond)
+	rust.isSilent()
+	p.must(task.Release())
+	rust.expectLine("a")
+	rust.ends()
+
+	p.must(queue.Enqueue("b"))
+	rust = p.rust("conditional_queue", "cq", "count=2", "take", "2")
+	time.Sleep(200 * time.Millisecond)
+	rust.isSilent()
+	p.must(queue.Enqueue("c"))
+	rust.expectLine("b")
+	rust.expectLine("c")
+	rust.ends()
 }
 
 func sharedQueue(p *recipeFixture) {

@@ -27,6 +27,9 @@ use crate::session::{Session, run_to_completion};
 use crate::txn::{Committed, Condition, Txn, one, under};
 use crate::watch::{Changes, Update, is_deletion};
 
+/// The upper bound of a revision filter that accepts all elements.
+const ANY_REVISION: i64 = 0;
+
 /// The order in which elements leave a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -113,7 +116,7 @@ impl Consumer {
     /// Waits for an element, and takes it.
     pub(crate) async fn take(&self) -> Result<Element> {
         loop {
-            match self.take_or_revision().await? {
+            match self.take_or_revision(ANY_REVISION).await? {
                 Ok(element) => return Ok(element),
                 Err(now) => self.session.unless_lost(self.wait_for_element(now + 1)).await?,
             }
@@ -122,14 +125,19 @@ impl Consumer {
 
     /// Takes an element if there is one.
     pub(crate) async fn try_take(&self) -> Result<Option<Element>> {
-        Ok(self.take_or_revision().await?.ok())
+        self.try_take_up_to(ANY_REVISION).await
+    }
+
+    /// Takes an element, but no waiting element that was put after the revision `newest`.
+    pub(crate) async fn try_take_up_to(&self, newest: i64) -> Result<Option<Element>> {
+        Ok(self.take_or_revision(newest).await?.ok())
     }
 
     /// Takes an element, or returns the revision at which the queue was empty.
-    async fn take_or_revision(&self) -> Result<std::result::Result<Element, i64>> {
+    async fn take_or_revision(&self, newest: i64) -> Result<std::result::Result<Element, i64>> {
         let mut width = 1;
         loop {
-            let (mut found, now) = self.find(width).await?;
+            let (mut found, now) = self.find(width, newest).await?;
             if found.is_empty() {
                 return Ok(Err(now));
             }
@@ -143,7 +151,7 @@ impl Consumer {
     }
 
     /// Returns up to `width` available elements in queue order, and the revision of the read.
-    async fn find(&self, width: usize) -> Result<(Vec<Found>, i64)> {
+    async fn find(&self, width: usize, newest: i64) -> Result<(Vec<Found>, i64)> {
         let keys_under = |prefix: &str| pb::RangeRequest {
             limit: limits::TAKEN_MAX,
             keys_only: true,
@@ -157,6 +165,7 @@ impl Consumer {
             limit: i64::try_from(width).unwrap_or(1),
             sort_order: SortOrder::Ascend as i32,
             sort_target: target as i32,
+            max_mod_revision: newest,
             ..under(self.prefix.as_bytes())
         };
         let reads = [keys_under(&self.taken), keys_under(&self.held), first];
@@ -213,7 +222,7 @@ impl Consumer {
     }
 
     /// Waits until an element is put into the queue, or loses its consumer.
-    async fn wait_for_element(&self, from: i64) -> Result<()> {
+    pub(crate) async fn wait_for_element(&self, from: i64) -> Result<()> {
         let client = self.session.client();
         let mut waiting = Changes::new(client, under(self.prefix.as_bytes()), from);
         let own = &self.held[..self.held.len() - "held/".len()];

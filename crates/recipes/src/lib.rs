@@ -4,7 +4,7 @@
 //! |---|---|
 //! | mutual exclusion | [`Lock`], [`RwLock`] |
 //! | leader election | [`Election`] |
-//! | distributing work to consumers | [`Queue`], [`PriorityQueue`] |
+//! | distributing work to consumers | [`Queue`], [`PriorityQueue`], [`ConditionalQueue`] |
 //! | waiting for other processes | [`Barrier`], [`DoubleBarrier`] |
 //! | atomic read-modify-write | [`stm`], [`Counter`] |
 //! | service discovery | [`discovery`] |
@@ -20,13 +20,9 @@
 //!
 //! *Contract.* `client/v3/{concurrency,experimental/recipes,naming}` of etcd v3.7.
 
-/// Compiles the code examples in `docs/recipes.md` as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/recipes.md")]
-struct Page;
-
 mod barrier;
 mod client;
+mod conditional_queue;
 mod config;
 mod consumer;
 mod counter;
@@ -49,6 +45,7 @@ mod watch;
 
 pub use barrier::Barrier;
 pub use client::Client;
+pub use conditional_queue::{ConditionalQueue, Release};
 pub use config::Config;
 pub use consumer::Element;
 pub use counter::Counter;

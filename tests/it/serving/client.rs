@@ -50,6 +50,7 @@ impl Client {
         framed.put_u32(request.encoded_len() as u32);
         request.encode(&mut framed).unwrap();
         let service = match method {
+            "MemberList" => "Cluster",
             "Snapshot" => "Maintenance",
             "Watch" => "Watch",
             _ => "KV",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::url::Url;
-use proto::etcdserverpb::RangeRequest;
+use proto::etcdserverpb::{MemberListRequest, MemberListResponse, RangeRequest};
 use server::{Capacities, ServeError, Server};
 
 use super::{Client, Member, TIMEOUT, config};
@@ -41,6 +41,15 @@ async fn a_stopped_server_has_released_its_directory_and_its_sockets() {
     let second = Server::start(config(directory.path())).unwrap();
     second.wait_ready(TIMEOUT).unwrap();
     assert_eq!(value(&Client::connect(&second.client_addresses()[0]).await).await, b"kept");
+}
+
+#[tokio::test]
+async fn the_member_list_has_the_port_that_was_bound() {
+    let member = Member::start(Capacities::default(), 0);
+    let client = member.connect().await;
+    let list: MemberListResponse =
+        client.call("MemberList", &MemberListRequest { linearizable: true }).await.unwrap();
+    assert_eq!(list.members[0].client_ur_ls, [format!("http://{}", member.address())]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests the serving layer on members that run inside the test process.
 
 mod client;
+mod conditional_queue;
 mod library;
 mod long_reads;
 mod long_writes;
@@ -9,7 +10,6 @@ mod watches;
 use std::path::Path;
 use std::time::Duration;
 
-use base::url::Url;
 use server::{Capacities, Config, Handle, Server};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,13 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The configuration of a single member on free loopback ports.
 fn config(directory: &Path) -> Config {
     server::set_log_level(server::LogLevel::Error);
-    let any_port = || vec![Url::parse("http://127.0.0.1:0").unwrap()];
-    Config {
-        data_dir: directory.join("data").display().to_string(),
-        listen_client_urls: any_port(),
-        listen_peer_urls: any_port(),
-        ..Config::default()
-    }
+    Config::loopback(directory.join("data"))
 }
 
 /// A running member that is ready for requests, with its data directory.
