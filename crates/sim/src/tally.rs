@@ -53,29 +53,30 @@ const PER_THOUSAND_MIN: &[(Mark, u64)] = &[
 /// The minimum number of acknowledged calls in the median run.
 const ACKNOWLEDGED_MEDIAN_MIN: u64 = 500;
 
-/// As [`PER_THOUSAND_MIN`], for runs with `--auto-join`.
+/// As [`PER_THOUSAND_MIN`], for runs with `--auto-join`. Three quarters of them keep their quorum,
+/// and must end at full strength.
 const JOINING_PER_THOUSAND_MIN: &[(Mark, u64)] = &[
-    (Mark::Killed, 1),
-    (Mark::PowerLost, 1),
-    (Mark::LeaderChanged, 1),
-    (Mark::SnapshotInstalled, 1),
-    (Mark::Founded, 1),
-    (Mark::Joined, 1),
-    (Mark::FormerSelfRemoved, 1),
-    (Mark::Promoted, 1),
-    (Mark::ChangedLate, 1),
-    (Mark::DiskLost, 1),
-    (Mark::DiskLostWhileFounding, 1),
-    (Mark::DiskLostWhileAnotherJoins, 1),
-    (Mark::DiskLostByLearner, 1),
-    (Mark::DiskLostBeyondQuorum, 1),
-    (Mark::CrashWhileJoining, 1),
-    (Mark::CrashWhileStoring, 1),
-    (Mark::JoinMessageLost, 1),
-    (Mark::JoinMessageLate, 1),
-    (Mark::RequestsBlocked, 1),
-    (Mark::FullStrength, 1),
-    (Mark::EndedWithoutQuorum, 1),
+    (Mark::Killed, 250),
+    (Mark::PowerLost, 1_500),
+    (Mark::LeaderChanged, 2_000),
+    (Mark::SnapshotInstalled, 500),
+    (Mark::Founded, 1_500),
+    (Mark::Joined, 1_000),
+    (Mark::FormerSelfRemoved, 1_000),
+    (Mark::Promoted, 600),
+    (Mark::ChangedLate, 35),
+    (Mark::DiskLost, 2_000),
+    (Mark::DiskLostWhileFounding, 500),
+    (Mark::DiskLostWhileAnotherJoins, 1_000),
+    (Mark::DiskLostByLearner, 350),
+    (Mark::DiskLostBeyondQuorum, 600),
+    (Mark::CrashWhileJoining, 1_000),
+    (Mark::CrashWhileStoring, 700),
+    (Mark::JoinMessageLost, 800),
+    (Mark::JoinMessageLate, 1_500),
+    (Mark::RequestsBlocked, 1_000),
+    (Mark::FullStrength, 700),
+    (Mark::EndedWithoutQuorum, 100),
 ];
 
 /// As [`ACKNOWLEDGED_MEDIAN_MIN`], for runs with `--auto-join`.
