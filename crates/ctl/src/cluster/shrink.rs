@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_named_by_its_whole_name_or_host() {
+    fn a_member_is_named_by_its_full_name_or_host() {
         let peer_ur_ls = vec!["https://m1.example:2380".to_owned()];
         let member = pb::Member { name: "one".to_owned(), peer_ur_ls, ..Default::default() };
         let named = ["one", "m1.example", "on", "m1"].map(|it| is_named(&member, &[it.to_owned()]));
