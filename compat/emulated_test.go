@@ -50,7 +50,12 @@ func TestArm64Cluster(t *testing.T) {
 	names := map[*harness.Member]string{arm: "Quorate on arm64", amd: "Quorate on amd64", etcd: "etcd on amd64"}
 	arm.Bin = script
 	c.Start(c.Members...)
-	mixedWork(t, c, harness.Seed(t), 1200)
+	load := startLoad(t, c, 3, harness.Seed(t))
+	for _, m := range c.Members {
+		c.MoveLeader(m)
+		progress(t, load, 50)
+	}
+	finish(t, c, load, 50)
 
 	for _, pair := range [][2]*harness.Member{{arm, amd}, {amd, arm}, {arm, etcd}, {etcd, arm}} {
 		leader, lagging := pair[0], pair[1]

@@ -6,8 +6,9 @@
 use super::{File, Finding};
 
 /// Our crates from the bottom up, each with the crates of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 31] = [
+const ARROWS: [(&str, &[&str]); 32] = [
     ("base", &[]),
+    ("platform", &[]),
     ("fuzz", &["base"]),
     ("http2", &[]),
     ("proto", &["base"]),
